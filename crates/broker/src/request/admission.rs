@@ -1,4 +1,4 @@
-//! Parks an expensive request until the [`Admission`] queue lets it run.
+//! Parks an expensive request until it gets a slot from the [`Admission`] queue.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ type DeferredHandler = Box<dyn FnOnce(&Context<'_>) -> ErasedReply + Send>;
 
 enum Stage {
     Deferred(DeferredHandler),
-    /// The handler has parked the request. Each poll is admitted separately, so waiting occupies no slot.
+    /// The handler has parked the request. It holds no slot while it waits, and queues again for each poll.
     Waiting(Box<dyn ErasedWait>),
     Done,
 }

@@ -22,7 +22,7 @@ use crate::security::Sasl;
 /// The time a client has to authenticate. Kafka applies only its idle timeout.
 const AUTHENTICATION_TIMEOUT_MS: i64 = 30_000;
 
-/// The minimum time between two re-authentications. The first one may come at once.
+/// The minimum time between two re-authentications. The first re-authentication is allowed at any time.
 const REAUTH_INTERVAL_MS: i64 = 1000;
 
 /// The authentication state of one connection on a SASL listener.
@@ -43,7 +43,7 @@ enum State {
     Exchange {
         mechanism: Mechanism,
         exchange: Box<Exchange>,
-        /// The SaslHandshake request if it had version 0, after which SASL tokens come without Kafka headers.
+        /// The SaslHandshake request, kept only for version 0: SASL tokens then come without Kafka headers.
         raw_handshake: Option<RequestInfo>,
     },
     Authenticated,
@@ -65,7 +65,7 @@ pub(super) enum Verdict {
     Pass,
     /// Send this response.
     Respond(Response),
-    /// Send this response after a delay, which slows password guessing, then close with this reason.
+    /// After a delay that slows password guessing, send this response and close with this reason.
     Reject(Response, String),
     /// Close the connection with this reason.
     Close(String),
@@ -115,7 +115,7 @@ impl Authenticator {
             || matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
     }
 
-    /// Handles an intercepted request. Also returns the client's identity if it completes authentication.
+    /// Handles an intercepted request. Also returns the client's identity if authentication is now complete.
     pub(super) fn handle(
         &mut self,
         ctx: &Context<'_>,
@@ -125,7 +125,7 @@ impl Authenticator {
         if let State::Initial { has_api_versions } = &mut self.state
             && key == ApiKey::ApiVersions
         {
-            // A request with an unsupported version has no body and does not count.
+            // Allow one ApiVersions request, not counting any with an unsupported version (no `body`).
             let is_second = body.is_some() && std::mem::replace(has_api_versions, true);
             let closed =
                 || Verdict::Close("second ApiVersions request before authentication".to_owned());
@@ -154,7 +154,7 @@ impl Authenticator {
                 "the SASL session expired and the client did not re-authenticate".to_owned(),
             ),
             (State::Authenticated, ApiKey::SaslAuthenticate) => {
-                // The message matches Kafka's.
+                // Use the same error message as Kafka.
                 let message = "SaslAuthenticate request received after successful authentication";
                 respond(ctx, &error_response(ErrorCode::IllegalSaslState, message))
             }
@@ -236,7 +236,7 @@ impl Authenticator {
         (reject(ctx, &response, failure.reason), None)
     }
 
-    /// Handles a raw SASL token. That framing cannot carry an error, so a failure closes the connection.
+    /// Handles a SASL token that has no Kafka header. A failure closes the connection: no error can be sent.
     pub(super) fn handle_raw_token(
         &mut self,
         ctx: &Context<'_>,

@@ -33,7 +33,7 @@ impl Context<'_> {
         self.decide(operation, resource, false)
     }
 
-    /// Returns a filter for the topics that the client may describe. It can outlive the request.
+    /// Returns a filter for the topics that the client may describe. The filter can outlive the request.
     pub(super) fn topic_filter(&self) -> TopicFilter {
         let Some(authorizer) = self.security.authorizer() else {
             return TopicFilter::default();

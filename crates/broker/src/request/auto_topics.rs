@@ -14,7 +14,7 @@ use crate::observability::health::Cause;
 use crate::request::context::Context;
 
 impl Context<'_> {
-    /// Requests the creation of missing topics without waiting for it: the client retries.
+    /// Starts creating missing topics, and does not wait for the result: the client retries its request.
     pub(super) fn create_automatically(&self, mut names: Vec<ByteString>) {
         names.retain(|name| match creation_error(self.cache, name) {
             Some(message) => {

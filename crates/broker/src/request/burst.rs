@@ -1,8 +1,8 @@
 //! Coalesces Produce requests that arrive together on one connection into one write per partition.
 //!
-//! Each request is decoded and authorized separately, adds its batches to the burst and is parked. The first
-//! one to be polled appends them all. A burst never waits for more requests, and each batch gets the result
-//! that it would have had alone.
+//! These requests form a burst. Each is decoded and authorized separately, adds its batches to the burst and
+//! is parked. Polling the first request appends the batches of all of them. A burst never waits for more
+//! requests, and each batch gets the same result as if it were appended alone.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use ottla_storage::ValidatedBatch;
 use crate::log::LogManager;
 use crate::log::append::{BatchValidator, Failure};
 
-/// A run is written once it reaches this size, because converted batches hold memory until then.
+/// The size at which a `Run` of batches is written. It bounds the memory that converted batches hold.
 const RUN_BYTES_MAX: usize = 256 << 10;
 
 /// The result of appending a batch. Batches that were written together fail together.

@@ -29,7 +29,7 @@ impl Context<'_> {
         promise
     }
 
-    /// Whether this node's own controller must handle the request, even if it is not the active one.
+    /// Whether the request goes to this node's controller, active or not, instead of being forwarded.
     pub(super) fn is_for_local_controller(&self) -> bool {
         self.connection.listener.kind != ListenerKind::Broker || self.quorum.is_alone()
     }

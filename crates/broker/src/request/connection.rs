@@ -1,8 +1,8 @@
 //! One client connection as a state machine: it takes request frames and returns responses in order.
 //!
-//! A request starts once the previous one has completed. Only a pipelined API (Produce) may start behind
-//! parked pipelined requests, so that batches are appended while earlier ones await acknowledgement. At
-//! [`IN_FLIGHT_MAX`], and while a request waits to start, the connection takes no frames and TCP pushes back.
+//! A request starts once the previous one has completed. The exception is Produce, which is pipelined: it may
+//! start while earlier Produce requests wait for their acknowledgement. The connection takes no frames while
+//! a request waits to start or [`IN_FLIGHT_MAX`] requests are in flight, so TCP slows the client down.
 //!
 //! A client over its quota gets its response at once, and the connection starts no request until the throttle
 //! time has passed (KIP-219). Parked requests continue.
@@ -32,13 +32,14 @@ use crate::request::throttle::Usage;
 use crate::request::transaction_watch::TransactionWatch;
 use crate::request::{api, router};
 
-/// The maximum number of requests on one connection that have started and whose response is not yet taken.
+/// The maximum number of requests per connection that are running or whose response has not been taken.
 pub const IN_FLIGHT_MAX: usize = 128;
 
-/// Reads are deferred only after this many consecutive Fetch requests, so that other APIs are not delayed.
+/// A connection may postpone reading its socket only after this many consecutive Fetch requests, so that
+/// other APIs are not delayed.
 const DEFER_AFTER_FETCHES: u32 = 8;
 
-/// The id of this process's connections to itself. Client connection ids start at 1.
+/// The connection id for in-process requests, such as the console's. Client connection ids start at 1.
 pub const INSIDE: u64 = 0;
 
 /// A response ready to be written: parts in order, the 4-byte frame size included.
@@ -121,7 +122,8 @@ pub struct Connection {
     burst: Option<Arc<Mutex<Burst>>>,
     /// When the client's quota throttle ends. No request starts before then.
     paused_until: Option<Monotonic>,
-    /// Defers reading the next Fetch, which would find no records, until the waiter fires or this time.
+    /// While set, the consumer's next Fetch stays unread, because it would find no records. Reading resumes
+    /// when the waiter fires or at the given time.
     deferred_read: Option<(WaiterGuard, Monotonic)>,
     consecutive_fetches: u32,
     closing: Option<String>,
@@ -183,8 +185,8 @@ impl Connection {
         self.burst.get_or_insert_default();
     }
 
-    /// Appends the burst's batches before a later request takes effect. Returns whether the connection stays
-    /// open.
+    /// Appends the collected Produce batches, so that they precede the next request. Returns `false` if the
+    /// connection is closing.
     fn end_burst(&mut self, now: Now) -> bool {
         if self.burst.is_some() {
             self.poll(now);
@@ -327,8 +329,8 @@ impl Connection {
         }
     }
 
-    /// Whether the next frame may stay unread until a wake or the deadline, because the client fetches
-    /// repeatedly and there are no new records.
+    /// Whether the caller may stop reading the socket until the next wake or deadline. This holds when a
+    /// consumer has caught up, so that its next Fetch would find no records.
     #[must_use]
     pub fn defers_read(&self) -> bool {
         self.deferred_read.is_some()
@@ -397,8 +399,8 @@ impl Connection {
         self.in_flight.iter().map(len).sum()
     }
 
-    /// Returns the latest time for the next [`Connection::poll`]; [`Monotonic::NEVER`] if only a wake needs
-    /// one.
+    /// Returns the time by which [`Connection::poll`] must be called even without a wake;
+    /// [`Monotonic::NEVER`] if there is no such time.
     #[must_use]
     pub fn deadline(&self) -> Monotonic {
         let deadlines = self.in_flight.iter().map(|request| match request.state {
@@ -421,7 +423,8 @@ impl Connection {
         self.transaction.stuck_at().filter(|_| self.in_flight.is_empty() && self.ready_for_frame())
     }
 
-    /// Returns the reason to close the connection once [`Connection::take_response`] has been drained.
+    /// Returns why the connection must close, if it must. The caller first sends the responses that
+    /// [`Connection::take_response`] still returns.
     #[must_use]
     pub fn should_close(&self) -> Option<&str> {
         self.closing.as_deref()
@@ -435,7 +438,8 @@ impl Connection {
             }
     }
 
-    /// Whether a pipelined request may start. Only the last request matters: the earlier ones let it start.
+    /// Whether a pipelined request may start. Checking the last in-flight request is enough, because it could
+    /// start only if all earlier requests allowed pipelining.
     fn allows_pipelining(&self) -> bool {
         self.in_flight.back().is_none_or(InFlight::allows_pipelining)
     }
@@ -471,12 +475,12 @@ impl Connection {
         if self.is_withdrawn(request.row.key) {
             return self.close("this broker is fenced because of a disk failure".to_owned());
         }
-        // An oversized request is not forwarded; decoding it locally rejects it.
+        // Do not forward an oversized request: the local decoder rejects it.
         let forwarded = forwarded.filter(|frame| {
             !self.broker.components().quorum.is_alone() && api::is_forwardable(frame)
         });
         self.track(&request, now);
-        // A parked request must not keep its frame alive, which is charged to the request budget.
+        // Use the copied client id, or a parked request would keep its frame and that frame's memory budget.
         request.client_id = self.client_id.clone();
         let (components, software) = (self.broker.components(), &self.info.software);
         self.transaction.on_request(&components, software, &request, body.as_ref(), now.monotonic);

@@ -23,7 +23,8 @@ use crate::request::api::Row;
 use crate::request::burst::Burst;
 use crate::request::throttle::Usage;
 
-/// Once a response has copied this many bytes from tail caches, further records are sent from files.
+/// A response copies records from the logs' in-memory tail caches until it has this many bytes of them.
+/// Further records are sent from the segment files.
 const CACHED_BYTES_MAX: usize = 256 << 10;
 
 /// One request's header, resolved to its row of the API table.
@@ -88,7 +89,7 @@ pub struct Context<'a> {
     slices: RefCell<Vec<LogSlice>>,
     /// The bytes of records copied into the response from the logs' tail caches.
     cached_bytes: Cell<usize>,
-    /// When this call began. Read separately, because several calls may share one `now`.
+    /// When this call began, for measuring handler time. `now` may be older: several calls can share it.
     pub(super) began: Monotonic,
     pub(super) usage: Cell<Usage>,
 }
@@ -123,7 +124,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Returns a context for a request that this one carries in an Envelope.
+    /// Returns the context for the request that is embedded in this Envelope request.
     pub(super) fn nested(&self, connection: &'a ConnectionInfo, request: &'a RequestInfo) -> Self {
         Self::new(self.broker, connection, request, self.now, self.waiter)
     }
@@ -161,8 +162,8 @@ impl<'a> Context<'a> {
         live.map(|broker| (broker.id, broker.endpoint, broker.rack))
     }
 
-    /// Returns a partition's leader id and epoch for a KIP-951 hint; -1 if unknown. Uses `name` if `id` is
-    /// zero.
+    /// Returns a partition's leader id and leader epoch (KIP-951), or -1 for both if the partition is
+    /// unknown. Looks the topic up by `id`, or by `name` if `id` is zero.
     pub(super) fn leader_of(&self, id: Uuid, name: &str, index: i32) -> (i32, i32) {
         let topic = if id.is_zero() { self.image.topic(name) } else { self.image.topic_by_id(id) };
         let partition = topic.and_then(|topic| topic.partition(PartitionIndex(index)));
@@ -174,7 +175,7 @@ impl<'a> Context<'a> {
         let listener = &self.connection.listener;
         let node_id = self.cache.node_id();
         self.image.brokers().filter_map(move |broker| {
-            // Every broker must advertise the same address for a node, or clients keep reconnecting.
+            // Prefer the registered address: clients keep reconnecting if brokers report different ones.
             let registered = broker.listener(&listener.name);
             let endpoint = if broker.id == node_id
                 && (self.image.broker_count() == 1 || registered.is_none())
@@ -203,7 +204,7 @@ impl<'a> Context<'a> {
             .record_rejection(&format!("{api} {topic}-{index}: {error}"), self.now);
     }
 
-    /// Returns the client's attributes that telemetry subscriptions match (KIP-714).
+    /// Returns the client attributes that are matched against telemetry subscriptions (KIP-714).
     pub(super) fn client_facts(&self) -> ClientFacts {
         let (software_name, software_version) = self.connection.software.get();
         let peer = self.connection.peer;
@@ -232,7 +233,7 @@ impl<'a> Context<'a> {
         Records::External { token, len }
     }
 
-    /// Takes the attached slices, indexed by token.
+    /// Takes the attached log slices. A slice's index is the `token` of its `Records::External`.
     pub(super) fn take_slices(&self) -> Vec<LogSlice> {
         self.slices.take()
     }

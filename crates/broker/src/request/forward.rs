@@ -41,13 +41,13 @@ struct Forwarded {
     deadline: Monotonic,
     /// A CreateTopics response, the ids of its new topics, and the deadline for them to appear in the image.
     created: Option<(Bytes, Vec<Uuid>, Monotonic)>,
-    /// Keeps the request charged to the request budget while its copy waits for the controller.
+    /// Held so that the request still counts against the request memory budget while it is forwarded.
     _frame: Bytes,
 }
 
 impl ErasedWait for Forwarded {
-    /// Returns the controller's response, which carries the client's correlation id. If there is none, the
-    /// connection closes and the client retries, because APIs have no common error field.
+    /// Returns the controller's response, which carries the client's correlation id. If forwarding fails, the
+    /// connection is closed and the client retries: there is no error response that fits every API.
     ///
     /// A CreateTopics response waits until this broker knows the topics, so that the client can use them.
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String> {

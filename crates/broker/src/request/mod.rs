@@ -6,7 +6,7 @@
 //!   modules here extend it with authorization, quotas and controller commands.
 //! - [`api`]: one handler per API. A handler responds at once, or returns an [`api::Wait`] to be parked.
 //!
-//! Only `connection` and `context` name [`crate::Broker`]; handlers use its [`crate::Components`].
+//! Only `connection` and `context` depend on [`crate::Broker`]; handlers use its [`crate::Components`].
 //!
 //! # Locking
 //!

@@ -157,7 +157,8 @@ fn client(id: &str) -> String {
     if id.is_empty() { "a client".to_owned() } else { format!("client {}", quoted(id)) }
 }
 
-/// Recognizes another protocol by the four bytes that were read as a frame size. Returns its name and advice.
+/// Recognizes a non-Kafka protocol from the four bytes that were read as a frame size. Returns the protocol's
+/// name and advice for the operator.
 fn detect_protocol(bytes: [u8; 4]) -> Option<(&'static str, &'static str)> {
     const TLS: &str = "set security.protocol=PLAINTEXT in the client";
     const HTTP: &str = "health checks and metrics are served on ottla.admin.listener";

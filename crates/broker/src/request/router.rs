@@ -47,8 +47,8 @@ pub(super) enum RouteError {
 
 /// Finds the row of a request frame.
 ///
-/// ApiVersions is routed even with an unsupported version: it gets UNSUPPORTED_VERSION in a version 0
-/// response (KIP-511).
+/// ApiVersions is routed even if its version is unsupported, so that the client gets UNSUPPORTED_VERSION in a
+/// version 0 response (KIP-511).
 pub(super) fn route(listener: &Listener, frame: Bytes) -> Result<Routed, RouteError> {
     let size = frame.len();
     let whole = frame.clone();

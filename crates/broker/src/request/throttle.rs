@@ -21,7 +21,7 @@ pub(super) struct Usage {
     pub(super) pause_until: Monotonic,
     /// When the last handler call or poll ended.
     pub(super) ended: Monotonic,
-    /// Until when the connection may defer reading: see [`Context::defer_read`].
+    /// The time until which the connection may leave its next request unread: see [`Context::defer_read`].
     pub(super) defer_read_until: Monotonic,
 }
 
@@ -114,7 +114,7 @@ impl Context<'_> {
         quotas.mutations(self.quota_entity(), strict, self.now.monotonic)
     }
 
-    /// Lets the connection defer reading a caught-up consumer's next Fetch until `until` or the waiter fires.
+    /// Lets the connection leave a caught-up consumer's next Fetch unread until `until` or a wake.
     pub(super) fn defer_read(&self, until: Monotonic) {
         self.usage.set(Usage { defer_read_until: until, ..self.usage.get() });
     }

@@ -14,11 +14,11 @@ use crate::request::context::RequestInfo;
 /// A producer counts as stuck if it sends no EndTxn within this time after AddOffsetsToTxn.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// Detects a stuck producer on one connection. It watches only the first transaction and those around a
-/// broker's fencing, so that an application with slow transactions is not disconnected repeatedly.
+/// Detects a stuck producer on one connection. Only the connection's first transaction and transactions soon
+/// after a broker was fenced are watched, so that a slow application is not disconnected repeatedly.
 #[derive(Default)]
 pub(super) struct TransactionWatch {
-    /// When the producer last got past AddOffsetsToTxn.
+    /// When the producer last completed a watched transaction by sending EndTxn after AddOffsetsToTxn.
     progressed_at: Option<Monotonic>,
     stuck_at: Option<Monotonic>,
     /// The transactional id of the watched producer.
@@ -44,7 +44,8 @@ impl TransactionWatch {
                 self.id = transactional_id(request, body);
             }
             ApiKey::EndTxn if is_librdkafka(software) => {
-                // EndTxn shows progress only after AddOffsetsToTxn, here or before a forced reconnect.
+                // Count EndTxn as progress only if AddOffsetsToTxn preceded it, either on this connection or
+                // on one that the broker closed to wake the producer.
                 let has_progressed = self.stuck_at.is_some()
                     || (self.progressed_at.is_none()
                         && components.disconnected.remove(&transactional_id(request, body)));
@@ -56,7 +57,7 @@ impl TransactionWatch {
         }
     }
 
-    /// Restarts the wait: the producer cannot proceed before it has this response.
+    /// Restarts the timeout when the AddOffsetsToTxn response is sent: the producer cannot proceed earlier.
     pub(super) fn on_response(&mut self, key: ApiKey, now: Monotonic) {
         if key == ApiKey::AddOffsetsToTxn {
             self.stuck_at = self.stuck_at.map(|at| at.max(now.plus(STUCK_AFTER)));
@@ -68,13 +69,13 @@ impl TransactionWatch {
         components.disconnected.insert(std::mem::take(&mut self.id));
     }
 
-    /// Returns when to close the connection, unless a request is in flight.
+    /// Returns when the producer counts as stuck; `None` if no transaction is being watched.
     pub(super) fn stuck_at(&self) -> Option<Monotonic> {
         self.stuck_at
     }
 }
 
-/// Reads the first field of AddOffsetsToTxn or EndTxn. Both are flexible from version 3.
+/// Reads the transactional id, the first field of AddOffsetsToTxn and EndTxn (a compact string from v3).
 fn transactional_id(request: &RequestInfo, body: Option<&Decoder>) -> String {
     let id =
         body.and_then(|body| body.clone().string(request.version >= 3, "TransactionalId").ok());

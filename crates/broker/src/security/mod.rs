@@ -98,7 +98,7 @@ impl Security {
         })
     }
 
-    /// Checks an operation against an image's ACLs. A denial has no reason if the ACLs are not loaded yet.
+    /// Checks an operation against the image's ACLs. `Err(None)` is a denial before the ACLs are loaded.
     pub(crate) fn authorize<'a>(
         &self,
         quorum: &MetadataQuorum,

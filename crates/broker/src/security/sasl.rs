@@ -19,8 +19,8 @@ const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginMod
 const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
                                keyTab=\"FILE\" principal=\"kafka/HOST@REALM\";";
 
-/// The callback handler class that accepts unsigned tokens. As in Kafka, a listener with neither a class nor
-/// a JWKS endpoint accepts them too.
+/// The callback handler class that accepts unsigned tokens. As in Kafka, a listener also accepts unsigned
+/// tokens if it sets neither a handler class nor a JWKS endpoint.
 const UNSECURED: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 
 /// The settings of a listener with SASL.
@@ -34,7 +34,7 @@ pub struct Sasl {
     /// The JWKS endpoint that serves the token signing keys.
     keys_url: Option<String>,
     keys: ArcSwap<Keys>,
-    /// Called for a token whose key is not in `keys`.
+    /// Called when a bearer token's signing key is not in `keys`.
     on_unknown_key: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// The login module of OAUTHBEARER.
     bearer_module: Option<Module>,
@@ -163,7 +163,7 @@ impl Sasl {
                 Mechanism::Plain => {
                     for (option, password) in modules.flat_map(Module::options) {
                         if let Some(user) = option.strip_prefix("user_") {
-                            // As in Kafka, the first module that has a user decides.
+                            // As in Kafka, if several modules define a user, the first password wins.
                             sasl.users.entry(user.to_owned()).or_insert_with(|| password.into());
                         }
                     }
@@ -231,8 +231,8 @@ impl Sasl {
         self.bearer_module.as_ref()
     }
 
-    /// Sets what to call when a rejected token names an unknown key. It runs on a network thread and must not
-    /// block. Only the first callback is kept.
+    /// Sets the callback for a token that is rejected and whose signing key is unknown. The callback runs on
+    /// a network thread and must not block. Later calls of this method have no effect.
     pub fn on_unknown_key(&self, callback: impl Fn() + Send + Sync + 'static) {
         let _ = self.on_unknown_key.set(Box::new(callback));
     }
@@ -257,7 +257,7 @@ impl fmt::Debug for Sasl {
     }
 }
 
-/// Resolves settings by precedence: mechanism prefix, listener prefix, no prefix.
+/// Looks up a setting with the mechanism prefix first, then with the listener prefix, then without a prefix.
 struct Settings<'a> {
     config: &'a BrokerConfig,
     listener: &'a str,

@@ -29,7 +29,7 @@ impl Handler for AddOffsetsToTxn {
         let partition = match group::shard_of(ctx, &request.group_id) {
             Ok(partition) => partition,
             Err(error) => {
-                // A producer looks for the group coordinator only after this request succeeds.
+                // Create the topic here: a producer sends FindCoordinator only after this request succeeds.
                 ctx.create_automatically(vec![OFFSETS_TOPIC.into()]);
                 return Reply::Now(error_response(error));
             }

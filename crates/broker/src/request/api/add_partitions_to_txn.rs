@@ -106,7 +106,8 @@ fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Vec<TopicPartition> {
     entries.collect()
 }
 
-/// Returns an error for every partition if any is unknown, or is internal or unauthorized for a client.
+/// Returns `None` if all partitions exist and, in a client's request, are authorized and not internal.
+/// Otherwise returns an error for each partition, with OPERATION_NOT_ATTEMPTED for the valid ones.
 fn validate_partitions(
     ctx: &Context<'_>,
     partitions: &[TopicPartition],

@@ -43,7 +43,6 @@ fn entities(request: &AlterClientQuotasRequest) -> Vec<Vec<EntityData>> {
     request.entries.iter().map(|entry| entry.entity.iter().map(part).collect()).collect()
 }
 
-/// Builds a response with the same error for every entity.
 fn error_response(
     entities: Vec<Vec<EntityData>>,
     error: ErrorCode,

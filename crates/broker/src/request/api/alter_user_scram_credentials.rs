@@ -39,14 +39,12 @@ impl Handler for AlterUserScramCredentials {
     }
 }
 
-/// Returns the distinct users that a request names.
 fn users(request: &AlterUserScramCredentialsRequest) -> BTreeSet<ByteString> {
     let deleted = request.deletions.iter().map(|deletion| deletion.name.clone());
     let upserted = request.upsertions.iter().map(|upsertion| upsertion.name.clone());
     deleted.chain(upserted).collect()
 }
 
-/// Builds a response with the same error for every user.
 fn error_response(
     users: BTreeSet<ByteString>,
     error: ErrorCode,

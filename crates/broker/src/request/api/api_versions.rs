@@ -28,8 +28,8 @@ impl Handler for ApiVersions {
     }
 }
 
-/// Builds the version 0 response to an unsupported version. It lists only ApiVersions, for the client's
-/// retry.
+/// Builds the version 0 response to a request with an unsupported version. The response lists only the
+/// supported versions of ApiVersions, so that the client can retry with one of them.
 pub(super) fn unsupported(row: &Row) -> ApiVersionsResponse {
     ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

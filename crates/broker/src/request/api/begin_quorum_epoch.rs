@@ -48,7 +48,7 @@ impl Handler for BeginQuorumEpoch {
 }
 
 /// Defines the helpers of BeginQuorumEpoch and EndQuorumEpoch, whose messages are distinct types with the
-/// same fields. The nested message types are those that the calling module imports.
+/// same fields. The calling module must import the nested message types, such as `PartitionData`.
 macro_rules! quorum_epoch_helpers {
     ($request:ident, $response:ident) => {
         /// Returns the request's only partition, which must be this cluster's metadata partition.

@@ -24,9 +24,9 @@ pub(super) type Key = (i8, ByteString);
 /// A resource with its local result; `None` if it is forwarded to the controller.
 pub(super) type Slot = (Key, Option<Result<(), ResourceError>>);
 
-/// The body of both AlterConfigs handlers, whose messages are distinct types with the same fields: splits
-/// the request, forwards the controller's part and merges the results. The caller imports its API's
-/// `AlterConfigsResourceResponse`.
+/// The body of the AlterConfigs and IncrementalAlterConfigs handlers, whose messages have the same fields. It
+/// handles some resources locally, forwards the rest to the controller and merges the results. The caller
+/// must import its API's `AlterConfigsResourceResponse`.
 macro_rules! alter {
     ($ctx:ident, $request:ident, $response:ident, $handle_locally:expr) => {{
         use ottla_protocol::ErrorCode;
@@ -87,8 +87,8 @@ pub(super) fn check_static_sasl<'a>(
     problem.map_or(Ok(()), |problem| Err((ErrorCode::InvalidRequest, Some(problem))))
 }
 
-/// Returns a slot for each resource of an alter request, and the resources to forward, both in request order.
-/// Resources that pass [`check_alterable`] go to `handle_locally`, which returns `None` to forward them.
+/// Returns a `Slot` for each resource of an alter request, and the resources to forward, in request order.
+/// `handle_locally` gets each resource that passes [`check_alterable`], and returns `None` to forward it.
 pub(super) fn split<R>(
     ctx: &Context<'_>,
     resources: Vec<R>,
@@ -144,7 +144,7 @@ pub(super) fn check(
         ConfigResource::GROUP => Resource::Group(name),
         _ => Resource::Cluster,
     };
-    // Kafka sends no message when altering a broker is denied, and never on a controller listener.
+    // As in Kafka, a denial has no error message on a controller listener or when a broker is being altered.
     let is_broker = matches!(kind, ConfigResource::BROKER | BROKER_LOGGER);
     let is_silent = ctx.connection.listener.kind == ListenerKind::Controller
         || (is_broker && operation == Operation::AlterConfigs);
@@ -152,7 +152,7 @@ pub(super) fn check(
     ctx.check(operation, resource).map_err(|error| (error, message))
 }
 
-/// Checks that a resource appears once, is authorized and, if it is a broker's, belongs to this broker.
+/// Checks that a resource appears only once and is authorized. A broker resource must name this broker.
 fn check_alterable(
     ctx: &Context<'_>,
     counts: &BTreeMap<Key, usize>,
@@ -167,7 +167,7 @@ fn check_alterable(
     if *kind != BROKER_LOGGER || ctx.request.row.key == ApiKey::IncrementalAlterConfigs {
         check(ctx, Operation::AlterConfigs, *kind, name)?;
     }
-    // A broker validates its own settings against its file, so the controller skips this check.
+    // A controller accepts any broker id: each broker validates its own settings against its config file.
     let is_controller = ctx.connection.listener.kind == ListenerKind::Controller;
     match *kind {
         BROKER_LOGGER => is_this_broker(ctx, name),

@@ -35,7 +35,6 @@ impl Handler for CreateAcls {
     }
 }
 
-/// Builds a response with the same error for every ACL.
 fn error_response(count: usize, error: ErrorCode, message: &'static str) -> CreateAclsResponse {
     let result = AclCreationResult {
         error_code: error.code(),

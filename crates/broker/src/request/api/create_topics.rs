@@ -20,7 +20,7 @@ impl Handler for CreateTopics {
     const RULE: Rule = Rule::EachTopic(Operation::Create);
 
     fn handle(ctx: &Context<'_>, mut request: CreateTopicsRequest) -> Reply<CreateTopicsResponse> {
-        // As in Kafka, the broker defaults (KIP-464) apply even to versions below 4.
+        // As in Kafka, every version accepts -1 for the default partition and replica counts (KIP-464).
         let mut denied = Vec::new();
         if !ctx.authorize_quietly(Operation::Create, Resource::Cluster) {
             request.topics.retain(|topic| {

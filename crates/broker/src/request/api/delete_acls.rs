@@ -42,7 +42,6 @@ impl Handler for DeleteAcls {
     }
 }
 
-/// Builds a response with the same error for every filter.
 fn error_response(count: usize, error: ErrorCode, message: &'static str) -> DeleteAclsResponse {
     let result = DeleteAclsFilterResult {
         error_code: error.code(),

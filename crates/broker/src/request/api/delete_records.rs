@@ -1,4 +1,4 @@
-//! DeleteRecords (KIP-107): moves the log start offset forward, and responds once every live replica has.
+//! DeleteRecords (KIP-107): advances the log start offset, and responds once all live replicas have advanced.
 
 use std::sync::Arc;
 

@@ -65,8 +65,8 @@ fn failed(name: Option<ByteString>, topic_id: Uuid, error: ErrorCode) -> Deletab
     }
 }
 
-/// Authorizes a topic's deletion. Only a client that may describe a topic learns its name or whether the name
-/// exists. Any client learns that an id does not exist.
+/// Authorizes a topic's deletion. Without Describe on a topic, a client learns neither the name behind an id
+/// nor whether a name exists. An unknown id is reported to any client.
 fn check(
     ctx: &Context<'_>,
     name: Option<&ByteString>,

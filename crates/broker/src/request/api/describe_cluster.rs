@@ -42,7 +42,7 @@ impl Handler for DescribeCluster {
         {
             return Reply::Now(error_with_message(error, Some(message)));
         }
-        // A broker reports itself as the controller, since it forwards. A controller reports the active one.
+        // A broker names itself as controller, since it forwards requests; a controller names the active one.
         let (controller, nodes) = match is_controller {
             true => (raft::leader(ctx).id, controllers(ctx)),
             false => (ctx.cache.node_id(), brokers(ctx, request.include_fenced_brokers)),

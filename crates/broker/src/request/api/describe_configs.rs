@@ -25,9 +25,9 @@ use crate::request::context::Context;
 
 /// Once a response has this many bytes, further resources get INVALID_REQUEST.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
-/// The corresponding limit on a response's memory, in which shared entries count once.
+/// Once a response holds this much memory, further resources get INVALID_REQUEST. Shared entries count once.
 const MEMORY_BYTES_MAX: usize = 48 << 20;
-/// Describing a resource costs about as much as this many items of other APIs.
+/// The admission cost of describing one resource, in items (array elements of a typical request).
 const RESOURCE_COST: usize = 200;
 /// The first version with compact lengths and tagged fields.
 const FLEXIBLE_FROM: i16 = 4;
@@ -170,7 +170,7 @@ impl<'a> Builder<'a> {
         let entries: Vec<_> =
             entries.into_iter().map(|entry| value(entry, synonyms, docs)).collect();
         let encoded = self.encode_entries(&entries)?;
-        // Charge a minimum: computing the entries takes time even if the requested keys match none.
+        // Count at least 1 KiB: computing the entries takes time even if none matches the requested keys.
         self.memory += encoded.len().max(1024);
         self.shared.insert(entries_key, encoded.clone());
         Ok(encoded)
@@ -192,7 +192,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Authorizes and validates a resource.
+/// Authorizes and validates a resource, and returns the key under which its encoded entries are shared.
 fn entries_key<'a>(
     ctx: &'a Context<'_>,
     resource: &'a DescribeConfigsResource,

@@ -42,8 +42,8 @@ impl Handler for DescribeGroups {
     }
 }
 
-/// Submits one command per shard for the distinct authorized groups. The others get
-/// GROUP_AUTHORIZATION_FAILED. Without `__consumer_offsets`, every group gets an error.
+/// Submits one command per coordinator shard, with that shard's groups and without duplicates. Denied groups
+/// get GROUP_AUTHORIZATION_FAILED. If `__consumer_offsets` does not exist, the rest get NOT_COORDINATOR.
 pub(super) fn submit_allowed(
     ctx: &Context<'_>,
     mut groups: Vec<ByteString>,

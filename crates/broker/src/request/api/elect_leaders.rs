@@ -36,7 +36,6 @@ impl Handler for ElectLeaders {
     }
 }
 
-/// Builds a response with the same error for every partition.
 fn error_response(
     version: i16,
     requested: &[TopicPartitions],

@@ -1,8 +1,8 @@
 //! Envelope (KIP-590): a broker forwards a client's request to the controller, with the client's principal
 //! and address.
 //!
-//! Ottla brokers also accept Envelopes from brokers that serve the console. Those carry a console user's
-//! request, or a query of the console itself, which starts with [`QUESTION`] instead of an API key.
+//! Broker listeners also accept an Envelope from a broker that serves the web console. It carries either a
+//! console user's Kafka request or a console query, which starts with [`QUESTION`] instead of an API key.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Handler for Envelope {
             }));
         }
         match unwrap_request(ctx, request) {
-            // The forwarding broker rediscovers the active controller only on an Envelope-level error.
+            // Fail the Envelope itself: only then does the forwarding broker look for the active controller.
             Ok(_) if !is_from_console(ctx) && !ctx.quorum.is_leading() => {
                 Reply::Now(error_response(ErrorCode::NotController))
             }
@@ -66,7 +66,7 @@ impl Handler for Envelope {
     }
 }
 
-/// Whether the Envelope comes from another broker's console, which is the case on a broker listener.
+/// Whether the Envelope comes from another broker's console. Every Envelope on a broker listener does.
 fn is_from_console(ctx: &Context<'_>) -> bool {
     ctx.connection.listener.kind == ListenerKind::Broker
 }
@@ -89,7 +89,8 @@ fn unwrap_request(
         tracing::debug!("rejected a forwarded request: {error}");
         ErrorCode::InvalidRequest
     })?;
-    // The console's broker sends controller requests to the controller itself.
+    // A controller accepts only forwarded APIs. A broker rejects inter-node APIs and forwarded APIs, which
+    // the console's broker sends directly to the controller.
     let is_allowed = match is_from_console(ctx) {
         true => !request.row.forwarded && request.row.throttle != Throttle::Exempt,
         false => request.row.forwarded,
@@ -170,7 +171,7 @@ impl Wait<EnvelopeResponse> for InnerWait {
     }
 }
 
-/// Wraps a response without its size prefix. Log slices, which the console fetches, are copied into it.
+/// Wraps a response, minus its size prefix, in an EnvelopeResponse. Log slices are read into memory.
 fn wrap_response(response: Response) -> EnvelopeResponse {
     let mut data = BytesMut::new();
     for part in response.parts {

@@ -30,22 +30,23 @@ use crate::clients::fetch_sessions::{
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 
-/// A response uses at most the open file limit divided by this, and at least one file. The remaining
-/// partitions are served by the next fetch.
+/// One response may keep `open file limit / OPEN_FILES_DIVISOR` segment files open, but at least one. The
+/// remaining partitions are served by the next fetch.
 const OPEN_FILES_DIVISOR: usize = 8;
 
 /// The maximum length of a topic name. Sessions do not cache longer names.
 const TOPIC_NAME_MAX: usize = 249;
 
-/// The fetch size per partition for a stalled follower in the ISR: the default of `replica.fetch.max.bytes`.
+/// The bytes per partition sent to an ISR follower that reports it cannot store records (a stalled follower).
+/// Equals the default of `replica.fetch.max.bytes`.
 const STALLED_IN_SYNC_BYTES: u32 = 1 << 20;
 
-/// If a consumer gets records this soon after its request, its connection is not read for this long, or until
-/// new records arrive. The connection then wakes only once, with the next request already received.
+/// How long a caught-up consumer's next Fetch stays unread, unless new records arrive first. This saves one
+/// wake-up of the connection. It applies only if the previous Fetch returned records within this time.
 const READ_DEFERRAL: Duration = Duration::from_millis(2);
 
-/// After this many loads per partition, a request falls back to blocking reads: the loaded data is evidently
-/// being evicted from the page cache.
+/// After this many background loads from disk per partition, a request uses blocking reads: the page cache is
+/// evidently evicting the data before the request can read it.
 const COLD_LOADS_MAX: usize = 20;
 
 pub(super) struct Fetch;
@@ -82,7 +83,7 @@ impl Handler for Fetch {
         let bytes_max = request.max_bytes.max(0).min(ctx.cache.config().get(keys::FETCH_MAX_BYTES));
         let mut bytes_max = u32::try_from(bytes_max).unwrap_or(0);
         if follower.is_none() {
-            // A larger response would exceed the quota however long the client waits.
+            // Cap the size: a larger response would exceed the quota no matter how long the client waits.
             bytes_max = bytes_max.min(ctx.fetch_bytes_max());
         }
         let wait_ms = match follower {
@@ -191,7 +192,7 @@ fn open_session(
         session.partitions.len() > before
     };
     if !may_be_cached || (has_grown && !sessions.is_within_limit(ctx.now.monotonic)) {
-        // The client continues with full requests.
+        // Drop the session if a topic name is too long or the cache is full. The client sends a full fetch.
         sessions.remove(id);
         return Err(ErrorCode::FetchSessionIdNotFound);
     }
@@ -218,7 +219,7 @@ fn remove_forgotten(session: &mut Session, request: &FetchRequest) {
 fn requested(ctx: &Context<'_>, request: &FetchRequest) -> Requested {
     let mut requested = Vec::with_capacity(request.topics.iter().map(|t| t.partitions.len()).sum());
     for topic in &request.topics {
-        // Copied: a session outlives the frame that the name is a slice of.
+        // Copy the name: it points into the request's buffer, which the session would keep allocated.
         let name = ByteString::from(topic.topic.to_string());
         let known = ctx.image.topic_by_id(topic.topic_id);
         for p in &topic.partitions {
@@ -242,7 +243,8 @@ fn requested(ctx: &Context<'_>, request: &FetchRequest) -> Requested {
 }
 
 impl SessionUse {
-    /// Resolves the partitions to local replicas, in read order.
+    /// Resolves the partitions to local replicas, in read order. `may_follow` says whether a follower has
+    /// ClusterAction; it is `None` for a consumer, which needs Read on each topic.
     fn targets(&self, ctx: &Context<'_>, by_id: bool, may_follow: Option<bool>) -> Vec<Target> {
         let may_read = |topic: &str| match may_follow {
             Some(may) => may,
@@ -308,8 +310,8 @@ struct Target {
     found: Result<Arc<Partition>, ErrorCode>,
     want: FetchWant,
     reported: Told,
-    /// Whether the follower may join the ISR; `None` until its fetch is recorded. The epoch check and the
-    /// recording run once per request, however often it is polled.
+    /// Whether the follower is outside the ISR; `None` until its fetch is recorded. Once this is set, later
+    /// polls of the request neither record the fetch nor check for divergence again.
     may_join: Cell<Option<bool>>,
 }
 
@@ -325,7 +327,7 @@ struct ReadPass {
 
 enum Fetched {
     Data(ReadOutcome),
-    /// The client's log diverges; holds the end offset of its last fetched epoch (KIP-595).
+    /// The client's log diverges. Holds the local end offset of the client's last fetched epoch (KIP-595).
     Diverging(ReadOutcome, EpochEndOffset),
     /// The consumer should fetch from this follower instead (KIP-392).
     Redirect(ReadOutcome, BrokerId),
@@ -336,18 +338,18 @@ impl ReadPass {
         self.urgent || self.results.is_empty() || (self.bytes >= bytes_min && !self.is_cold())
     }
 
-    /// Whether all available records must first be loaded from disk. The request waits for that load
-    /// regardless of `max_wait_ms`.
+    /// Whether records exist but none is in the page cache. The request then waits until they are loaded from
+    /// disk, even beyond `max_wait_ms`.
     fn is_cold(&self) -> bool {
         self.cold > 0 && self.bytes == 0 && !self.urgent
     }
 }
 
-/// Delays a follower's response although records may be available, to send several appends at once.
+/// A short delay of a follower's response, even if records are available, to send several appends at once.
 #[derive(Clone, Copy)]
 enum Linger {
     No,
-    /// The delay starts at the first poll and ends at this time at the latest.
+    /// The request has not been polled yet. The delay will end at this time at the latest.
     Pending(Monotonic),
     Until(Monotonic),
 }
@@ -358,7 +360,8 @@ struct FetchWait {
     isolation: Isolation,
     /// The follower's id and broker epoch; `None` for a consumer.
     follower: Option<(BrokerId, i64)>,
-    /// Whether the replication quota is exceeded: out-of-sync followers get no data of throttled partitions.
+    /// Whether the leader's replication quota is exceeded. Throttled partitions then return no records to a
+    /// follower outside the ISR.
     throttles: bool,
     /// The consumer's rack, if it should be redirected to a follower there.
     rack: Option<ByteString>,
@@ -453,7 +456,7 @@ impl FetchWait {
                             ctx.env.submit(job);
                         }
                     }
-                    // DeleteRecords waits until the followers know the new log start offset.
+                    // Send followers a new log start offset at once: DeleteRecords waits for them.
                     pass.urgent |= self.follower.is_some()
                         && (0..outcome.offsets.log_start.0).contains(&target.reported.log_start);
                     let len = outcome.slice.as_ref().map_or(0, |slice| slice.len);
@@ -591,8 +594,8 @@ impl FetchWait {
         response
     }
 
-    /// Whether the consumer is tailing the log, so that its next fetch would wait. If so, the request's
-    /// waiter is registered for new records.
+    /// Whether the consumer got records promptly and has reached the end of every partition, so that its next
+    /// fetch would wait. If so, the request's waiter is registered for new records.
     fn is_tailing(&self, ctx: &Context<'_>, pass: &ReadPass) -> bool {
         let is_frequent = pass.bytes > 0 && ctx.now.monotonic.since(self.started) < READ_DEFERRAL;
         if !is_frequent || pass.urgent || pass.cold > 0 {
@@ -610,8 +613,8 @@ impl FetchWait {
         })
     }
 
-    /// Builds an empty response, so the client repeats its fetch (KIP-219). A session that this request
-    /// created is removed, since the client does not know its id.
+    /// Builds the empty response for a throttled consumer, which then repeats its fetch (KIP-219). Removes
+    /// the session if this request created it, since the client never learns the session's id.
     fn throttled(&self, ctx: &Context<'_>) -> FetchResponse {
         let session_id = match &self.session {
             SessionUse::Incremental(id, _) => *id,
@@ -642,7 +645,7 @@ impl FetchWait {
     }
 }
 
-/// Records that a follower has all records before its fetch offset. Returns whether it may join the ISR.
+/// Records that a follower has all records before its fetch offset. Returns whether it is outside the ISR.
 fn record_follower_fetch(
     ctx: &Context<'_>,
     (follower, broker_epoch): (BrokerId, i64),
@@ -652,7 +655,7 @@ fn record_follower_fetch(
     let id = (partition.name.topic_id, partition.name.index);
     let registered = ctx.image.broker(follower).map_or(-1, |broker| broker.epoch);
     if (0..registered).contains(&broker_epoch) {
-        // A delayed fetch with a stale broker epoch does not describe the current log (KIP-903).
+        // Reject a fetch from before the follower's restart: its log may have lost records since (KIP-903).
         return Err(PartitionError::NotLeader);
     }
     let fetch = FollowerFetch {
@@ -665,7 +668,7 @@ fn record_follower_fetch(
     let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
     let may_join =
         partition.record_follower_fetch(follower, fetch, leader_epoch, is_stalled, ctx.now)?;
-    // A healthy follower outside the ISR may join it; a stalled one inside may have to leave.
+    // Update the ISR if the follower is healthy but outside it, or is inside it but cannot store records.
     if may_join != is_stalled {
         ctx.replicas.maybe_update_isr(id, ctx.now);
     }

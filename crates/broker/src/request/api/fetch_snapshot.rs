@@ -59,7 +59,7 @@ fn read(
     ctx.quorum.read_snapshot(epoch, id, (partition.position, bytes_max))
 }
 
-/// Reports errors at the partition level, although Kafka 4.4.0 fails to encode them there.
+/// Builds the response, with any error in the partition's entry. Kafka 4.4.0 fails to encode errors there.
 fn build_response(
     ctx: &Context<'_>,
     topic: &request::TopicSnapshot,

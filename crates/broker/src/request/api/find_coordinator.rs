@@ -87,7 +87,7 @@ fn is_share_key(key: &str) -> bool {
     CoordinatorKind::Share.partition(key, 1).is_ok()
 }
 
-/// The error message for versions before 4, which always have one: "NONE" on success.
+/// Returns the error message for versions before 4. These always have a message, which is "NONE" on success.
 fn legacy_message(found: &Coordinator) -> ByteString {
     match &found.error_message {
         Some(message) if !message.is_empty() => message.clone(),

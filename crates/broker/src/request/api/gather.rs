@@ -25,7 +25,7 @@ pub(super) fn gather_with<A: Send + 'static, R: Send + 'static>(
 ) -> Reply<R> {
     let mut slots: Vec<_> = promises.into_iter().map(|promise| (promise, None)).collect();
     let mut finish = Some(finish);
-    // The coordinator completes every command, and applies its own timeouts.
+    // Wait without a deadline: the coordinator completes every command, and applies its own timeouts.
     let wait = wait_until(Monotonic::NEVER, move |ctx, _expired| {
         for (promise, result) in &mut slots {
             if result.is_none() {
@@ -66,7 +66,7 @@ impl<R: Send> Wait<R> for Chain<R> {
             match first.poll(ctx, expired)? {
                 Reply::Now(response) => return Some(response),
                 Reply::Wait(second) => *self = Self::Second(second),
-                // Every API that waits in several steps sends a response.
+                // Not reached: no handler that uses `gather_then` returns these replies.
                 Reply::Silent | Reply::Close(_) => return None,
             }
         }

@@ -12,7 +12,7 @@ use super::{Operation, Reply};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::request::context::Context;
 
-/// The partition of `__consumer_offsets` that owns a group.
+/// Returns the group's coordinator shard: the `__consumer_offsets` partition that owns the group.
 ///
 /// # Errors
 /// NOT_COORDINATOR if the topic does not exist; the client then sends FindCoordinator, which creates it.

@@ -7,7 +7,8 @@ use super::{Row, Throttle};
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
 
-/// The default limit on a request's items: twice the partitions of the largest cluster that is tested.
+/// The default limit on a request's items, which are its array elements at all nesting levels. It is twice
+/// the partition count of the largest cluster that is tested.
 pub(super) const ITEMS_MAX: usize = 200_000;
 
 /// The item limit for inter-node requests on a controller listener, which may list every replica.
@@ -16,21 +17,21 @@ const CONTROL_PLANE_ITEMS_MAX: usize = 2_000_000;
 /// The maximum size of a client request other than Produce.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 
-/// The limit on items times the longest string: handlers copy a name into each item's record or error
-/// message.
+/// The limit on a request's item count multiplied by the length of its longest string. It bounds the memory
+/// of handlers that copy a name into a record or an error message for each item.
 pub(super) const EXPANDED_BYTES_MAX: usize = 64 << 20;
 
-/// A request of up to this cost takes a few milliseconds, and runs on its network thread.
+/// The highest cost, in items, at which a request runs on its network thread. That takes a few milliseconds.
 const INLINE_COST_MAX: usize = 10_000;
 
-/// The inline cost limit for Produce, Fetch and inter-broker requests, which must not queue behind admin
-/// work.
+/// Replaces `INLINE_COST_MAX` for Produce, Fetch and inter-broker requests. It is higher because they must
+/// not queue behind admin requests.
 const DATA_PATH_INLINE_COST_MAX: usize = 50_000;
 
 /// The number of request bytes that cost as much as one item.
 const BYTES_PER_ITEM: usize = 100;
 
-/// The cost of a request whose response grows with state that is not cheap to count.
+/// The cost of a request whose response size is hard to estimate. Such a request always counts as expensive.
 pub(super) const UNKNOWN_COST: usize = usize::MAX;
 
 /// Why a request is rejected before it reaches its handler.
@@ -68,11 +69,11 @@ pub(super) fn decode<R: Request>(
     Ok((decoded.map_err(Rejection::Malformed)?, cost))
 }
 
-/// Whether a request of this cost has to pass [`crate::request::admission`].
+/// Whether a request of this cost must wait in the admission queue: see [`crate::request::admission`].
 pub(super) fn is_expensive(ctx: &Context<'_>, cost: usize) -> bool {
     let max =
         if is_data_path(ctx.request.row) { DATA_PATH_INLINE_COST_MAX } else { INLINE_COST_MAX };
-    // The request inside an Envelope passes admission by itself, and would wait for the Envelope's slot.
+    // Never queue an Envelope: the request inside it is queued too, and would wait for the Envelope's slot.
     cost > max && !is_control_plane(ctx) && ctx.request.row.key != ApiKey::Envelope
 }
 

@@ -34,7 +34,7 @@ impl Handler for ListGroups {
                     Some(ErrorCode::None) => all.groups.extend(part.groups),
                     // The shard was unloaded meanwhile; its new coordinator lists its groups.
                     Some(ErrorCode::NotCoordinator) => {}
-                    // Fail, or the client would take a list without the loading shard as complete.
+                    // Fail the request, or the client would not know that this shard's groups are missing.
                     _ => return part,
                 }
             }

@@ -28,13 +28,13 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6; // v11, KIP-1023
 
 /// The replica id that consumers send; brokers send their own id.
 const CONSUMER: i32 = -1;
-/// The debugging replica id, for which followers respond too.
+/// The replica id of debugging tools. Followers serve such requests too, not only the leader.
 const DEBUGGING_REPLICA: i32 = -2;
 
 const NOT_FOUND: Found = (Offset::NONE, Timestamp::NONE, LeaderEpoch::NONE);
 
-/// After this many loads from disk, a request falls back to blocking reads: the loaded data is evidently
-/// being evicted from the page cache.
+/// After this many background loads from disk, a request uses blocking reads: the page cache is evidently
+/// evicting the data before the request can read it.
 const COLD_LOADS_MAX: u32 = 1000;
 
 pub(super) struct ListOffsets;

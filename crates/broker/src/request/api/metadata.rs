@@ -24,10 +24,11 @@ use crate::request::context::Context;
 /// The first version that may request a topic by id, with a null name.
 const BY_ID: i16 = 12;
 
-/// The time within which connections to a broker break after its process dies.
+/// How long a librdkafka refresh is delayed, so that this node can notice a broker's death. Connections to a
+/// dead process break within this time.
 const GRACE_PERIOD: Duration = Duration::from_millis(10);
 
-/// The initial requests of a connection, which skip the grace period: ApiVersions, brokers and topics.
+/// The number of a connection's initial requests (ApiVersions, two Metadata) that skip `GRACE_PERIOD`.
 const FIRST_REQUESTS: u64 = 3;
 
 pub(super) struct Metadata;
@@ -45,13 +46,13 @@ impl Handler for Metadata {
             Some(name) if topic.topic_id.is_zero() => ctx.image.topic(name),
             _ => ctx.image.topic_by_id(topic.topic_id),
         };
-        // A request with more topics is expensive by its item count alone.
+        // Count only the first 10,000 topics: a longer list already makes the request expensive.
         requested.iter().take(10_000).filter_map(find).map(TopicImage::partition_count).sum()
     }
 
-    /// Delays the response while a leader change is likely: a client that lost a leader refreshes at once,
-    /// but backs off for a second if it gets the same leader. A client may notice the loss before this node
-    /// does, so repeated requests of librdkafka, which backs off longest, are always delayed briefly.
+    /// Delays the response while a leader change is likely. A client that loses its leader refreshes metadata
+    /// at once, but backs off for a second if the leader is unchanged. librdkafka backs off longest and may
+    /// notice the failure before this node does, so its refreshes always wait for `GRACE_PERIOD`.
     fn handle(ctx: &Context<'_>, request: MetadataRequest) -> Reply<MetadataResponse> {
         let now = ctx.now.monotonic;
         let is_refresh = ctx.connection.trail.requests() > FIRST_REQUESTS
@@ -71,7 +72,7 @@ impl Handler for Metadata {
 struct LeaderChangeWait {
     request: MetadataRequest,
     until: Monotonic,
-    /// Whether a broker is already suspected. If not, the request waits in case one becomes so.
+    /// Whether this node suspects a broker failure. If not, the request only waits for `GRACE_PERIOD`.
     is_suspected: bool,
 }
 
@@ -141,7 +142,7 @@ fn build_response(ctx: &Context<'_>, request: MetadataRequest) -> MetadataRespon
     response
 }
 
-/// The error response for a topic without a name or id, or requested by id before version 12.
+/// Returns an error response if a topic has neither name nor id, or is requested by id before version 12.
 fn validate(ctx: &Context<'_>, requested: &[MetadataRequestTopic]) -> Option<MetadataResponse> {
     let by_id_too_early = |t: &MetadataRequestTopic| {
         ctx.version() < BY_ID && (t.name.is_none() || !t.topic_id.is_zero())
@@ -261,7 +262,7 @@ pub(super) fn leader_error(ctx: &Context<'_>, partition: &PartitionImage) -> Err
     }
 }
 
-/// Converts broker ids to their wire type.
+/// Converts broker ids to the `i32` values of a response.
 pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| id.0).collect()
 }

@@ -135,14 +135,14 @@ pub trait Handler: 'static {
     /// checked before this call; the handler must enforce every other rule itself.
     fn handle(ctx: &Context<'_>, request: Self::Request) -> Reply<ResponseOf<Self>>;
 
-    /// Estimates the items in the response, for APIs where they can far exceed those of the request. An
-    /// expensive request waits for admission and runs off the network threads.
+    /// Estimates the number of array elements in the response, for APIs whose response can be far larger than
+    /// the request. A request with a high cost waits for admission and does not run on a network thread.
     fn cost(_ctx: &Context<'_>, _request: &Self::Request) -> usize {
         Self::COST
     }
 
-    /// Builds the response to a request that the cluster rule denies; `None` closes the connection. APIs
-    /// without a top-level error code override it.
+    /// Builds the response for a client that lacks the cluster permission in `RULE`; `None` closes the
+    /// connection. APIs without a top-level error code override this method.
     fn refused(
         _ctx: &Context<'_>,
         _request: &Self::Request,
@@ -186,19 +186,19 @@ impl<R> Reply<R> {
 /// A parked request, like a delayed operation in Kafka's purgatory.
 pub trait Wait<R>: Send {
     /// Registers `ctx.waiter` with everything that may complete the request, then returns the response if it
-    /// is complete. Called on parking, after each wake, and at the deadline, when `expired` is true and a
-    /// response is required.
+    /// is ready. Called when the request is parked, after each wake, and at the deadline. At the deadline,
+    /// `expired` is true and a response is required.
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<R>;
 
     /// Returns the request's timeout, or the time of its next step. Read again after each poll.
     fn deadline(&self) -> Monotonic;
 
-    /// Whether the request has yet to take effect, so that not even a pipelined request may start behind it.
+    /// Whether all later requests, even pipelined ones, must wait because this one has not taken effect yet.
     fn holds_others(&self) -> bool {
         false
     }
 
-    /// Converts the response from [`Wait::poll`] into a reply. By default it is sent.
+    /// Converts the response from [`Wait::poll`] into a reply. The default sends the response.
     fn reply(&self, response: R) -> Reply<R> {
         Reply::Now(response)
     }
@@ -278,7 +278,7 @@ pub struct Row {
     pub advertised_min: i16,
     /// The authorization rule.
     pub rule: Rule,
-    /// Whether a request may start behind parked requests that are also pipelined.
+    /// Whether a request may start while earlier requests of pipelined APIs are still parked.
     pub pipelined: bool,
     /// The client quotas that apply.
     pub throttle: Throttle,
@@ -286,7 +286,7 @@ pub struct Row {
     pub forwarded: bool,
     /// The maximum number of array elements in one request.
     pub(super) items_max: usize,
-    /// Encodes a response with only an error code; `None` if the API has no top-level one.
+    /// Encodes a response with only an error code; `None` if the API has no top-level error code.
     pub(super) error_response: fn(&Context<'_>, ErrorCode) -> Option<Response>,
     /// Decodes, handles and encodes one request.
     pub(super) run: Run,
@@ -350,7 +350,7 @@ impl Row {
         self.is_advertised_on(kind) || (kind, self.key) == (ListenerKind::Broker, ApiKey::Envelope)
     }
 
-    /// Whether ApiVersions lists the API on such listeners, as the request's schema specifies.
+    /// Whether ApiVersions lists the API on listeners of this kind, as the request's schema specifies.
     pub(super) fn is_advertised_on(&self, kind: ListenerKind) -> bool {
         match kind {
             ListenerKind::Broker => self.key.on_broker(),
@@ -381,7 +381,7 @@ impl Row {
 
 /// Every supported API, sorted by key.
 pub static TABLE: &[Row] = &[
-    // Advertised from version 0 although 3 is the lowest: librdkafka before 2.10 fails otherwise.
+    // Advertise version 0, although only 3 and later are accepted: librdkafka before 2.10 fails otherwise.
     Row::of::<produce::Produce>().pipelined().advertised_from(0).throttled(Throttle::Produce),
     Row::of::<fetch::Fetch>().throttled(Throttle::Fetch),
     Row::of::<list_offsets::ListOffsets>(),
@@ -549,7 +549,7 @@ fn run<R: Request + 'static>(
     if !limits::is_expensive(ctx, items.max(cost(ctx, &request))) {
         return Ok(handle(ctx, request));
     }
-    // Queue only the frame: it is charged to the request budget and is far smaller than the decoded request.
+    // Queue the frame and decode it again later: it is smaller, and counts against the request memory budget.
     Ok(ctx.admission.defer(move |ctx| match R::decode(&mut body, ctx.version()) {
         Ok(request) => handle(ctx, request),
         Err(error) => ErasedReply::Close(error.to_string()),
@@ -597,7 +597,7 @@ fn encode_error<R: Message>(ctx: &Context<'_>, error: ErrorCode) -> Option<Respo
     response.fail(error.code(), Some(NOT_AUTHORIZED)).then(|| encode(ctx, &response).ok())?
 }
 
-/// Responds to an ApiVersions request with an unsupported version. No other API responds to one.
+/// Responds to an ApiVersions request with an unsupported version. Other APIs close the connection instead.
 pub(super) fn unsupported_version(ctx: &Context<'_>) -> ErasedReply {
     let response = api_versions::unsupported(ctx.request.row);
     encode(ctx, &response).map_or_else(ErasedReply::Close, ErasedReply::Ready)

@@ -78,8 +78,8 @@ fn merge_topics(
     topics
 }
 
-/// Resolves a topic and checks Read on it. The error applies to a missing or denied topic, or to a missing
-/// partition.
+/// Looks up a topic and checks Read on it. Returns `None` and the error if the topic is unknown or denied.
+/// Otherwise returns the topic and the error to use for partitions that it does not have.
 pub(super) fn readable<'a>(
     ctx: &'a Context<'_>,
     by_id: bool,

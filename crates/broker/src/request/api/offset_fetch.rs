@@ -65,7 +65,7 @@ impl Handler for OffsetFetch {
         group::gather_with(ctx, promises, move |ctx, responses| {
             let groups = responses.into_iter().zip(unknown).filter_map(|(response, unknown)| {
                 let Response::OffsetFetch(mut group) = response else { return None };
-                // Filters a request for all topics by ACL; named topics were checked earlier.
+                // In a request for all topics, hide the denied ones. Named topics were checked earlier.
                 let visible = |topic: &str| {
                     ctx.authorize_quietly(Operation::Describe, Resource::Topic(topic))
                 };
@@ -85,7 +85,8 @@ impl Handler for OffsetFetch {
     }
 }
 
-/// Removes repeated partitions and repeated all-topics requests: each offset has up to 4 KiB of metadata.
+/// Removes repeated partitions, and repeated requests for all of a group's topics. Repeats would inflate the
+/// response, because each offset has up to 4 KiB of metadata.
 fn remove_duplicates(groups: &mut Vec<OffsetFetchRequestGroup>) {
     let (mut whole, mut named) = (BTreeSet::new(), BTreeMap::<_, BTreeSet<i32>>::new());
     groups.retain_mut(|group| {

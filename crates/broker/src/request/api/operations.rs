@@ -1,5 +1,5 @@
-//! The authorized operations bit sets (KIP-430): the operations that apply to a resource and that the client
-//! may perform.
+//! Computes the `authorized_operations` fields (KIP-430): bit sets of the operations that the client may
+//! perform on a resource.
 
 use ottla_security::Resource;
 

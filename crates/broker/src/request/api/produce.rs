@@ -58,8 +58,9 @@ impl Handler for Produce {
             return reject_all(request, error);
         }
         let acks = request.acks;
-        // A request that can block later ones flushes the burst and runs alone: a verification holds them
-        // back, a rejection with acks=0 closes the connection, and a request quota pauses it.
+        // Keep a request out of the burst if it can block later requests, and append the burst's batches
+        // first. Transaction verification delays later requests, a rejection with acks=0 closes the
+        // connection, and a request quota pauses the connection.
         let mut burst = ctx.burst;
         let runs_alone =
             || transactional.is_some() || acks == 0 || ctx.quotas.is_set(Quota::Request);
@@ -78,7 +79,7 @@ impl Handler for Produce {
             },
         };
         let mut wait = Appending { acks, step };
-        // A request that needs an acknowledgement is parked without a check: it is rarely ready this early.
+        // Park at once if an append awaits acknowledgement: checking this early would rarely succeed.
         match wait.step.try_respond(ctx) {
             Some(response) => wait.reply(response),
             None => Reply::wait(wait),
@@ -126,7 +127,7 @@ impl InBurst {
         Self { request, burst: Arc::clone(burst), parts }
     }
 
-    /// Appends the burst, unless an earlier request already did.
+    /// Appends the burst's batches, unless an earlier request did, and collects this request's results.
     fn append(&mut self, ctx: &Context<'_>) -> Step {
         let mut burst = self.burst.lock();
         burst.append(ctx.logs, ctx.now);
@@ -161,8 +162,8 @@ impl Step {
             let partition_responses =
                 entries.map(|entry| parts.record(ctx, &entry, part(&entry))).collect();
             responses.push(TopicProduceResponse {
-                // Copied, so that waiting does not pin the frame: follower fetches may need its memory
-                // budget.
+                // Copy the name: it points into the request's buffer, which would stay allocated during the
+                // wait. Follower fetches may need that memory budget.
                 name: ByteString::from(&*topic.name),
                 topic_id: topic.topic_id,
                 partition_responses,
@@ -265,14 +266,14 @@ pub(super) fn partition_error(index: i32, error: ErrorCode) -> PartitionProduceR
     }
 }
 
-/// An append that waits until everything below `end` is committed (`acks=all`) or stored by the leader
-/// (`acks=1`).
+/// An append that awaits its acknowledgement: all records below `end` must be committed (`acks=all`) or
+/// stored by the leader (`acks=1`).
 struct Pending {
     partition: Arc<Partition>,
     /// The leader epoch of the append; in a later epoch the batch may have been truncated.
     epoch: LeaderEpoch,
     end: Offset,
-    /// The topic and partition positions in the response.
+    /// The index of the topic in the response, and the index of the partition within that topic.
     at: (usize, usize),
 }
 
@@ -300,12 +301,12 @@ struct Entry<'a> {
     data: &'a PartitionProduceData,
     /// Whether the producer waits for the whole ISR (`acks=all`).
     acks_all: bool,
-    /// The topic and partition positions, in both the request and the response.
+    /// The indexes of the topic and of the partition within it, the same in the request and the response.
     at: (usize, usize),
 }
 
 impl Entry<'_> {
-    /// Appends the batch, or adds it to `burst`. `guard` is the result of its verification, if it needed one.
+    /// Appends the batch, or adds it to `burst`. `guard` is the transaction verification's result, if any.
     fn append(
         &self,
         ctx: &Context<'_>,

@@ -20,7 +20,7 @@ const ABORTABLE_FROM: i16 = 11;
 /// The first version that adds partitions to the transaction implicitly.
 const IMPLICIT_FROM: i16 = 12;
 
-/// The topic and partition positions of a batch in the request.
+/// The index of a batch's topic in the request, and the index of its partition within that topic.
 type Position = (usize, usize);
 
 /// The verification guard or error of each batch.
@@ -99,7 +99,7 @@ pub(super) fn begin(
             else {
                 continue;
             };
-            // The append reports partition errors later.
+            // Skip a partition that is unknown or denied: the append reports that error later.
             let Ok(partition) = find(ctx, topic, data.index) else { continue };
             match writer.guard(ctx, &partition, header.base_sequence) {
                 Ok(None) => {}

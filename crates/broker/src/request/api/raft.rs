@@ -24,7 +24,7 @@ pub(super) fn leader(ctx: &Context<'_>) -> QuorumLeader {
     ctx.quorum.leader(&ctx.connection.listener.name)
 }
 
-/// Converts the quorum's result for a leader's request to an error code; `None` is a timeout.
+/// Converts the result of BeginQuorumEpoch or EndQuorumEpoch to an error code; `None` means a timeout.
 pub(super) fn checked(checked: Option<Result<(), Refusal>>) -> ErrorCode {
     let checked = checked.map(|checked| checked.err().map_or(ErrorCode::None, ErrorCode::from));
     checked.unwrap_or(ErrorCode::RequestTimedOut)

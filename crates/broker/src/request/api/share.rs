@@ -38,7 +38,7 @@ pub(super) fn member(
     group: Option<&ByteString>,
     id: Option<&ByteString>,
 ) -> Result<Member, ErrorCode> {
-    // Copied: a session outlives the frame that the names are slices of.
+    // Copy the ids: they point into the request's buffer, which the session would keep allocated.
     let own = |text: Option<&ByteString>| -> Result<ByteString, ErrorCode> {
         let text = text.filter(|text| !text.is_empty()).ok_or(ErrorCode::InvalidRequest)?;
         Ok(ByteString::from(&**text))

@@ -100,7 +100,7 @@ impl Wait<ShareAcknowledgeResponse> for PersistWait {
     }
 
     fn deadline(&self) -> Monotonic {
-        // The share coordinator applies its own timeouts.
+        // Wait without a deadline: the share coordinator applies its own timeouts.
         Monotonic::NEVER
     }
 }

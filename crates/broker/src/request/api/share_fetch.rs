@@ -21,20 +21,20 @@ use crate::share::{
     SharedPartition, settings,
 };
 
-/// The error while the share coordinator moves. Clients treat it as fatal, so they get an empty result
-/// instead, and their next request retries the coordinator.
+/// The error while the share coordinator moves to another broker. Clients treat it as fatal, so they get an
+/// empty result instead. The broker tries the coordinator again on their next request.
 const COORDINATOR_MOVING: ErrorCode = ErrorCode::CoordinatorNotAvailable;
 
-/// The acquire mode that limits records exactly instead of acquiring whole batches.
+/// The acquire mode that takes at most `max_records` records, instead of whole batches.
 const RECORD_LIMIT: i8 = 1;
 
-/// A session with more partitions keeps only those that exist. The others get their error once.
+/// A session larger than this drops the partitions that do not exist, after their error is reported once.
 const UNCHECKED_PARTITIONS_MAX: usize = 1000;
 
 pub(super) struct ShareFetch;
 
-/// Whether an error completes the fetch immediately. The others, such as that of a partition that the group
-/// does not consume, wait for the deadline.
+/// Whether a partition's error completes the fetch immediately. With any other error, such as the one for a
+/// partition that the group does not consume, the fetch keeps waiting for records or its deadline.
 fn is_urgent_error(error: ErrorCode) -> bool {
     ![ErrorCode::UnknownServerError, COORDINATOR_MOVING].contains(&error)
 }

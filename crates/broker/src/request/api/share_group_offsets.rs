@@ -29,7 +29,6 @@ use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
 use crate::request::context::Context;
 
-/// Requests a share group's state from the group coordinator.
 fn get_group(ctx: &Context<'_>, group_id: &ByteString) -> Arc<Promise<Response>> {
     group::submit(ctx, group_id, Command::LookAtShareGroup(group_id.clone()))
 }
@@ -88,7 +87,7 @@ pub(super) fn error_message(error: ErrorCode) -> Option<ByteString> {
 
 pub(super) struct DescribeShareGroupOffsets;
 
-/// A partition to describe. Its state is requested unless it is `rejected`.
+/// A partition to describe. The share coordinator is asked for its state unless `rejected` holds an error.
 struct Row {
     group: usize,
     topic: ByteString,
@@ -265,7 +264,6 @@ impl Handler for AlterShareGroupOffsets {
     }
 }
 
-/// Whether the error means that the coordinator is not ready yet.
 const fn is_coordinator_unready(error: ErrorCode) -> bool {
     matches!(
         error,
@@ -307,7 +305,7 @@ fn alter(
         }
     }
     gather_then(ctx, promises, move |ctx, states| {
-        // Clients retry only top-level errors.
+        // Report an unready coordinator as a top-level error: clients do not retry partition-level errors.
         if let Some(unready) = states.iter().find(|state| is_coordinator_unready(state.error)) {
             return Reply::Now(error_response(unready.error));
         }

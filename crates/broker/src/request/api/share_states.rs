@@ -57,7 +57,7 @@ fn submit_all<R: Send + 'static>(
     })
 }
 
-/// Checks that the partition exists. Reads and writes skip this, since they need initialized state anyway.
+/// Checks that the partition exists. Reads and writes skip the check: they fail without initialized state.
 fn check(ctx: &Context<'_>, key: &ShareKey, operation: &ShareStateAsk) -> Result<(), ErrorCode> {
     let topic = ctx.image.topic_by_id(key.topic_id);
     let exists = topic.is_some_and(|t| t.partition(PartitionIndex(key.partition)).is_some());
@@ -68,7 +68,7 @@ fn check(ctx: &Context<'_>, key: &ShareKey, operation: &ShareStateAsk) -> Result
     }
 }
 
-/// Unwraps the reply to an unauthorized request: the handler fails each partition without waiting.
+/// Extracts the response to a denied request. It is always `Reply::Now`: every partition fails at once.
 fn immediate_response<R>(reply: Reply<R>) -> Option<R> {
     match reply {
         Reply::Now(response) => Some(response),

@@ -10,7 +10,7 @@ use super::describe_groups::submit_allowed;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The status for a missing topology description: storing one requires a Kafka plugin.
+/// The status "no topology description is stored". It always applies: storing one requires a Kafka plugin.
 const NOTHING_STORED: i8 = 1;
 
 pub(super) struct StreamsGroupDescribe;

@@ -1,5 +1,5 @@
-//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): needs a plugin that stores topology descriptions. Like
-//! Kafka without one, Ottla rejects the request and never solicits it from a member.
+//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): always rejected, as in Kafka without a plugin that
+//! stores topology descriptions. Ottla never asks a member to send this request.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{

@@ -28,7 +28,7 @@ pub(super) fn shard_of(ctx: &Context<'_>, transactional_id: &str) -> Result<i32,
     Ok(partition_for(transactional_id, partitions))
 }
 
-/// Submits a command to the transactional id's shard. Fails with NOT_COORDINATOR if the topic does not exist.
+/// Submits a command to the transactional id's shard; NOT_COORDINATOR if `__transaction_state` is missing.
 pub(super) fn submit(
     ctx: &Context<'_>,
     transactional_id: &str,
@@ -66,7 +66,7 @@ pub(super) fn call<R: Default + Send + 'static>(
     })
 }
 
-/// Submits one command per shard, with that shard's ids. Without the topic, all get NOT_COORDINATOR.
+/// Submits one command per shard with that shard's ids; NOT_COORDINATOR if `__transaction_state` is missing.
 pub(super) fn submit_each(
     ctx: &Context<'_>,
     ids: Vec<ByteString>,
@@ -83,8 +83,8 @@ pub(super) fn submit_each(
     by_shard.into_iter().map(submit).collect()
 }
 
-/// Like [`call`], for a command that may need a new producer id. If the shard requires one, it is allocated
-/// and passed to `command`, and the command is resubmitted.
+/// Like [`call`], for a command that may need a new producer id. Submits `command(None)` first. If the
+/// coordinator responds that it needs an id, allocates one and submits `command(Some(id))`.
 pub(super) fn call_with_producer_id<R: Send + 'static>(
     ctx: &Context<'_>,
     transactional_id: ByteString,

@@ -78,7 +78,8 @@ enum Step {
     Committing(Arc<Promise<Response>>),
 }
 
-/// Starts the commit, after a verification unless the transaction is open in the group's partition.
+/// Starts the commit. Verifies the transaction first, unless it is already open in the group's
+/// `__consumer_offsets` partition.
 fn begin(ctx: &Context<'_>, request: &TxnOffsetCommitRequest) -> Step {
     let reject = |error| {
         Step::Committing(Promise::completed(

@@ -58,7 +58,7 @@ fn upgrade_kraft_version(
     let promise = ctx.quorum.change_voters(VoterChange::Free, Until::Committed);
     raft::when_decided(ctx, promise, |_, result| match result {
         Some(Ok(_)) => upgrade_response(ErrorCode::None),
-        // NOT_CONTROLLER makes clients rediscover the controller.
+        // Return NOT_CONTROLLER instead, which makes clients rediscover the controller.
         Some(Err(ErrorCode::NotLeaderOrFollower)) => upgrade_response(ErrorCode::NotController),
         Some(Err(error)) => upgrade_response(error),
         None => upgrade_response(ErrorCode::RequestTimedOut),

@@ -68,7 +68,7 @@ enum Step {
 }
 
 impl Writer {
-    /// Takes a verification guard for the batch at `first_sequence`; `None` if it needs no verification.
+    /// Returns a verification guard for the batch at `first_sequence`; `None` if it needs no verification.
     ///
     /// # Errors
     /// The partition's error, if it rejects the batch.
@@ -92,8 +92,8 @@ impl Writer {
 }
 
 impl Verification {
-    /// Sends the request to the coordinator. With `retries`, CONCURRENT_TRANSACTIONS is retried, since the
-    /// previous transaction's markers are about to be written.
+    /// Sends the verification request to the coordinator. If `retries` is true, CONCURRENT_TRANSACTIONS is
+    /// retried: that error lasts only until the previous transaction's markers are written.
     pub(super) fn begin(
         ctx: &Context<'_>,
         writer: Writer,
@@ -145,12 +145,12 @@ impl Verification {
         }
     }
 
-    /// Replaces the guards that the previous transaction's marker invalidated. Returns whether there were
-    /// any: the coordinator's earlier response does not cover the new guards.
+    /// Replaces the guards that the previous transaction's marker invalidated. Returns `true` if any was
+    /// replaced. The coordinator must then be asked again, because its last response covers only old guards.
     fn renew_guards(&mut self, ctx: &Context<'_>) -> bool {
         let mut renewed = false;
         for entry in &mut self.partitions {
-            // No guard is needed if the transaction is open by now; the append reports partition errors.
+            // Keep the old guard if the transaction is open by now, or on an error, which the append reports.
             let guarded = self.writer.guard(ctx, &entry.partition, entry.first_sequence);
             if let Ok(Some(Guarded { guard, .. })) = guarded {
                 renewed |= guard != entry.guard;
@@ -173,7 +173,7 @@ impl Verification {
         match error {
             ErrorCode::None => Ok(()),
             ErrorCode::ProducerFenced => Err(ErrorCode::InvalidProducerEpoch),
-            // Another partition of the request is unknown to the coordinator; clients retry all.
+            // The coordinator does not know another partition of the request. Return a retriable error.
             ErrorCode::OperationNotAttempted => Err(ErrorCode::UnknownTopicOrPartition),
             ErrorCode::TransactionAbortable if self.writer.support == Support::Old => {
                 Err(ErrorCode::InvalidTxnState)

@@ -58,7 +58,7 @@ fn to_vote_request(voter_id: i32, partition: &request::PartitionData) -> ottla_r
 
 fn response(ctx: &Context<'_>, result: &VoteAnswer) -> VoteResponse {
     let leader = raft::leader(ctx);
-    // Omit the endpoint if the vote saw no leader or a different one than the current leader.
+    // Include the endpoint only if the leader in the vote result is still the current leader.
     let endpoint = leader.endpoint.filter(|_| result.leader == Some(leader.id));
     let partition = PartitionData {
         partition_index: 0,

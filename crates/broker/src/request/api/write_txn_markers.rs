@@ -17,7 +17,7 @@ use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::coordinator::transaction_markers::{AppendedMarker, is_bumped};
 use crate::request::context::Context;
 
-/// How often a waiting request checks for an ISR below the minimum, which wakes no waiter.
+/// How often a parked request checks whether the ISR is below its minimum size: no wake-up signals that.
 const ISR_CHECK_MS: i32 = 500;
 
 pub(super) struct WriteTxnMarkers;
@@ -77,7 +77,7 @@ impl Handler for WriteTxnMarkers {
 /// A marker that waits for replication.
 struct Pending {
     appended: AppendedMarker,
-    /// The marker, topic and partition positions in the response.
+    /// The indexes of the marker, its topic and its partition in the response.
     at: (usize, usize, usize),
 }
 
