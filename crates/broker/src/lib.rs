@@ -1,7 +1,7 @@
 //! A Kafka broker and controller as a library: it turns request frames into response frames.
 //!
-//! The components, in dependency order; each uses only earlier ones, `ottla_runtime`, `ottla_rpc` and
-//! `ottla_replication`:
+//! The components are listed in dependency order. Each one uses only those above it and the crates
+//! `ottla_runtime`, `ottla_rpc` and `ottla_replication`:
 //!
 //! 1. [`observability`]: metrics, health issues, the audit log and log levels.
 //! 2. [`log`]: the log directories, and the background work on their logs.

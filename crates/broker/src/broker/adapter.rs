@@ -30,7 +30,7 @@ pub struct Call {
     pub to: Address,
     /// The traffic class; classes do not share connections.
     pub line: TrafficClass,
-    /// The connection within the traffic class.
+    /// Selects one of the traffic class's connections to that node.
     pub channel: Channel,
     /// The request frame, including its size prefix.
     pub frame: Bytes,
@@ -40,8 +40,8 @@ pub struct Call {
 }
 
 impl Call {
-    /// Delivers the response without its size prefix, or the error. This may append to logs, so call it on a
-    /// thread that may block.
+    /// Passes the response frame (without its size prefix) or the error to the component that sent the
+    /// request. The component may append to logs, so call this on a thread that may block.
     pub fn complete(self, broker: &Broker, response: Result<Bytes, CallError>) {
         (self.then)(broker, response);
     }

@@ -29,11 +29,11 @@ pub trait Env: Send + Sync + 'static {
     fn random(&self) -> u64;
 
     /// Runs `Broker::run(job)` later, on a thread that may block. Jobs of one [`crate::jobs::JobQueue`] run
-    /// in submission order, except that `Data` orders only the jobs of one partition and runs coordinator
-    /// loads concurrently with them. Other jobs may run in any order.
+    /// in submission order. The `Data` queue is the exception: it keeps that order only within a partition,
+    /// and coordinator loads run concurrently with its other jobs. Different queues are independent.
     fn submit(&self, job: Job);
 
-    /// Calls `Broker::tick_data` or `Broker::tick` at `at` or earlier. Earlier requests stay in force.
+    /// Schedules `Broker::tick_data` or `Broker::tick` for `at` or earlier. Ticks already scheduled remain.
     fn schedule(&self, at: Monotonic);
 
     /// Calls `Broker::tick_control` or `Broker::tick` at `at` or earlier. An environment with threads gives
@@ -47,7 +47,7 @@ pub trait Env: Send + Sync + 'static {
         MemoryPlan::new(8 << 30)
     }
 
-    /// Runs a long computation on the calling thread, while other threads serve that thread's connections.
+    /// Runs a long computation on the calling thread. Other threads take over its connections meanwhile.
     fn run_blocking(&self, work: &mut dyn FnMut()) {
         work();
     }
@@ -60,8 +60,8 @@ pub trait Env: Send + Sync + 'static {
         Duration::ZERO
     }
 
-    /// Whether the operation that [`Env::disk_stall`] measures may block request threads. An fsync that holds
-    /// no partition lock does not.
+    /// Whether the operation that [`Env::disk_stall`] measures may block request threads. False for an fsync
+    /// that holds no partition lock.
     fn disk_stall_blocks(&self, _log_dir: &Path) -> bool {
         true
     }
@@ -70,7 +70,7 @@ pub trait Env: Send + Sync + 'static {
     /// environment without a network drops the request.
     fn send(&self, _call: Call) {}
 
-    /// Serves a report request from another node's console; `None` if this node has no console. May block.
+    /// Answers a query from another node's web console; `None` if this node has no console. May block.
     fn report(&self, _broker: &Broker, _request: &[u8]) -> Option<Bytes> {
         None
     }
@@ -78,7 +78,7 @@ pub trait Env: Send + Sync + 'static {
     /// Applies the configured connection limits and the per-IP rate quotas to the listeners, if any.
     fn limit_connections(&self, _config: &BrokerConfig, _rates: &IpRates) {}
 
-    /// Validates the keys and certificates that a changed configuration specifies for a listener.
+    /// Validates a listener's TLS keys and certificates in `config`, a changed configuration.
     ///
     /// # Errors
     /// A message that explains why they are unusable.
@@ -86,7 +86,7 @@ pub trait Env: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Exits the process, if there is one, with code 1 after a fatal error that a restart may fix.
+    /// Exits with code 1 after a fatal error that a restart may fix. The default does nothing.
     fn give_up(&self, _reason: &str) {}
 
     /// Replaces the levels of the process log, if there is one. The directives are a comma-separated list of

@@ -82,13 +82,13 @@ impl Broker {
         self.lifecycle.stage()
     }
 
-    /// Registers a waiter for the next change of [`Broker::stage`].
+    /// Wakes `waiter` at the next change of [`Broker::stage`].
     pub fn on_stage(&self, waiter: &Arc<Waiter>) {
         self.lifecycle.on_stage(waiter);
     }
 
-    /// Starts a controlled shutdown while clients are still served. [`Stage::Gone`] follows when it
-    /// completes, or after `within`.
+    /// Starts a controlled shutdown; the broker keeps serving clients meanwhile. The stage becomes
+    /// [`Stage::Gone`] when the shutdown completes or the timeout `within` expires.
     pub fn begin_controlled_shutdown(&self, within: Duration) {
         self.lifecycle.begin_controlled_shutdown(within);
     }

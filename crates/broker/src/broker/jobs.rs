@@ -24,7 +24,8 @@ use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 use crate::quorum::{Followed, QuorumJob, Step, Until};
 use crate::share::DeadLetterWork;
 
-/// The queue that a job runs on. Metadata is separate, so a stalled data disk cannot stall the controller.
+/// The queue that a job runs on. Metadata has its own queues, so a hung data disk cannot stall the
+/// controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum JobQueue {
     /// Metadata log writes and elections, which no other work may delay.
@@ -37,7 +38,7 @@ pub enum JobQueue {
     Reads,
     /// Deletion, compaction and checkpoints; no request waits for them.
     Background,
-    /// Reports for the console.
+    /// Queries from the web consoles of other nodes.
     Reports,
 }
 
@@ -49,7 +50,7 @@ pub enum Job {
     SnapshotMetadata,
     /// Publishes the committed metadata image, and completes the requests that wait for it.
     PublishMetadata,
-    /// Passes the quorum an event that may require a disk write.
+    /// Feeds one input, such as a vote request, to the Raft state machine, which may write to disk.
     StepQuorum(Step),
     /// Changes the quorum's voter set (KIP-853).
     ChangeVoters(VoterChange, Until, Arc<Promise<CommandResult>>),
@@ -69,13 +70,14 @@ pub enum Job {
     Committed(Arc<Partition>),
     /// Appends the records of a leader's Fetch response to the local followers.
     Replicate(Fetched),
-    /// Truncates a follower's log to match its leader's.
+    /// Truncates a follower's log whose fetch offset is outside the leader's log.
     FitReplica(FitReplica),
     /// Acknowledges the transaction markers that have been committed.
     FinishMarkers,
     /// Notifies the group coordinator that a share partition's state has been initialized.
     ShareBegun(ShareKey),
-    /// Lets a share group replace the state that an earlier group with its id left behind.
+    /// Tells the group coordinator that a share partition's state epoch is newer than the group's, because an
+    /// earlier group had the same id. The group then raises its epoch to replace that state.
     ShareForgotten(ShareKey),
     /// Writes the records that a share group could not process to its dead-letter topic.
     DeadLetters(Box<DeadLetterWork>),
@@ -95,7 +97,7 @@ pub enum Job {
     Clean,
     /// Runs one step of a replica's move to another log directory.
     Move,
-    /// Serves a report request from another node's console.
+    /// Answers a query from another node's web console, and completes the promise with the response.
     Report(Bytes, Arc<Promise<Option<Bytes>>>),
     /// Removes segment files that were renamed to `.deleted`.
     Delete(DeleteWork),
@@ -113,7 +115,7 @@ impl Job {
             | Self::ChangeVoters(..)
             | Self::ProbeBroker(_)
             | Self::FollowMetadata(_) => JobQueue::Quorum,
-            // `OpenPartitions` shares the publisher's queue, so that only one thread opens partitions.
+            // `OpenPartitions` shares a queue with `PublishMetadata`, so only one thread opens partitions.
             Self::PublishMetadata | Self::SnapshotMetadata | Self::OpenPartitions => {
                 JobQueue::Metadata
             }

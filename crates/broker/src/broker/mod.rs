@@ -140,13 +140,13 @@ impl Broker {
         self.tick_data().min(self.tick_control())
     }
 
-    /// Ticks the control plane: elections, sessions and heartbeats. It takes no lock of a partition or a
-    /// coordinator, so a hung data disk cannot block it.
+    /// Ticks the control plane: elections, broker sessions and heartbeats. This takes no partition or
+    /// coordinator lock, so a hung data disk cannot block it.
     pub fn tick_control(&self) -> Monotonic {
         self.tick_quorum().min(self.tick_lifecycle())
     }
 
-    /// Ticks the quorum. This may write the metadata log, and therefore blocks if that disk hangs.
+    /// Ticks the quorum. This may write the metadata log, so it blocks if that log's disk hangs.
     pub fn tick_quorum(&self) -> Monotonic {
         self.quorum.tick(self.env().now())
     }
@@ -203,7 +203,7 @@ impl Broker {
 }
 
 impl Drop for Broker {
-    /// Breaks a reference cycle: delayed jobs hold partitions, whose directories hold the owner of the timers.
+    /// Drops the delayed jobs to break a reference cycle: job -> partition -> directory -> timers -> job.
     fn drop(&mut self) {
         drop(self.runtime.timers.drain());
     }

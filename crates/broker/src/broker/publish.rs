@@ -1,6 +1,7 @@
 //! Distributes each committed metadata image to the components, in log order.
 //!
-//! Commands get their responses only after that, so a client can immediately use a topic that it created.
+//! A controller command gets its response only after its image is distributed, so a client can immediately
+//! use a topic that it created.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ impl Broker {
         let before = self.image();
         let delta = image.difference(&before);
         if adds_replica(self.node_id(), &before, &image, &delta) {
-            // One metadata log fsync saves one per `partition.metadata` file: see `KnownTopics`.
+            // Sync the metadata log before creating the replicas' logs. `KnownTopics` can then identify them
+            // after a power failure, so their `partition.metadata` files need no fsync.
             self.quorum.sync_through(image.provenance().offset);
         }
         if delta.broker_configs {
@@ -53,7 +55,8 @@ impl Broker {
         if is_serving {
             self.publisher.announce(&image, &delta.topics);
         }
-        // A broker in controlled shutdown waits until the other brokers have reported this metadata offset.
+        // Heartbeat at once if another broker has begun a controlled shutdown: it cannot stop until the
+        // remaining brokers have reported this metadata offset.
         let is_shutting_down = |image: &Image, id| {
             image.broker(id).is_some_and(|broker| broker.in_controlled_shutdown)
         };

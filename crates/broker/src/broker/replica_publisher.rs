@@ -56,15 +56,14 @@ impl ReplicaPublisher {
         }
     }
 
-    /// Applies a metadata delta, which may hold any number of changes.
     pub(super) fn apply_delta(&self, before: &Image, image: &Image, delta: &Difference) {
-        // Configuration comes first: a smaller ISR must not commit under an old `min.insync.replicas`.
+        // Apply configurations first, so a shrunken ISR never commits under an old `min.insync.replicas`.
         for topic in image.topics() {
             if delta.broker_configs || delta.topic_configs.contains(&*topic.name) {
                 self.logs.configure_topic(image, topic);
             }
         }
-        // Deletions come first: a topic that was recreated uses the same directory names.
+        // Handle deleted topics first: a recreated topic uses the same directory names.
         let mut ids: Vec<_> = delta.topics.iter().copied().collect();
         ids.sort_by_key(|id| image.topic_by_id(*id).is_some());
         for id in ids {

@@ -1,9 +1,9 @@
 //! Broker startup, from locked log directories to serving requests.
 //!
-//! [`Broker::open`] recovers the metadata log. The only voter of a cluster becomes the quorum leader,
-//! registers immediately and returns one task per log to open. Any other node must first register with the
-//! active controller ([`Broker::stage`]), and then gets its tasks from [`Broker::take_over_metadata`]. The
-//! caller runs the tasks on any number of threads, and then calls [`Broker::serve`].
+//! [`Broker::open`] recovers the metadata log. If this node is the only voter, it also becomes the quorum
+//! leader, registers and returns one task per log to open. Any other node must first register with the active
+//! controller ([`Broker::stage`]), and then gets its tasks from [`Broker::take_over_metadata`]. The caller
+//! runs the tasks on any number of threads, and then calls [`Broker::serve`].
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub struct StartBroker {
     pub dirs: LogDirs,
     /// `advertised.listeners`, with unspecified host names and ports filled in.
     pub advertised: Vec<ottla_config::Listener>,
-    /// The advertised controller listeners, filled in likewise; empty if they are not bound.
+    /// The advertised controller listeners, with host names and ports filled in; empty if none is bound.
     pub advertised_controller: Vec<ottla_config::Listener>,
 }
 
@@ -82,8 +82,8 @@ pub enum StartError {
 }
 
 impl Broker {
-    /// Recovers the metadata log and connects the components. The only voter of a cluster also registers, and
-    /// returns the logs to open.
+    /// Recovers the metadata log and connects the components. If this node is the only voter, it also
+    /// registers and returns the logs to open; otherwise the returned list is empty.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -235,7 +235,8 @@ impl Broker {
     }
 
     /// Applies the current image's configuration, quotas and telemetry subscriptions, and returns the logs to
-    /// open. Call it at [`crate::Stage::Registered`]; on the only voter, [`Broker::open`] calls it.
+    /// open. Call it at [`crate::Stage::Registered`], unless this node is the only voter: [`Broker::open`]
+    /// has then called it already.
     pub fn take_over_metadata(&self) -> Vec<OpenTask> {
         let mut applied = self.publisher.applied.lock();
         *applied = self.image();
@@ -258,11 +259,11 @@ impl Broker {
     /// The controller rejects this broker, a log directory holds a tiered topic, or no file descriptor was
     /// left to prepare the log directories.
     pub fn serve(self: &Arc<Self>) -> Result<(), StartError> {
-        // A clone: the publisher must not wait for the fsyncs.
+        // Clone the image and release the lock, so that metadata publishing does not wait for the fsyncs.
         let applied = Arc::clone(&self.publisher.applied.lock());
         self.logs.finish_opening(&applied)?;
         self.publisher.activate();
-        // Unfencing gives this broker its leaderships, which the coordinators need.
+        // Get unfenced now: the coordinators need partition leaderships, which a fenced broker cannot have.
         let commit = || self.commit_and_publish();
         self.lifecycle.unfence_locally(&commit).map_err(StartError::Refused)?;
         self.lifecycle.join();

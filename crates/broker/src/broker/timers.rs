@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::ids::Monotonic;
 use parking_lot::Mutex;
 
-/// Values ordered by deadline: one per periodic task and one per delayed job, which bounds the size.
+/// Timers ordered by deadline. The size is bounded: one entry per periodic task and per delayed job.
 pub(super) struct Timers<T> {
     entries: Mutex<Entries<T>>,
 }

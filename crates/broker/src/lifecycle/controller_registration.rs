@@ -32,7 +32,8 @@ impl ControllerRegistration {
         Self { request, state: Mutex::default() }
     }
 
-    /// Registers unless the metadata has this process's incarnation id. Returns the time of the next tick.
+    /// Registers this controller, unless the metadata already has this process's incarnation id. Returns the
+    /// time of the next tick.
     pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
         let image = node.cache.image();
         let incarnation = image.controller(node.cache.node_id()).map(|known| known.incarnation);

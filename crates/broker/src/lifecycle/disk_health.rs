@@ -1,8 +1,8 @@
 //! Handles this broker's full, hung and failed disks.
 //!
 //! The broker first hands over the affected leaderships ([`Handover`]). If that is not enough, it withdraws:
-//! it requests fencing and closes client connections until the disk recovers. It stays in service if no other
-//! broker has an in-sync replica to take over.
+//! it requests fencing and closes client connections until the disk recovers. It does not withdraw if no
+//! other broker has an in-sync replica to take over.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -78,8 +78,8 @@ impl DiskHealth {
         before != (self.failed.len(), self.wants_fence)
     }
 
-    /// Exits if the controller does not learn of a failed directory in time: only the expiry of the broker's
-    /// session can then move its leaderships (KIP-858).
+    /// Exits the process if the controller has not learned of a failed directory within `timeout`. The
+    /// broker's session then expires, which is the only other way to move its leaderships (KIP-858).
     fn check_reported(
         &mut self,
         node: &NodeLifecycle,
@@ -135,8 +135,8 @@ fn is_replaceable(node: &NodeLifecycle, image: &Image) -> bool {
     if local.peek().is_none() {
         return image.brokers().any(|other| other.id != node_id && image.is_alive(other.id));
     }
-    // The failing disk may have left this image stale: a fenced ELR member may be back, and the controller
-    // may have accepted an ISR expansion.
+    // Also count fenced ELR members and pending ISR changes, because the failing disk may have left this
+    // image stale: the member may be back, and the controller may have accepted the change.
     local.any(|(topic, index, state)| {
         let replica = node.partitions.get(topic, index.0);
         state.isr.iter().chain(&state.elr).any(|id| *id != node_id)

@@ -1,8 +1,8 @@
 //! Hands the leadership of replicas that cannot be written to another replica in the ISR.
 //!
-//! The leader sends AlterPartition with an ISR that omits itself. The request is built from the metadata
-//! alone, because a hung write holds the partition's lock. It only removes a member, so an unknown outcome is
-//! harmless.
+//! The leader sends AlterPartition with an ISR that omits the leader. The request is built from the metadata
+//! alone, because a hung write holds the partition's lock. The request only shrinks the ISR, so a lost
+//! response is harmless.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    /// Whether a directory is stalled and the controller rejects handovers, as Apache Kafka does.
+    /// Whether a directory is full or hung and the controller rejects handovers, as a Kafka controller does.
     pub(super) fn is_unsupported(&self) -> bool {
         self.is_unsupported
     }
@@ -88,9 +88,9 @@ impl Handover {
     }
 }
 
-/// How many ISR members must remain for a handover; `None` if the replica is healthy. A stalled leader still
-/// serves reads, whereas a successor below min ISR could neither accept writes nor advance its high
-/// watermark.
+/// Returns how many other ISR members a handover requires; `None` if the replica is healthy. An offline
+/// replica requires one. A replica on a full or hung disk requires `min.insync.replicas`: it still serves
+/// reads, whereas a new leader with a smaller ISR could neither accept writes nor advance its high watermark.
 fn successors_needed(replica: Option<&Partition>) -> Option<usize> {
     let Some(replica) = replica.filter(|replica| replica.directory().offline().is_none()) else {
         return Some(1);

@@ -101,7 +101,7 @@ impl BrokerLifecycle {
         Self { state: Mutex::new(state), is_withdrawn: AtomicBool::new(false) }
     }
 
-    /// Skips to [`Stage::Registered`], after the only voter has registered with its own controller.
+    /// Skips to [`Stage::Registered`]. Used when this node is the only voter and has registered locally.
     pub(super) fn set_registered(&self) {
         self.state.lock().stage = Stage::Registered;
     }
@@ -138,7 +138,6 @@ impl BrokerLifecycle {
         node.runtime.schedule_control(node.runtime.monotonic());
     }
 
-    /// Returns the request with which this process registers.
     pub(super) fn registration(&self) -> BrokerRegistrationRequest {
         self.state.lock().registration.clone()
     }
@@ -183,7 +182,7 @@ impl State {
 
     fn register(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
         if node.cache.epoch() >= 0 {
-            // The broker epoch is the registration record's offset: wait until the local image has it.
+            // Wait until the local image includes the registration record, whose offset is the broker epoch.
             self.next_at = Monotonic::NEVER;
             let published_offset = node.cache.image().provenance().offset.0;
             return (published_offset >= node.cache.epoch()).then_some(Stage::Registered);
@@ -301,13 +300,11 @@ impl NodeLifecycle {
         request
     }
 
-    /// Returns the broker's lifecycle stage; always `Serving` on a dedicated controller.
     #[must_use]
     pub(crate) fn stage(&self) -> Stage {
         self.broker.as_ref().map_or(Stage::Serving, |broker| broker.state.lock().stage)
     }
 
-    /// Registers a waiter for the next change of [`NodeLifecycle::stage`].
     pub(crate) fn on_stage(&self, waiter: &Arc<Waiter>) {
         if let Some(broker) = &self.broker {
             broker.state.lock().stage_waiters.register(waiter);
@@ -322,7 +319,8 @@ impl NodeLifecycle {
         }
     }
 
-    /// Whether disk failures have withdrawn the broker. Its metadata may be stale, so it serves no clients.
+    /// Whether the broker requests fencing because its disks fail. It then serves no clients: its metadata
+    /// may be stale.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.broker.as_ref().is_some_and(|broker| broker.is_withdrawn.load(Ordering::Relaxed))
     }
@@ -334,8 +332,8 @@ impl NodeLifecycle {
         }
     }
 
-    /// Starts a controlled shutdown while clients are still served. [`Stage::Gone`] follows when it
-    /// completes, or after `within`.
+    /// Starts a controlled shutdown; the broker keeps serving clients meanwhile. The stage becomes
+    /// [`Stage::Gone`] when the shutdown completes or the timeout `within` expires.
     pub(crate) fn begin_controlled_shutdown(&self, within: Duration) {
         let Some(broker) = &self.broker else { return };
         let stage = match self.stage() {

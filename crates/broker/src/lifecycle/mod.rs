@@ -1,8 +1,8 @@
 //! A node's registration, heartbeats and controlled shutdown (KIP-631, KIP-919).
 //!
-//! This is the control plane: it never waits for a partition's lock, so a hung data disk cannot stop
-//! heartbeats. Lock order: the state of the broker or controller role, then the locks of the components that
-//! it calls (quorum, log manager, replica manager, health issues).
+//! This module never waits for a partition's lock, so a hung data disk cannot stop heartbeats. Lock order:
+//! the state of `BrokerLifecycle` or `ControllerRegistration`, then the locks of the quorum, log manager,
+//! replica manager and health issues.
 
 mod controller_registration;
 mod disk_health;

@@ -8,7 +8,6 @@ use ottla_replication::LocalLogs;
 use super::NodeLifecycle;
 
 impl NodeLifecycle {
-    /// Builds the request with which this process registers as a broker.
     pub(super) fn broker_registration(
         &self,
         advertised: &[ottla_config::Listener],

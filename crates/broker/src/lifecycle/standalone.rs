@@ -1,4 +1,4 @@
-//! Registration and controlled shutdown on the only voter, where each command commits on the calling thread.
+//! Registration and controlled shutdown when this node is the only voter. Commands commit synchronously.
 
 use ottla_config::keys;
 use ottla_metadata::{Command, Response};
@@ -14,7 +14,7 @@ impl NodeLifecycle {
     /// Activates this node's controller, and registers the node's roles with it.
     pub(crate) fn register_locally(&self, commit: Commit<'_>) -> Result<(), ErrorCode> {
         self.run_command(Command::Activate, commit)?;
-        // The controller registration is synced together with the broker registration below.
+        // Do not commit the controller registration yet: it shares one fsync with the broker's below.
         let now = self.runtime.now();
         let registration =
             self.controller.as_ref().and_then(|controller| controller.send(self, now));
@@ -47,22 +47,23 @@ impl NodeLifecycle {
             Ok(Response::BrokerHeartbeat(response)) => check_error_code(response.error_code),
             other => other.and(Err(ErrorCode::UnknownServerError)),
         };
-        // The node became the only voter during startup and does not lead yet: later heartbeats unfence it.
+        // Ignore NOT_CONTROLLER: the node became the only voter during startup and does not lead yet. A later
+        // heartbeat unfences it.
         if result == Err(ErrorCode::NotController) { Ok(()) } else { result }
     }
 
-    /// Runs controlled shutdown on the only voter: the broker resigns every leadership and is fenced
-    /// (KIP-631), so the next process that opens these directories does not see it as a leader.
+    /// Runs controlled shutdown if this node is the only voter. The broker resigns every leadership and is
+    /// fenced (KIP-631), so the metadata does not list it as a leader after a restart.
     pub(crate) fn shut_down_locally(&self, commit: Commit<'_>) {
-        // With other voters, `begin_controlled_shutdown` does this while the broker still serves.
+        // With several voters, `begin_controlled_shutdown` has already moved the leaderships.
         if self.cache.epoch() < 0
             || !self.quorum.is_alone()
             || !self.cache.config().get(keys::CONTROLLED_SHUTDOWN_ENABLE)
         {
             return;
         }
-        // The first heartbeat resigns the leaderships. The second gets permission to shut down, because no
-        // other broker has to see that change first.
+        // Two heartbeats suffice. The first resigns the leaderships. The second gets permission to shut down,
+        // because there is no other broker to wait for.
         for _ in 0..2 {
             let mut request = self.heartbeat_request(false);
             request.want_shut_down = true;

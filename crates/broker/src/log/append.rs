@@ -21,20 +21,22 @@ pub(crate) enum Failure {
     Rejected(PartitionError),
 }
 
-/// The decompressed bytes that a request or burst may validate on its network thread (tens of milliseconds).
+/// How many decompressed bytes one `BatchValidator` may validate while the network thread's other connections
+/// wait. This much takes tens of milliseconds.
 const INLINE_INFLATED_BYTES_MAX: u64 = 64 << 20;
 
-/// The budget for validating the batches of one request or burst.
+/// Counts the decompressed bytes of one request, or of pipelined Produce requests that are appended together.
 ///
-/// A megabyte of zstd can decompress to gigabytes. Once the batches exceed [`INLINE_INFLATED_BYTES_MAX`],
-/// other threads take over this thread's connections. The result is the same either way, and so is the order
-/// of the batches.
+/// A megabyte of zstd can decompress to gigabytes. Once the count exceeds [`INLINE_INFLATED_BYTES_MAX`],
+/// other threads take over this thread's connections while it validates. That changes neither the result nor
+/// the order of the batches.
 #[derive(Default)]
 pub(crate) struct BatchValidator {
     inflated_bytes: u64,
 }
 
-/// Caps the default decompression limit by the node's memory: the cleaner and ListOffsets read whole records.
+/// Lowers the decompression limit, if it is at its default, to fit the node's request memory: the cleaner and
+/// ListOffsets must hold a whole record in memory.
 fn within_memory(rules: &ProduceRules, runtime: &dyn Runtime) -> ProduceRules {
     /// Kafka's default of `max.decompressed.message.bytes`.
     const DEFAULT: u64 = i32::MAX as u64 - 8;
@@ -46,7 +48,6 @@ fn within_memory(rules: &ProduceRules, runtime: &dyn Runtime) -> ProduceRules {
 }
 
 impl LogManager {
-    /// Validates a batch against the rules of its topic.
     pub(crate) fn validate<'a>(
         &self,
         validator: &mut BatchValidator,
@@ -88,7 +89,7 @@ impl LogManager {
         Ok(outcome)
     }
 
-    /// Adds an appended batch of `bytes` to the traffic metrics, and submits a flush if it needs one.
+    /// Counts an appended batch of size `bytes` in the traffic metrics, and submits a flush if one is due.
     pub(crate) fn after_append(
         &self,
         partition: &Arc<Partition>,

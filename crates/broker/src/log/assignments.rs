@@ -18,7 +18,7 @@ use super::LogManager;
 /// The backoff after a failed AssignReplicasToDirs request, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 500;
 
-/// The topics of failed requests, and the time to retry them.
+/// The topics whose AssignReplicasToDirs request failed, and the time to send it again.
 pub(super) struct Retry {
     at: Monotonic,
     topics: BTreeSet<Uuid>,

@@ -56,8 +56,9 @@ impl LogManager {
         }
     }
 
-    /// Removes a deleted partition's checkpoint entries before its name is reused; otherwise crash recovery
-    /// would apply its log start offset to the new log and hide records. Returns whether they are gone.
+    /// Removes a deleted partition's checkpoint entries before its name is reused. Otherwise crash recovery
+    /// would apply the old log start offset to the new log and hide records. Returns true if no entry
+    /// remains.
     pub(super) fn purge_checkpoints(
         &self,
         directory: &Arc<Directory>,
@@ -71,7 +72,7 @@ impl LogManager {
         !directory.checkpoints.lock().contains(name)
     }
 
-    /// Writes one checkpoint file of a directory. Returns the open logs' offsets; `None` if it failed.
+    /// Writes the checkpoint file `name`. Returns the offset written for each open log; `None` on failure.
     pub(super) fn write_checkpoint(
         &self,
         directory: &Arc<Directory>,
@@ -88,7 +89,7 @@ impl LogManager {
         let postponed = self.postponed.names(&self.cache.image());
         let mut all = self.directories.iter().zip(&self.recovery);
         let recovery = all.find(|(other, _)| other.id == directory.id).map(|(_, state)| state);
-        // A log that is not open yet keeps its entry; otherwise its deleted records would reappear.
+        // Keep the entries of logs that are not open yet; otherwise their deleted records would reappear.
         let retained = postponed.iter().filter_map(|(topic, index)| {
             Some((&**topic, *index, recovery?.entry(name, topic, *index)?))
         });
@@ -116,7 +117,7 @@ impl LogManager {
                 self.disk().exists(&path).unwrap_or(true)
             };
             if postponed.iter().any(is_local) {
-                // A postponed log was never recovered, so the next start must recover this directory.
+                // A log that could not be opened was never recovered, so make the next start recover it.
                 directory.mark_unclean();
             }
             let local: Vec<_> = all.iter().filter(|p| p.directory().id == directory.id).collect();

@@ -136,7 +136,7 @@ impl LogManager {
         now: Now,
     ) -> Result<Cleaning, AbortReason> {
         let Compaction { partition, work } = current;
-        // Stop reading a log that has changed or been deleted.
+        // A compaction is stale, and is aborted, once its log has changed or been deleted.
         let is_stale =
             |work: &CleanWork| work.is_stale() || partition.with_replica(|_, _| ()).is_err();
         let failed = |error: PartitionError| {
@@ -223,7 +223,7 @@ impl LogManager {
         }
     }
 
-    /// Reads `cleaner-offset-checkpoint` of every directory, once. Returns false if it has to be retried.
+    /// Loads every directory's `cleaner-offset-checkpoint` on first use. Returns false on a temporary error.
     fn load_progress(&self, state: &mut State) -> bool {
         if state.loaded {
             return true;
@@ -266,7 +266,6 @@ impl LogManager {
     }
 }
 
-/// The reason why a compaction was aborted.
 enum AbortReason {
     /// The log changed, or a storage error occurred that has already been reported.
     Interrupted,
@@ -274,8 +273,8 @@ enum AbortReason {
     Uncleanable(String),
 }
 
-/// Swaps a compacted segment into the log, and returns the replaced files; `None` if the log changed. Renames
-/// wait for the disk, so they run without the partition's lock.
+/// Swaps a compacted segment into the log, and returns the replaced files; `None` if the log changed. The
+/// file renames may block on the disk, so they run without the partition's lock.
 fn install(
     partition: &Partition,
     work: &mut CleanWork,
@@ -292,7 +291,7 @@ fn install(
     }
 }
 
-/// Whether `a` is compacted before `b`: overdue logs come first, then those with the higher dirty ratio.
+/// Whether to compact `a` before `b`. Logs past `max.compaction.lag.ms` go first, then higher dirty ratios.
 fn filthier(a: &Cleanable, b: &Cleanable) -> bool {
     (a.overdue, a.dirty_ratio) > (b.overdue, b.dirty_ratio)
 }

@@ -1,4 +1,4 @@
-//! Deletes the logs of removed replicas, and the files that retention and compaction have retired.
+//! Deletes the logs of removed replicas, and the segment files that retention and compaction have discarded.
 
 use std::path::PathBuf;
 
@@ -12,7 +12,7 @@ use super::{LogJob, LogManager};
 const RETRY_BACKOFF_MS: i64 = 10_000;
 
 impl LogManager {
-    /// Deletes a removed replica's log. `unload` runs before its directory is renamed.
+    /// Deletes a removed replica's log. Calls `unload` before it renames the log's directory.
     pub(crate) fn delete_replica(
         &self,
         partition: &Partition,
@@ -31,7 +31,8 @@ impl LogManager {
         }
     }
 
-    /// Renames the log `from` to `-delete`, and removes it after `log.segment.delete.delay.ms`.
+    /// Renames the partition directory `from` to `*-delete`; it is removed after
+    /// `log.segment.delete.delay.ms`.
     pub(super) fn mark_deleted(
         &self,
         directory: &Directory,
@@ -42,8 +43,8 @@ impl LogManager {
         let to = dirs::delete_dir_name(topic, index, self.runtime.random_uuid());
         let is_gone = || self.disk().exists(&directory.path.join(from)).is_ok_and(|exists| !exists);
         match dirs::rename_log(self.disk(), &directory.path, from, &to) {
-            // Only the directory sync failed. If a power loss undoes the rename, the next start finds a stray
-            // log, as it would after a power loss just before the rename.
+            // The rename succeeded and only the directory sync failed, so continue. If a power loss undoes
+            // the rename, the next start just finds a stray log.
             Err(error) if error.is_out_of_files() && is_gone() => {
                 tracing::warn!("failed to sync the deletion of {from}: {error}");
             }

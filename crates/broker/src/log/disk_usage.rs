@@ -8,8 +8,8 @@ use ottla_replication::partition::Directory;
 use super::LogManager;
 use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
 
-/// Disk space is low below both this percentage and [`LOW_BYTES`]. The issue resolves one percentage point
-/// higher, or at [`LOW_BYTES`].
+/// Disk space is low when the free space is below both this percentage and [`LOW_BYTES`]. The health issue
+/// resolves once the free space is one percentage point above this, or reaches [`LOW_BYTES`].
 const LOW_PERCENT: u64 = 5;
 const LOW_BYTES: u64 = 5 << 30;
 

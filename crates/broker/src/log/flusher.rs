@@ -11,14 +11,14 @@ use ottla_storage::{SharedFlush, StorageError, is_temporary};
 
 use super::{LogJob, LogManager, id};
 
-/// The minimum interval between checkpoints of recovery points that other flushes advanced.
+/// The minimum interval between recovery point checkpoints, except right after a background flush.
 const CHECKPOINT_INTERVAL_MS: i64 = 5000;
 
 /// The interval between checks for logs whose `flush.ms` has expired, in milliseconds.
 pub const FLUSH_CHECK_MS: i64 = 1000;
 
 impl LogManager {
-    /// Runs a requested flush, and further ones while acknowledgements wait for them (group commit).
+    /// Flushes a partition's log, and repeats while acknowledgements wait for newer records (group commit).
     pub(crate) fn flush(&self, partition: &Arc<Partition>) {
         // Never flush a removed replica: its files were renamed, and a new log may use their old paths.
         while !partition.is_removed() {
@@ -52,8 +52,8 @@ impl LogManager {
         self.directories.iter().any(|dir| dir.has_unsynced() || dir.changed.has_recovery_points())
     }
 
-    /// Flushes each log whose `flush.ms` has expired, and all unsynced logs of a directory together once one
-    /// has waited for `ottla.log.background.flush.ms`. Returns the time of the next check.
+    /// Flushes each log whose `flush.ms` has expired. Also flushes all unsynced logs of a directory together,
+    /// once any of them has waited for `ottla.log.background.flush.ms`. Returns the time of the next check.
     pub(crate) fn flush_aged(&self) -> Monotonic {
         let now = self.runtime.now();
         let mut flushed = false;
@@ -103,7 +103,7 @@ impl LogManager {
         let mut flushes = Vec::with_capacity(all.len());
         for partition in all {
             match partition.begin_shared_flush() {
-                // The replica has moved to another directory, possibly on another disk.
+                // Skip a replica that has moved to another directory: this sync may not cover its disk.
                 Some(Ok(_)) if partition.directory().id != directory.id => {
                     partition.end_flush();
                     partition.directory().add_unsynced(id(partition));
@@ -156,8 +156,8 @@ impl LogManager {
         self.recovered.lock().clear();
     }
 
-    /// Syncs a directory's existing files after a full disk prevented a flush from writing its auxiliary
-    /// files. The recovery points do not advance, so the next crash recovery scans these records again.
+    /// Syncs a directory's existing files when a full disk kept a flush from writing files such as indexes.
+    /// The recovery points do not advance, so the next crash recovery scans these records again.
     fn sync_unflushed(&self, directory: &Arc<Directory>) {
         match self.disk().sync_tree(&directory.path, usize::MAX) {
             Ok(_) => {}

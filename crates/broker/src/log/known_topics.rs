@@ -6,15 +6,15 @@ use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
-/// The topics and log directories that this node's previous process knew.
+/// The topics and log directories in the local metadata log, as the previous process left it.
 pub(crate) struct KnownTopics {
     ids: BTreeSet<Uuid>,
-    /// The log directories that were online at the end of that process. Topic deletions skipped the others.
+    /// The log directories that were online last. An offline one may still hold logs of deleted topics.
     directories: Vec<Uuid>,
 }
 
 impl KnownTopics {
-    /// Reads them from `image`, which must include the whole local metadata log, committed or not.
+    /// Collects the topics and directories from `image`, which must include uncommitted metadata too.
     pub(crate) fn new(image: &Image, node: BrokerId) -> Self {
         Self {
             ids: image.topics().map(|topic| topic.id).collect(),
@@ -22,8 +22,8 @@ impl KnownTopics {
         }
     }
 
-    /// Whether a log with the topic's name in `directory` belongs to the topic, and not to a deleted one.
-    /// `assigned` is the replica's directory in the metadata.
+    /// Whether a log in `directory` that has the topic's name is known to belong to `topic`, and not to a
+    /// deleted topic of that name. `assigned` is the replica's directory in the metadata.
     pub(crate) fn identifies(&self, topic: Uuid, directory: Uuid, assigned: Option<Uuid>) -> bool {
         let was_online = self.directories.is_empty() || self.directories.contains(&directory);
         self.ids.contains(&topic) && (was_online || assigned == Some(directory))

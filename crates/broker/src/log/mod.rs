@@ -1,6 +1,7 @@
 //! The log manager: opens, flushes, cleans, moves and deletes the logs in this node's log directories.
 //!
-//! Lock order: cleaner, a directory's checkpoints, replica moves, partition. The other locks are leaves.
+//! Lock order: cleaner, a directory's checkpoints, replica moves, partition. No lock is taken while holding
+//! any other lock of this module.
 
 pub(crate) mod append;
 mod assignments;
@@ -45,7 +46,7 @@ use self::recovery::RecoveryState;
 use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 
-/// The number of steps over which the cleaner and the replica moves spread one second's I/O limit.
+/// The cleaner and the replica moves divide their per-second I/O limit into this many steps.
 const STEPS_PER_SECOND: f64 = 10.0;
 
 /// The log manager's blocking work.
@@ -61,7 +62,7 @@ pub(crate) enum LogJob {
     RemoveDirectory(PathBuf),
 }
 
-/// Observes flushes, which advance the high watermark of a partition without followers.
+/// A listener for log flushes. A flush can advance the high watermark of a partition without followers.
 pub(crate) trait FlushListener: Send + Sync {
     /// Runs after each flush, successful or not, while no lock of the log manager is held.
     fn on_flushed(&self, partition: &Partition);
@@ -88,7 +89,7 @@ pub(crate) struct LogManager {
     health: Arc<HealthIssues>,
     metrics: Arc<Metrics>,
     disk: Arc<dyn Disk>,
-    /// `disk` with the limit on open files that all logs share.
+    /// Wraps `disk`, and enforces the limit on open files that all logs share.
     log_disk: LogDisk,
     directories: Vec<Arc<Directory>>,
     /// The checkpoints of the previous process, in the order of `directories`.
@@ -96,14 +97,14 @@ pub(crate) struct LogManager {
     /// The directory locks; `None` after shutdown.
     dirs: Mutex<Option<LogDirs>>,
     known_topics: KnownTopics,
-    /// The error of [`LogManager::prepare`], until [`LogManager::finish_opening`] returns it.
+    /// Holds an error from [`LogManager::prepare`] until [`LogManager::finish_opening`] returns it.
     start_error: Mutex<Option<DirsError>>,
     /// Logs that startup recovered and must sync before it serves them.
     recovered: Mutex<Vec<Arc<Partition>>>,
-    /// Set once startup has opened its logs. Logs opened later are not covered by the last clean shutdown.
+    /// Set once startup has opened its logs. A log opened later is recovered even after a clean shutdown.
     is_serving: AtomicBool,
     postponed: Postponed,
-    /// The failed AssignReplicasToDirs requests. They are retried until they succeed: without the assignment,
+    /// The pending retry of failed AssignReplicasToDirs requests. Retries never stop: without the assignment,
     /// the controller cannot tell which leaderships to move when a directory fails.
     assignment_retry: Arc<Mutex<Option<assignments::Retry>>>,
     cleaner: Cleaner,
@@ -154,12 +155,10 @@ impl LogManager {
         &*self.disk
     }
 
-    /// Returns the limit on open files that all logs share.
     pub(crate) fn open_files_max(&self) -> usize {
         self.log_disk.open_files.max()
     }
 
-    /// Returns the future replicas of the directory moves in progress.
     pub(crate) fn future_replicas(&self) -> Vec<FutureReplica> {
         self.moves.future_replicas()
     }
@@ -174,14 +173,13 @@ impl LogManager {
         self.is_serving.store(true, Ordering::Release);
     }
 
-    /// Loads a range into the page cache in the background, unless a load for the partition is running.
+    /// Loads a log range into the page cache in the background, unless the partition is already loading one.
     pub(crate) fn load_cold(&self, partition: &Arc<Partition>, cold: ColdRead) {
         if partition.begin_cold_read() {
             self.runtime.submit(LogJob::Fetch(Arc::clone(partition), cold));
         }
     }
 
-    /// Applies a topic's configuration to its local logs.
     pub(crate) fn configure_topic(&self, image: &Image, topic: &TopicImage) {
         let config = self.cache.config();
         let topic_config = Arc::new(topic_config::config(image, &config, &topic.name));

@@ -10,8 +10,8 @@
 //!    replaces the current log.
 //! 4. The rename is synced, and then the old log is renamed to `-delete`.
 //!
-//! A directory with the replica's name therefore exists at all times. A crash may leave two; the one that the
-//! metadata assigns then wins ([`LogManager::directory_for`]).
+//! A directory with the replica's name therefore exists at all times. If a crash leaves two, startup uses the
+//! one in the log directory that the metadata assigns ([`LogManager::directory_for`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,11 +33,11 @@ const STEP_BYTES_MIN: f64 = 16_384.0;
 const SYNC_BYTES: u64 = 64 << 20;
 /// The maximum number of bytes copied under the partition's lock.
 const TAIL_BYTES_MAX: u32 = 256 << 10;
-/// The delay before checking again whether the directory is assigned, or a running flush has finished.
+/// How often a move checks whether the metadata shows its new directory, or a running flush has finished.
 const POLL_INTERVAL_MS: i64 = 10;
 /// The backoff before resending AssignReplicasToDirs, or retrying after a full disk.
 const RETRY_BACKOFF_MS: i64 = 1000;
-/// The dynamic setting that limits the copy rate; Kafka defines it only as a broker-level setting.
+/// The dynamic broker setting that limits the copy rate of replica moves.
 const RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The replica moves in progress: at most one per local partition.
@@ -51,7 +51,7 @@ struct State {
     /// Whether a [`LogJob::Move`] is submitted or scheduled.
     running: bool,
     stopped: bool,
-    /// The partition of the last step; moves are served round-robin.
+    /// The partition that the last step copied. Moves take turns, round-robin.
     last: Option<PartitionId>,
     moves: BTreeMap<PartitionId, Move>,
 }
@@ -63,11 +63,11 @@ struct Move {
     future: Option<FutureLog>,
     /// The future log's directory id, size in bytes and log end offset, for DescribeLogDirs.
     progress: Option<(Uuid, u64, Offset)>,
-    /// The destination to report to the controller, before the replica has switched to it.
+    /// The destination's directory id, set once the copy has caught up. It is reported to the controller.
     assigned: Option<Uuid>,
 }
 
-/// A move that the running step has claimed, with its future log.
+/// A move and its future log, taken out of the shared state while one step works on them.
 struct ClaimedMove {
     id: PartitionId,
     partition: Arc<Partition>,
@@ -109,7 +109,6 @@ enum Step {
     Done,
 }
 
-/// The error that interrupts a move.
 #[derive(Debug, thiserror::Error)]
 enum MoveError {
     #[error("failed to read the replica: {0}")]
@@ -136,7 +135,6 @@ impl Moves {
         self.state.lock().moves.contains_key(&id)
     }
 
-    /// Returns the future logs of the moves in progress.
     pub(super) fn future_replicas(&self) -> Vec<FutureReplica> {
         let state = self.state.lock();
         let describe = |entry: &Move| {
@@ -148,7 +146,7 @@ impl Moves {
         state.moves.values().filter_map(describe).collect()
     }
 
-    /// Prevents further steps and closes the future logs; the next start resumes their moves.
+    /// Prevents further steps and closes the future logs. The moves resume when the broker restarts.
     pub(super) fn stop(&self, now: Now) {
         let mut state = self.state.lock();
         state.stopped = true;
@@ -183,7 +181,8 @@ impl Moves {
         })
     }
 
-    /// Returns a claimed future log. Ends the move instead if `finished` is still its destination.
+    /// Puts the future log back after a step. `finished` is the destination of a move that has ended: that
+    /// move is removed instead, unless it has been given another destination meanwhile.
     fn put(&self, id: PartitionId, future: Option<FutureLog>, finished: Option<&Directory>) {
         let mut state = self.state.lock();
         let Some(entry) = state.moves.get_mut(&id) else { return };
@@ -348,7 +347,6 @@ impl LogManager {
         Ok(if is_switched { Step::Done } else { Step::Continue(POLL_INTERVAL_MS) })
     }
 
-    /// Opens or creates the future log, unless it is open.
     fn open_future(&self, partition: &Partition, future: &mut FutureLog) -> MoveResult<()> {
         if future.log.is_some() {
             return Ok(());
@@ -432,7 +430,7 @@ impl LogManager {
         Ok(())
     }
 
-    /// Whether the metadata assigns the replica to `target`, or is too old to record directories.
+    /// Whether the metadata assigns the replica to `target`. True if `metadata.version` has no directories.
     fn is_assigned(&self, partition: &Partition, target: &Directory) -> bool {
         let image = self.cache.image();
         if !image.metadata_version().has_directories() {
@@ -451,7 +449,7 @@ impl LogManager {
         }
     }
 
-    /// Reports `target` to the controller as the replica's directory, or the current one if it is `None`.
+    /// Reports the replica's directory to the controller: `target`, or its current directory if `None`.
     fn report_directory(&self, partition: &Partition, target: Option<Uuid>) {
         self.moves.assign(id(partition), target);
         let image = self.cache.image();
@@ -483,7 +481,7 @@ impl LogManager {
         let target = partition.directory();
         target.changed.everything();
         old.changed.everything();
-        // The leader's fetch session may still describe the old directory as full.
+        // Make followers report their disk state again: the leader may still think that it is full.
         target.changed.condition();
         self.runtime.schedule(self.runtime.monotonic());
         if let Err(error) = dirs::sync_names(self.disk(), &target.path) {
@@ -511,7 +509,7 @@ impl LogManager {
         self.copy_chunk(partition, future)?;
         self.sync_future(future)?;
         self.cleaner.forget(partition);
-        // Hold the lock until the switch: a checkpoint written in between would omit this replica.
+        // Hold the checkpoint lock until the switch: a checkpoint written before it would omit this replica.
         let target = Arc::clone(&future.target);
         let mut checkpoints = target.checkpoints.lock();
         checkpoints.insert((partition.name.topic.clone(), partition.name.index));
@@ -540,8 +538,8 @@ impl LogManager {
         })
     }
 
-    /// Checkpoints the destination's log start offsets, including the future log's, and returns the latter.
-    /// Without it, deleted records would reappear after a crash.
+    /// Writes the destination's log start offset checkpoint with an entry for the future log, so that deleted
+    /// records do not reappear after a crash. Returns the future log's start offset.
     fn checkpoint_start(&self, partition: &Partition, future: &FutureLog) -> MoveResult<Offset> {
         let start = future.log.as_ref().map_or(Offset::ZERO, Log::log_start_offset);
         let all = self.partitions.all();
@@ -602,8 +600,8 @@ impl LogManager {
     }
 }
 
-/// Returns the offset to truncate the future log to, if it holds records that the replica has truncated. A
-/// follower may have replaced them between two steps, so the leader epochs decide (KIP-101).
+/// Returns the offset to truncate the future log to, if it holds records that the replica has truncated. The
+/// replica may have fetched new records at those offsets since, so leader epochs are compared too (KIP-101).
 fn divergence(future: &Log, source: &Log) -> Option<Offset> {
     let end = future.log_end_offset();
     if end > source.log_end_offset() {

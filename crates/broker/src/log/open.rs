@@ -29,7 +29,6 @@ pub(super) struct Postponed {
 }
 
 impl Postponed {
-    /// Returns the topic name and partition index of each postponed replica.
     pub(super) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
         let name =
             |&(id, index): &PartitionId| Some((Arc::clone(&image.topic_by_id(id)?.name), index));
@@ -76,7 +75,6 @@ impl LogManager {
         ids
     }
 
-    /// Schedules a retry of opening the partition's log. One job retries all postponed replicas.
     fn postpone(&self, topic: &TopicImage, index: PartitionIndex, error: &OpenError) {
         let postponed = &self.postponed;
         if postponed.partitions.lock().insert((topic.id, index))
@@ -89,8 +87,8 @@ impl LogManager {
         }
     }
 
-    /// Opens or creates the log of a partition. A full disk postpones it; other errors take the
-    /// directory offline, and a new log then goes to another directory.
+    /// Opens or creates a partition's log. On a full disk, the open is retried later. Other errors take the
+    /// directory offline; a log that did not exist yet is then created in another directory.
     pub(crate) fn open_partition(
         &self,
         topic: &TopicImage,
@@ -143,14 +141,14 @@ impl LogManager {
     fn remove_predecessor(&self, replica: &Replica<'_>) -> Result<bool, OpenError> {
         let &Replica { topic, index, state, directory, recovery, ref path, is_new } = replica;
         let found = match PartitionMetadata::read(self.disk(), path) {
-            // The file is not synced when a log is created, so a crash may have truncated it.
+            // Treat a malformed file as missing: it is written without fsync, so a crash may truncate it.
             Err(dirs::DirsError::Malformed { .. }) => None,
             read => read?.map(|metadata| metadata.topic_id),
         };
         let is_foreign = found.is_some_and(|id| id != topic.id);
-        // A log without a topic id may belong to a deleted topic, unless the metadata log rules that out. A
-        // replica outside the ISR and ELR discards it and fetches from the leader. Any other keeps it: it may
-        // be the last copy, because the leader in the metadata may have crashed too.
+        // A log without a topic id may belong to a deleted topic, unless the metadata log rules that out. If
+        // this replica is outside the ISR and ELR, set the log aside and fetch from the leader. Otherwise
+        // keep the log: it may be the last copy, because the leader may have crashed too.
         let node = self.cache.node_id();
         let is_unknown = found.is_none()
             && !self.known_topics.identifies(topic.id, directory.id, state.directory_of(node));
@@ -189,7 +187,7 @@ impl LogManager {
         let has_topic_id = self.remove_predecessor(replica)?;
         let (recovery_point, log_start_offset) = recovery.offsets(&topic.name, index);
         let high_watermark = recovery.high_watermark(&topic.name, index);
-        // The last shutdown does not cover a newer log, whose creation a full disk may have interrupted.
+        // Always recover a log that is opened after startup: a full disk may have interrupted its creation.
         let clean = recovery.is_clean() && !self.is_serving();
         let now = self.runtime.now();
         let options = OpenLog { recovery_point, log_start_offset, clean, now };
@@ -209,11 +207,12 @@ impl LogManager {
         Ok(OpenedLog { log, must_sync: report.must_sync, high_watermark })
     }
 
-    /// Chooses a partition's log directory: the one with its files, else the assigned one, else the one with
-    /// the fewest partitions, preferring those that are not cordoned.
+    /// Chooses a partition's log directory. The order of preference is: the directory that has its files, the
+    /// one that the metadata assigns, and the one with the fewest partitions, avoiding cordoned ones.
     ///
-    /// A crash during a move, or a full disk during creation, may leave logs in two directories. The assigned
-    /// one then wins, or else the largest log of this topic; the others are marked as stray.
+    /// A crash during a move, or a full disk during creation, may leave logs in two directories. The log in
+    /// the assigned directory is then used, or else the largest log of this topic. The unused logs are marked
+    /// as stray.
     fn directory_for(
         &self,
         topic: &TopicImage,
@@ -238,7 +237,7 @@ impl LogManager {
             && let Some(unreadable) =
                 all.clone().find(|(directory, _)| !is_directory_id(directory.id))
         {
-            // The same applies to a directory whose id is unreadable: it may be the assigned one.
+            // A directory with an unreadable id may be the assigned one, so do not start empty elsewhere.
             return Some(unreadable);
         }
         let name = dirs::log_dir_name(&topic.name, index);

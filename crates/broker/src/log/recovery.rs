@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 /// A log directory's checkpoints and clean shutdown marker, as the previous process wrote them.
 #[derive(Default)]
 pub(super) struct RecoveryState {
-    /// Whether `.kafka_cleanshutdown` existed and covers every log.
+    /// Whether the logs may skip recovery: `.kafka_cleanshutdown` existed, and nothing has overridden it.
     clean: AtomicBool,
-    /// A log with records was removed while the broker was down. The broker then registers as after an
-    /// unclean shutdown, or the controller might elect the empty replica.
+    /// Whether a log with records was removed while the broker was down. The broker then registers as if its
+    /// shutdown had been unclean; otherwise the controller might elect the empty replica.
     pub(super) lacks_log: bool,
     recovery_points: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
@@ -48,7 +48,6 @@ impl RecoveryState {
         offsets.lock().get(&(topic.to_owned(), index)).copied()
     }
 
-    /// Returns a log's checkpointed high watermark, or zero.
     pub(super) fn high_watermark(&self, topic: &str, index: PartitionIndex) -> Offset {
         self.entry(checkpoint::HIGH_WATERMARK, topic, index).unwrap_or(Offset::ZERO)
     }
@@ -59,7 +58,6 @@ impl RecoveryState {
         (find(checkpoint::RECOVERY_POINT), find(checkpoint::LOG_START))
     }
 
-    /// Whether any checkpoint has an entry for the log.
     pub(super) fn has(&self, topic: &str, index: PartitionIndex) -> bool {
         let key = (topic.to_owned(), index);
         let all = [&self.recovery_points, &self.log_starts, &self.high_watermarks];

@@ -8,7 +8,6 @@ impl LogManager {
         self.runtime.submit(LogJob::Retention);
     }
 
-    /// Applies retention to every partition.
     pub(crate) fn run_retention(&self) {
         for partition in self.partitions.all() {
             let now = self.runtime.now();

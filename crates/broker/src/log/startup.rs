@@ -16,7 +16,6 @@ use super::{LogJob, LogManager, topic_config};
 pub struct OpenTask {
     topic_id: Uuid,
     index: PartitionIndex,
-    /// The topic's configuration, shared by all its logs.
     config: Arc<TopicConfig>,
 }
 
@@ -74,11 +73,11 @@ impl LogManager {
         self.recovery.iter().any(|recovery| recovery.lacks_log)
     }
 
-    /// Removes the clean shutdown markers, as late as possible before the first log changes. A start that is
-    /// interrupted earlier still counts as following a clean shutdown, so the broker stays an eligible leader
-    /// replica (KIP-966).
+    /// Removes the clean shutdown markers. Call it as late as possible before any log changes: if startup is
+    /// interrupted before this call, the last shutdown still counts as clean, so the broker stays an eligible
+    /// leader replica (KIP-966).
     ///
-    /// Fails if no file descriptor is left: no log may change while its directory could still count as clean.
+    /// Fails if no file descriptor is left, because no log may change while its directory has a marker.
     pub(crate) fn remove_clean_shutdown_markers(&self) -> Result<(), DirsError> {
         for directory in self.directories.iter().filter(|directory| directory.offline().is_none()) {
             match CleanShutdown::delete(self.disk(), &directory.path) {
@@ -104,9 +103,9 @@ impl LogManager {
         tasks.collect()
     }
 
-    /// Rejects log directories that hold a replica of a tiered topic. Opening it would advance the log start
-    /// offset and truncate the leader epoch checkpoint to the local segments, and Kafka would then delete the
-    /// remote ones.
+    /// Fails if a log directory holds a replica of a tiered topic. Opening that log would advance its start
+    /// offset and truncate its leader epoch checkpoint to the local segments. Apache Kafka would later delete
+    /// the remote segments as a result.
     fn check_not_tiered(&self, image: &Image) -> Result<(), DirsError> {
         for topic in image.topics().filter(|topic| topic_config::is_tiered(image, &topic.name)) {
             let local =
@@ -127,10 +126,10 @@ impl LogManager {
         Ok(())
     }
 
-    /// Removes `-delete` directories, marks stray logs, promotes abandoned future logs and logs unknown
-    /// entries.
+    /// Removes `-delete` directories, marks stray logs, and warns about unknown entries. A future log whose
+    /// source log is gone becomes the replica's log.
     ///
-    /// Fails if no file descriptor is left: an empty log would replace a future log that was not promoted.
+    /// Fails if no file descriptor is left: continuing could create an empty log in place of a future log.
     fn remove_leftover_directories(&self) -> Result<(), DirsError> {
         for (directory, recovery) in self.directories.iter().zip(&self.recovery) {
             if directory.offline().is_some() {
@@ -197,7 +196,6 @@ impl LogManager {
         Ok(())
     }
 
-    /// Whether the metadata assigns a replica of the partition to this broker.
     fn is_replica(&self, topic: &str, index: PartitionIndex) -> bool {
         let image = self.cache.image();
         let partition = image.topic(topic).and_then(|topic| topic.partition(index));

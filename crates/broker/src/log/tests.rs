@@ -1,4 +1,4 @@
-//! The log manager without a broker, on a disk in memory.
+//! Tests the log manager without a broker, on an in-memory disk.
 
 #[allow(clippy::duplicate_mod, reason = "the tests of each component include the fake")]
 #[path = "../../../replication/tests/fake/mod.rs"]
@@ -22,7 +22,7 @@ use super::{FlushListener, KnownTopics, LogJob, LogManager, LogManagerDeps, dire
 const LOG_DIR: &str = "/data/orders-0";
 const SEGMENT: &str = "/data/orders-0/00000000000000000000.log";
 
-/// Records the partition's recovery point at each notification.
+/// Records the partition's recovery point after each flush.
 #[derive(Default)]
 struct Flushes(Mutex<Vec<Offset>>);
 
@@ -81,7 +81,6 @@ impl Fixture {
         self.deps.runtime.take_jobs()
     }
 
-    /// Returns the bytes of all batches in the log.
     fn read(&self) -> Vec<u8> {
         let read = self.partition.with_log(None, |log, offsets| {
             log.read(Offset::ZERO, u32::MAX, offsets.log_end, true).unwrap()

@@ -22,7 +22,7 @@ pub fn config(image: &Image, broker: &BrokerConfig, topic: &str) -> TopicConfig 
     config
 }
 
-/// Builds a log's configuration. `jitter` is a random number per log, taken modulo `segment.jitter.ms`.
+/// Builds a log's configuration. `jitter` is a random number; the log uses it modulo `segment.jitter.ms`.
 #[must_use]
 pub fn log_config(topic: &TopicConfig, broker: &BrokerConfig, jitter: u64) -> LogConfig {
     let jitter_ms = match u64::try_from(topic.segment_jitter_ms) {

@@ -16,7 +16,7 @@ pub struct Histogram {
     sum_us: AtomicU64,
 }
 
-/// A snapshot of a [`Histogram`]. Its buckets are not read atomically together.
+/// A snapshot of a [`Histogram`]. Buckets are read one by one, so it may miss concurrent updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Times {
     buckets: [u64; BUCKETS],
@@ -85,8 +85,8 @@ impl Times {
         sum
     }
 
-    /// Returns a quantile (0 to 1) in milliseconds, as its bucket's midpoint, which is accurate to an eighth.
-    /// `None` if nothing was recorded.
+    /// Returns a quantile (0 to 1) in milliseconds; `None` if nothing was recorded. The value is the midpoint
+    /// of the quantile's bucket, so it is accurate to within 12.5%.
     #[must_use]
     pub fn quantile_ms(&self, quantile: f64) -> Option<f64> {
         let rank = (self.count() as f64 * quantile).ceil().max(1.0);
@@ -101,7 +101,8 @@ impl Times {
         None
     }
 
-    /// Returns upper bounds in seconds, an octave apart, each with the number of durations below it.
+    /// Returns pairs of an upper bound in seconds and the count of durations below it. Each bound is twice
+    /// the previous one.
     pub fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
         let mut seen = 0;
         let counts = self.buckets.iter().enumerate().map(move |(index, count)| {

@@ -28,14 +28,15 @@ const LOGGERS: [(&str, &str); 10] = [
 const BROKER_CRATES: [&str; 4] =
     ["ottla_broker", "ottla_replication", "ottla_rpc", "ottla_runtime"];
 
-/// The levels that were set by clients.
+/// The logger levels that admin clients have set, by logger name.
 #[derive(Default)]
 pub(crate) struct Loggers {
     levels: Mutex<BTreeMap<&'static str, &'static str>>,
 }
 
 impl Loggers {
-    /// Atomically sets or removes levels. Returns the new tracing directives: `base`, followed by the levels.
+    /// Atomically sets each logger's level, or removes it if `None`. Returns the tracing directives to apply:
+    /// the configured directives `base`, followed by the levels that clients have set.
     pub(crate) fn change(
         &self,
         changes: &[(&'static str, Option<&'static str>)],
@@ -56,7 +57,7 @@ impl Loggers {
         let levels = self.levels.lock();
         let root = levels.get(ROOT).copied().unwrap_or_else(|| root_level(base));
         let effective = |name: &'static str, target: &str| {
-            // The most specific logger that has a level and covers this target decides.
+            // Use the level of the most specific logger that covers this target and has a level set.
             let set = LOGGERS.iter().filter(|(_, other)| target.starts_with(other));
             let set = set.filter_map(|(name, other)| Some((other.len(), *levels.get(name)?)));
             (name, set.max_by_key(|(length, _)| *length).map_or(root, |(_, level)| level))
@@ -65,12 +66,12 @@ impl Loggers {
     }
 }
 
-/// Returns the static name of a known logger.
+/// Returns `name` as a `&'static str` if it is a known logger.
 pub(crate) fn find(name: &str) -> Option<&'static str> {
     LOGGERS.iter().map(|(known, _)| *known).find(|known| *known == name)
 }
 
-/// Returns the static name of a known level.
+/// Returns `name` as a `&'static str` if it is a known level.
 pub(crate) fn level(name: &str) -> Option<&'static str> {
     LEVELS.into_iter().find(|known| *known == name)
 }
@@ -91,11 +92,11 @@ fn directives(base: &str, levels: &BTreeMap<&'static str, &'static str>) -> Stri
     all
 }
 
-/// The level of the directive that names no target.
+/// Returns the root logger's level: that of the last directive in `base` without a target, or `INFO`.
 fn root_level(base: &str) -> &'static str {
     let directives = ottla_config::log_directives(base).unwrap_or_default();
     let bare = directives.split(',').rfind(|part| !part.contains('='));
-    // Kafka has no `OFF` level.
+    // Report `off` as `FATAL`, because Kafka has no `OFF` level.
     let bare =
         bare.map(|bare| if bare == "off" { "FATAL".to_owned() } else { bare.to_uppercase() });
     bare.and_then(|bare| level(&bare)).unwrap_or("INFO")

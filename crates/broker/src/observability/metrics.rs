@@ -8,7 +8,7 @@ pub use ottla_runtime::Counter;
 
 use super::histogram::{Histogram, Times};
 
-/// The number of per-API slots; all of Kafka's API keys are lower.
+/// The length of the arrays indexed by API key; every Kafka API key is below it.
 const API_KEYS_MAX: usize = 128;
 
 /// The broker's request, traffic and replication metrics.
@@ -35,7 +35,7 @@ pub struct Metrics {
     pub failed_verification: Counter,
     /// Records that share consumers accepted, released and rejected, in that order.
     pub acknowledged: [Counter; 3],
-    /// Record batches that share groups sent to dead-letter topics, and those for which that failed.
+    /// Attempts to write a batch to a share group's dead-letter topic: the total, then the failures.
     pub dead_letter_batches: [Counter; 2],
     /// ISR shrinks of partitions that this broker leads.
     pub isr_shrinks: Counter,
@@ -54,7 +54,7 @@ pub struct Latencies {
     pub total: Times,
     /// The time spent in the handler.
     pub local: Times,
-    /// The rest of the total: the wait for replicas, records, the controller or a deadline.
+    /// `total` minus `local`: the wait for replicas, records, the controller or a deadline.
     pub remote: Times,
 }
 
@@ -68,7 +68,6 @@ impl Latencies {
     }
 }
 
-/// One value per API key.
 struct ByApi<T>([T; API_KEYS_MAX]);
 
 impl<T: Default> Default for ByApi<T> {
@@ -98,7 +97,7 @@ impl Metrics {
         }
     }
 
-    /// Records the total and local time of a request whose response is ready.
+    /// Records a request's total time and its time in the handler. `follower` marks a follower's Fetch.
     pub(crate) fn record_latency(&self, key: ApiKey, follower: bool, total_us: u64, local_us: u64) {
         let slot = match key {
             ApiKey::Fetch => self.fetches.get(usize::from(follower)),
@@ -109,7 +108,7 @@ impl Metrics {
         }
     }
 
-    /// Returns the latencies of the APIs that were used, under the request names of Kafka's metrics.
+    /// Returns the latencies of each API that has been used, named as in Kafka's request metrics.
     #[must_use]
     pub(crate) fn latencies_of(
         &self,

@@ -13,7 +13,7 @@ use self::audit::AuditLog;
 use self::health::HealthIssues;
 use self::loggers::Loggers;
 
-/// A node's reporting facilities, apart from its metrics.
+/// A node's health issues, audit log and log levels.
 pub(crate) struct Observability {
     pub(crate) health: Arc<HealthIssues>,
     pub(crate) audit_log: Arc<AuditLog>,

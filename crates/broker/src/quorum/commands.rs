@@ -22,12 +22,11 @@ impl ControllerClient for MetadataQuorum {
 }
 
 impl MetadataQuorum {
-    /// Returns the channel to an active controller on another node.
     pub(crate) fn channel(&self) -> &ControllerChannel {
         &self.channel
     }
 
-    /// Submits one of this node's own commands to its own controller.
+    /// Submits a command that comes from this node, not from a client, to the local controller.
     pub(super) fn submit_locally(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>> {
         self.submit_as(now, ANONYMOUS, "", None, command)
     }

@@ -7,14 +7,14 @@ use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_runtime::LogLimit;
 
-/// The changes that one command makes to brokers and partitions.
+/// The changes that one command makes to brokers and partitions, with the reason to log for them.
 pub(super) struct Decision {
     reason: String,
     before: Image,
     records: Vec<MetadataRecord>,
 }
 
-/// One log rate limit per subject, so that thousands of ISR changes cannot hide a fencing.
+/// One log rate limit per kind of change, so that thousands of ISR changes cannot hide a fencing.
 #[derive(Default)]
 pub(super) struct DecisionLog {
     brokers: LogLimit,
@@ -25,14 +25,14 @@ pub(super) struct DecisionLog {
 }
 
 impl Decision {
-    /// Captures a command's reason before the controller handles it. `None` if it is not logged.
+    /// Works out a command's reason before the controller handles it. `None` if the command is not logged.
     pub(super) fn of(
         command: &Command,
         controller: &Controller,
         context: &CommandContext<'_>,
     ) -> Option<Self> {
         let image = controller.speculative();
-        // The start and stop of a single node are routine.
+        // A single-node cluster does not log its broker's routine start and stop.
         let is_single = image.brokers().all(|broker| broker.id == controller.config().node_id);
         let reason = match command {
             Command::FenceStale => controller.fencing_reason(context.now)?,
@@ -92,7 +92,6 @@ impl Decision {
 }
 
 impl DecisionLog {
-    /// Logs a decision whose records were appended.
     pub(super) fn log(&self, decision: &Decision, now: Monotonic) {
         let Decision { reason, before, records } = decision;
         let broker = |id: i32, action: &str| {

@@ -1,8 +1,8 @@
 //! Protects the local metadata log from a leader that lacks committed records.
 //!
-//! Such a leader lost its disk or was restored from a backup. The high watermark is not persisted, so a
-//! restarted node would truncate what may be the last copy of the metadata. A marker file prevents that
-//! restart.
+//! Such a leader lost its disk or was restored from a backup. The high watermark is not persisted, so after a
+//! restart this node would truncate its log to match, and lose what may be the last copy of the metadata. A
+//! marker file therefore makes startup fail until an operator deletes it.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use super::QuorumError;
 
 const MARKER: &str = "controller-diverged";
 
-/// Records that the leader's log diverges at `end`, below `committed`, and returns the error to exit with.
+/// Writes the marker file when the leader's log diverges at `end`, below `committed`. Returns a fatal error.
 pub(super) fn record(disk: &dyn Disk, dir: &Path, end: Offset, committed: Offset) -> QuorumError {
     let text = format!(
         "the active controller's metadata log diverges at offset {end}, but this node saw offset \

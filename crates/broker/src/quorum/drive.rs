@@ -21,7 +21,7 @@ use super::{
     CommandResult, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, open, snapshot,
 };
 
-/// An input for the Raft state machine, and the request that waits for its result.
+/// An input for the Raft state machine, and the requester that waits for its result.
 pub struct Step {
     pub(super) input: Input,
     pub(super) requester: Requester,
@@ -70,7 +70,6 @@ impl Todo {
         }
     }
 
-    /// Whether there is any side effect; most follower fetches have none.
     pub(super) fn has_work(&self) -> bool {
         self.flush
             || self.publish
@@ -96,7 +95,8 @@ impl MetadataQuorum {
         match requester {
             Requester::Internal => {}
             Requester::Candidate(promise) => promise.complete(todo.vote.unwrap_or_else(|| {
-                // Naming a leader, which may be dead, would make the candidate abandon its election.
+                // Name no leader: it may be dead, and naming it would make the candidate abandon its
+                // election.
                 let (_, epoch) = self.state.lock().raft.leader();
                 VoteAnswer { refused: Some(rejection), leader: None, epoch, granted: false }
             })),
@@ -112,7 +112,7 @@ impl MetadataQuorum {
         let is_claim = matches!(input, Input::Claim(_));
         let actions = state.raft.step(input, now)?;
         if is_claim && state.flushing && actions.contains(&Action::Checked(Ok(()))) {
-            // A voter that cannot sync does not fetch, so BeginQuorumEpoch is all it sees of the leader.
+            // Treat BeginQuorumEpoch as proof of a healthy leader: a voter stuck in a flush does not fetch.
             state.writes.leader_is_ahead(now.monotonic);
         }
         self.execute(state, actions, now, todo)
@@ -203,7 +203,7 @@ impl MetadataQuorum {
         has_more
     }
 
-    /// Makes the local log durable through a committed offset. Observers do not sync what they fetch.
+    /// Syncs the local log through the committed `offset`. Needed on observers, which do not sync on fetch.
     pub(crate) fn sync_through(&self, offset: Offset) {
         let is_synced = self.state.lock().log.flushed_offset() > offset;
         if !is_synced {
@@ -254,8 +254,8 @@ impl MetadataQuorum {
         if let Err(error) = stepped {
             tracing::error!("failed to advance the metadata quorum after a flush: {error}");
         }
-        // Respond under `step_lock`: a starting node runs its own flush and then expects its response, even
-        // if this flush committed the records.
+        // Respond before releasing `step_lock`. Startup runs its own flush and then expects its response to
+        // be ready, even if this concurrent flush committed the records.
         todo.respond();
         has_more
     }
@@ -287,7 +287,7 @@ impl MetadataQuorum {
         let commands = state.due_commands(now);
         let timeout = state.raft.sync_timeout();
         let sync_hangs = state.flushing && now.monotonic >= state.flushing_since.plus(timeout);
-        // The jobs that would schedule the next tick may be queued behind an fsync.
+        // While a Raft tick is queued, set a timer anyway: that job may be stuck behind a hung fsync.
         let is_watched = state.tick_queued && !state.raft.is_alone();
         let watch =
             if is_watched { now.monotonic.plus(super::WRITE_BACKOFF) } else { Monotonic::NEVER };
@@ -391,7 +391,7 @@ impl MetadataQuorum {
 }
 
 impl State {
-    /// The next deadline of Raft or the controller.
+    /// Returns the earliest deadline of Raft and the controller.
     fn next_step(&self) -> Monotonic {
         let raft = if self.tick_queued { Monotonic::NEVER } else { self.raft.next_deadline() };
         if !self.controller.is_active() {
@@ -455,13 +455,13 @@ impl State {
         }
     }
 
-    /// Deactivates the controller. Unless the log failed, appended commands get their responses once their
-    /// records are committed or truncated.
+    /// Deactivates the controller. If the log failed, pending commands fail now; otherwise they get their
+    /// responses once their records are committed or truncated.
     fn resigned(&mut self, epoch: LeaderEpoch, reason: ResignReason, todo: &mut Todo) {
         self.controller.resign();
         self.delayed_fetches.take_into(&mut todo.wakes);
         if reason == ResignReason::LogFailed {
-            // A successor may still commit the records.
+            // With other voters, report a timeout: the next leader may still commit the records.
             let error = if self.raft.is_alone() {
                 ErrorCode::KafkaStorageError
             } else {
@@ -494,14 +494,13 @@ impl State {
         todo.publish |= has_changes && !std::mem::replace(&mut self.publish_queued, true);
     }
 
-    /// Fails the commands whose batches reach `start` or beyond.
+    /// Fails the pending commands that have records at or after offset `start`.
     pub(super) fn fail_from(&mut self, start: Offset, error: ErrorCode) {
         while let Some(batch) = self.pending.pop_back_if(|batch| batch.at.offset >= start) {
             self.committed.add(batch, Some(error));
         }
     }
 
-    /// Writes a control batch at the log end.
     fn write_control(&mut self, batch: &ControlBatch, now: Now) -> Result<(), QuorumError> {
         let ControlBatch { base, epoch, records } = batch;
         let position = ControlPlace { base: *base, epoch: *epoch, timestamp: now.wall };

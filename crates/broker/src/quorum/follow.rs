@@ -1,7 +1,7 @@
 //! Replicates the metadata log from a remote leader: fetch, append, replay.
 //!
 //! A voter flushes before its next fetch, because the fetch offset acknowledges the records. An observer does
-//! not: it fetches again what it loses in a crash.
+//! not flush: after a crash, it fetches the lost records again.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ use ottla_rpc::{CallError, Sender, TrafficClass};
 use super::drive::Todo;
 use super::{MetadataQuorum, QuorumError, QuorumJob, State, open, snapshot};
 
-/// The Fetch version of observers: the first with the leader's endpoint and a directory id (KIP-853). Version
-/// 18 adds the follower's high watermark (KIP-1166), so that voters learn of commits immediately.
+/// The Fetch version that observers send: the first with the leader's endpoint and a directory id (KIP-853).
+/// Voters send the latest, because version 18 (KIP-1166) lets them learn of commits immediately.
 const OBSERVER_VERSION: i16 = 17;
 
 /// The `max_wait_ms` of a fetch.
@@ -38,12 +38,11 @@ const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The size limit of a snapshot fetched from the leader.
 const SNAPSHOT_BYTES_MAX: i64 = 1 << 30;
 
-/// The metadata log's topic id.
 const TOPIC_ID: Uuid = Uuid::ONE;
 
 /// The result of a Fetch or FetchSnapshot request, for [`crate::jobs::Job::FollowMetadata`].
 pub struct Followed {
-    /// Raft's sequence number of the fetch.
+    /// The sequence number that Raft gave the fetch, which matches this result to its request.
     number: u64,
     result: Reply,
 }
@@ -55,7 +54,6 @@ enum Reply {
     Failed(FetchFailure),
 }
 
-/// A partially fetched snapshot.
 struct Download {
     number: u64,
     from: Address,
@@ -194,7 +192,7 @@ impl MetadataQuorum {
         if truncated.is_err() && state.log.log_end_offset() != id.end {
             return Ok(truncated?);
         }
-        // Continue: a full disk may only have failed an auxiliary file, which the next flush writes.
+        // Continue even after an error: the log was truncated, and the next flush writes any missing file.
         let settings = state.controller.config().clone();
         state.controller = Controller::new(settings, snapshot.image.clone());
         // The outcome of pending commands is unknown, so their senders must check or retry.
@@ -270,7 +268,7 @@ impl State {
         Ok(truncated?)
     }
 
-    /// Replays the log from `start` into the speculative state, without committing it.
+    /// Replays the log from `start` into the controller's uncommitted state.
     fn replay_from(&mut self, start: Offset) -> Result<(), QuorumError> {
         let Self { log, controller, raft, .. } = self;
         open::replay(log, start, controller, &mut |at, voters| {

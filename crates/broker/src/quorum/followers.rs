@@ -36,7 +36,7 @@ pub struct QuorumLeader {
 /// Another node's fetch of the metadata log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogFetch {
-    /// The fetching replica; a negative id is a consumer.
+    /// The fetching replica; a negative id means that the fetcher is a consumer.
     pub replica: ReplicaKey,
     /// The fetcher's current leader epoch.
     pub leader_epoch: LeaderEpoch,
@@ -94,7 +94,7 @@ impl MetadataQuorum {
         QuorumLeader { id: leader.unwrap_or(BrokerId::NONE), epoch, endpoint: endpoint.cloned() }
     }
 
-    /// Serves a fetch. Only voters receive uncommitted records, which they must replicate for the commit.
+    /// Serves a fetch. Only voters receive uncommitted records, because a commit needs their copies.
     ///
     /// A `waiter` is woken when the result may have changed.
     pub fn read_log(&self, fetch: &LogFetch, now: Now, waiter: Option<&Arc<Waiter>>) -> LogRead {
@@ -127,8 +127,8 @@ impl MetadataQuorum {
     /// Reads at most `bytes_max` bytes of a snapshot, starting at `position`.
     ///
     /// # Errors
-    /// A wrong epoch; SNAPSHOT_NOT_FOUND, also for the bootstrap snapshot, which is no part of the log;
-    /// POSITION_OUT_OF_RANGE; KAFKA_STORAGE_ERROR.
+    /// Fails for a wrong leader epoch, or with SNAPSHOT_NOT_FOUND, POSITION_OUT_OF_RANGE or
+    /// KAFKA_STORAGE_ERROR. The bootstrap snapshot counts as not found, because it is not part of the log.
     pub fn read_snapshot(
         &self,
         leader_epoch: LeaderEpoch,
@@ -186,8 +186,8 @@ impl MetadataQuorum {
         self.state.lock().raft.is_caught_up(key, now)
     }
 
-    /// Changes the voter set. The promise completes at the stage `until`, or with the code of a
-    /// [`ottla_raft::VoterChangeError`].
+    /// Changes the voter set. The promise completes once the change is written or committed, as `until`
+    /// selects. On failure, it holds the error code of a [`ottla_raft::VoterChangeError`].
     pub(crate) fn change_voters(
         &self,
         change: VoterChange,

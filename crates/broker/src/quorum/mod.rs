@@ -1,15 +1,15 @@
 //! The KRaft metadata quorum: executes the actions of `ottla-raft` on the `__cluster_metadata-0` log and runs
 //! the controller on top of it.
 //!
-//! A command's records are appended and immediately replayed into the controller's speculative state. They
-//! commit after an fsync on a majority. Other nodes get their responses at the commit; clients get theirs
-//! after a job on a separate queue has published the image.
+//! A command's records are appended and immediately replayed into the controller's speculative (uncommitted)
+//! state. They commit once a majority of voters has synced them. A node's own request, such as a heartbeat,
+//! gets its response at the commit; a client's request also waits until the image is published.
 //!
 //! Lock order: `publish_lock`, `step_lock`, `state`, then the status inside `StateLock`.
-//! - Publishing takes other components' locks and may flush the log, so those locks precede `step_lock`.
+//! - Publishing takes other components' locks and may then flush, so take those locks before `step_lock`.
 //! - `state` is released while the log is flushed and while `quorum-state` or a snapshot is written.
 //! - The mutation quota and the rate limits of `decisions` are locked under `state`.
-//! - `in_flight`, `follow_error_at` and the status are leaves: no lock is taken under them.
+//! - No lock is taken while `in_flight`, `follow_error_at` or the status is locked.
 
 mod commands;
 mod decisions;
@@ -62,7 +62,8 @@ use self::status::StateLock;
 use self::write_health::WriteHealth;
 use crate::observability::health::HealthIssues;
 
-/// The delay of the controller's own commands after a failed write, and the interval of hung-fsync checks.
+/// The controller's own commands pause this long after a failed write. Also the interval of hung fsync
+/// checks.
 const WRITE_BACKOFF: Duration = Duration::from_millis(500);
 
 /// An error in reading or writing the metadata log.
@@ -156,7 +157,7 @@ pub struct MetadataQuorum {
     dir: PathBuf,
     directory: Arc<Directory>,
     state: StateLock,
-    /// Held from an input to its last action, and during a flush, so steps stay ordered without `state`.
+    /// Serializes Raft steps and log flushes, which release `state` while they wait for the disk.
     step_lock: Mutex<()>,
     /// Held while an image is published.
     publish_lock: Mutex<()>,
@@ -185,7 +186,7 @@ impl MetadataQuorum {
         command: Command,
         context: &mut CommandContext<'_>,
     ) -> Arc<Promise<CommandResult>> {
-        // A follower responds without the state lock, which a slow disk may block.
+        // On a follower, reject without taking the state lock, which a slow disk write may hold.
         if !self.is_leading() {
             return Promise::completed(Err(ErrorCode::NotController));
         }
@@ -263,7 +264,7 @@ impl MetadataQuorum {
         self.state.status().is_leading
     }
 
-    /// Ends the session of a dead broker with this broker epoch, so that its leaderships move immediately.
+    /// Ends a dead broker's session if its broker epoch is `epoch`, so that its leaderships move immediately.
     fn end_session(&self, id: BrokerId, epoch: i64) {
         self.state.lock().controller.end_session(id, epoch);
         self.runtime.schedule_control(self.runtime.monotonic());
@@ -275,8 +276,8 @@ impl MetadataQuorum {
         self.state.status().is_alone
     }
 
-    /// The time since which local writes of metadata from a remote leader have failed. `None` unless such a
-    /// leader is making progress.
+    /// When this node began failing to write the metadata that it fetches. `None` if writes succeed, or if no
+    /// remote leader is making progress.
     #[must_use]
     pub fn write_failing_since(&self) -> Option<Monotonic> {
         self.state.status().write_failing_since
@@ -304,9 +305,9 @@ impl MetadataQuorum {
 
     fn on_write_error(&self, error: &QuorumError) -> ErrorCode {
         if error.is_temporary() {
-            // No epoch begins either; a candidate retries its request.
+            // Report the failure, but keep the directory online: a retry may succeed.
             self.health.on_disk_full(&self.directory, &error.to_string(), self.runtime.now());
-            // Nothing was written, so the sender can safely retry with the successor.
+            // Resign if possible. Nothing was written, so the sender can safely retry with the next leader.
             let has_resigned = self.try_resign(error);
             return if has_resigned {
                 ErrorCode::NotController
@@ -372,11 +373,12 @@ struct State {
     tick_queued: bool,
     /// After a failed write, the controller's own commands are deferred until this time.
     backoff_until: Monotonic,
-    /// Whether writing `quorum-state` failed; the next step retries that first.
+    /// Whether the last write of `quorum-state` failed. The next Raft step then retries the write first.
     quorum_state_dirty: bool,
     writes: WriteHealth,
     sessions: SessionClock,
-    /// Whether [`Command::Activate`] is still due; other commands could land in an open transaction.
+    /// Whether [`Command::Activate`] has yet to run. Until it does, other commands are rejected: their
+    /// records could land in a metadata transaction that the previous leader left open.
     needs_activation: bool,
     /// The snapshots on the disk, oldest first.
     snapshots: Vec<SnapshotKey>,
@@ -398,7 +400,7 @@ struct PendingBatch {
 struct Committed {
     image: Option<Image>,
     responses: Vec<(Arc<Promise<CommandResult>>, CommandResult)>,
-    /// Responses that do not wait for the image.
+    /// Responses to the requests of other nodes, which are sent without waiting for publication.
     immediate: Vec<(Arc<Promise<CommandResult>>, CommandResult)>,
 }
 
@@ -412,8 +414,8 @@ impl Committed {
     }
 }
 
-/// Whether a node sent the request for itself. Unlike a client, it does not expect to read its change from
-/// this node's image, and publishing that image can take long: it creates and deletes logs.
+/// Whether the response is to a node's own request, not a client's. A node does not read its change back from
+/// this node's image, so it need not wait for publishing, which is slow when it creates or deletes logs.
 fn is_inter_node(response: &Response) -> bool {
     matches!(
         response,
@@ -432,7 +434,7 @@ impl State {
         self.controller.image().provenance().offset.plus(1)
     }
 
-    /// Writes an outcome's records and replays them into the speculative state.
+    /// Appends a command's records to the log, and replays them into the controller's uncommitted state.
     fn append(
         &mut self,
         outcome: Outcome,
@@ -489,7 +491,7 @@ impl State {
         now: Now,
         todo: &mut Todo,
     ) -> Result<(), QuorumError> {
-        // Append before stepping Raft, so that a full disk cannot leave it counting an unwritten batch.
+        // Append to the log before telling Raft, so that Raft never counts a batch that failed to write.
         for batch in batches {
             debug_assert_eq!(
                 self.log.log_end_offset(),

@@ -68,8 +68,8 @@ pub(crate) struct QuorumDeps {
 }
 
 impl MetadataQuorum {
-    /// Recovers the metadata partition. A sole voter leads on return, with its whole log committed and its
-    /// controller ready to write. Other nodes learn the high watermark from the leader.
+    /// Recovers the metadata partition. If this node is the only voter, it is the leader on return, with its
+    /// whole log committed. Any other node learns the high watermark from the leader later.
     pub(crate) fn recover(
         open: OpenQuorum,
         deps: QuorumDeps,
@@ -137,7 +137,8 @@ impl MetadataQuorum {
         self.state.lock().controller.image().clone()
     }
 
-    /// Runs the first step and its flushes on this thread: no request can be served before they finish.
+    /// Starts Raft and runs the resulting flushes on this thread: no request can be served before they
+    /// finish.
     fn start(&self, now: Now) -> Result<(), QuorumError> {
         let mut todo = Todo::default();
         self.step(Input::Start, now, &mut todo)?;
@@ -211,7 +212,7 @@ fn open_log(
 struct SnapshotState {
     image: Image,
     voters: VoterSource,
-    /// The records of the bootstrap snapshot, for the first activation.
+    /// The bootstrap snapshot's records, which the cluster's first active controller appends to the log.
     bootstrap: Vec<VersionedRecord>,
 }
 
@@ -236,7 +237,7 @@ impl SnapshotState {
         if snapshot.id.end > Offset::ZERO {
             return Ok(Self { image: snapshot.image, voters, bootstrap: Vec::new() });
         }
-        // The bootstrap snapshot is no part of the log: the first leader copies it there.
+        // Start from an empty image: the first leader appends the bootstrap records to the log.
         let bootstrap = snapshot.records.into_iter().map(VersionedRecord::v0).collect();
         Ok(Self { image: Image::default(), voters, bootstrap })
     }

@@ -24,16 +24,16 @@ use super::{MetadataQuorum, QuorumJob};
 
 const TOPIC: &str = "__cluster_metadata";
 
-/// Maximum requests in flight to one voter. They share a serial connection, so requests to a silent voter
-/// would otherwise queue up faster than they time out.
+/// The maximum number of requests in flight to one voter. They are sent one at a time on one connection, so
+/// without a limit they would queue up for an unresponsive voter faster than they time out.
 const IN_FLIGHT_MAX: usize = 4;
 
-/// A request to another voter, alive until its response or failure.
+/// A request to another voter. It counts as in flight until this value is dropped.
 struct Sent {
     number: u64,
     to: BrokerId,
     address: Address,
-    /// The epoch, if it is a BeginQuorumEpoch.
+    /// The epoch of a BeginQuorumEpoch request; `None` for other requests.
     begin_epoch: Option<LeaderEpoch>,
 }
 
@@ -83,7 +83,8 @@ impl MetadataQuorum {
         promise
     }
 
-    /// Sends a request that Raft has ordered. If [`InFlight`] does not admit it, it fails immediately.
+    /// Sends a request for Raft. The request fails immediately if too many are in flight to that voter, or if
+    /// it repeats a BeginQuorumEpoch that is in flight.
     pub(super) fn send_order(&self, order: Order) {
         let Order { number, to, address, ask: request } = order;
         let begin_epoch = if let Ask::Begin(epoch, _) = &request { Some(*epoch) } else { None };
@@ -126,8 +127,8 @@ impl MetadataQuorum {
         }
     }
 
-    /// Sends a pre-vote (KIP-996). Kafka 3.9 lacks pre-votes and disconnects. That counts as a grant only
-    /// after a period without a leader: an election would depose a healthy one.
+    /// Sends a pre-vote (KIP-996). Kafka 3.9 lacks pre-votes and disconnects instead. A disconnect counts as
+    /// a granted pre-vote only after a period without a leader, so that a healthy leader is not deposed.
     fn send_pre_vote(&self, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
         let has_pre_votes = self.cache.image().metadata_version().has_pre_votes();
         let (to, version) = (sent.address.clone(), *VoteRequest::VERSIONS.end());
@@ -170,7 +171,6 @@ impl MetadataQuorum {
     }
 }
 
-/// Builds the requests that this node sends to other voters.
 struct RequestBuilder<'a> {
     node_id: BrokerId,
     cluster_id: &'a str,
@@ -293,7 +293,7 @@ impl RequestBuilder<'_> {
             voter_id: voter.key.id.0,
             voter_directory_id: voter.key.directory_id,
             listeners: voter.endpoints.iter().map(listener).collect(),
-            // The commit may need this controller, so the response must not wait for it.
+            // Ask for a response before the commit, which may need this controller to fetch as a voter.
             ack_when_committed: false,
             ..Default::default()
         }
@@ -309,7 +309,7 @@ impl RequestBuilder<'_> {
     }
 }
 
-/// A response that names only the leader, which is unknown if its id is negative.
+/// Builds a voter's response that grants no vote and only names the leader. A negative id means no leader.
 fn voter_response(leader_id: i32, epoch: i32) -> Said {
     let leader = (leader_id >= 0).then_some(BrokerId(leader_id));
     Said { leader, address: None, epoch: LeaderEpoch(epoch), granted: false }

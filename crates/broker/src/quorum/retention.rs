@@ -14,7 +14,7 @@ use super::snapshot;
 /// The limit on retained snapshots: more than a week of hourly ones.
 const SNAPSHOTS_MAX: usize = 256;
 
-/// The snapshot retention that `metadata.max.retention.*` allow.
+/// The size and age limits for snapshots, from `metadata.max.retention.bytes` and `.ms`.
 pub(super) struct Retention {
     bytes_max: u64,
     not_before: Timestamp,
@@ -31,7 +31,7 @@ impl Retention {
         Self { bytes_max: bytes.saturating_sub(log_bytes), not_before: Timestamp(not_before) }
     }
 
-    /// The oldest of `snapshots` (oldest first) to keep. The newest is always kept.
+    /// Returns the oldest snapshot to keep; the newest is always kept. `snapshots` is sorted oldest first.
     pub(super) fn oldest_retained(
         &self,
         disk: &dyn Disk,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_protocol::ids::Monotonic;
 
-/// Samples per session timeout. A pause is underestimated by at most one interval.
+/// How many times per session timeout the clock is sampled. A pause is undercounted by at most one interval.
 const SAMPLES: u32 = 4;
 
 #[derive(Debug, Default)]
@@ -23,8 +23,9 @@ impl SessionClock {
         self.sampled.plus(self.interval)
     }
 
-    /// The time lost since the last sample: the sample is overdue, or responses have been waiting for a
-    /// commit since `uncommitted_since`. A broker sends no heartbeat while it waits for a response.
+    /// Returns how long the controller was unresponsive since the last call. That covers the time by which
+    /// this call is late, and the time that a commit pending since `uncommitted_since` has taken beyond one
+    /// interval: a broker sends no heartbeat while it waits for a response.
     pub(super) fn sample(
         &mut self,
         uncommitted_since: Option<Monotonic>,

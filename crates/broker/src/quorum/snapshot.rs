@@ -28,7 +28,6 @@ fn parse_name(name: &str) -> Option<SnapshotKey> {
     Some(SnapshotKey { end: Offset(end.parse().ok()?), epoch: LeaderEpoch(epoch.parse().ok()?) })
 }
 
-/// A snapshot in memory.
 pub(super) struct Snapshot {
     pub id: SnapshotKey,
     pub image: Image,
@@ -61,7 +60,7 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snaps
         timestamp = batch.header().max_timestamp;
         if batch.header().is_control() {
             let found = decode_control(&batch).map_err(|error| corrupt(error.to_string()))?;
-            // A joining node's snapshot has no voters, but its kraft.version marks the quorum as dynamic.
+            // A kraft.version of 1 or more means a dynamic quorum, even if the snapshot lists no voters yet.
             let is_dynamic =
                 found.iter().any(|record| matches!(record, ControlRecord::KRaftVersion(1..)));
             voters = voters_of(found).or(voters).or(is_dynamic.then(VoterSet::default));
@@ -114,7 +113,7 @@ pub(super) fn store(
     let file = disk.open(&part, OpenMode::CreateNew).map_err(failed)?;
     if let Err(error) = file.write_at(&[std::io::IoSlice::new(bytes)], 0).and_then(|()| file.sync())
     {
-        // The next attempt has another name, so this file would keep the disk full.
+        // Remove the partial file to free its space: the next attempt uses another name.
         let _best_effort = disk.remove_file(&part);
         return Err(failed(error));
     }
@@ -144,7 +143,6 @@ fn encode(
     Ok(bytes)
 }
 
-/// Removes the snapshots older than `keep`.
 pub(super) fn remove_older(
     disk: &dyn Disk,
     dir: &Path,

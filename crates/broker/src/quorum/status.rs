@@ -20,7 +20,7 @@ pub(super) struct Status {
     pub(super) write_failing_since: Option<Monotonic>,
 }
 
-/// The lock around [`State`].
+/// The lock around [`State`], with a [`Status`] that can be read without taking it.
 pub(super) struct StateLock {
     state: Mutex<State>,
     status: Arc<Mutex<Status>>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_protocol::ids::Monotonic;
 
-/// How long a remote leader counts as healthy after it showed progress. This outlasts an election.
+/// How long a remote leader counts as healthy after it last showed progress. Longer than an election takes.
 const LEADER_VALID_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ impl WriteHealth {
         *self = Self::default();
     }
 
-    /// Clears the failure if there is no healthy leader: no other node has newer metadata then.
+    /// Clears the failure if no leader is healthy, because this node is then not missing any metadata.
     pub(super) fn expire(&mut self, now: Monotonic) {
         if now >= self.leader_valid_until {
             self.failing_since = None;

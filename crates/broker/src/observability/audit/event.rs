@@ -14,7 +14,7 @@ pub enum AuditKind {
     Change,
 }
 
-/// How an attempt ended.
+/// The outcome of an audited operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AuditOutcome {
@@ -33,7 +33,7 @@ pub enum AuditOutcome {
 pub struct AuditActor<'a> {
     /// The client's principal; `None` if authentication failed.
     pub principal: Option<&'a str>,
-    /// The client's address, also for a forwarded request.
+    /// The client's address. For a forwarded request, this is the original client, not the broker.
     pub address: IpAddr,
     /// The listener's name.
     pub listener: &'a str,
@@ -54,6 +54,6 @@ pub struct AuditEvent<'a> {
     pub action: &'a str,
     /// The resource's type and name.
     pub resource: Option<(&'a str, &'a str)>,
-    /// The change, or the reason of the failure.
+    /// A description of the change, or the reason for the failure.
     pub detail: &'a str,
 }

@@ -1,7 +1,7 @@
 //! Reports administrative changes to the process log and the audit log, one line for each resource.
 //!
 //! A controller command is described before it is submitted (`RequestedChanges`) and reported when it
-//! completes. The process log is rate-limited: beyond the limit, it only gets the number of changes.
+//! completes. The process log is rate-limited: changes beyond the limit are logged only as a count.
 
 mod event;
 mod requested;
@@ -34,7 +34,7 @@ const WINDOW_MS: i64 = 10_000;
 
 /// The shortest time between two reports of a client that commits offsets without group membership.
 const COMMIT_REPORT_MS: i64 = 10 * 60_000;
-/// The limit on such clients that are tracked.
+/// The maximum number of tracked clients that commit offsets without group membership.
 const COMMITTERS_MAX: usize = 1000;
 
 /// The destination of audit events.
@@ -47,7 +47,8 @@ pub(crate) trait AuditSink: Runtime {
 #[derive(Debug, Default)]
 pub(crate) struct AuditLog {
     window: Mutex<RateWindow>,
-    /// For each client that commits without group membership: its last report, and its commits since then.
+    /// For each client that commits without group membership: when it was last reported, and its commits
+    /// since.
     committers: Mutex<BTreeMap<String, (Monotonic, u64)>>,
 }
 
@@ -60,13 +61,13 @@ impl AuditLog {
         }
     }
 
-    /// Logs the number of suppressed lines if the window has ended.
+    /// Logs the number of suppressed lines, if the rate limit's window has ended.
     pub(crate) fn log_suppressed(&self, now: Now) {
         let suppressed = self.window.lock().roll(now.monotonic);
         log_suppressed_count(suppressed);
     }
 
-    /// Counts a commit. If a report is due, returns the client's unreported commits before this one.
+    /// Counts an offset commit. If a report is due, returns how many earlier commits went unreported.
     fn count_commit(&self, committer: String, now: Monotonic) -> Option<u64> {
         let mut committers = self.committers.lock();
         if committers.len() >= COMMITTERS_MAX {
@@ -97,7 +98,7 @@ pub(crate) struct AuditContext {
     listener: String,
     client_id: String,
     api: &'static str,
-    /// The client is this node's broker, connected to its own controller.
+    /// Whether the client is this node's broker, connected to the controller in the same process.
     is_own_broker: bool,
 }
 
@@ -152,8 +153,8 @@ impl AuditContext {
         self.sink.audit(&AuditEvent { kind, outcome, actor, action, resource, detail });
     }
 
-    /// Reports an offset commit by a non-member: an administrator, or a consumer with manual assignment. The
-    /// latter is reported once per [`COMMIT_REPORT_MS`].
+    /// Reports an offset commit from outside the group. An admin client is reported every time, and a
+    /// consumer with manual assignment once per [`COMMIT_REPORT_MS`].
     pub(crate) fn report_offsets(&self, group: &str) {
         let now = self.sink.now().monotonic;
         let is_admin =
@@ -181,7 +182,7 @@ struct RateWindow {
 }
 
 impl RateWindow {
-    /// Returns whether a line may be logged, and how many lines the window that just ended suppressed.
+    /// Counts a line. Returns whether to log it, and the number of suppressed lines if a window just ended.
     fn allow(&mut self, now: Monotonic) -> (bool, u64) {
         let suppressed = self.roll(now);
         self.lines += 1;

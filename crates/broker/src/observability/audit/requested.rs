@@ -23,30 +23,30 @@ use crate::observability::health::{printable, quoted};
 /// The changes that a command requests.
 pub(crate) struct RequestedChanges(Vec<Part>);
 
-/// The change of one resource.
+/// The requested change to one resource.
 struct Part {
-    /// Identifies the part in the response: see [`results::error_codes`].
+    /// The key of this change's error code in [`results::error_codes`].
     key: String,
     kind: &'static str,
     name: String,
-    /// The log line after a success; empty where [`results::report`] takes it from the response.
+    /// The line to log on success; empty if [`results::report`] builds the line from the response.
     line: String,
 }
 
 impl Part {
-    /// A part that the response identifies by the resource's name.
+    /// Describes a change whose error code the response lists under the resource's name.
     fn named(kind: &'static str, name: &str, line: String) -> Self {
         Self { key: name.to_owned(), kind, name: name.to_owned(), line }
     }
 
-    /// A part of a command whose response has one error code.
+    /// Describes a change whose response has a single error code for the whole request.
     fn whole(kind: &'static str, name: impl ToString, line: String) -> Self {
         Self { key: String::new(), kind, name: name.to_string(), line }
     }
 }
 
 impl RequestedChanges {
-    /// Describes a command. `None` if it is not an administrative change, or only validates.
+    /// Describes a command's changes. `None` if the command is not administrative or is `validate_only`.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         let token = |line: &str| vec![Part::whole("delegation-token", "", line.to_owned())];
         Some(Self(match command {
@@ -85,14 +85,14 @@ impl RequestedChanges {
             Command::AlterPartitionReassignments(request) => reassignments(request),
             Command::ElectLeaders(_) => vec![Part::whole("cluster", CLUSTER_NAME, String::new())],
             Command::CreateDelegationToken(_) => token(""),
-            // These two identify the token by its HMAC, which is its password and must not be logged.
+            // Do not name the token: these requests identify it by its HMAC, which is its password.
             Command::RenewDelegationToken(_) => token("delegation token renewed"),
             Command::ExpireDelegationToken(_) => token("delegation token expiry changed"),
             _ => return None,
         }))
     }
 
-    /// Reports the outcome of every part.
+    /// Reports whether each requested change succeeded.
     pub(crate) fn report(self, result: &CommandResult, audit_context: &AuditContext) {
         let mut codes = result.as_ref().map(results::error_codes);
         for part in &self.0 {
@@ -223,7 +223,7 @@ fn quota(entry: &EntryData) -> Part {
     Part::named("quota", &key, format!("quota of {key} altered ({ops})"))
 }
 
-/// Formats a quota entity, independently of the order of its components.
+/// Formats a quota entity with its components sorted, so that their order in the request does not matter.
 pub(super) fn entity_key<'a>(entity: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
     let components = entity.map(|(kind, name)| match name {
         Some(name) => format!("{} {}", printable(kind), quoted(name)),

@@ -14,7 +14,7 @@ use super::requested::{entity_key, resource_key};
 use super::{AuditContext, TOPIC};
 use crate::observability::health::quoted;
 
-/// The error codes of a response, by the key of each part. The empty key holds the top-level code.
+/// The error codes in a response, keyed by the changed resource. The empty key holds the top-level code.
 pub(super) struct ErrorCodes(BTreeMap<String, VecDeque<i16>>);
 
 impl FromIterator<(String, i16)> for ErrorCodes {
@@ -103,7 +103,8 @@ fn first_error(mut codes: impl Iterator<Item = i16>) -> i16 {
     codes.find(|code| *code != 0).unwrap_or(0)
 }
 
-/// Reports the changes that only the response describes. `reason` is added to the line of a new topic.
+/// Reports the changes whose details are in the response, such as created topics and deleted ACLs. `reason`
+/// follows the word "created" in a new topic's log line.
 pub(crate) fn report(response: &Response, audit_context: &AuditContext, reason: &str) {
     match response {
         Response::CreateTopics(response) => created_topics(response, audit_context, reason),

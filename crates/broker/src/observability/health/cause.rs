@@ -3,7 +3,7 @@
 /// How long an issue that a client caused stays open after its last occurrence.
 const CLIENT_ISSUE_TIMEOUT_MS: i64 = 10 * 60_000;
 
-/// The cause of a health issue. Variants are ordered by decreasing severity, and so are lists of issues.
+/// The cause of a health issue. Variants are declared most severe first, and issues are listed in that order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Cause {
@@ -35,13 +35,13 @@ pub enum Cause {
     Denied,
     /// A listener receives traffic that is not the Kafka protocol.
     Protocol,
-    /// A broker client connects to a controller listener.
+    /// A client that needs a broker connects to a controller listener.
     Listener,
     /// A request is larger than `socket.request.max.bytes` or a limit of its API.
     FrameSize,
     /// Connections are rejected or delayed.
     Connections,
-    /// A quota throttles a client for seconds.
+    /// A quota delays a client's requests by seconds.
     Quota,
     /// A share group cannot write to its dead-letter topic.
     DeadLetters,

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 /// The interval of the periodic health checks.
 pub(crate) const HEALTH_CHECK_INTERVAL_MS: i64 = 10_000;
 
-/// The limit on subjects per cause; further ones are counted under [`OTHERS`].
+/// The maximum number of issues per cause; further subjects are counted together under [`OTHERS`].
 const SUBJECTS_MAX: usize = 10;
 
 /// The subject that aggregates the issues beyond [`SUBJECTS_MAX`].
@@ -58,13 +58,14 @@ impl HealthIssue {
 /// A node's current health issues.
 #[derive(Debug, Default)]
 pub struct HealthIssues {
-    /// A bit for each cause with a current issue, for checks without the lock.
+    /// A bit mask of the causes that have a current issue. It can be read without the lock.
     causes: AtomicU32,
     current: Mutex<Registry>,
 }
 
 impl HealthIssues {
-    /// Records an occurrence that affected a client. `message` is called and logged only for a new issue.
+    /// Raises an issue and counts one affected client. `message` is called and logged only if the issue is
+    /// new.
     pub(crate) fn record(
         &self,
         cause: Cause,
@@ -75,7 +76,7 @@ impl HealthIssues {
         self.upsert(cause, subject, 1, now, message);
     }
 
-    /// Raises an issue that a check found, without counting an affected client.
+    /// Raises an issue found by a health check, without counting an affected client.
     pub(crate) fn raise(
         &self,
         cause: Cause,
@@ -106,7 +107,7 @@ impl HealthIssues {
         let new_message = current.upsert(cause, subject, count, now, message);
         self.update_causes(&current);
         drop(current);
-        // Taking a directory offline has already logged it.
+        // Do not log an offline directory here: `Directory::take_offline` has already logged it.
         if let Some(message) = new_message.filter(|_| cause != Cause::DirectoryOffline) {
             tracing::warn!(trouble = cause.name(), "{message}");
         }

@@ -61,7 +61,7 @@ impl HealthIssues {
         });
     }
 
-    /// Records a failed disk read. If the directory is still online, the cause is a lack of file descriptors.
+    /// Reports a failed read as a lack of file descriptors, unless the failure took the directory offline.
     pub(crate) fn on_read_error(&self, partition: &Partition, now: Now) {
         if partition.directory().offline().is_none() {
             self.out_of_files("logs", "failed to open a segment", now);
