@@ -58,7 +58,7 @@ pub struct FetchFound {
 pub enum FollowerStep {
     /// Append the records, adopt the high watermark and log start offset, then call [`Fetcher::moved`].
     Append,
-    /// Truncate the log to the end offset of this epoch, then call [`Fetcher::moved`].
+    /// Truncate the log, given the diverging epoch and its end offset; then call [`Fetcher::moved`].
     Truncate(LeaderEpoch, Offset),
     /// The fetch offset is out of range: request the leader's log start and end offsets.
     AskOffsets,
@@ -147,7 +147,7 @@ impl Fetcher {
     }
 
     fn remove_from_session(&mut self, key: PartitionKey) {
-        // A request in flight may be creating a session that includes the partition.
+        // Tell the leader only if a session exists, or if the request in flight may be creating one.
         if self.session_epoch != NEW_SESSION || self.in_flight {
             self.forgotten.push(key);
         }
@@ -170,7 +170,7 @@ impl Fetcher {
             }
         }
         self.in_flight = true;
-        // Do not forget partitions that were added back before the leader learned of their removal.
+        // Do not list a partition as forgotten if it was added back before its removal was sent.
         let mut forgotten = std::mem::take(&mut self.forgotten);
         forgotten.retain(|key| partitions.binary_search_by_key(key, |(sent, _)| *sent).is_err());
         Some(FetchPlan {
@@ -181,7 +181,8 @@ impl Fetcher {
         })
     }
 
-    /// Delays until `until` the partitions of the next [`Fetcher::plan`] that `should_delay` selects.
+    /// Delays the partitions that `should_delay` selects until `until`. Only the partitions that the next
+    /// [`Fetcher::plan`] would list are considered.
     pub fn hold(
         &mut self,
         now: Monotonic,
@@ -218,7 +219,7 @@ impl Fetcher {
         delayed.max(self.next_at)
     }
 
-    /// Whether there is nothing to send: every partition is delayed, and none has to be forgotten.
+    /// Whether there is nothing to send: all partitions are delayed, and no removal is pending.
     fn is_idle(&self) -> bool {
         self.partitions.len() == self.delayed.len() && self.forgotten.is_empty()
     }
@@ -230,7 +231,7 @@ impl Fetcher {
     }
 
     /// Handles a response's session id and top-level error. Returns whether its partitions must be processed.
-    /// If so, no request is planned until [`Fetcher::taken_in`], or the leader would resend the records.
+    /// If so, fetching pauses until [`Fetcher::taken_in`]: an earlier fetch would get the same records again.
     pub fn answered(&mut self, session_id: i32, error: ErrorCode, now: Monotonic) -> bool {
         if error != ErrorCode::None {
             let session_only = matches!(
@@ -290,8 +291,8 @@ impl Fetcher {
                 }
             },
             ErrorCode::OffsetOutOfRange => FollowerStep::AskOffsets,
-            // A new leader may learn of its election slightly after this broker while producers wait. So
-            // retry quickly at first, then back off until the metadata names another leader.
+            // Retry quickly at first: a new leader may learn of its election just after this broker, and
+            // producers are waiting. Then back off until the metadata names another leader.
             _ => {
                 let backoff = ERROR_BACKOFF.saturating_mul(1 << state.errors.min(16));
                 state.errors += 1;
@@ -326,7 +327,7 @@ impl Fetcher {
         }
     }
 
-    /// Lists a partition in the next fetch, because a parameter outside its [`FetchWish`] changed.
+    /// Lists a partition in the next fetch although its position is unchanged, e.g. to send a new size limit.
     pub fn resend(&mut self, key: PartitionKey) {
         if self.partitions.get(&key).is_some_and(|f| !self.delayed.contains(&(f.until, key))) {
             self.changed.insert(key);
@@ -345,7 +346,7 @@ impl Fetcher {
         }
     }
 
-    /// Returns the undelayed partitions that are, or may be, below the leader's high watermark.
+    /// Returns the partitions that are, or may be, below the leader's high watermark, except delayed ones.
     pub fn lagging(&self) -> impl Iterator<Item = PartitionKey> {
         let lagging = self.partitions.iter().filter(|(_, f)| f.position.offset < f.high_watermark);
         lagging.filter(|(key, f)| !self.delayed.contains(&(f.until, **key))).map(|(key, _)| *key)

@@ -19,7 +19,7 @@ const LEADER_CHANGE_WAIT_MS: i32 = 20;
 #[derive(Default)]
 pub struct Followers {
     /// When this broker last became a leader, in monotonic microseconds; 0 if never. Fetches parked before
-    /// then complete early, so that followers can add the new partition, whose producers are waiting.
+    /// that time return early, so that followers start to fetch the new partition without delaying producers.
     became_leader_at: AtomicU64,
     paces: Mutex<BTreeMap<BrokerId, Pace>>,
 }

@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 
 use crate::partitions::Partitions;
 
-/// The queue of log position reports, at most one per local replica. The next heartbeat takes from the front.
+/// The log positions to report, at most one per local replica. The next heartbeat sends those at the front.
 #[derive(Default)]
 pub(crate) struct Leaderless(Mutex<VecDeque<LogReport>>);
 
 impl Leaderless {
-    /// Replaces the reports of `topics`. Returns whether these topics have any.
+    /// Rereads the log positions of the leaderless replicas of `topics`. Returns whether there are any.
     pub(crate) fn update(
         &self,
         image: &Image,

@@ -21,8 +21,8 @@ use crate::leaderless::Leaderless;
 use crate::partition::{Directory, Partition};
 use crate::throttle::Throttles;
 
-/// The `partition_max_bytes` with which a follower reports that it cannot store records. It still learns the
-/// high watermark and the log start offset, so that DeleteRecords frees its disk.
+/// The `partition_max_bytes` with which a follower reports that it cannot store records. The follower still
+/// learns the high watermark and the log start offset, so DeleteRecords can free its disk space.
 pub const STALLED_FETCH_BYTES: i32 = 0;
 
 /// What replication needs from the log manager.
@@ -61,7 +61,7 @@ pub struct ReplicaManager {
 }
 
 impl ReplicaManager {
-    /// Creates a manager that follows no leader until [`ReplicaManager::on_topics_changed`].
+    /// Creates a manager. It fetches nothing until [`ReplicaManager::on_topics_changed`] is called.
     pub fn new(
         runtime: Arc<dyn Scheduler<ReplicaJob>>,
         cache: Arc<MetadataCache>,
@@ -91,7 +91,8 @@ impl ReplicaManager {
         self.proposals.tick(self, now).min(self.fetch_from_leaders(now))
     }
 
-    /// Follows the current leaders of `topics`. Returns whether there are log positions for a heartbeat.
+    /// Starts and stops fetching to match the current leaders of `topics`. Returns whether any has a
+    /// leaderless local replica, whose log position a heartbeat must report.
     pub fn on_topics_changed(&self, image: &Image, topics: &BTreeSet<Uuid>) -> bool {
         self.follow_leaders(image, topics.iter().copied());
         self.leaderless.update(image, topics, &self.partitions)
@@ -107,7 +108,7 @@ impl ReplicaManager {
         self.leaderless.attach(request);
     }
 
-    /// Returns the state that paces the responses to follower fetches.
+    /// Returns the state that decides how long responses to follower fetches are delayed.
     pub fn followers(&self) -> &Followers {
         &self.followers
     }

@@ -1,6 +1,6 @@
-//! Adaptive batching of follower fetch responses. Each append completes the follower's parked fetch, which
-//! for small records costs both brokers more than the record itself. A short delay puts several in one
-//! response. The delay is turned off if throughput drops, as when producers wait for each ack.
+//! Adaptive batching of follower fetch responses. Each append completes the follower's parked fetch, and for
+//! small records that round trip costs both brokers more than the record. A short delay puts several appends
+//! in one response. The delay is turned off if throughput drops, as when producers wait for each ack.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ const WINDOW: Duration = Duration::from_millis(50);
 /// The responses per window needed to turn the delay on: one per millisecond.
 const RESPONSES_MIN: u64 = 50;
 
-/// The largest mean response, in bytes of records, for which the delay is turned on.
+/// The delay is turned on only if responses carry at most this many bytes of records on average.
 const BYTES_MAX: u64 = 4 << 10;
 
-/// How long until the delay is tried again after a throughput drop, or turned off to measure a new baseline.
+/// How long the delay stays off after a throughput drop, and stays on before the baseline is measured again.
 const REEVALUATE_AFTER: Duration = Duration::from_secs(1);
 
 /// Decides whether to delay the fetch responses to one follower.
@@ -30,7 +30,7 @@ pub struct Pace {
     bytes: u64,
     /// The bytes per second before the delay was turned on; `None` while it is off.
     baseline_rate: Option<u64>,
-    /// When the delay may next be turned on, or off for a new baseline.
+    /// When to reconsider the delay: turn it on if it is off, or turn it off to measure a new baseline.
     reevaluate_at: Monotonic,
 }
 
@@ -65,7 +65,7 @@ impl Pace {
                         (Some(rate), now.plus(REEVALUATE_AFTER));
                 }
             }
-            // Throughput fell by more than an eighth, so producers are waiting for the delayed responses.
+            // Turn the delay off: throughput fell by over an eighth, so producers are waiting for responses.
             Some(baseline_rate) if rate.saturating_mul(8) < baseline_rate.saturating_mul(7) => {
                 (self.baseline_rate, self.reevaluate_at) = (None, now.plus(REEVALUATE_AFTER));
             }

@@ -32,7 +32,7 @@ pub(crate) struct Throttles {
 }
 
 impl ReplicaManager {
-    /// Returns the replication quota of `side`, if set. As in Kafka, these are dynamic settings only.
+    /// Returns the replication quota of `side`, if set. As in Kafka, the rates can only be set dynamically.
     fn replication_rate(&self, side: Side) -> Option<TokenRate> {
         let config = self.cache.config();
         let per_second = config.text(match side {
@@ -54,8 +54,8 @@ impl ReplicaManager {
         replicas.contains((partition.name.index.0, self.cache.node_id().0))
     }
 
-    /// Charges the bytes of the throttled partitions in `replicated` to the quota. If it is exceeded, returns
-    /// how long out-of-sync replicas must pause.
+    /// Charges the bytes of the throttled partitions in `replicated` to the quota. If the quota is exceeded,
+    /// returns how long out-of-sync replicas must pause.
     pub fn record_replicated(
         &self,
         side: Side,
@@ -78,8 +78,8 @@ impl ReplicaManager {
         self.record_replicated(Side::Leader, std::iter::empty(), now).is_some()
     }
 
-    /// Charges a fetch response to the follower quota. While that is exceeded, fetches from this leader omit
-    /// the throttled out-of-sync replicas.
+    /// Charges a fetch response to the follower quota. While the quota is exceeded, fetches from this leader
+    /// omit the throttled out-of-sync replicas.
     pub(crate) fn throttle_fetches(
         &self,
         from: BrokerId,

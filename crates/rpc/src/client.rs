@@ -13,7 +13,7 @@ use ottla_runtime::MetadataCache;
 use crate::BrokerLiveness;
 
 /// The kind of an inter-node request. Requests with the same class, [`Channel`] and address share a
-/// connection and wait for each other's responses; all others are independent.
+/// connection, so each waits for the responses before it. Other requests do not delay each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TrafficClass {
     /// Long-polling fetches of the metadata log.

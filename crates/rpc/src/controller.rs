@@ -17,13 +17,13 @@ use parking_lot::Mutex;
 
 use crate::{CallError, Channel, Route, TrafficClass, Transport};
 
-/// How long a request to the controller is retried, and so the longest that a forwarded request waits.
+/// How long a request to the controller is retried. This also limits the wait of a forwarded request.
 pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The backoff before a request that reached no active controller is retried.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Handles a response or a timeout. Returns false on NOT_CONTROLLER, which retries the request.
+/// Handles a response or a timeout. Returns false on NOT_CONTROLLER, so that the request is retried.
 type ResponseHandler = Box<dyn FnMut(Result<Bytes, ErrorCode>) -> bool + Send>;
 
 /// The controller's response to a command, or an error for the whole command (NOT_CONTROLLER,
@@ -36,7 +36,7 @@ pub trait ControllerClient: Send + Sync {
     fn send_command(&self, now: Now, command: Command) -> Arc<Promise<CommandResult>>;
 }
 
-/// The classes of requests to the controller. Each has its own connection, so none waits behind another.
+/// The classes of requests to the controller. Each has its own connection, so no class delays another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RequestClass {
     /// Clients' requests in an Envelope.
@@ -81,13 +81,12 @@ struct Pending {
     handler: ResponseHandler,
     /// The destination of the attempt in flight; `None` while waiting for a retry.
     sent_to: Option<Address>,
-    /// The number of attempts so far.
     attempt: u32,
     /// When to retry, if no attempt is in flight.
     retry_at: Monotonic,
 }
 
-/// The pending requests by id. Bounded by all connections' in-flight requests, plus a few of the node's own.
+/// The pending requests by id. Bounded by the clients' in-flight requests plus a few of the node's own.
 #[derive(Default)]
 struct PendingRequests {
     last_id: u64,
@@ -274,7 +273,6 @@ fn millis(setting: i32) -> Duration {
     Duration::from_millis(setting.max(1).unsigned_abs().into())
 }
 
-/// Whether a response carries the error NOT_CONTROLLER.
 fn is_not_controller(response: &Response) -> bool {
     let code = match response {
         Response::BrokerRegistration(response) => response.error_code,

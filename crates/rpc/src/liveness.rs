@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use crate::probe::Target;
 use crate::{CallError, Probe, Transport};
 
-/// How long clients wait for a leader change after this node's connection to the leader broke. After that
-/// they get the old leader again.
+/// How long clients' requests wait for a new leader after this node's connection to the leader broke. After
+/// this time, responses name the old leader again.
 const LEADER_CHANGE_WAIT: Duration = Duration::from_millis(500);
 
 /// Detects dead brokers from broken connections, before their sessions expire.
@@ -43,7 +43,7 @@ impl BrokerLiveness {
         Self { runtime, transport, cache, connections, failed_since, probes }
     }
 
-    /// Probes every broker. A newly active controller calls this, as it has had no heartbeats yet.
+    /// Probes every broker. A newly active controller calls this, because it has received no heartbeats yet.
     pub fn probe_all(&self) {
         for broker in self.cache.image().brokers() {
             self.suspect(broker.id);
@@ -60,14 +60,15 @@ impl BrokerLiveness {
                 if !failed_since.contains_key(&id) =>
             {
                 failed_since.insert(id, self.runtime.monotonic());
-                // Standby controllers probe too: a container's address may be gone after the election.
+                // Probe even on a standby controller: a dead container's address may be gone by the time this
+                // node is elected.
                 self.suspect(id);
             }
             Err(_) => {}
         }
     }
 
-    /// Returns until when to wait for a leader change, if the connection to an active broker just broke.
+    /// If the connection to an active broker just broke, returns the deadline for awaiting a leader change.
     pub fn awaits_leader_change_until(&self, image: &Image, now: Monotonic) -> Option<Monotonic> {
         let failed_since = self.failed_since.lock();
         let is_active =
@@ -81,7 +82,7 @@ impl BrokerLiveness {
         *self.connections.lock().entry(id).or_default() += 1;
     }
 
-    /// Counts a closed heartbeat connection, and probes the broker if it has no other.
+    /// Records that a heartbeat connection closed, and probes the broker if that was its last one.
     pub fn disconnected(&self, id: BrokerId) {
         let mut connections = self.connections.lock();
         if let Some(count) = connections.get_mut(&id).filter(|count| **count > 1) {

@@ -1,8 +1,9 @@
 //! Probes that prove a broker's process dead, so that the controller can fence it before its session expires.
 //!
-//! Every controller, active or not, connects to a broker's listeners once it is unfenced. Only a listener
-//! that accepted in this broker epoch can prove anything later: the others may never have been reachable from
-//! here. Without proof, `broker.session.timeout.ms` decides.
+//! Every controller, active or not, connects to a broker's listeners once the broker is unfenced. A refused
+//! connection later proves the broker dead only if that listener accepted one in the same broker epoch: other
+//! listeners may never have been reachable from here. Without proof, the broker is fenced after
+//! `broker.session.timeout.ms`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use crate::{BrokerLiveness, CallError, OnResponse, TrafficClass};
 /// The timeout of one probe.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The delay after the first probe, doubled after each one: a dying process closes its sockets one by one.
+/// The delay after the first probe; it doubles after each further one. One probe is not enough, because a
+/// dying process closes its sockets one by one.
 const BACKOFF: Duration = Duration::from_millis(10);
 
 /// The number of probes of a suspected broker, over about a second.
@@ -28,7 +30,7 @@ const SUSPECT_PROBES: u32 = 8;
 /// The longest pause between probes of a broker that has never been reached.
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
-/// How long a refused connection counts as proof. It must outlast a controller election.
+/// How long a refused connection proves a broker dead. This must be longer than a controller election.
 const PROOF_VALID: Duration = Duration::from_secs(2);
 
 pub(crate) struct Target {
@@ -117,7 +119,8 @@ impl BrokerLiveness {
 }
 
 impl Target {
-    /// Targets the inter-broker listener, or all listeners if a dedicated controller lacks its name.
+    /// Selects the listeners to probe: the broker's inter-broker listener, or all its listeners if this node
+    /// is a dedicated controller without `inter.broker.listener.name` or the broker has no such listener.
     fn new(broker: &BrokerRegistration, config: &BrokerConfig) -> Self {
         let is_named = config.is_broker() || config.is_set("inter.broker.listener.name");
         let named = broker.listener(config.inter_broker_listener()).filter(|_| is_named);

@@ -21,8 +21,8 @@ struct Window {
 }
 
 impl LogLimit {
-    /// Whether another line about `subject` ("ISR changes") may be logged. Logs when suppression begins, and
-    /// the number of suppressed lines with the first line of a later window.
+    /// Whether another line about `subject` (e.g. "ISR changes") may be logged. This method logs a notice
+    /// when suppression begins, and logs the number of suppressed lines on its first call in a later window.
     pub fn allows(&self, subject: &str, now: Monotonic) -> bool {
         let mut window = self.window.lock();
         if now >= window.ends {

@@ -2,8 +2,8 @@
 
 const MIB: u64 = 1 << 20;
 
-/// A node's memory budgets. They add up to less than half of its memory; the rest is for running expensive
-/// requests, connections, metadata and the page cache.
+/// A node's memory budgets. They add up to less than half of the node's memory. The rest is left for
+/// expensive requests, connections, metadata and the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryPlan {
     limit: u64,
@@ -34,7 +34,7 @@ impl MemoryPlan {
         self.fraction(8, 128 * MIB)
     }
 
-    /// Returns how many partitions all fetch sessions may cache, at up to 400 bytes each (with the name).
+    /// Returns how many partitions all fetch sessions may cache, assuming 400 bytes each with the topic name.
     #[must_use]
     pub fn session_partitions(self) -> usize {
         self.fraction(16, 2048 * MIB) / 400

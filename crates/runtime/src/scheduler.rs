@@ -11,7 +11,7 @@ use crate::MemoryPlan;
 /// The backoff of [`Scheduler::retry`].
 const RETRY_BACKOFF_MS: i64 = 500;
 
-/// The process that hosts a component. Only [`Runtime::run_blocking`] may block.
+/// The services of the host, which is the server or the simulation. Only [`Runtime::run_blocking`] may block.
 pub trait Runtime: Send + Sync + 'static {
     /// Reads the wall clock and the monotonic clock.
     fn now(&self) -> Now;
@@ -19,13 +19,13 @@ pub trait Runtime: Send + Sync + 'static {
     fn monotonic(&self) -> Monotonic;
     /// Returns 64 unpredictable bits. The simulation derives them from its seed.
     fn random(&self) -> u64;
-    /// Requests a tick of the data plane at `at` or earlier.
+    /// Requests a tick of the data plane (partitions, replication, coordinators) at `at` or earlier.
     fn schedule(&self, at: Monotonic);
-    /// Requests a tick of the control plane, whose timer never waits for partition I/O.
+    /// Requests a tick of the control plane at `at` or earlier. Its timer never waits for partition I/O.
     fn schedule_control(&self, at: Monotonic);
     /// Returns the default memory budgets of this process.
     fn memory(&self) -> MemoryPlan;
-    /// Runs a long computation on the calling thread; other threads take over its connections meanwhile.
+    /// Runs long `work` on the calling thread. Other threads take over that thread's connections meanwhile.
     fn run_blocking(&self, work: &mut dyn FnMut());
     /// Returns how long the oldest unfinished disk operation in a log directory has been running.
     fn disk_stall(&self, log_dir: &Path) -> Duration;

@@ -19,7 +19,7 @@ pub struct TokenRate {
 /// A token bucket that starts full and may go into debt.
 #[derive(Debug, Default)]
 pub struct TokenBucket {
-    /// Tokens missing from a full bucket; above the burst size while in debt.
+    /// The tokens missing from a full bucket. A value above the burst size means that the bucket is in debt.
     missing: f64,
     refilled_at: Monotonic,
     /// When the bucket will be full again.
@@ -38,7 +38,7 @@ impl TokenBucket {
     /// Takes `count` tokens if they are available. A full bucket grants any count, even above its capacity.
     ///
     /// # Errors
-    /// The seconds until the call can succeed.
+    /// Too few tokens are available. The error is the number of seconds until the call can succeed.
     pub fn try_take(&mut self, count: f64, rate: TokenRate, now: Monotonic) -> Result<(), f64> {
         self.refill(rate, now);
         let shortfall = (self.missing + count - rate.burst).min(self.missing);

@@ -13,8 +13,8 @@ pub trait Wake: Send + Sync + 'static {
     fn wake(&self);
 }
 
-/// The registration of a parked request. Each poll creates a new one and marks the previous one as spent, so
-/// that wait lists can drop stale entries.
+/// The wake-up handle of a parked request. Each poll of the request creates a new waiter and cancels the
+/// previous one ("spends" it), so that wait lists can drop stale entries.
 pub struct Waiter {
     fired: AtomicBool,
     spent: AtomicBool,
@@ -34,7 +34,7 @@ impl Waiter {
         self.fired.load(Ordering::Acquire)
     }
 
-    /// Cancels the registration. Wait lists drop spent waiters as they grow.
+    /// Cancels the waiter, so that it never fires. Wait lists drop such spent waiters as they grow.
     pub fn spend(&self) {
         self.spent.store(true, Ordering::Release);
     }
@@ -43,7 +43,7 @@ impl Waiter {
         self.spent.load(Ordering::Acquire)
     }
 
-    /// Wakes the connection, unless the waiter is spent or has already fired.
+    /// Wakes the connection, unless the waiter was cancelled or has already fired.
     pub fn fire(&self) {
         if !self.is_spent() && !self.fired.swap(true, Ordering::AcqRel) {
             self.wake.wake();
@@ -53,7 +53,7 @@ impl Waiter {
 
 /// The waiters of one event source, guarded by that source's lock.
 ///
-/// The list is bounded: each live waiter belongs to a parked request, whose number is limited, and spent
+/// The list is bounded: each live waiter belongs to one of a limited number of parked requests, and cancelled
 /// waiters are purged whenever the list has doubled.
 #[derive(Default)]
 pub struct WaitList {
@@ -62,10 +62,10 @@ pub struct WaitList {
 }
 
 impl WaitList {
-    /// The minimum length at which spent waiters are purged.
+    /// The minimum list length at which cancelled waiters are purged.
     const PURGE_MIN: usize = 8;
 
-    /// Adds a waiter; it is dropped from the list when taken or spent.
+    /// Adds a waiter. It stays in the list until the waiters are taken, or until it is cancelled and purged.
     pub fn register(&mut self, waiter: &Arc<Waiter>) {
         if self.waiters.len() >= self.purge_at.max(Self::PURGE_MIN) {
             self.waiters.retain(|waiter| !waiter.is_spent());
@@ -79,7 +79,7 @@ impl WaitList {
         wakes.0.append(&mut self.waiters);
     }
 
-    /// Returns the number of waiters, including spent ones.
+    /// Returns the number of waiters, including cancelled ones that have not been purged.
     #[must_use]
     pub fn len(&self) -> usize {
         self.waiters.len()
@@ -112,7 +112,7 @@ impl Wakes {
     }
 }
 
-/// Runs `change` under `lock`, and fires the waiters that it collected after the lock is released.
+/// Runs `change` under `lock`, releases the lock, and then fires the waiters that `change` collected.
 pub fn update_and_wake<S, T>(lock: &Mutex<S>, change: impl FnOnce(&mut S, &mut Wakes) -> T) -> T {
     let mut wakes = Wakes::default();
     let result = change(&mut lock.lock(), &mut wakes);
@@ -125,7 +125,6 @@ pub struct Promise<T> {
     state: Mutex<PromiseState<T>>,
 }
 
-/// A callback that sees the value before it is taken.
 type Callback<T> = Box<dyn FnOnce(&T) + Send>;
 
 struct PromiseState<T> {

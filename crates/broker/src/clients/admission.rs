@@ -1,7 +1,7 @@
 //! Admission control for expensive requests.
 //!
-//! They run a few at a time, in arrival order, and off the network threads. None starts while large unsent
-//! responses fill the response memory budget. Cheap requests bypass admission.
+//! Expensive requests run a few at a time, in arrival order, and off the network threads. None starts while
+//! large unsent responses fill the response memory budget. Cheap requests bypass admission.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Admission {
         result
     }
 
-    /// Admits a request, or queues it under `ticket`.
+    /// Admits a request, or queues it and returns `None`. `ticket` stores its queue position between calls.
     pub(crate) fn enter(
         &self,
         ticket: &mut Option<u64>,
@@ -90,7 +90,7 @@ impl Drop for Running<'_> {
     }
 }
 
-/// The last part of a response; dropping it returns the response's `len` bytes to the budget.
+/// The last chunk of a response. Dropping it returns `len`, the size of the whole response, to the budget.
 struct Charged {
     bytes: Bytes,
     len: usize,

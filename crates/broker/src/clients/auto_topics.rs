@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_metadata::names::is_internal_topic;
 use parking_lot::Mutex;
 
-/// The maximum creations in flight. A further topic is skipped, and the client's retry creates it.
+/// The maximum creations in flight. Beyond it, a non-internal topic is created only when the client retries.
 const IN_FLIGHT_MAX: usize = 1000;
 
 /// The names of the topics whose automatic CreateTopics request is in flight.
@@ -15,7 +15,7 @@ pub(crate) struct AutoTopics {
 }
 
 impl AutoTopics {
-    /// Marks a creation as in flight. Returns false if it already is, or if too many others are.
+    /// Marks the creation of `name` as in flight. Returns false if it already is, or if the limit is reached.
     pub(crate) fn begin(&self, name: &str) -> bool {
         let mut in_flight = self.in_flight.lock();
         (in_flight.len() < IN_FLIGHT_MAX || is_internal_topic(name))

@@ -39,7 +39,7 @@ impl ConnectionInfo {
     }
 }
 
-/// The client software name and version from a connection's first ApiVersions request with them (KIP-511).
+/// The client software name and version, from the first ApiVersions request that carries them (KIP-511).
 #[derive(Debug, Clone, Default)]
 pub struct Software(Arc<OnceLock<(String, String)>>);
 

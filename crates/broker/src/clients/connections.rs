@@ -15,7 +15,7 @@ use crate::observability::health::printable;
 /// The number of lock stripes, so that connections rarely contend when they open and close.
 const STRIPES: usize = 16;
 
-/// The statistics of one connection. Its task writes them, and [`Clients`] reads them.
+/// The statistics of one connection. The connection's task writes them, and [`Clients`] reads them.
 #[derive(Debug, Default)]
 pub struct ConnectionStats {
     identity: Mutex<ClientIdentity>,

@@ -48,7 +48,7 @@ pub struct FetchWant {
     pub last_fetched_epoch: i32,
 }
 
-/// A partition's offsets in the last response that included it.
+/// The offsets of a partition that were last sent to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Told {
     /// The high watermark.
@@ -58,8 +58,8 @@ pub struct Told {
 }
 
 impl Told {
-    /// The value before the first response and after an error, so that the next response includes the
-    /// partition.
+    /// The placeholder used before the first response and after an error. It differs from any real offsets,
+    /// so the next response includes the partition.
     pub const NOTHING: Self = Self { high_watermark: -1, log_start: -1 };
 }
 
@@ -83,8 +83,8 @@ pub struct Session {
     pub by_id: bool,
     /// The cached partitions, in the order that the client added them.
     pub partitions: IndexMap<FetchKey, SessionPartition, crate::Hasher>,
-    /// The index at which the next response starts: after the partition that filled the last one, so that no
-    /// partition starves.
+    /// The index in `partitions` at which the next response starts. It follows the partition that used up the
+    /// previous response's size limit, so that no partition starves.
     pub start: usize,
     last_used: Monotonic,
 }
@@ -108,7 +108,8 @@ impl FetchSessions {
         Self { partitions_max, ..self }
     }
 
-    /// Whether the cache is within its partition limit, after evicting idle sessions. Hold no session's lock.
+    /// Evicts idle sessions until the cache is within its partition limit, and returns whether it is. The
+    /// caller must not hold a session's lock.
     pub(crate) fn is_within_limit(&self, now: Monotonic) -> bool {
         self.make_room(&mut self.sessions.lock(), 0, now)
     }

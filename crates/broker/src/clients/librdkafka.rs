@@ -1,8 +1,8 @@
-//! Workarounds for a hang of librdkafka 2.10 and later. Other clients are not affected by them.
+//! Workarounds for a hang of librdkafka 2.10 and later. They do not affect other clients.
 //!
 //! librdkafka decommissions a broker that Metadata omits, but keeps it cached as a transactional producer's
 //! group coordinator. `send_offsets_to_transaction` then waits, ignoring its timeout, until some connection
-//! changes state. Fencing within milliseconds makes that nearly certain, so:
+//! changes state. Ottla fences a dead broker within milliseconds, which makes the hang nearly certain, so:
 //!
 //! - Metadata lists a fenced broker for about as long as Kafka's session would last ([`FencedBrokers`]). A
 //!   busy producer finds the new coordinator in that time.
@@ -42,13 +42,13 @@ impl FencedBrokers {
         self.0.lock().get(&id).is_some_and(|until| now < *until)
     }
 
-    /// Whether Metadata may have stopped listing a fenced broker after `since`.
+    /// Whether a fenced broker may have disappeared from Metadata responses at some time after `since`.
     pub(crate) fn may_be_omitted(&self, since: Monotonic) -> bool {
         self.0.lock().values().any(|until| *until > since)
     }
 }
 
-/// The transactional ids whose connection this broker closed, until their next EndTxn.
+/// The transactional ids whose connection this broker closed. An id is removed at its next EndTxn.
 #[derive(Default)]
 pub(crate) struct DisconnectedProducers(Mutex<BTreeSet<String>>);
 
@@ -64,7 +64,7 @@ impl DisconnectedProducers {
         ids.insert(transactional_id);
     }
 
-    /// Returns whether the producer had been disconnected.
+    /// Removes a transactional id. Returns whether this broker had disconnected its producer.
     pub(crate) fn remove(&self, transactional_id: &str) -> bool {
         self.0.lock().remove(transactional_id)
     }

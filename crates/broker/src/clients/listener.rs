@@ -21,7 +21,7 @@ pub struct Listener {
     pub name: String,
     /// Whether this is a broker or a controller listener.
     pub kind: ListenerKind,
-    /// The explicit `advertised.listeners` address.
+    /// The address from `advertised.listeners`; `None` if none is configured for this listener.
     pub advertised: Option<Endpoint>,
     /// The bound port.
     pub port: u16,
@@ -41,9 +41,10 @@ pub struct Endpoint {
 }
 
 impl Listener {
-    /// Returns the address to advertise on a connection from `peer` to `local`: the configured one, or else
-    /// `local`, so that an unconfigured node works from other hosts and containers. A client on the
-    /// container's host gets `localhost`, because it connected to a port of the host and not to `local`.
+    /// Returns the address to advertise on a connection from `peer` to `local`. This is the configured
+    /// address if there is one. Otherwise it is `local`, so that an unconfigured node is reachable from other
+    /// hosts and containers. A client on the container's host gets `localhost` instead, because it connected
+    /// to a published port of the host and not to `local`.
     pub(crate) fn endpoint_for(&self, peer: IpAddr, local: IpAddr) -> Endpoint {
         let with_port = |host: String| Endpoint { host, port: self.port };
         match &self.advertised {

@@ -45,7 +45,7 @@ impl Coordinator for GroupShard {
     fn log_settings(config: &BrokerConfig) -> LogSettings {
         let codec = i16::try_from(config.get(keys::OFFSETS_TOPIC_COMPRESSION_CODEC)).ok();
         LogSettings {
-            // Other codec ids are rejected at startup.
+            // The fallback is never used: an invalid codec id is rejected at startup.
             compression: codec.and_then(Compression::from_id).unwrap_or(Compression::None),
             commit_timeout_ms: Some(config.get(keys::OFFSETS_COMMIT_TIMEOUT_MS).into()),
             load_bytes: config.get(keys::OFFSETS_LOAD_BUFFER_SIZE).unsigned_abs(),

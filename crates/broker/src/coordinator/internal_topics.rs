@@ -11,8 +11,8 @@ use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
 use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS, HealthIssues};
 
-/// The minimum `segment.bytes` of a topic. The broker configs for internal topics allow smaller values, with
-/// which topic creation would fail.
+/// The minimum `segment.bytes` of a topic. The segment size configs of the internal topics allow smaller
+/// values, which are raised to this one so that topic creation does not fail.
 const SEGMENT_BYTES_MIN: i32 = 1 << 20;
 
 /// Returns the CreateTopics entry for a topic that is created automatically.
@@ -86,7 +86,7 @@ pub(crate) fn check_health(
     is_only_voter: bool,
     now: Now,
 ) {
-    // With controllers on other nodes, more brokers may be about to register.
+    // Report too few brokers only on a lone combined node: elsewhere more brokers may be about to register.
     let is_alone = is_only_voter && cache.config().is_broker();
     for topic in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].into_iter().filter(|_| is_alone) {
         if let Some(message) = creation_error(cache, topic) {

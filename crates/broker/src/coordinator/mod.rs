@@ -1,4 +1,4 @@
-//! The group, transaction and share coordinators of this broker, which share one `runtime`.
+//! The group, transaction and share coordinators of this broker. All three run on the `runtime` module.
 //!
 //! Lock order: a shard's `state` or `commit_waiter`, then its partition. Responses and actions run after
 //! these are released. The producer id lock is held while a block is requested from the controller. All other
@@ -130,7 +130,7 @@ impl Coordinators {
         }
     }
 
-    /// Loads a partition's shard when this broker becomes its leader, and unloads it when it no longer is.
+    /// Loads a partition's shard when this broker becomes the leader, and unloads it when leadership is lost.
     /// `previous_epoch` is the leader epoch before the change, if this broker was the leader.
     pub(crate) fn on_leader_change(
         &self,
@@ -139,7 +139,7 @@ impl Coordinators {
     ) {
         let Some(shards) = self.coordinator_of(&partition.name.topic) else { return };
         let is_leader = partition.is_leader();
-        // If the leader epoch skips a number, another broker may have been the coordinator in between.
+        // Keep the shard unless the leader epoch skipped a number: another broker may have led in between.
         if is_leader
             && previous_epoch.is_some_and(|before| partition.leader_epoch().0 - before.0 <= 1)
         {
@@ -187,7 +187,7 @@ impl Coordinators {
         }
     }
 
-    /// Releases the responses and actions that waited for the partition's high watermark.
+    /// Sends the responses and runs the actions whose records are now below the high watermark.
     pub(crate) fn on_committed(&self, partition: &Partition) {
         if let Some(shards) = self.coordinator_of(&partition.name.topic) {
             shards.committed(partition.name.index.0, self);
@@ -221,7 +221,7 @@ impl Coordinators {
 
 impl FlushListener for Coordinators {
     fn on_flushed(&self, partition: &Partition) {
-        // An offline directory commits nothing more, so the waiting requests must fail.
+        // If the directory is offline, unload the shard to fail its requests: they can never commit.
         match partition.directory().offline() {
             Some(_) => self.unload(partition),
             None => self.on_committed(partition),

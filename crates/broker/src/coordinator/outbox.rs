@@ -1,8 +1,9 @@
 //! Batches and pipelines the coordinators' requests to other brokers, per destination.
 //!
-//! An item is sent at once if a channel is free; otherwise it joins the next batch. The destination responds
-//! to a batch when its slowest item is replicated. So only partitions with the same ISR share a batch, and
-//! neither one partition nor one ISR can occupy all channels. The outbox never retries: the caller does.
+//! An item is sent at once if a channel (a connection to the destination) is free; otherwise it joins the
+//! next batch. The destination responds only when the batch's slowest item is replicated, so only partitions
+//! with the same ISR share a batch. No single partition or ISR may occupy all channels. The caller handles
+//! retries.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,8 +18,8 @@ use crate::coordinator::Coordinators;
 use crate::coordinator::share_rpc::ShareBatch;
 use crate::coordinator::transaction_rpc::{MarkerBatch, VerificationBatch};
 
-/// The maximum requests of one kind in flight to one broker. Connections open on demand, lowest channel
-/// first.
+/// The maximum requests of one kind in flight to one broker. Each uses its own connection (channel), which
+/// opens on demand; the lowest free channel is used first.
 pub(super) const CHANNELS: u8 = 16;
 const CHANNELS_PER_ISR: usize = 4;
 const CHANNELS_PER_PARTITION: usize = 3;
@@ -29,14 +30,14 @@ const QUEUED_MAX: usize = 10_000;
 /// The items that are sent in one request.
 pub(super) trait Batch: Default + Sized + 'static {
     type Item: Send;
-    /// The first of the [`CHANNELS`] channels that this request kind uses on [`TrafficClass::Transactions`].
+    /// This request kind uses [`CHANNELS`] channels of [`TrafficClass::Transactions`], starting at this one.
     const FIRST_CHANNEL: u8;
 
     fn outbox(outboxes: &Outboxes) -> &Outbox<Self>;
     /// Whether the request can carry this item too. An empty batch accepts any.
     fn accepts(&self, item: &Self::Item) -> bool;
     fn push(&mut self, item: Self::Item);
-    /// Sends the request, then releases the slot and completes every item.
+    /// Sends the request. On the response or a failure, releases `slot` and completes every item.
     fn send(self, coordinators: &Coordinators, slot: Slot);
     /// Completes an unsent item with a retriable error.
     fn fail(coordinators: &Coordinators, item: Self::Item);
@@ -138,7 +139,7 @@ impl<B: Batch> Outbox<B> {
 
 struct Destination<B: Batch> {
     queues: BTreeMap<Target, VecDeque<Queued<B::Item>>>,
-    /// The sorted targets of each in-flight request; those of one request have the same ISR.
+    /// The sorted targets of the request in flight on each channel. A request's targets have the same ISR.
     in_flight: BTreeMap<Channel, Vec<Target>>,
     sequence: u64,
 }

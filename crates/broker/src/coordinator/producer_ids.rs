@@ -19,14 +19,14 @@ pub(crate) struct ProducerIds {
 struct State {
     next: i64,
     end: i64,
-    /// The response to the AllocateProducerIds request in flight.
+    /// The promise of the AllocateProducerIds request in flight, if there is one.
     in_flight: Option<Arc<Promise<CommandResult>>>,
     waiting: WaitList,
 }
 
 impl ProducerIds {
     /// Returns the next producer id, or `None` while a new block is being requested; `waiter` is woken when
-    /// it arrives. `request_block` sends AllocateProducerIds to the controller.
+    /// the block arrives. `request_block` sends AllocateProducerIds to the controller.
     pub(crate) fn next(
         &self,
         waiter: &Arc<Waiter>,
@@ -51,7 +51,7 @@ impl State {
             && let Some(response) = in_flight.take(waiter)
         {
             self.in_flight = None;
-            // Wake the other waiters: one of them requests the next block if this one runs out.
+            // Wake the other waiters. If they use up this block, one of them requests the next.
             self.waiting.take_into(wakes);
             self.accept(response)?;
         }

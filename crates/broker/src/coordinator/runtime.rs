@@ -1,9 +1,9 @@
 //! The coordinator runtime: one [`Machine`] per partition of an internal topic that this broker leads.
 //!
-//! A command is handled under its shard's lock. Its records are appended to the partition and replayed at
-//! once; its responses and actions wait until the high watermark reaches the log end offset of that moment. A
-//! read that does not depend on uncommitted records gets its response at once. Responses are completed and
-//! actions run after the lock is released. Loading a shard is the same replay, over the whole partition.
+//! A command is handled under its shard's lock. The resulting records are appended to the partition and
+//! replayed at once. The responses and actions wait until the high watermark covers everything appended so
+//! far, except that a read of committed state responds at once. Responses are completed and actions run after
+//! the lock is released. Loading a shard replays the whole partition in the same way.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use parking_lot::{Mutex, RwLock};
 use crate::coordinator::shard_log::{LoadError, LogSettings};
 use crate::coordinator::{CoordinatorJob, Coordinators, shard_log};
 
-/// The maximum timers of one shard that run in one tick; if more are due, the next tick follows at once.
+/// The maximum timers that one shard runs per tick. If more are due, the next tick follows at once.
 const TIMERS_PER_TICK_MAX: usize = 1000;
 
-/// The maximum appends per step: the machine's handling of a failed append may produce more records.
+/// The maximum appends for one command or timer. After a failed append, the machine may emit more records.
 const APPENDS_PER_STEP_MAX: usize = 3;
 
 /// Connects a coordinator's state machine to the broker's configuration, logs and other coordinators.
@@ -69,7 +69,7 @@ struct Loads {
 struct Shard<M: Machine> {
     partition: Arc<Partition>,
     state: Mutex<State<M>>,
-    /// Waits for the next advance of the high watermark, if the partition has followers.
+    /// Fires when the high watermark next advances. Used only if the partition has followers.
     commit_waiter: Mutex<Option<Arc<Waiter>>>,
 }
 
@@ -101,15 +101,13 @@ struct Uncommitted<M: Machine> {
     actions: Vec<M::Action>,
 }
 
-/// A response and the promise that it completes.
 type Completion<M> = (Arc<Promise<<M as Machine>::Response>>, <M as Machine>::Response);
 
-/// The work left from a step, to do after the shard's lock is released.
+/// The work that a command or timer leaves to do after the shard's lock is released.
 struct Effects<M: Machine> {
     responses: Vec<Completion<M>>,
     actions: Vec<M::Action>,
     flush: bool,
-    /// The error of a failed append.
     append_error: Option<PartitionError>,
 }
 
@@ -119,7 +117,6 @@ impl<M: Machine> Default for Effects<M> {
     }
 }
 
-/// A command for a shard, with its request context.
 pub(crate) struct Submission<M: Machine> {
     pub command: M::Command,
     /// The client that sent the command, and the current time.
@@ -130,8 +127,8 @@ pub(crate) struct Submission<M: Machine> {
 
 /// [`Shards`] with the coordinator's type erased.
 pub(super) trait AnyShards {
-    /// Adds a partition's shard in the loading state; the caller must then have [`Self::load`] run. Until
-    /// then commands fail with COORDINATOR_LOAD_IN_PROGRESS.
+    /// Adds a partition's shard in the loading state. Commands fail with COORDINATOR_LOAD_IN_PROGRESS until
+    /// [`Self::load`] has run, which the caller must arrange.
     fn begin_load(&self, partition: &Arc<Partition>);
     /// Removes a shard and fails its waiting requests with NOT_COORDINATOR.
     fn unload(&self, index: i32, now: Now);
@@ -139,7 +136,7 @@ pub(super) trait AnyShards {
     fn unload_all(&self, now: Now);
     /// Replays a partition and makes its shard active.
     fn load(&self, index: i32, coordinators: &Coordinators);
-    /// Releases the responses and actions that are now below the partition's high watermark.
+    /// Sends the responses and runs the actions whose records are now below the high watermark.
     fn committed(&self, index: i32, coordinators: &Coordinators);
     /// Runs the shards' timers that are due. Returns the earliest remaining deadline.
     fn tick(&self, coordinators: &Coordinators, now: Now) -> Monotonic;
@@ -202,7 +199,7 @@ impl<M: Coordinator> AnyShards for Shards<M> {
             let mut state = shard.state.lock();
             let State::Active(active) = &mut *state else { return Monotonic::NEVER };
             let mut effects = Effects { responses: active.time_out(now), ..Effects::default() };
-            // One step writes at most one batch, but several timers may be due.
+            // Run the due timers one by one, because each call of `tick` writes at most one batch.
             for _ in 0..TIMERS_PER_TICK_MAX {
                 if active.deadline() > now.monotonic {
                     break;
@@ -274,7 +271,7 @@ impl<M: Coordinator> Shards<M> {
         if !matches!(*state, State::Loading) {
             return 0; // Unloaded, or loaded by another job.
         }
-        // Session timeouts and other timers start now: clients could not reach the shard during the load.
+        // Start session timeouts and other timers only now: clients could not reach the loading shard.
         let now = coordinators.runtime.now();
         let (records, position) = match (replayed, shard_log::position(partition)) {
             (Ok(records), Some(position)) => (records, position),
@@ -292,7 +289,7 @@ impl<M: Coordinator> Shards<M> {
                 return 0;
             }
         };
-        // The image and config may have changed during the load; later changes find the shard active.
+        // Reread the image and config: changes are passed only to active shards, not to loading ones.
         let image = self.image();
         machine.set_image(&image);
         machine.set_config(M::config(&coordinators.cache.config(), &image));
@@ -315,7 +312,7 @@ impl<M: Coordinator> Shards<M> {
         records
     }
 
-    /// Returns the state machines' metadata image. During a publish it is newer than the metadata cache's.
+    /// Returns the shards' metadata image. A new image arrives here before it reaches the metadata cache.
     pub(super) fn image(&self) -> Arc<Image> {
         Arc::clone(&self.image.read())
     }
@@ -374,7 +371,7 @@ impl<M: Coordinator> Shards<M> {
         }
         let deadline = active.deadline();
         drop(state);
-        // A tick is already scheduled for the previous deadline, so only an earlier one is new.
+        // Schedule a tick only if the deadline moved earlier: the previous deadline already has one.
         let new_deadline = if deadline < before { deadline } else { Monotonic::NEVER };
         shard.apply_effects(coordinators, effects, new_deadline);
         promise
@@ -391,7 +388,7 @@ impl<M: Coordinator> Shards<M> {
         self.submit_as(coordinators, index, Submission { command, context, guard: None })
     }
 
-    /// Runs a step that has no response, if the shard is active.
+    /// If the shard is active, calls `step` on its state machine and applies the output. No response is sent.
     pub(super) fn step(
         &self,
         coordinators: &Coordinators,
@@ -447,7 +444,7 @@ impl<M: Coordinator> Shards<M> {
 }
 
 impl<M: Coordinator> Shard<M> {
-    /// Applies a step's effects and schedules a tick at `deadline`. Call it without the state lock.
+    /// Performs `effects` and schedules a tick at `deadline`. The caller must not hold the `state` lock.
     fn apply_effects(&self, coordinators: &Coordinators, effects: Effects<M>, deadline: Monotonic) {
         if effects.flush {
             coordinators.runtime.submit(CoordinatorJob::Flush(Arc::clone(&self.partition)));
@@ -476,8 +473,8 @@ impl<M: Coordinator> Shard<M> {
         self.apply_effects(coordinators, effects, Monotonic::NEVER);
     }
 
-    /// Arranges for [`CoordinatorJob::Committed`] to run when the high watermark advances. Without followers,
-    /// the flush advances it and notifies the shard itself.
+    /// Arranges for [`CoordinatorJob::Committed`] to run when the high watermark advances. Does nothing for a
+    /// partition without followers, whose flush job notifies the shard directly.
     fn await_followers(&self, coordinators: &Coordinators) {
         if !self.partition.has_followers() {
             return;
@@ -496,7 +493,7 @@ impl<M: Coordinator> Shard<M> {
         self.partition.on_commit(&waiter);
         *commit_waiter = Some(waiter);
         drop(commit_waiter);
-        // The high watermark may have advanced before the waiter was registered.
+        // Check now too: the high watermark may have advanced before the waiter was registered.
         self.committed(coordinators);
     }
 
@@ -527,14 +524,14 @@ impl Wake for CommitWake {
 }
 
 impl<M: Machine> Active<M> {
-    /// Passes the partition's position to the machine; `None` if this broker no longer leads it.
+    /// Passes the partition's epoch and offsets to the machine and returns them; `None` if not the leader.
     fn update_position(&mut self, partition: &Partition) -> Option<LogPosition> {
         shard_log::position(partition).inspect(|position| self.machine.set_position(*position))
     }
 
     fn deadline(&self) -> Monotonic {
         let timer = self.machine.next_deadline().unwrap_or(Monotonic::NEVER);
-        // The queue is in deadline order.
+        // The queue is in deadline order, so the first entry with responses times out first.
         let is_waiting = |u: &&Uncommitted<M>| !u.completions.is_empty();
         let oldest =
             self.uncommitted.iter().find(is_waiting).map_or(Monotonic::NEVER, |u| u.deadline);
@@ -557,7 +554,8 @@ impl<M: Machine> Active<M> {
         completions.collect()
     }
 
-    /// Appends and replays the output's records. Returns the effects that are already committed.
+    /// Appends and replays the output's records, and queues its responses and actions until they commit.
+    /// Returns the effects that need no further wait.
     fn apply_output(
         &mut self,
         partition: &Partition,
@@ -581,7 +579,7 @@ impl<M: Machine> Active<M> {
                     self.replay(partition, &output, outcome.appended.base_offset);
                 }
                 Err(error) => {
-                    // A fault of this broker is reported once as a health issue, so it is not a warning here.
+                    // Log node and cluster faults only at debug level: a health issue reports them once.
                     if error.is_ours() {
                         tracing::debug!(partition = %partition.name, "failed to append coordinator records: {error}");
                     } else {

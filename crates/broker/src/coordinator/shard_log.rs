@@ -31,14 +31,13 @@ pub(super) enum LoadError {
     Partition(#[from] PartitionError),
     #[error("failed to read the log: {0}")]
     Io(#[from] std::io::Error),
-    /// A batch or record is corrupt.
     #[error("at offset {offset}: {reason}")]
     Corrupt { offset: Offset, reason: String },
 }
 
 /// Returns a partition's leader epoch, high watermark and log end offset, if this broker leads it.
 pub(super) fn position(partition: &Partition) -> Option<LogPosition> {
-    // Read the epoch before `offsets` checks the leadership, so that it cannot be a later leader's.
+    // Read the epoch first: after the leadership check in `offsets`, it could be a later leader's epoch.
     let leader_epoch = partition.leader_epoch();
     let offsets = partition.offsets(None).ok()?;
     Some(LogPosition {

@@ -78,7 +78,7 @@ impl Coordinators {
         drop(self.groups.submit_internal(self, index, Command::ShareBegun(key)));
     }
 
-    /// Reports to the group coordinator that a share partition's state epoch is newer than the group's.
+    /// Tells the group coordinator that an initialization was fenced: the stored state epoch is newer.
     pub(crate) fn share_state_fenced(&self, key: &ShareKey) {
         let Some(index) = group_shard_of(&self.cache.image(), key) else { return };
         self.groups.step(self, index, |shard| shard.share_state_fenced(key));

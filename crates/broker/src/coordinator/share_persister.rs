@@ -1,4 +1,4 @@
-//! Sends commands to the local or remote share coordinator, and retries them while it moves or loads.
+//! Sends commands to the local or remote share coordinator. Retries while the coordinator moves or loads.
 //!
 //! A share partition has at most one request in flight to another broker, so a read follows earlier writes.
 //! Queued writes are merged. Repeating a write is safe: the start offset and delivery states only move
@@ -20,7 +20,7 @@ use crate::coordinator::share::{SHARE_STATE_TOPIC, shard_of};
 use crate::coordinator::{Coordinators, share_rpc};
 use crate::observability::health::quoted;
 
-/// The retry period: longer than a failover by session timeout (9 s), shorter than a request timeout (30 s).
+/// How long to retry: longer than a failover by session timeout (9 s), shorter than a request timeout (30 s).
 const RETRY_FOR_MS: i64 = 20_000;
 const BACKOFF_MS: i64 = 20;
 const BACKOFF_MAX_MS: i64 = 500;
@@ -48,7 +48,7 @@ struct Queue {
 struct Operation {
     sequence: u64,
     command: ShareStateCommand,
-    /// When retries stop; `None` if the operation is not retried here.
+    /// When retries stop; `None` if the persister does not retry the operation.
     deadline: Option<Monotonic>,
     backoff_ms: i64,
     callbacks: Vec<OnResponse>,
@@ -64,7 +64,7 @@ impl Persister {
         on_response: impl FnOnce(ShareState) + Send + 'static,
     ) {
         if coordinators.cache.image().topic(SHARE_STATE_TOPIC).is_none() {
-            // Without the topic no state exists. Only an initialization waits for it to be created.
+            // No topic means no state, so respond at once. Only Initialize waits for the topic.
             match command.ask {
                 ShareStateAsk::Initialize { .. } => {}
                 ShareStateAsk::Summarize | ShareStateAsk::Delete => {
@@ -75,15 +75,15 @@ impl Persister {
                 }
             }
         }
-        // No epoch fences a deletion, so a late retry could remove the state of a recreated group.
+        // Never retry a deletion: no epoch fences it, so it could remove the state of a recreated group.
         let is_retried = !matches!(command.ask, ShareStateAsk::Delete);
         let deadline =
             is_retried.then(|| coordinators.runtime.monotonic().plus_millis(RETRY_FOR_MS));
         self.enqueue(coordinators, command, deadline, Box::new(on_response));
     }
 
-    /// Sends a command without retries; the caller repeats it. Fails if the share partition has one in
-    /// progress.
+    /// Sends a command once; the caller handles retries. Fails with COORDINATOR_NOT_AVAILABLE if another
+    /// command for the same share partition is in progress.
     pub(super) fn try_once(
         self: &Arc<Self>,
         coordinators: &Coordinators,
@@ -135,7 +135,7 @@ impl Persister {
                 operation.deadline.is_some_and(|at| at <= coordinators.runtime.monotonic());
             match find_coordinator(coordinators, key).filter(|_| !is_expired) {
                 None => self.finish(&*coordinators.runtime, operation, &unavailable()),
-                // A local shard preserves the order itself, so the next command need not wait.
+                // Do not wait for the response: a local shard handles commands in submission order.
                 Some(target) if target.leader == coordinators.cache.node_id() => {
                     let index = target.partition.partition;
                     let runtime = Arc::clone(&coordinators.runtime);
@@ -226,13 +226,13 @@ const fn is_retriable(ask: &ShareStateAsk, error: ErrorCode) -> bool {
         | ErrorCode::NotCoordinator
         | ErrorCode::NetworkException
         | ErrorCode::RequestTimedOut => true,
-        // The coordinator's metadata may not have a new topic yet.
+        // Retry an initialization: the coordinator's metadata may not have the new topic yet.
         ErrorCode::UnknownTopicOrPartition => matches!(ask, ShareStateAsk::Initialize { .. }),
         _ => false,
     }
 }
 
-/// Adds `next` to `first` if both are writes with the same epochs. Returns whether it did.
+/// Merges `next` into `first` if both are writes with the same epochs. Returns whether they were merged.
 fn merge_writes(first: &mut ShareStateAsk, next: &ShareStateAsk) -> bool {
     use ShareStateAsk::Write;
     match (first, next) {
@@ -246,7 +246,7 @@ fn merge_writes(first: &mut ShareStateAsk, next: &ShareStateAsk) -> bool {
                 batches: more,
             },
         ) if (*state_epoch, *leader_epoch) == (*state, *leader) => {
-            // The count is relative to the start offset, so both must come from the same write.
+            // Keep the larger start offset with its own count, because the count is relative to that offset.
             (*start_offset, *complete_count) =
                 (*start_offset, *complete_count).max((*start, *count));
             batches.extend(more);

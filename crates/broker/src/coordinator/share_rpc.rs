@@ -18,7 +18,6 @@ use crate::coordinator::outbox::{Batch, CHANNELS, Outbox, Outboxes, Slot, Target
 
 type OnResponse = Box<dyn FnOnce(&Coordinators, ShareState) + Send>;
 
-/// Values by topic id and partition.
 type ByPartition<T> = BTreeMap<(Uuid, i32), T>;
 
 /// Sends a command to the leader of `target`. `on_response` runs once.
@@ -41,7 +40,7 @@ pub(super) struct ShareItem {
 #[derive(Default)]
 pub(super) struct ShareBatch(ByPartition<ShareItem>);
 
-/// Makes a function that collects a response's states by partition; without `$state`, only their errors.
+/// Expands to a closure that maps each partition of a response to `$state`, or by default to just its error.
 macro_rules! decoder {
     () => {
         decoder!(|found| ShareState::none(decode_error(Some(found.error_code))))
@@ -83,7 +82,7 @@ impl Batch for ShareBatch {
     fn send(self, coordinators: &Coordinators, slot: Slot) {
         let Some(first) = self.first() else { return slot.release::<Self>(coordinators, true) };
         let group_id = first.key.group.clone();
-        // The five share state APIs have the same shape but no common trait.
+        // A macro builds the request, because the five share state APIs have the same shape but no trait.
         macro_rules! send {
             ($request:ident, $version:literal, $api:ident::$topic:ident, $encode:expr, $decode:expr) => {{
                 let topics = self.by_topic($encode).map(|(topic_id, partitions)| $api::$topic {

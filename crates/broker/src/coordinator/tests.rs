@@ -26,7 +26,7 @@ const GROUP: &str = "billing";
 const FOLLOWER: i32 = 2;
 const ORDERS_ID: Uuid = Uuid([5; 16]);
 
-/// Coordinators on the leader of the only partition of `__consumer_offsets`, which has one follower.
+/// The coordinators of a broker that leads the only `__consumer_offsets` partition, with one follower.
 struct Fixture {
     deps: Deps,
     partition: Arc<Partition>,
@@ -60,7 +60,6 @@ impl Fixture {
         fixture
     }
 
-    /// Starts to load the shard, as after an election.
     fn elect(&self) {
         self.coordinators.on_leader_change(&self.partition, None);
     }
@@ -88,7 +87,7 @@ impl Fixture {
         self.coordinators.groups().submit_as(&self.coordinators, 0, submission)
     }
 
-    /// Commits an offset of `orders-0` from outside the group.
+    /// Commits an offset of `orders-0` as a client that is not a member of the group.
     fn commit(&self, committed_offset: i64) -> Arc<Promise<Response>> {
         let partitions =
             vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];

@@ -35,7 +35,7 @@ const EPOCH_BUMP_VERSION: i16 = 2;
 #[derive(Default)]
 pub(super) struct UncommittedMarkers {
     waiting: Mutex<Vec<UncommittedMarker>>,
-    /// Whether a [`CoordinatorJob::FinishMarkers`] is queued; one job serves all wakes before it starts.
+    /// Whether a [`CoordinatorJob::FinishMarkers`] is queued, so that further wake-ups do not queue another.
     submitted: Arc<AtomicBool>,
     failures: LogLimit,
 }
@@ -49,7 +49,7 @@ pub(crate) struct AppendedMarker {
 }
 
 impl AppendedMarker {
-    /// Returns the result of the write once it is known. Until then the next commit wakes `waiter`.
+    /// Returns the result of the write, or `None` if it is pending; the next commit then wakes `waiter`.
     pub(crate) fn poll(&self, waiter: &Arc<Waiter>) -> Option<ErrorCode> {
         // Register first, so that a commit during the check is not missed.
         self.partition.on_commit(waiter);
@@ -59,7 +59,7 @@ impl AppendedMarker {
                 let is_stuck = self.partition.check_in_sync().is_err();
                 is_stuck.then_some(ErrorCode::NotEnoughReplicasAfterAppend)
             }
-            // Kafka's coordinator does not expect FENCED_LEADER_EPOCH.
+            // Translate the error: Kafka's transaction coordinator does not expect FENCED_LEADER_EPOCH.
             Err(PartitionError::FencedLeaderEpoch { .. }) => Some(ErrorCode::NotLeaderOrFollower),
             Err(error) => Some(ErrorCode::from(&error)),
         }
@@ -107,7 +107,7 @@ impl Coordinators {
         all
     }
 
-    /// Appends a transaction's markers to local partitions, and sends the others to their leaders.
+    /// Appends a transaction's markers to the partitions led here, and sends the rest to the remote leaders.
     pub(super) fn write_markers(&self, shard: i32, markers: Markers) {
         let marker = TxnMarker {
             producer_id: markers.producer_id,
@@ -120,8 +120,8 @@ impl Coordinators {
         let mut results = Vec::with_capacity(markers.partitions.len());
         let mut uncommitted = Vec::new();
         let mut remote = Vec::new();
-        // A shard may load before the metadata cache has the image that made this broker its leader. In an
-        // older image a new topic would look deleted, and its marker would be skipped.
+        // Use the shards' image: the metadata cache may still have an older one when a shard loads. There a
+        // new topic would look deleted, and its marker would be skipped.
         let image = self.transactions.image();
         for topic_partition in &markers.partitions {
             let target = Target::find(&image, topic_partition.clone());
@@ -205,11 +205,11 @@ impl Coordinators {
     /// Reports the results of the local markers that have been committed or have failed.
     pub(crate) fn finish_markers(&self) {
         self.markers.submitted.store(false, Ordering::Release);
-        // A concurrent job cannot see the markers that this one has taken out, so repeat if any was woken.
+        // Poll again if a marker was woken meanwhile: a concurrent job cannot see the markers being polled.
         while self.poll_markers() {}
     }
 
-    /// Polls each uncommitted marker once. Returns whether a remaining one was woken meanwhile.
+    /// Polls each uncommitted marker once. Returns whether a marker that still waits was woken meanwhile.
     fn poll_markers(&self) -> bool {
         let waiting = std::mem::take(&mut *self.markers.waiting.lock());
         let mut remaining = Vec::new();

@@ -49,7 +49,7 @@ pub(crate) fn verify(
         TxnCommand::AddPartitions { add, .. } => (add, false),
         other => return Promise::completed(other.refuse(ErrorCode::NotCoordinator)),
     };
-    // A queued item must not keep the frame of its Produce request alive.
+    // Copy the id: it points into the request's buffer, which would stay allocated while the item is queued.
     let add = AddPartitions { transactional_id: ByteString::from(&*add.transactional_id), ..add };
     let promise = Promise::new();
     let item = VerificationItem { add, verify_only, promise: Arc::clone(&promise) };
@@ -100,7 +100,7 @@ impl MarkerItem {
     }
 }
 
-/// One WriteTxnMarkers request. The response identifies markers by producer id, so each id occurs once.
+/// One WriteTxnMarkers request, with one marker per producer id: the response identifies markers by that id.
 #[derive(Default)]
 pub(super) struct MarkerBatch(BTreeMap<i64, MarkerItem>);
 

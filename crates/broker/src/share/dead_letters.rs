@@ -1,7 +1,7 @@
 //! Writes the records that a share group rejects or fails to process to its dead-letter topic (KIP-1191).
 //!
-//! The records are stored as archiving, written to the topic, and then stored as archived. After a leader
-//! change, the new leader writes the records that are still archiving again.
+//! The records first enter the Archiving state, are then written to the topic, and finally become Archived.
+//! After a leader change, the new leader repeats the write for the records that are still Archiving.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,7 +30,7 @@ use crate::observability::health::Cause;
 /// A Produce version that every broker in the cluster supports, and that identifies topics by name.
 const PRODUCE_VERSION: i16 = 11;
 
-/// The maximum attempts to write a batch; then the records are archived without a dead letter.
+/// The maximum attempts to write a batch. After the last one, the records are archived without dead letters.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// The backoff after the first failure; it doubles with each further one.
@@ -97,7 +97,7 @@ impl DeadLetterWork {
         Box::new(Self { shared, remaining, failures: 0, appended: None })
     }
 
-    /// Returns the work for the records that a newly loaded state has as archiving, if any.
+    /// Returns the work for the Archiving records of a newly loaded share partition; `None` if it has none.
     pub(super) fn resume(shared: &Arc<SharedPartition>) -> Option<Box<Self>> {
         let letters = shared.dead_letters();
         (!letters.is_empty()).then(|| Self::new(shared, letters))
@@ -113,7 +113,7 @@ impl DeadLetterWork {
 impl SharePartitionManager {
     /// Runs the next step of `work`: writes a batch, or checks the replication of the last one.
     pub(crate) fn write_dead_letters(&self, mut work: Box<DeadLetterWork>) {
-        // The records stay stored as archiving, so the next load of the state resumes the work.
+        // Drop the work of a stale or failed share partition: its next load resumes the work.
         if work.shared.is_stale() || work.shared.has_failed() {
             return;
         }
@@ -224,8 +224,8 @@ impl SharePartitionManager {
         self.send_to_broker(class, to, PRODUCE_VERSION, &request, timeout, on_response);
     }
 
-    /// Archives the records up to source offset `last`, which are now in the dead-letter topic, and
-    /// continues.
+    /// Archives the records up to source offset `last`, which are now in the dead-letter topic. Then submits
+    /// the remaining work, if any.
     fn dead_letters_written(&self, mut work: Box<DeadLetterWork>, last: i64) {
         work.failures = 0;
         if let Some(first) = work.remaining.front_mut() {
@@ -281,8 +281,8 @@ impl SharePartitionManager {
         });
     }
 
-    /// Resolves the dead-letter partition for `shared`, and creates the topic if it is missing and that is
-    /// enabled.
+    /// Returns the dead-letter partition for `shared`. If the topic is missing and automatic creation is
+    /// enabled, requests its creation and returns a retriable error.
     fn dead_letter_target(&self, shared: &SharedPartition) -> Result<Target, TargetError> {
         let group = settings(&self.deps.cache, &shared.key.group);
         let name = group.share_dead_letter_topic;
@@ -346,7 +346,7 @@ impl SharePartitionManager {
         drop(self.deps.controller.send_command(now, Command::CreateTopics(request)));
     }
 
-    /// Builds a batch for a prefix of `letters`. Returns it with the source offset of its last record.
+    /// Builds a batch from as many of `letters` as fit. Returns it with the source offset of its last record.
     fn dead_letter_batch(
         &self,
         shared: &SharedPartition,
@@ -414,7 +414,6 @@ fn header<'a>((name, value): &'a (&'static str, String)) -> RecordHeader<'a> {
     }
 }
 
-/// A record's key and value.
 type Content = (Option<Vec<u8>>, Option<Vec<u8>>);
 
 /// The keys and values read from the source partition.
@@ -437,7 +436,7 @@ fn sources(partition: &Partition, first: i64, last: i64) -> Result<Sources, Stri
     let Some(slice) = outcome.slice else { return Ok(empty(last)) };
     let bytes = slice.read().map_err(|error| error.to_string())?;
     let mut sources = empty(first);
-    // The read may end inside a batch.
+    // Ignore an incomplete last batch: the read may end inside one.
     for batch in batches(&bytes).map_while(Result::ok) {
         if batch.header().base_offset.0 > last {
             sources.until = last;

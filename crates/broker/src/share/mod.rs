@@ -1,9 +1,9 @@
 //! The partition leader's side of share groups (KIP-932): which member has acquired which records.
 //!
-//! The first fetch of a group creates a `SharedPartition` from the share coordinator's state. Members
-//! acquire and acknowledge records under its lock. Changes are written to the coordinator after the lock is
-//! released, and an acknowledgement waits for that write. If it fails, the state in memory is discarded and
-//! read again.
+//! The first fetch of a group creates a `SharedPartition` from the share coordinator's state. Members acquire
+//! and acknowledge records under that object's lock. Changes are written to the coordinator after the lock is
+//! released, and an acknowledgement waits for that write. If the write fails, the state in memory is
+//! discarded and read again.
 
 mod dead_letters;
 mod partition;
@@ -53,8 +53,8 @@ pub(crate) struct ShareDeps {
 
 /// Tracks the partitions that share groups consume on this broker, and their members' share sessions.
 ///
-/// Lock order: one session, then `shared`, then the session map or one share partition's state, then its
-/// partition.
+/// Lock order: one session, then `shared`, then the session map or one share partition's state, then the
+/// underlying `Partition`.
 pub(crate) struct SharePartitionManager {
     deps: ShareDeps,
     shared: Mutex<BTreeMap<ShareKey, Arc<SharedPartition>>>,
@@ -81,17 +81,17 @@ impl SharePartitionManager {
         self.shared.lock().get(key).cloned()
     }
 
-    /// Evicts a share partition that is idle and has no other user.
+    /// Evicts a share partition if it is idle and nothing else refers to it.
     fn remove_idle(&self, shared: Arc<SharedPartition>, now: Monotonic) {
         let mut partitions = self.shared.lock();
-        // The two references are the map's and the caller's; any other one is still in use.
+        // The map and the caller hold two references; a third means that the partition is still in use.
         if shared.is_idle(now) && Arc::strong_count(&shared) == 2 {
             partitions.remove(&shared.key);
         }
     }
 
-    /// Evicts the share partitions of a group without local sessions, except those with pending dead letters.
-    /// The next member then starts from the stored state, which an administrator may have changed.
+    /// If the group has no session on this broker, evicts its share partitions that have no pending dead
+    /// letters. The next member then starts from the stored state, which an administrator may have changed.
     fn evict_group(&self, group: &ByteString) {
         let mut partitions = self.shared.lock();
         if self.sessions.has_group(group) {
@@ -113,7 +113,7 @@ impl SharePartitionManager {
         }
     }
 
-    /// Returns the share partition for `key`, and starts to read its state if it is missing, stale or failed.
+    /// Returns the share partition for `key`. If it is missing, stale or failed, starts to load a new one.
     pub(crate) fn get_or_load(
         &self,
         key: &ShareKey,
@@ -222,7 +222,8 @@ impl SharePartitionManager {
     }
 }
 
-/// Returns a group's configuration, with this broker's defaults and the `share.version` applied.
+/// Returns a group's configuration with this broker's defaults. The dead-letter topic is cleared if the
+/// cluster's `share.version` does not support it.
 pub(crate) fn settings(cache: &MetadataCache, group: &str) -> GroupConfig {
     let image = cache.image();
     let own = image.config(&ConfigResource::group(group)).cloned().unwrap_or_default();

@@ -36,7 +36,6 @@ struct State {
     load_state: LoadState,
     state_epoch: i32,
     waiting: WaitList,
-    /// When a member last fetched.
     last_fetch: Monotonic,
 }
 
@@ -46,7 +45,7 @@ enum LoadState {
     /// No start offset is stored; the group's `share.auto.offset.reset` chooses one.
     New,
     Ready(SharePartition),
-    /// The state is invalid and must be read again.
+    /// Reading or writing the stored state failed, or leadership was lost. The state must be read again.
     Failed(ErrorCode),
 }
 
@@ -116,7 +115,7 @@ impl SharedPartition {
                     let start = response.start_offset;
                     LoadState::Ready(SharePartition::new(limits, start, &response.batches))
                 }
-                // The group has not initialized this partition.
+                // The coordinator returns INVALID_REQUEST if the group has not initialized this partition.
                 ErrorCode::InvalidRequest => LoadState::Failed(ErrorCode::UnknownServerError),
                 error => LoadState::Failed(to_client_error(error)),
             };
@@ -183,14 +182,14 @@ impl SharedPartition {
                 records.acknowledge(member, acknowledgements, now.monotonic)
             }
             LoadState::Failed(_) if self.is_stale() => Err(ErrorCode::NotLeaderOrFollower),
-            // The acquisition locks are lost. The error must not be retriable: only a fetch reloads the state.
+            // The acquisition locks are lost. Return a non-retriable error: only a fetch reloads the state.
             LoadState::Failed(_) | LoadState::Loading | LoadState::New => {
                 Err(ErrorCode::InvalidRecordState)
             }
         })
     }
 
-    /// Acquires records for a member. If there are none, `waiter` is woken when there may be some.
+    /// Acquires records for a member. Returns `None` if none are available; `waiter` is woken on a change.
     pub(crate) fn acquire(
         self: &Arc<Self>,
         shares: &SharePartitionManager,
@@ -245,7 +244,7 @@ impl SharedPartition {
         records.log_starts_at(offsets.log_start.0);
         let Some(from) = records.next_offset() else { return Ok((None, None)) };
         let outcome = match self.read(shares, Offset(from), request.bytes_max, isolation) {
-            // The group's start offset was set beyond the log end offset.
+            // The group's start offset is beyond the log end offset, so there is nothing to deliver yet.
             Err(ErrorCode::OffsetOutOfRange) => return Ok((None, None)),
             outcome => outcome?,
         };
@@ -265,7 +264,7 @@ impl SharedPartition {
         let Some(last) = acquired.last().map(|acquired| acquired.last) else {
             return Ok((None, change));
         };
-        // Send nothing after the last batch that has acquired records.
+        // End the slice after the last batch that contains acquired records.
         let end = batches.iter().find(|(header, _)| header.last_offset().0 >= last);
         slice.len = end.map_or(slice.len, |(_, end)| *end);
         Ok((Some(AcquiredBatches { slice, acquired }), change))
@@ -286,7 +285,7 @@ impl SharedPartition {
         Ok(outcome)
     }
 
-    /// Returns the start offset for a group without stored state; `None` until a disk read completes.
+    /// Returns the start offset for a group without stored state; `None` while the lookup awaits a disk read.
     fn first_offset(
         &self,
         shares: &SharePartitionManager,

@@ -31,7 +31,8 @@ pub(crate) struct ShareSession {
 }
 
 struct Entry {
-    /// Outside the session's lock: a fetch holds that lock while it takes others, which precede the map's.
+    /// The connection that opened the session. It is stored outside `session` so that it can be read under
+    /// the map's lock: the lock order forbids locking a session after the map.
     connection: SocketAddr,
     session: Arc<Mutex<ShareSession>>,
 }

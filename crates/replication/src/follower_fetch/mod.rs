@@ -28,7 +28,7 @@ use crate::{
     ReplicaManager,
 };
 
-/// The inter-broker Fetch version, from metadata.version 21 on.
+/// The Fetch version that followers send. Brokers use it from `metadata.version` level 21 on.
 const FETCH_VERSION: i16 = 17;
 
 /// How long a partition that awaits an fsync is omitted from fetches.
@@ -69,14 +69,14 @@ struct State {
     leaders: BTreeMap<PartitionKey, (BrokerId, LeaderEpoch)>,
     /// The partitions that are delayed by the follower quota.
     throttled: BTreeSet<PartitionKey>,
-    /// ISR members without a log. Their stalled fetches let the leader shrink the ISR at once.
+    /// The partitions that list this broker in their ISR but have no open log here. They are fetched with
+    /// `STALLED_FETCH_BYTES`, so that the leader shrinks the ISR at once.
     unopened: BTreeSet<PartitionKey>,
     /// The number of offline log directories at the last check.
     failed_directories: usize,
 }
 
 impl State {
-    /// Stops fetching a partition.
     fn forget(&mut self, key: PartitionKey) {
         self.throttled.remove(&key);
         self.unopened.remove(&key);
@@ -86,7 +86,7 @@ impl State {
         }
     }
 
-    /// Lists every partition in the next fetch, to report whether its directory is stalled.
+    /// Lists every partition in the next fetch, so that the leaders learn whether its disk is full or hung.
     fn resend_all(&mut self) {
         for (key, (leader, _)) in &self.leaders {
             if let Some(fetcher) = self.by_leader.get_mut(leader) {
@@ -95,7 +95,6 @@ impl State {
         }
     }
 
-    /// Ends a partition's delay early.
     fn resume(&mut self, key: PartitionKey) {
         let leader = self.leaders.get(&key).map(|(leader, _)| leader);
         if let Some(fetcher) = leader.and_then(|leader| self.by_leader.get_mut(leader)) {
@@ -117,7 +116,7 @@ impl Fetchers {
         }
     }
 
-    /// Delays the lagging, throttled partitions of `leader` until `until`.
+    /// Omits from fetches to `leader`, until `until`, the lagging partitions that `is_throttled` selects.
     pub(crate) fn throttle(
         &self,
         leader: BrokerId,
@@ -234,7 +233,7 @@ impl ReplicaManager {
                 state.resend_all();
             }
             for (leader, fetcher) in &mut state.by_leader {
-                // A fetch acknowledges all earlier offsets, so `flush.messages=1` must sync them first.
+                // With `flush.messages=1`, delay unsynced logs: a fetch acknowledges all earlier offsets.
                 fetcher.hold(now.monotonic, now.monotonic.plus_millis(SYNC_BACKOFF_MS), |key| {
                     let local = self.partitions.get(key.topic_id, key.index.0);
                     let local = local.filter(|local| local.is_sync_awaited());
@@ -327,7 +326,8 @@ impl ReplicaManager {
                 }
             }
             if is_checkpoint_stale {
-                // Checkpoint before appending, or recovery would trust unsynced records below the old point.
+                // Checkpoint the lowered recovery point before the next append. Otherwise crash recovery
+                // would trust unsynced records below the old recovery point.
                 self.logs.checkpoint_recovery_points();
             }
             self.throttle_fetches(from, &response, now.monotonic);
@@ -421,7 +421,7 @@ impl ReplicaManager {
         partition: &Partition,
         result: Result<FollowerLog, PartitionError>,
     ) {
-        // Even a failed append (disk full) may have written some of the batches.
+        // After an error, reread the position: a failed append (disk full) may have written some batches.
         let log = result.as_ref().copied().unwrap_or_else(|_| partition.follower_log());
         let mut state = self.fetchers.state.lock();
         let Some(fetcher) = state.by_leader.get_mut(&from) else { return };

@@ -18,7 +18,7 @@ const LIST_OFFSETS_VERSION: i16 = 9;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// A replica whose fetch offset is outside its leader's log, which [`ReplicaJob::FitReplica`] truncates.
+/// The input of [`ReplicaJob::FitReplica`]: a replica whose fetch offset is outside its leader's log.
 pub struct FitReplica {
     from: BrokerId,
     key: PartitionKey,
@@ -101,7 +101,7 @@ impl ReplicaManager {
         self.runtime.schedule(next);
     }
 
-    /// Logs the offsets that a truncation removed. `end` is the log end offset before it.
+    /// Logs the offsets that a truncation removed. `end` is the log end offset before the truncation.
     pub(super) fn log_truncation(
         &self,
         key: PartitionKey,

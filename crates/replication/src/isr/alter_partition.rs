@@ -1,4 +1,4 @@
-//! Sends ISR proposals to the controller, batched in one AlterPartition request at a time (KIP-497).
+//! Sends ISR proposals to the controller in batches, with one AlterPartition request in flight (KIP-497).
 //!
 //! A proposal stays in the leader's maximal ISR until the controller definitely rejects it or the metadata
 //! brings a newer partition epoch. A proposal with an unknown outcome is resent unchanged, indefinitely.
@@ -32,7 +32,7 @@ pub(crate) struct Proposals {
 
 #[derive(Default)]
 struct State {
-    /// Partitions to evaluate for the next request.
+    /// The partitions to check for an ISR change when the next request is built.
     candidates: BTreeSet<PartitionId>,
     /// The proposals of the request in flight, or those to send again.
     undecided: BTreeMap<PartitionId, PartitionData>,
@@ -42,9 +42,9 @@ struct State {
 
 /// The outcome of one proposal, according to the response.
 enum Outcome {
-    /// Committed or superseded: the metadata brings a newer partition epoch.
+    /// The proposal was committed or is outdated. Either way, wait for a metadata update.
     AwaitMetadata,
-    /// Not applied, and the partition epoch was current.
+    /// The controller did not apply the proposal, although its partition epoch was current.
     Rejected,
     Unknown,
 }

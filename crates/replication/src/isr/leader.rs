@@ -14,7 +14,7 @@ pub struct LeaderState {
     pub replicas: Vec<BrokerId>,
     /// The committed in-sync replicas.
     pub isr: BTreeSet<BrokerId>,
-    /// The partition epoch, bumped by every partition change. A proposal carries the one it is based on.
+    /// The partition epoch, bumped by every partition change. An ISR proposal names the epoch it is based on.
     pub partition_epoch: i32,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Progress {
     pub(super) fetched: Monotonic,
     /// The leader's log end offset at the follower's last fetch.
     leader_end: Offset,
-    /// The follower reported that it cannot store records, and the ISR is large enough without it.
+    /// Whether the follower reported that it cannot store records, and min ISR is met without it.
     is_stalled: bool,
 }
 
@@ -66,7 +66,7 @@ impl Leader {
         Self { state, epoch_start, followers: BTreeMap::new(), proposed: None, since: now }
     }
 
-    /// Applies new metadata. A newer partition epoch ends the pending proposal; an older one is ignored.
+    /// Applies metadata unless its partition epoch is older. A newer epoch ends the pending ISR proposal.
     pub fn replace(&mut self, state: LeaderState) {
         if state.partition_epoch < self.state.partition_epoch {
             return;
@@ -89,8 +89,8 @@ impl Leader {
         &self.state
     }
 
-    /// Returns the first offset of this leader epoch. Until the high watermark reaches it, the high watermark
-    /// may be lower than the one that the previous leader reported.
+    /// Returns the first offset of this leader epoch. A high watermark below this offset may be lower than
+    /// the one that the previous leader reported.
     #[must_use]
     pub fn epoch_start(&self) -> Offset {
         self.epoch_start
@@ -132,9 +132,9 @@ impl Leader {
         self.followers.insert(from, progress);
     }
 
-    /// Records that a follower's last fetch reported a full or hung disk. The follower does not join the ISR,
-    /// and leaves it as soon as it lacks a record, without the wait for `replica.lag.time.max.ms`, if
-    /// `min_isr` other members remain. Otherwise it stays: all disks may be slow, and it may still keep up.
+    /// Records that a follower's last fetch reported a full or hung disk, so it may not join the ISR. An ISR
+    /// member is removed as soon as it lacks a record, without waiting for `replica.lag.time.max.ms`, but
+    /// only if `min_isr` other members remain. Otherwise it stays: all disks may be slow, and it may keep up.
     pub fn stalled(&mut self, id: BrokerId, min_isr: usize) {
         let isr = &self.state.isr;
         let others = isr.iter().filter(|other| **other != id && !self.is_stalled(**other)).count();
@@ -156,11 +156,12 @@ impl Leader {
     }
 
     /// Returns the smallest log start offset of the leader and its live followers (KIP-107). A follower that
-    /// has not fetched yet may still hold every record.
+    /// has not fetched yet counts as offset 0, because it may still hold every record.
     #[must_use]
     pub fn low_watermark(&self, log_start: Offset, is_live: impl Fn(BrokerId) -> bool) -> Offset {
         let live = self.state.replicas.iter().filter(|id| **id != self.state.me && is_live(**id));
-        // A stalled follower outside the ISR cannot advance, and learns the offset before it rejoins.
+        // Skip followers outside the ISR with a full or hung disk: they cannot advance their log start
+        // offset, and they learn the new one before they rejoin.
         let live = live.filter(|id| self.state.isr.contains(id) || !self.is_stalled(**id));
         live.map(|id| self.log_start_of(*id).unwrap_or(Offset::ZERO)).fold(log_start, Offset::min)
     }
@@ -181,9 +182,10 @@ impl Leader {
         self.state.isr.len() >= min_isr.min(self.state.replicas.len())
     }
 
-    /// Computes the new high watermark: the smallest log end offset of the leader, the maximal ISR and the
-    /// caught-up followers about to join it. It does not advance below min ISR (KIP-966). `current` is the
-    /// previous high watermark, and `leader_end` the offset up to which the leader's own log counts.
+    /// Computes the new high watermark: the smallest log end offset among the leader, the maximal ISR and the
+    /// caught-up followers about to join the ISR. Returns `current`, the previous value, while the ISR is
+    /// below `min_isr` (KIP-966). `leader_end` is the leader's log end, or its synced end if acks wait for
+    /// fsync.
     #[must_use]
     pub fn high_watermark(
         &self,
@@ -198,7 +200,7 @@ impl Leader {
         let ends = others.filter_map(|id| {
             let progress = self.followers.get(id);
             if self.is_in_maximal_isr(*id) {
-                // A member that has not fetched from this leader yet holds the high watermark in place.
+                // An ISR member that has not fetched from this leader yet blocks any advance.
                 return Some(progress.map_or(current, |progress| progress.log_end));
             }
             let progress = progress?;

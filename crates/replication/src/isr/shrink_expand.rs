@@ -30,9 +30,9 @@ pub struct IsrWish {
 impl Leader {
     /// Proposes a new ISR, or returns `None` if it would be unchanged or a proposal is pending.
     ///
-    /// Shrinks by the followers that have not caught up within `lag_max`, or are stalled and behind. Expands
-    /// by those that have reached the high watermark and the start of this leader epoch. `may_join` returns
-    /// whether a broker is neither fenced nor shutting down.
+    /// Removes the followers that have not caught up within `lag_max`, or are behind with a full or hung
+    /// disk. Adds those that have reached the high watermark and the start of this leader epoch. `may_join`
+    /// returns whether a broker is neither fenced nor shutting down.
     pub fn wish(
         &mut self,
         (high_watermark, leader_end): (Offset, Offset),
@@ -53,7 +53,8 @@ impl Leader {
             let progress = self.followers.get(id);
             let in_sync = progress
                 .is_some_and(|f| f.log_end >= high_watermark && f.log_end >= self.epoch_start);
-            // Below min ISR the high watermark is frozen, so a recent fetch is required too.
+            // Also require a recent fetch: below min ISR the high watermark stands still, so a follower that
+            // has stopped could still be at it.
             let is_fetching =
                 progress.is_some_and(|f| f.may_join && now.since(f.fetched) <= lag_max);
             in_sync && is_fetching && may_join(*id)
@@ -86,13 +87,13 @@ impl Leader {
         self.proposed.is_some()
     }
 
-    /// Drops the proposal after a definite rejection. After a timeout the controller may have committed it,
-    /// so it must stay in the maximal ISR.
+    /// Drops the proposal after a definite rejection. Do not call this after a timeout: the controller may
+    /// have committed the proposal, so its members must stay in the maximal ISR.
     pub fn refused(&mut self) {
         self.proposed = None;
     }
 
-    /// Lets followers join the ISR only after their next fetch, as their broker epochs may be stale.
+    /// Bars each follower from joining the ISR until its next fetch, as its known broker epoch may be stale.
     pub fn await_fetches(&mut self) {
         self.followers.values_mut().for_each(|progress| progress.may_join = false);
     }
@@ -108,7 +109,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Queues every led partition that has followers for a lag check, which the next tick runs.
+    /// Queues a follower lag check, for the next tick, on each replicated partition that this broker leads.
     pub fn maybe_shrink_isr(&self, now: Now) {
         let all = self.partitions.all();
         let led = all.iter().filter(|partition| partition.expire_followers(now.monotonic));

@@ -12,7 +12,7 @@ use super::{APPENDS_PER_WAKE, Partition, PartitionError, State};
 pub struct AppendOutcome {
     /// The offsets that the log assigned to the batch.
     pub appended: Appended,
-    /// The leader epoch of the append. After a leader change, the batch may have been truncated.
+    /// The leader epoch of the append. If the epoch has changed since, the batch may have been truncated.
     pub epoch: LeaderEpoch,
     /// Whether the high watermark has already passed the batch.
     pub committed: bool,
@@ -23,8 +23,8 @@ pub struct AppendOutcome {
 }
 
 impl Partition {
-    /// Appends a validated batch as leader. The first batch of a transaction needs the guard that
-    /// [`Partition::begin_verification`] returned before the check with the coordinator (KIP-890).
+    /// Appends a validated batch as leader. The first batch of a transaction needs the `guard` from
+    /// [`Partition::begin_verification`], obtained before the coordinator verified the transaction (KIP-890).
     ///
     /// # Errors
     /// Not leader, directory offline, or the log rejects the batch ([`AppendError`]). The log is unchanged.
@@ -63,7 +63,7 @@ impl Partition {
         self.append_with(now, |log, epoch| log.append_marker(marker, bumped, epoch, now))
     }
 
-    /// Starts verifying a transaction's first batch (KIP-890). Returns its guard, or `None` if it needs none.
+    /// Starts verifying a transaction's first batch (KIP-890). Returns a guard, or `None` if none is needed.
     ///
     /// # Errors
     /// Not leader, directory offline.
@@ -92,7 +92,7 @@ impl Partition {
             let all = state.log.append_together(batches, state.leader_epoch, now)?;
             let mut all: Vec<_> =
                 all.into_iter().map(|one| state.complete_append(one, wakes)).collect();
-            // One flush covers them all.
+            // Request a flush only in the first outcome: one flush covers all the batches.
             if let Some(first) = all.first_mut() {
                 first.flush = self.after_append(state, false, now);
             }
@@ -128,7 +128,8 @@ impl Partition {
         Ok(outcome)
     }
 
-    /// Starts a flush or queues the log for a background flush. If true, the caller must submit the job.
+    /// Starts a flush if one is due, or else queues the log for the background flusher. Returns true if the
+    /// caller must submit a flush job.
     pub(super) fn after_append(&self, state: &mut State, rolled: bool, now: Now) -> bool {
         // Sync a rolled segment in the background, to bound the recovery time.
         let wanted = state.awaits_sync() || rolled || state.log.needs_flush(now);

@@ -23,18 +23,19 @@ pub struct Directory {
     pub path: PathBuf,
     purpose: Purpose,
     node: Arc<NodeDirs>,
-    /// A write found no space, and none has been freed since.
+    /// Whether a write failed for lack of disk space, and no space has been freed since.
     is_full: AtomicBool,
     /// A disk operation has not returned for half of `log.dir.failure.timeout.ms`.
     is_hung: AtomicBool,
     offline: OnceLock<String>,
-    /// Shutdown did not wait for every log to be synced.
+    /// Whether shutdown stopped waiting before every log was synced.
     unclean: AtomicBool,
     /// Partitions whose last flush failed for lack of disk space or file descriptors.
     deferred_flushes: Mutex<BTreeSet<PartitionId>>,
     /// Partitions that await a background flush, each listed once.
     unsynced: Mutex<Vec<PartitionId>>,
-    /// Locked while checkpoints are written. Holds the deleted partitions that the files may still list.
+    /// Locked while checkpoints are written. The set holds the deleted partitions that a checkpoint file may
+    /// still list.
     pub checkpoints: Mutex<BTreeSet<(ByteString, PartitionIndex)>>,
     /// The checkpoint files that are out of date.
     pub changed: DirtyFlags,
@@ -47,8 +48,8 @@ pub enum Purpose {
     Replicas,
     /// A `metadata.log.dir` outside `log.dirs`.
     Metadata,
-    /// A `metadata.log.dir` outside `log.dirs` with replicas from an earlier release. They stay in service,
-    /// but no new ones are added.
+    /// A `metadata.log.dir` outside `log.dirs` that holds replicas created by an earlier release. These
+    /// replicas stay in service, but no new ones are added.
     MetadataWithReplicas,
 }
 
@@ -57,7 +58,7 @@ pub fn is_directory_id(id: Uuid) -> bool {
     u128::from_be_bytes(id.0) >= 100
 }
 
-/// The directories that the node depends on. It exits if the metadata directory or all of `log.dirs` fail.
+/// The directories that the node depends on. The node exits if the metadata directory or all `log.dirs` fail.
 pub struct NodeDirs {
     runtime: Arc<dyn Runtime>,
     /// The path of `metadata.log.dir`.
@@ -75,7 +76,7 @@ pub struct DirtyFlags {
     high_watermarks: AtomicBool,
     recovery_points: AtomicBool,
     log_starts: AtomicBool,
-    /// The directory stalled or recovered, which its followers have not reported to their leaders yet.
+    /// Set when the directory becomes or stops being full or hung, until the replica fetchers report that.
     condition: AtomicBool,
 }
 
@@ -105,7 +106,7 @@ impl DirtyFlags {
         self.recovery_points.load(Ordering::Relaxed)
     }
 
-    /// Makes the directory's followers report again to their leaders whether it is stalled.
+    /// Makes the follower replicas in the directory tell their leaders again whether it is full or hung.
     pub fn condition(&self) {
         set(&self.condition);
     }
@@ -180,7 +181,7 @@ impl Directory {
         self.is_full.load(Ordering::Acquire) || self.is_hung.load(Ordering::Acquire)
     }
 
-    /// Marks the directory as full or not. A change wakes the lifecycle and the replica fetchers.
+    /// Marks the directory as full or not. A change wakes the broker lifecycle and the replica fetchers.
     pub fn set_full(&self, is_full: bool) {
         self.set_condition(&self.is_full, is_full);
     }
@@ -216,7 +217,7 @@ impl Directory {
         self.offline().or(unclean.then_some("it was not synced"))
     }
 
-    /// Records a flush that failed for lack of disk space or file descriptors. Logs only the first.
+    /// Records a flush that failed for lack of disk space or file descriptors. Warns once until all succeed.
     pub fn flush_deferred(&self, id: PartitionId, error: &std::io::Error) {
         let mut deferred_flushes = self.deferred_flushes.lock();
         if deferred_flushes.is_empty() {
@@ -264,7 +265,7 @@ impl Directory {
         }
     }
 
-    /// Takes the directory offline; only the first reason is recorded. Exits if the node depends on it.
+    /// Takes the directory offline and records the first reason. Exits if the node cannot run without it.
     pub fn take_offline(&self, reason: &str) {
         if self.offline.set(reason.to_owned()).is_ok() {
             tracing::error!(
@@ -296,7 +297,7 @@ impl NodeDirs {
         self.data.lock().contains(path)
     }
 
-    /// Lets the broker lifecycle and the replica fetchers react to a directory's new condition.
+    /// Wakes the broker lifecycle and the replica fetchers after a directory's health changed.
     fn wake_timers(&self) {
         let now = self.runtime.monotonic();
         self.runtime.schedule_control(now);

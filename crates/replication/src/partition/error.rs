@@ -10,7 +10,7 @@ pub enum PartitionError {
     /// The request's leader epoch is older than the replica's (KIP-320).
     #[error("the request's leader epoch {got} is older than the current epoch {ours}")]
     FencedLeaderEpoch {
-        /// The value in the request.
+        /// The leader epoch in the request.
         got: LeaderEpoch,
         /// The replica's leader epoch.
         ours: LeaderEpoch,
@@ -18,7 +18,7 @@ pub enum PartitionError {
     /// The request's leader epoch is newer than the replica's.
     #[error("the request's leader epoch {got} is newer than the current epoch {ours}")]
     UnknownLeaderEpoch {
-        /// The value in the request.
+        /// The leader epoch in the request.
         got: LeaderEpoch,
         /// The replica's leader epoch.
         ours: LeaderEpoch,
@@ -60,7 +60,7 @@ pub enum PartitionError {
         "offset {got} is not between the log start offset {start} and the high watermark {end}"
     )]
     OffsetOutOfRange {
-        /// The value in the request.
+        /// The offset in the request.
         got: Offset,
         /// The log start offset.
         start: Offset,
@@ -88,8 +88,8 @@ impl From<RemovalReason> for PartitionError {
 }
 
 impl PartitionError {
-    /// Whether the fault lies with the node or the cluster, not the request; the client then gets the
-    /// message.
+    /// Whether the fault lies with the node or the cluster rather than the request. If so, the response to
+    /// the client includes the error message.
     #[must_use]
     pub fn is_ours(&self) -> bool {
         match self {

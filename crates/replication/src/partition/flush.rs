@@ -1,5 +1,5 @@
-//! The flush state of a partition: flushes for acknowledgements, in the background and at shutdown, and their
-//! suspension while the log moves to another directory.
+//! The flush state of a partition. A log is flushed before acknowledgements, in the background and at
+//! shutdown. Flushes are suspended while the log moves to another directory.
 
 use ottla_protocol::ids::{Now, Offset};
 use ottla_runtime::wait::{Wakes, update_and_wake};
@@ -19,7 +19,7 @@ pub(super) enum Flush {
 
 /// Whether a log needs the background flusher.
 pub enum Unsynced {
-    /// The log is fully synced or removed, or its acknowledgements trigger the flushes.
+    /// No background flush is needed: the log is synced or removed, or is flushed before each ack.
     Nothing,
     /// A flush is due under `flush.ms` or `flush.messages`.
     Due,
@@ -36,9 +36,9 @@ impl Partition {
         self.state.lock().log.flush_work()
     }
 
-    /// Starts a flush that runs together with those of other logs; `None` if the flush state is not idle or
-    /// the replica was removed. End it with [`Partition::flushed`], [`Partition::flush_failed`] or
-    /// [`Partition::end_flush`].
+    /// Starts a flush that runs together with those of other logs. Returns `None` if a flush is running,
+    /// flushes are blocked or the replica was removed. End the flush with [`Partition::flushed`],
+    /// [`Partition::flush_failed`] or [`Partition::end_flush`].
     pub fn begin_shared_flush(&self) -> Option<Result<SharedFlush, StorageError>> {
         let mut state = self.state.lock();
         if state.removed.is_some() || !state.begin_flush() {
@@ -69,7 +69,7 @@ impl Partition {
     }
 
     /// Updates the age of the unsynced records after a background flush pass that began at `now`. Returns
-    /// whether any remain, in which case the caller adds the partition to the directory's list again.
+    /// whether unsynced records remain; if so, the caller must queue the partition for the next pass.
     pub fn stays_unsynced(&self, now: Now) -> bool {
         let mut state = self.state.lock();
         let remains =
@@ -105,7 +105,7 @@ impl Partition {
             state.log.flushed(flushed, now);
             state.advance_high_watermark(&mut wakes);
             if state.commit_needs_others() {
-                // The high watermark may not have moved, but `acks=1` produces wait only for the local sync.
+                // Wake even if the high watermark did not move: `acks=1` waits only for the local sync.
                 state.commit_waiters.take_into(&mut wakes);
             }
             state.awaits_sync() && state.begin_flush()
@@ -135,7 +135,7 @@ impl Partition {
         self.state.lock().awaits_sync()
     }
 
-    /// Starts a flush unless one is running or flushes are held. If true, the caller must submit the job.
+    /// Starts a flush unless one is running or flushes are blocked. If true, the caller must submit the job.
     #[must_use]
     pub fn request_flush(&self) -> bool {
         self.state.lock().begin_flush()
@@ -152,7 +152,7 @@ impl Partition {
         true
     }
 
-    /// Allows flushes again. Returns true if the caller must submit one.
+    /// Allows flushes again. Returns true if the caller must submit a flush job.
     pub fn release_flushes(&self) -> bool {
         let mut state = self.state.lock();
         if state.flush == Flush::Held {

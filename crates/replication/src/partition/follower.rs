@@ -26,7 +26,6 @@ pub(crate) struct LeaderOffsets {
 }
 
 impl Partition {
-    /// Returns the log's position, for a fetch from the leader.
     pub(crate) fn follower_log(&self) -> FollowerLog {
         self.state.lock().follower_log()
     }
@@ -45,7 +44,7 @@ impl Partition {
         self.check_online()?;
         update_and_wake(&self.state, |state, wakes| {
             state.check_following(leader.leader_epoch)?;
-            // Batches from a later leader epoch must be fetched again once this broker knows that epoch.
+            // Reject batches from a later leader epoch. They are fetched again once this broker knows it.
             let mut epochs = batches(records).flatten().map(|b| b.header().partition_leader_epoch);
             if epochs.any(|epoch| epoch > leader.leader_epoch) {
                 return Err(PartitionError::NotLeader);
@@ -85,7 +84,7 @@ impl Partition {
             let local_end = if local_epoch == LeaderEpoch::NONE { Offset::ZERO } else { local_end };
             let end = end.min(local_end).min(log_end);
             state.log.truncate_to(end)?;
-            // The next fetch continues the search for the divergence point from this epoch.
+            // The next fetch reports this epoch, to continue the search for the divergence point.
             Ok(FollowerLog { last_epoch: local_epoch.min(epoch), ..state.follower_log() })
         })
     }

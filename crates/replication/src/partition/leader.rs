@@ -36,7 +36,7 @@ impl Partition {
             }
             let is_outside_isr = !leader.state().isr.contains(&from);
             if leader.log_start_of(from) != log_start {
-                // DeleteRecords waits for the low watermark.
+                // Wake DeleteRecords requests: they wait for the low watermark, which may have moved.
                 state.commit_waiters.take_into(wakes);
             }
             state.advance_high_watermark(wakes);
@@ -72,7 +72,7 @@ impl Partition {
         self.state.lock().proposing_leader(leader_epoch, partition_epoch).is_some()
     }
 
-    /// Whether any ISR proposal is undecided. Does not wait for the lock, which a hung write may hold.
+    /// Whether an ISR proposal is undecided. Returns false if the lock is taken, as a hung write may hold it.
     pub fn has_undecided_isr_proposal(&self) -> bool {
         let state = self.state.try_lock();
         state.is_some_and(|state| state.leader.as_ref().is_some_and(Leader::has_undecided_proposal))
@@ -109,8 +109,9 @@ impl Partition {
         self.state.lock().leader.is_some()
     }
 
-    /// Advances the high watermark past followers outside the ISR that stopped fetching just before they
-    /// could join it. Returns whether this broker leads the partition and has followers.
+    /// Recomputes the high watermark at `now`, so that a follower that stopped fetching just before it could
+    /// join the ISR no longer holds it back. Returns whether this broker leads the partition and has
+    /// followers.
     pub(crate) fn expire_followers(&self, now: Monotonic) -> bool {
         update_and_wake(&self.state, |state, wakes| {
             if state.leader.is_none() {

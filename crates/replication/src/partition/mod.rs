@@ -93,7 +93,7 @@ pub struct Partition {
     pub traffic: Traffic,
     directory: ArcSwap<Directory>,
     config: ArcSwap<TopicConfig>,
-    /// Whether a job is loading a cold range into the page cache.
+    /// Whether a job is loading a range of the log from disk into the page cache.
     is_loading_cold: AtomicBool,
     state: Mutex<State>,
 }
@@ -109,9 +109,7 @@ struct State {
     leader: Option<Leader>,
     /// The latest time passed in by a caller, against which follower lag is measured.
     latest_time: Monotonic,
-    /// The value of `replica.lag.time.max.ms`.
     lag_max: Duration,
-    /// The value of `min.insync.replicas`.
     min_isr: usize,
     /// Set once the replica is removed from this broker; its files are about to be renamed.
     removed: Option<RemovalReason>,
@@ -174,7 +172,7 @@ impl Partition {
         self.directory.load_full()
     }
 
-    /// Runs a change other than an append (retention, DeleteRecords, configuration) under the partition lock.
+    /// Runs `update` on the log under the partition lock, for retention, DeleteRecords or a config change.
     ///
     /// # Errors
     /// The replica was removed, the directory is offline, or an I/O error takes it offline now.
@@ -185,7 +183,7 @@ impl Partition {
         self.check_online()?;
         let result = update_and_wake(&self.state, |state, wakes| {
             if let Some(reason) = state.removed {
-                // The log's path may belong to another replica by now.
+                // Do not touch the files: the log's path may belong to another replica by now.
                 return Err(PartitionError::from(reason));
             }
             let offsets = state.offsets();
@@ -296,8 +294,8 @@ impl Partition {
         self.state.lock().log.flushed_offset()
     }
 
-    /// Returns the log start offset if it cannot be derived from the segment files: it is above the first
-    /// base offset, or segments that retention removed have not been renamed yet.
+    /// Returns the log start offset if a restart could not derive it from the segment files. That is so if it
+    /// lies inside the first segment, or if segments that retention removed have not been renamed yet.
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
         let state = self.state.lock();
@@ -306,8 +304,8 @@ impl Partition {
         (start > first || state.log.is_retiring()).then_some(start)
     }
 
-    /// Wakes `waiter` on the next append or other change to a follower's fetch response. A high watermark
-    /// change does not wake it: followers learn of that with their next records.
+    /// Wakes `waiter` on the next append, or on another change that affects a follower's fetch response. A
+    /// new high watermark alone does not wake it: followers learn the value with their next records.
     pub fn on_append(&self, waiter: &Arc<Waiter>) {
         self.state.lock().append_waiters.register(waiter);
     }
@@ -317,12 +315,13 @@ impl Partition {
         self.state.lock().batch_waiters.register(waiter);
     }
 
-    /// Wakes `waiter` on the next high watermark advance or other change to a consumer's fetch response.
+    /// Wakes `waiter` when the high watermark advances, or on another change that affects a consumer's fetch.
     pub fn on_commit(&self, waiter: &Arc<Waiter>) {
         self.state.lock().commit_waiters.register(waiter);
     }
 
-    /// Like [`Partition::on_commit`], but returns false instead if the high watermark moved since `seen`.
+    /// Like [`Partition::on_commit`], but if the high watermark has moved since `seen`, returns false and
+    /// does not register `waiter`.
     pub fn on_commit_after(&self, seen: Offsets, waiter: &Arc<Waiter>) -> bool {
         let mut state = self.state.lock();
         let has_moved = state.high_watermark != seen.high_watermark;
@@ -344,7 +343,7 @@ impl Partition {
         self.state.lock().removed.is_some()
     }
 
-    /// Whether `acks=1` is satisfied below `end`: the records are synced, committed or need no fsync.
+    /// Whether the records below `end` satisfy `acks=1`: they are synced or committed, or need no fsync.
     ///
     /// # Errors
     /// Not leader, directory offline.
@@ -389,8 +388,8 @@ impl Partition {
     }
 
     /// Swaps the log with its `copy` in `directory`, if `take_over` confirms that the copy is complete and
-    /// renamed. Flushes must be held. Returns true after a swap: `copy` is then the old log, and the caller
-    /// must submit a flush.
+    /// renamed. Call `hold_flushes` first. Returns true after a swap: `copy` is then the old log, and the
+    /// caller must submit a flush.
     ///
     /// # Errors
     /// The error of `take_over`; the log is then unchanged.
@@ -487,8 +486,8 @@ impl State {
         }
     }
 
-    /// Advances a leader's high watermark. Its own log counts up to the log end offset, or only up to the
-    /// recovery point if acknowledgements wait for fsync. A follower gets its high watermark from the leader.
+    /// Advances a leader's high watermark, at most to its log end offset or, if acknowledgements wait for
+    /// fsync, to its recovery point. Does nothing on a follower, which gets the value from the leader.
     fn advance_high_watermark(&mut self, wakes: &mut Wakes) {
         if !self.is_leader && self.replicas.assigned > 1 {
             return;
@@ -510,13 +509,12 @@ impl State {
         }
     }
 
-    /// Collects the waiters for appends and for commits.
     fn take_waiters(&mut self, wakes: &mut Wakes) {
         self.commit_waiters.take_into(wakes);
         self.append_waiters.take_into(wakes);
     }
 
-    /// Whether a local sync may be insufficient to commit: there are followers, or the ISR is too small.
+    /// Whether a commit needs more than a local sync: there are followers, or the ISR is below min ISR.
     fn commit_needs_others(&self) -> bool {
         self.leader.is_some() || !self.replicas.has_min_isr(self.min_isr)
     }

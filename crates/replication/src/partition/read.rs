@@ -32,7 +32,7 @@ pub struct Read {
     pub bytes_max: u32,
     /// Whether to return the first batch even if it exceeds `bytes_max`.
     pub at_least_one_batch: bool,
-    /// Whether to block on disk I/O instead of returning [`ReadOutcome::cold`].
+    /// Whether to block on disk I/O. If false, data outside the page cache yields [`ReadOutcome::cold`].
     pub waits: bool,
     /// Whether the read fails on a follower.
     pub leader_only: bool,
@@ -63,7 +63,7 @@ pub struct ReadOutcome {
     pub slice: Option<LogSlice>,
     /// The aborted transactions that overlap the slice, for READ_COMMITTED.
     pub aborted: Vec<AbortedTxn>,
-    /// A range outside the page cache. The caller must load it from disk and repeat the read.
+    /// Set if the data is not in the page cache. The caller must load this range and repeat the read.
     pub cold: Option<ColdRead>,
 }
 
@@ -121,13 +121,14 @@ impl Partition {
         }
     }
 
-    /// Claims the partition's one cold read; if true, the caller must run [`Partition::load_cold`]. Its
-    /// completion wakes the waiters of [`Partition::on_append`] and [`Partition::on_commit`].
+    /// Returns true if no load into the page cache is running; the caller must then run
+    /// [`Partition::load_cold`]. Every load wakes the waiters of [`Partition::on_append`] and
+    /// [`Partition::on_commit`] when it ends.
     pub fn begin_cold_read(&self) -> bool {
         !self.is_loading_cold.swap(true, Ordering::AcqRel)
     }
 
-    /// Loads a cold range into the page cache and wakes the readers. Blocks on the disk.
+    /// Loads a range of the log into the page cache and wakes the readers. Blocks on the disk.
     pub fn load_cold(&self, cold: &ColdRead) {
         let fetched = cold.fetch();
         self.is_loading_cold.store(false, Ordering::Release);
@@ -173,8 +174,8 @@ impl Partition {
         Ok(inspect(&state.log, state.offsets()))
     }
 
-    /// Returns the largest epoch up to `epoch` and its end offset (OffsetForLeaderEpoch); (-1, -1) if
-    /// unknown.
+    /// For OffsetForLeaderEpoch, returns the largest epoch up to `epoch` with its end offset, or (-1, -1) if
+    /// unknown. Also returns the partition's current offsets.
     ///
     /// # Errors
     /// As [`Partition::with_log`].
@@ -206,8 +207,8 @@ impl Partition {
         Ok(inspect(&state.log, state.offsets()))
     }
 
-    /// Reads batches for a move between log directories, whatever the role and the high watermark. Returns
-    /// the log start offset, the log end offset and the batches.
+    /// Reads batches for a move between log directories, on a leader or follower and up to the log end.
+    /// Returns the log start offset, the log end offset and the batches.
     ///
     /// # Errors
     /// The directory is offline, or an I/O error takes it offline now.

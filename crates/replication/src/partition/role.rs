@@ -64,7 +64,7 @@ impl Partition {
         });
     }
 
-    /// Restores the checkpointed high watermark of a newly opened log. Later records may be unreplicated.
+    /// Restores a newly opened log's checkpointed high watermark. Records above it may be unreplicated.
     pub fn restore_high_watermark(&self, high_watermark: Offset) {
         let mut state = self.state.lock();
         let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());

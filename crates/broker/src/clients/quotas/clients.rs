@@ -9,8 +9,8 @@ use ottla_runtime::TokenBucket;
 use super::limits::{Requester, Scope};
 use super::windows::{Span, Windows};
 
-/// The maximum entities tracked per quota. At the limit, idle entities are evicted, and then if necessary the
-/// least recently used quarter.
+/// The maximum entities tracked per quota. At the limit, idle entities are evicted. If that frees too few,
+/// the least recently used 25% are evicted too.
 pub(super) const ENTITIES_MAX: usize = 10_000;
 
 /// One entity's usage of one quota.
@@ -36,7 +36,7 @@ pub(super) struct Entity {
     pub(super) client: Option<Box<str>>,
 }
 
-/// A borrowed [`Entity`], for lookups without allocation. It must hash the same.
+/// A borrowed [`Entity`], for lookups without allocation. Both types must produce the same hash.
 #[derive(Hash)]
 struct EntityRef<'a> {
     user: Option<&'a str>,
@@ -61,7 +61,7 @@ impl Meter {
         millis as u32
     }
 
-    /// Returns the average throttle time of the throttled requests within `span`; 0 if there were none.
+    /// Returns the average throttle time of the requests throttled within the quota windows; 0 if none was.
     pub(super) fn throttle_ms(&mut self, now: Monotonic, span: Span) -> f64 {
         let times = self.throttled.1.total(now, span);
         if times > 0.0 { self.throttled.0.total(now, span) / times } else { 0.0 }
@@ -89,7 +89,7 @@ impl Meters {
         meter
     }
 
-    /// Evicts the entities that were idle for all of `span` and whose token bucket is full.
+    /// Evicts the entities that were idle throughout the quota windows and whose token bucket is full.
     pub(super) fn expire(&mut self, now: Monotonic, span: Span) {
         let since = Duration::from_secs_f64(span.seconds());
         self.meters.retain(|_, m| now.since(m.last_used) < since || !m.bucket.is_full(now));

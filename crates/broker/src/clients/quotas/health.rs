@@ -5,7 +5,7 @@ use ottla_protocol::ids::Now;
 use super::Quotas;
 use crate::observability::health::{Cause, HealthIssues, quoted};
 
-/// The average throttle time from which a client is reported.
+/// A client is reported if its average throttle time is at least this long.
 const THROTTLE_THRESHOLD_MS: f64 = 1000.0;
 
 impl Quotas {

@@ -64,7 +64,7 @@ pub(super) struct Scope {
 
 type Values = [Option<f64>; Quota::ALL.len()];
 
-/// The quotas of one user entity (named, default or none): its own, and those per client id.
+/// The quotas for one user entity (a named user, the default user or no user), alone and per client id.
 #[derive(Debug, Default, PartialEq)]
 struct Level {
     own: Values,
@@ -141,7 +141,7 @@ impl Limits {
 }
 
 impl Level {
-    /// Returns whether the matching quota is per client id, and its value.
+    /// Returns `(is_per_client_id, limit)` for the most specific quota that matches `client`.
     fn find(&self, quota: Quota, client: &str) -> Option<(bool, f64)> {
         let of_client = match client {
             "" => None,

@@ -1,8 +1,8 @@
 //! Client quotas (KIP-13, 124, 219, 546, 599): measures usage and computes throttle times.
 //!
-//! Each entity has a token bucket (`windows`). The most specific quota (`limits`) decides whether the entity
-//! is a user, a client id or a pair of both. A client over its quota gets a throttle time in the response,
-//! and its connection starts no request until that has passed. With no quota set, a request costs one atomic
+//! Each entity has a token bucket. The most specific quota (see `limits`) decides whether the entity is a
+//! user, a client id or a pair of both. A client over its quota gets a throttle time in the response, and its
+//! connection starts no request until that time has passed. With no quota set, a request costs one atomic
 //! load.
 
 mod clients;
@@ -131,8 +131,8 @@ impl Quotas {
         self.record(Quota::Request, percent, requester, now, self.span.window_seconds() * 1e3)
     }
 
-    /// Returns a size limit for a Fetch response that avoids a long throttle: the client's available tokens,
-    /// but at least one window's quota. `None` if no quota applies.
+    /// Returns a size limit for a Fetch response that avoids a long throttle: the bytes left in the client's
+    /// token bucket, but at least the bytes allowed per quota window. `None` if no quota applies.
     pub(crate) fn fetch_bytes_max(&self, requester: Requester<'_>, now: Monotonic) -> Option<u64> {
         let (scope, bound) = self.limits.load().find(Quota::Fetch, requester)?;
         let mut meters = self.meters_of(Quota::Fetch).lock();
@@ -194,8 +194,8 @@ impl Quotas {
         meter.throttle(throttle.min(throttle_max_ms), now, self.span)
     }
 
-    /// Returns the token supply for a byte or time quota. As in Kafka, an idle client may burst for all
-    /// windows but one.
+    /// Returns the refill rate and burst size for a byte or time quota. As in Kafka, an idle client may use
+    /// the allowance of `quota.window.num` - 1 windows at once.
     fn supply(&self, per_second: f64) -> TokenRate {
         TokenRate { per_second, burst: per_second * self.span.seconds_min() }
     }

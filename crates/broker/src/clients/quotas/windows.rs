@@ -2,8 +2,8 @@
 //!
 //! The rates are only reported. Quotas are enforced by token buckets that refill at the quota's rate: a
 //! client that overdraws is throttled until the debt is repaid. Kafka uses buckets only for controller
-//! mutations, and compares rates for other quotas. Both allow the same burst and average, but comparing rates
-//! lets a fast client burst and then stalls it until the burst's window expires.
+//! mutations, and otherwise compares the measured rate with the quota. Both methods allow the same burst and
+//! average, but Kafka's stalls a fast client after a burst until the window of that burst expires.
 
 use std::collections::VecDeque;
 
@@ -28,13 +28,13 @@ impl Span {
         self.window_us as f64 / 1e6
     }
 
-    /// The length of all windows in seconds.
+    /// The total length of all windows in seconds.
     pub(super) fn seconds(self) -> f64 {
         self.windows as f64 * self.window_seconds()
     }
 
-    /// The minimum period of a rate in seconds. Usage in a shorter time is averaged over this period, which
-    /// lets an idle client burst.
+    /// The shortest period that a rate is averaged over, in seconds: one window less than the total length.
+    /// An idle client may use the allowance of this period in one burst.
     pub(super) fn seconds_min(self) -> f64 {
         self.windows.saturating_sub(1) as f64 * self.window_seconds()
     }
@@ -53,7 +53,7 @@ struct Window {
 /// The totals recorded in the most recent windows.
 #[derive(Debug, Default)]
 pub(super) struct Windows {
-    /// Oldest first; at most one more than the span's number of windows.
+    /// The windows, oldest first. There is at most one more than the configured window count.
     windows: VecDeque<Window>,
 }
 
@@ -64,7 +64,7 @@ impl Windows {
         match self.windows.back_mut() {
             Some(last) if now.0 < last.start.saturating_add(span.window_us) => last.total += value,
             last => {
-                // Align a new window with the previous one, if there is one.
+                // Start the new window a whole number of window lengths after the previous one, if any.
                 let start = last.map_or(now.0, |last| {
                     now.0 - now.0.saturating_sub(last.start) % span.window_us
                 });
@@ -73,7 +73,6 @@ impl Windows {
         }
     }
 
-    /// Returns the rate per second.
     pub(super) fn rate(&mut self, now: Monotonic, span: Span) -> f64 {
         self.total(now, span) / self.seconds(now, span)
     }
@@ -84,8 +83,8 @@ impl Windows {
         self.windows.iter().map(|window| window.total).sum()
     }
 
-    /// Returns the period of the rate: the time since the oldest window began, but at least all windows but
-    /// one.
+    /// Returns the seconds that the rate is averaged over: the age of the oldest window, padded with whole
+    /// windows until it covers the window count minus one.
     fn seconds(&self, now: Monotonic, span: Span) -> f64 {
         let elapsed = self.windows.front().map_or(0, |first| now.0.saturating_sub(first.start));
         let missing = span.windows.saturating_sub(1).saturating_sub(elapsed / span.window_us);
@@ -93,7 +92,7 @@ impl Windows {
         (elapsed as f64 / 1e6).max(1e-3)
     }
 
-    /// Drops the windows that began at least a whole span ago.
+    /// Drops the windows whose age has reached the window count times the window length.
     fn expire(&mut self, now: Monotonic, span: Span) {
         let is_old = |window: &mut Window| window.start.saturating_add(span.micros()) <= now.0;
         while self.windows.pop_front_if(is_old).is_some() {}

@@ -11,8 +11,8 @@ use super::Push;
 use super::otlp::{self, Kind, OtlpError, Point};
 use super::subscriptions::{ClientFacts, Subscription, Subscriptions};
 
-/// The maximum client instances. At the limit, expired ones are evicted, and then if necessary the least
-/// recently seen quarter.
+/// The maximum client instances. At the limit, expired instances are evicted. If that frees too few, the
+/// least recently seen 25% are evicted too.
 const CLIENTS_MAX: usize = 10_000;
 /// The maximum series stored per client; further ones are dropped.
 const SERIES_PER_CLIENT_MAX: usize = 500;
@@ -45,7 +45,7 @@ pub struct Sample<'a> {
 pub enum SampleKind {
     /// An instantaneous value.
     Gauge,
-    /// A sum since the client started or, for deltas, since this broker first saw it.
+    /// A running total: since the client started or, if the client sends deltas, since its first push here.
     Counter,
 }
 
@@ -125,14 +125,12 @@ impl Clients {
         })
     }
 
-    /// Records the error returned for a client's push.
     pub(super) fn record_error(&mut self, id: Uuid, error: ErrorCode) {
         if let Some(client) = self.clients.get_mut(&id) {
             client.last_error = error;
         }
     }
 
-    /// Evicts the expired clients.
     pub(super) fn expire(&mut self, now: Monotonic) {
         self.clients.retain(|_, client| !client.is_expired(now));
         self.count();

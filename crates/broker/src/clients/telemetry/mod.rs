@@ -46,8 +46,8 @@ impl Telemetry {
         self.subscriptions.store(Subscriptions::from_image(image, version).into());
     }
 
-    /// Whether any subscription exists. Without one the telemetry APIs are not advertised, as in a Kafka
-    /// broker without a receiver plugin, so clients do not call them.
+    /// Whether any subscription exists. If none does, the broker does not advertise the telemetry APIs, so
+    /// clients do not call them. Kafka does the same when it has no receiver plugin.
     pub(crate) fn has_subscriptions(&self) -> bool {
         !self.subscriptions.load().is_empty()
     }

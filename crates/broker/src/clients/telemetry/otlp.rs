@@ -1,8 +1,9 @@
 //! A streaming decoder for the payload of PushTelemetry (KIP-714): the protobuf message `MetricsData` of
 //! `opentelemetry/proto/metrics/v1/metrics.proto`.
 //!
-//! It reads only what Kafka clients send: numeric gauges and sums, with attributes. It does not use `prost`,
-//! because a decoded tree of a hostile push could take a hundred times its size, and few points are stored.
+//! It reads only what Kafka clients send: numeric gauges and sums, with attributes. It avoids `prost`,
+//! because a fully decoded malicious payload could be a hundred times its encoded size, and few points are
+//! kept.
 
 /// One data point of a client metric.
 #[derive(Debug, Clone, PartialEq)]

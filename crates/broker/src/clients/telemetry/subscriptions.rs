@@ -11,7 +11,7 @@ use ottla_protocol::records::crc32c;
 /// The `metrics` value that subscribes to all metrics.
 const ALL: &str = "*";
 
-/// The maximum push interval, which is also that of a client without a matching subscription.
+/// The push interval of a client without a matching subscription. It also caps all other push intervals.
 const INTERVAL_MS_DEFAULT: i32 = 300_000;
 
 /// The attributes of a client that select its subscriptions and label its metrics.
@@ -30,7 +30,7 @@ pub struct ClientFacts {
 /// The metrics that one client must push, and its push interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Subscription {
-    /// A checksum of the client instance id and the other fields, so it changes when they do.
+    /// A checksum of the client instance id, the interval and the metrics, so it changes when they do.
     pub(crate) id: i32,
     pub(crate) interval_ms: i32,
     /// The metric name prefixes, or only `*` for all metrics.
