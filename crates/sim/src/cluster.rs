@@ -1,9 +1,9 @@
-//! The cluster simulation. Each seed draws its own topology, workload and subset of faults, which is known as
-//! swarm testing.
+//! The cluster simulation. Each seed selects its own topology, workload and subset of fault kinds (swarm
+//! testing).
 //!
-//! Invariants are checked after every step, availability while faults last, and recovery and durability after
-//! the last fault. A record may be lost only if a fault destroyed its last copy, or after an unclean election
-//! that its topic allows.
+//! Invariants are checked after every job and request, and availability while faults last. Recovery and
+//! durability are checked after the last fault. A record may be lost only if a fault destroyed its last copy,
+//! or after an unclean election that its topic allows.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ pub struct Options {
     pub trace: bool,
     /// Keep the last events for [`Failure::events`].
     pub keep: bool,
-    /// Use the feature levels of Kafka 3.9. Like that release, some controllers close the connection when
-    /// they receive a pre-vote (KIP-996).
+    /// Use the feature levels of Kafka 3.9. Some controllers then also close the connection when they receive
+    /// a pre-vote (KIP-996), as Kafka 3.9 does.
     pub is_3_9: bool,
 }
 
@@ -38,16 +38,15 @@ pub struct Outcome {
     pub acknowledged: usize,
     /// The number of processes that ended without a graceful shutdown.
     pub crashes: u32,
-    /// The number of partition leader changes.
+    /// The number of partition leader elections, including re-elections of the same leader.
     pub elections: usize,
     /// The number of metadata quorum epochs that had a leader.
     pub terms: usize,
     /// The number of partition leaders elected while the ISR and the ELR were empty (KIP-966).
     pub last_known: usize,
-    /// Always false: every run is checked to its end.
+    /// Whether the run ended before its final checks. Always false.
     pub is_cut_short: bool,
-    /// The number of leaders that were neither in sync nor the last known leader, which only
-    /// `unclean.leader.election.enable` allows.
+    /// The number of unclean elections in the topic that sets `unclean.leader.election.enable`.
     pub unclean: usize,
     /// The counters of groups and transactions.
     pub counts: Counts,
@@ -61,9 +60,9 @@ pub struct Report {
     pub result: Result<Outcome, Counterexample>,
     /// The number of injected faults of each kind.
     pub faults: BTreeMap<FaultKind, u64>,
-    /// How many of the faults a message triggered.
+    /// The number of faults that were started by a request or response between nodes.
     pub triggered_faults: u64,
-    /// A fault destroyed the last copy of a committed record.
+    /// Whether a fault destroyed the last copy of a committed record.
     pub has_destroyed_records: bool,
 }
 

@@ -3,9 +3,9 @@
 //! A run is a pure function of its seed. The same seed produces the same events, which also shows that the
 //! broker has no clock, thread, randomness or map order of its own.
 //!
-//! One event loop (`driver`) runs every simulation. A `profile` selects how the seed draws a `topology`, a
-//! `workload` of `clients` and a schedule of `faults`. The clients record what they send and receive in the
-//! `model`, which detects contradictions, and the `checkers` inspect the nodes themselves.
+//! One event loop (`driver`) runs every simulation. Within the limits of a `profile`, the seed selects a
+//! `topology`, a `workload` of `clients` and a schedule of `faults`. The clients record what they send and
+//! receive in the `model`, which detects contradictions. The `checkers` inspect the nodes directly.
 //!
 //! - [`run`] simulates the smallest topology, a single node. Clients produce, fetch, commit offsets and
 //!   change topics while connections break, jobs stall, disks fill up or fail, and the machine loses power

@@ -163,7 +163,7 @@ fn many(arguments: &Arguments) -> ExitCode {
         let is_over = arguments.duration.is_some_and(|limit| started.elapsed() >= limit)
             || (arguments.fail_fast && !summary.lock().violations.is_empty());
         let number = numbers.lock().next().filter(|_| !is_over)?;
-        // 40 bits keep a seed short enough to read.
+        // Keep 40 bits of a random seed, so that it is short enough to read.
         Some(if arguments.is_random { random.hash_one(number) >> 24 } else { number })
     };
     let work = || {

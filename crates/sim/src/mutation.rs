@@ -1,7 +1,7 @@
 //! Deliberate defects outside the broker, with which the tests show that each checker can fail.
 
-/// A deliberate defect that the checkers must detect. It applies to any topology that runs the affected
-/// clients.
+/// A deliberate defect that the checkers must detect. It applies to a single node or a cluster, provided that
+/// the run has the affected clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Mutation {
     /// No defect.
@@ -21,7 +21,7 @@ pub enum Mutation {
     IgnoreAborted,
     /// Consumers see the last stable offset decrease.
     LastStableGoesBack,
-    /// A transactional producer commits the first part of a transaction on its own.
+    /// A transactional producer commits the first part of a transaction as a separate transaction.
     CommitInPart,
     /// A transfer debits one account without crediting the other.
     HalfTransfer,
@@ -47,11 +47,11 @@ pub enum ClusterMutation {
     NewProducerOnRetry,
     /// Producers reverse the order of the records in a batch.
     ReverseBatches,
-    /// Topics allow unclean elections without the checkers' knowledge.
+    /// Topics allow unclean elections, but the checkers assume that they do not.
     AllowUnclean,
     /// One broker stays partitioned from the others forever.
     CutForGood,
-    /// The checker confuses adjacent leader epochs.
+    /// The checker treats two consecutive leader epochs as one.
     ConfusedEpochs,
     /// The checker reads some high watermarks as lower than they are.
     HighWatermarkGoesBack,
@@ -59,18 +59,18 @@ pub enum ClusterMutation {
     RepeatedEntry,
     /// The audit overlooks the last batch of each follower.
     ShortReplica,
-    /// The checker confuses adjacent epochs of the metadata quorum.
+    /// The checker treats two consecutive epochs of the metadata quorum as one.
     ConfusedTerms,
     /// The checker reads some metadata high watermarks as lower than they are.
     ForgottenCommit,
     /// All controllers but one stay partitioned forever.
     NoQuorum,
-    /// The checker confuses the votes of adjacent epochs.
+    /// The checker treats the votes of two consecutive epochs as votes in one epoch.
     ConfusedVotes,
 }
 
 impl ClusterMutation {
-    /// The defect, if it is one that applies to any topology.
+    /// The equivalent defect that also applies to a single node, or `Mutation::None` if there is none.
     pub(crate) const fn common(self) -> Mutation {
         match self {
             Self::IgnoreSyncs(glob) => Mutation::IgnoreSyncs(glob),

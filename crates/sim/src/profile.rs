@@ -1,10 +1,10 @@
-//! The profiles from which a seed draws its topology, workload, network and faults.
+//! The profiles that limit which topology, workload, network and faults a seed can select.
 
-/// Selects the distributions of a run, and the checks that are sound under them.
+/// The kind of run. It determines the ranges of the random choices and which checks apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Profile {
     /// One node that is both broker and controller. No failover can explain an error, a delay or a lost
-    /// record, so the `restart` and `responses` checkers hold it to exact expectations.
+    /// record, so the stricter `restart` and `responses` checkers apply.
     SingleNode { is_transactional: bool },
     /// Up to seven brokers and five controllers, optionally at the feature levels of Kafka 3.9.
     Cluster { is_3_9: bool },

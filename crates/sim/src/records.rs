@@ -45,7 +45,7 @@ impl std::fmt::Display for Entry {
 /// A batch takes no more records once its values reach this size.
 const BATCH_BYTES: usize = 3_000;
 
-/// The smallest segment size in use. Any batch fits into it.
+/// The smallest segment size that a run configures. Every generated batch fits into such a segment.
 pub(crate) const SEGMENT_BYTES_MIN: &str = "8000";
 
 /// The producer fields of a batch header.
@@ -54,7 +54,6 @@ pub(crate) struct ProducerFields {
     pub(crate) id: i64,
     pub(crate) epoch: i16,
     pub(crate) sequence: i32,
-    /// The batch is part of a transaction.
     pub(crate) transactional: bool,
 }
 
@@ -73,7 +72,7 @@ fn value(id: RecordId, timestamp: i64) -> Vec<u8> {
     value
 }
 
-/// Whether the batch still fits into the smallest segment after another record of any size.
+/// Whether a batch of the records `ids` can take another record and still fit into the smallest segment.
 pub(crate) fn has_room(ids: &[RecordId]) -> bool {
     ids.iter().map(|&id| value(id, 0).len()).sum::<usize>() < BATCH_BYTES
 }

@@ -7,7 +7,7 @@ pub(crate) const SECOND: u64 = 1_000_000;
 /// The wall clock at virtual time zero, in milliseconds.
 pub(crate) const EPOCH_MS: i64 = 1_700_000_000_000;
 
-/// The monotonic clock and the wall clock at a virtual time.
+/// The monotonic and wall clocks at virtual time `micros`. `wall_offset_ms` is the wall clock at time zero.
 #[must_use]
 pub(crate) fn now_at(micros: u64, wall_offset_ms: i64) -> Now {
     let millis = i64::try_from(micros / 1000).unwrap_or(i64::MAX);

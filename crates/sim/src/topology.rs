@@ -1,4 +1,4 @@
-//! The topology and configuration that a seed draws.
+//! The topology and configuration of a run, chosen at random from its seed.
 
 use std::ops::RangeInclusive;
 
@@ -83,9 +83,9 @@ pub(crate) struct Topology {
     controllers: usize,
     initial_voters: usize,
     has_dedicated_controllers: bool,
-    /// `controller.quorum.voters` names the voters; otherwise the metadata log does.
+    /// Whether the quorum is static: `controller.quorum.voters` names the voters instead of the metadata log.
     pub(crate) is_static: bool,
-    /// Controllers join and leave the quorum.
+    /// Whether controllers join and leave the quorum during the run.
     pub(crate) is_changing: bool,
     /// The number of racks; zero if brokers have none.
     racks: usize,
@@ -97,9 +97,9 @@ pub(crate) struct Topology {
     pub(crate) partitions: i32,
     pub(crate) replicas: usize,
     pub(crate) min_isr: usize,
-    /// Replicas fsync before they acknowledge.
+    /// Whether replicas fsync before they acknowledge.
     pub(crate) is_synced: bool,
-    /// The non-transactional topic allows unclean elections.
+    /// Whether the non-transactional topic allows unclean elections.
     pub(crate) allows_unclean: bool,
     pub(crate) has_small_segments: bool,
 }
@@ -128,7 +128,7 @@ impl Topology {
             partitions: 0,
             replicas: 1,
             min_isr: 1,
-            // Without replicas, exactly-once semantics depend on fsync.
+            // Always fsync with transactions: a single node has no other way to keep exactly-once semantics.
             is_synced: is_transactional || rng.chance(1, 2),
             allows_unclean: false,
             has_small_segments: false,
@@ -197,8 +197,8 @@ impl Topology {
         self.log_dirs().iter().copied().chain(metadata).collect()
     }
 
-    /// The time in which the cluster must work around a fault: a 30 s request timeout, 1.5 times
-    /// `replica.lag.time.max.ms`, a broker session and client retries.
+    /// The time within which the cluster must make progress again after a fault. It covers a 30 s request
+    /// timeout, 1.5 times `replica.lag.time.max.ms`, a broker session timeout and client retries.
     pub(crate) const fn failover_time(self) -> u64 {
         if self.has_default_timeouts { 90 * SECOND } else { 45 * SECOND }
     }

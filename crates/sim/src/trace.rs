@@ -6,8 +6,8 @@ use std::fmt::{self, Write};
 /// The most lines that are kept for a failure report.
 const LINES_MAX: usize = 200;
 
-/// How traces spell the `Debug` output of some types. The text of a trace determines its hash, which must be
-/// comparable across refactorings.
+/// Replacements in `Debug` output, as (current text, text in the trace). They keep trace hashes the same when
+/// types and fields are renamed.
 const STABLE_NAMES: [(&str, &str); 9] = [
     ("Topology {", "Shape {"),
     ("TxnWorkload {", "Transactions {"),
@@ -30,7 +30,6 @@ pub(crate) fn stable_debug(value: &impl fmt::Debug) -> String {
 pub(crate) struct Trace {
     hash: Fnv,
     events: u64,
-    /// Print every event.
     print: bool,
     lines: Option<VecDeque<String>>,
 }

@@ -105,7 +105,7 @@ pub struct Counterexample {
     pub failure: Box<Failure>,
 }
 
-/// A checker's result.
+/// A violated guarantee as a checker reports it, without the seed and time of the run.
 #[derive(Debug, Clone)]
 pub(crate) struct Violation {
     kind: ViolationKind,
@@ -125,12 +125,12 @@ impl Violation {
         ViolationKind::Panic.with(format!("panic: {}", text.unwrap_or_default()))
     }
 
-    /// Prefixes the message.
+    /// Prefixes the message with `context`, such as the name of a partition.
     pub(crate) fn context(self, context: impl fmt::Display) -> Self {
         self.kind.with(format!("{context}: {}", self.message))
     }
 
-    /// Completes `failure`, which identifies the run, with this violation.
+    /// Builds the counterexample from this violation and `failure`, which holds the seed, time and events.
     pub(crate) fn report(self, failure: Failure) -> Counterexample {
         let failure = Box::new(Failure { what: self.message, ..failure });
         Counterexample { kind: self.kind, failure }

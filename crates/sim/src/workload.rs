@@ -1,4 +1,4 @@
-//! The clients that a seed draws.
+//! The clients of a run, chosen at random from its seed.
 
 use ottla_testkit::Rng;
 
@@ -25,7 +25,7 @@ use crate::profile::Profile;
 use crate::time::SECOND;
 use crate::topology::Topology;
 
-/// Transaction timeouts are this many times longer than on a single node, so that some outlast a failover.
+/// Multiplies transaction timeouts in a cluster, so that some transactions outlast a failover.
 const TIMEOUT_FACTOR: i32 = 5;
 
 /// An optional part of a cluster's workload.
@@ -35,8 +35,8 @@ pub(crate) enum Activity {
     Reassignments,
     TopicRecreation,
     DeleteRecords,
-    /// Producers that keep a leader whose requests time out, as if they were on its side of a network
-    /// partition.
+    /// Producers that keep sending to a leader whose requests time out, as if a network partition had
+    /// isolated them together with that leader.
     StickyProducers,
     ClassicGroup,
     ConsumerGroup,
@@ -88,12 +88,12 @@ impl Workload {
         self.activities.contains(&activity)
     }
 
-    /// Whether a producer keeps its epoch across transactions (before KIP-890).
+    /// Whether any client uses transaction V1, which keeps one epoch across transactions (before KIP-890).
     pub(crate) fn has_v1_transactions(&self) -> bool {
         self.transactions.as_ref().is_some_and(TxnWorkload::has_v1_client)
     }
 
-    /// The clients of a single node. They start at once, because the admin client creates their topics.
+    /// Creates a single node's clients. They start at once, because one of them creates the topics.
     pub(crate) fn single_node_clients(
         &self,
         topology: Topology,

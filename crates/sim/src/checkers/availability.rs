@@ -24,7 +24,7 @@ enum Condition {
     Stopped,
     /// The node cannot do its job, and the cluster must work around it.
     Failed,
-    /// The node works for some peers or some requests. Kafka does not promise to work around that.
+    /// The node serves only some peers or requests. Kafka does not promise to work around such a node.
     Degraded,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct AvailabilityChecker {
     may_be_fenced_until: Vec<u64>,
     has_quorum: bool,
     has_seen_fault: bool,
-    /// The partitions that must make progress.
+    /// For each partition, its acknowledgement count and the time from which a lack of progress is measured.
     progress: BTreeMap<PartitionId, Progress>,
 }
 
@@ -63,7 +63,8 @@ impl AvailabilityChecker {
         self.conditions[id.0 as usize - 1]
     }
 
-    /// Whether enough replicas are healthy for `acks=all`, including one that may be elected.
+    /// Whether the partition must accept `acks=all` writes: the quorum is healthy, the leader is not
+    /// degraded, and at least `min_isr` replicas are healthy, one of them in the ISR or ELR.
     fn is_available(&self, partition: &PartitionImage, min_isr: usize) -> bool {
         let is_healthy = |id: &BrokerId| self.of(*id) == Condition::Healthy;
         self.has_quorum
@@ -130,7 +131,8 @@ impl Simulation {
             self.availability.conditions = conditions;
         }
         let has_quorum = !is_degraded && self.has_healthy_quorum();
-        // A shortened session can expire before a broker notices that the active controller is silent.
+        // A failed controller excuses missed heartbeats if timeouts are short: a broker's session can expire
+        // before the broker notices that the active controller is silent.
         let may_miss_heartbeats = is_degraded
             || self.network.flakiness.is_some()
             || (has_failed && !(has_quorum && self.topology.has_default_timeouts));
@@ -141,7 +143,7 @@ impl Simulation {
             availability.may_be_fenced_until.iter_mut().zip(&availability.conditions)
         {
             let is_affected = availability.has_seen_fault && *condition != Condition::Healthy;
-            // Without a quorum, a fencing record waits for its commit.
+            // Also extend a running grace period while there is no quorum: fencing cannot commit until then.
             if is_affected || may_miss_heartbeats || (!has_quorum && self.now < *until) {
                 *until = self.now + FENCING_GRACE;
             }

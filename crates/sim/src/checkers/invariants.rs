@@ -27,7 +27,7 @@ pub(crate) struct InvariantChecker {
     high_watermarks: BTreeMap<(PartitionId, usize), ReplicaState>,
     /// The highest high watermark of each partition so far.
     pub(crate) committed: BTreeMap<PartitionId, i64>,
-    /// The partitions with an excused loss, whose followers may truncate committed records.
+    /// The partitions that were allowed to lose committed records, so their followers may truncate them.
     pub(crate) lossy: BTreeSet<PartitionId>,
     /// The batches that a fault has removed from some disk.
     pub(crate) damaged: BTreeSet<BatchKey>,
@@ -53,14 +53,15 @@ impl InvariantChecker {
         self.leaders.len() - partitions.len()
     }
 
-    /// Whether a replica leads although another one has led a later epoch.
+    /// Whether the replica still acts as leader although a later leader epoch already has a leader.
     fn is_deposed(&self, replica: &Partition) -> bool {
         let partition_id = (replica.name.topic_id, replica.name.index.0);
         let later = (partition_id, replica.leader_epoch().0 + 1)..(partition_id, i32::MAX);
         replica.is_leader() && self.leaders.range(later).next().is_some()
     }
 
-    /// Checks that an epoch has one leader and that high watermarks only grow within it.
+    /// Checks that each leader epoch has one leader, and that the replica's high watermark does not decrease
+    /// within an epoch.
     fn check_replica(
         &mut self,
         machine: usize,
@@ -162,14 +163,15 @@ impl Simulation {
                     self.model.ledger.of((topic.id, index.0)).had_unclean_election = true;
                     continue;
                 }
-                // A new registration or a lost directory ends a replica's eligibility.
+                // A replica is no longer eligible if its broker registered again or lost its log directory.
                 let is_eligible = |id: &BrokerId| {
                     let epoch = |image: &Image| image.broker(*id).map(|broker| broker.epoch);
                     epoch(before) == epoch(image) && !image.has_lost(new, *id)
                 };
                 let complete = [&old.isr[..], &old.elr[..]].concat();
                 let is_next = new.partition_epoch == old.partition_epoch + 1;
-                // Without ELR, this state marks a last ISR member that restarted uncleanly.
+                // Without ELR, `Recovering` means that the last ISR member restarted uncleanly, so the old
+                // ISR may lack committed records.
                 let is_trusted = old.leader_recovery != LeaderRecovery::Recovering;
                 if is_next
                     && is_trusted
@@ -186,7 +188,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// A DeleteRecords response means that all live replicas have advanced their log start offset.
+    /// Checks that every running ISR member has advanced its log start offset to each acknowledged
+    /// DeleteRecords offset. Skips the check after the first fault and on a flaky network.
     pub(crate) fn check_deletions(&mut self) {
         for ((topic, index), offset) in std::mem::take(&mut self.model.ledger.deletions) {
             if self.availability.has_seen_fault() || self.network.flakiness.is_some() {

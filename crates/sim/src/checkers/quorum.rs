@@ -1,5 +1,5 @@
-//! Safety of the metadata quorum: a batch that one node has committed is the same on every node forever, and
-//! no epoch has two leaders.
+//! Checks the safety of the metadata quorum: a committed batch never changes or differs between nodes, and no
+//! epoch has two leaders.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -48,7 +48,7 @@ struct NodeState {
     committed: i64,
     /// The node's log has been compared up to this offset.
     compared: i64,
-    /// The segment that contains offset `compared`; `position` is the byte position in it.
+    /// The name of the segment file that holds offset `compared`, at the byte position `position`.
     segment: String,
     position: u64,
 }
@@ -59,7 +59,7 @@ impl QuorumChecker {
         Self { topology, mutation, committed, leaders, votes, nodes }
     }
 
-    /// Forgets the votes of a controller whose disk was replaced, because it is a new voter.
+    /// Forgets the votes of a controller whose disk was replaced: with a new directory id, it is a new voter.
     pub(crate) fn forget_votes(&mut self, id: NodeId) {
         self.votes.retain(|(voter, _), _| *voter != id);
     }

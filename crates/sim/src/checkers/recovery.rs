@@ -1,5 +1,5 @@
-//! Recovery and durability: after the last fault the cluster heals, and its logs hold every acknowledged
-//! record of which a copy survived.
+//! Checks recovery and durability. After the last fault the cluster must recover, and its logs must hold
+//! every acknowledged record unless a fault destroyed all its copies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,12 +29,12 @@ const RECOVERY_TIME: u64 = 150 * SECOND;
 const ALL_BYTES: u32 = 1 << 28;
 
 impl Simulation {
-    /// Changes the disks of a stopped machine, and excuses the loss of the batches that no replica's disk
-    /// holds afterwards.
+    /// Applies `damage` to the disks of a stopped machine. If that destroys the last copy of a batch, the
+    /// checkers allow the loss of that batch.
     pub(crate) fn damage_disk(&mut self, id: NodeId, damage: impl FnOnce(&mut Storage, &mut Rng)) {
         let storage = &mut self.machines[id].storage;
         if self.restarts.is_some() {
-            // The restart checker excuses nothing that was synced.
+            // Allow no loss on a single node: the restart checker requires all synced data to survive.
             return damage(storage, &mut self.rng);
         }
         let mut lost = storage.batches();
@@ -49,7 +49,7 @@ impl Simulation {
         let partition =
             |key: &BatchKey| image.topic(&key.topic)?.partition(PartitionIndex(key.index));
         lost.retain(|key, _| !kept.contains_key(key) && partition(key).is_some());
-        // A disk that ignores fsync is a mutation that must be detected, so it excuses no loss.
+        // Allow no loss that `IgnoreSyncs` caused: the checkers must detect that deliberate defect.
         if lost.is_empty()
             || matches!(self.mutation, ClusterMutation::IgnoreSyncs(_)) && self.topology.is_synced
         {
@@ -59,7 +59,7 @@ impl Simulation {
         self.excuse_without_copy(lost);
     }
 
-    /// Excuses the loss of batches whose only remaining copy was on a replica that a reassignment removed.
+    /// Allows the loss of batches whose only remaining copy was on a replica that a reassignment removed.
     pub(crate) fn excuse_removed_replicas(&mut self, before: &Image, image: &Image) {
         let is_replica = |image: &Image, key: &BatchKey, id: NodeId| {
             let partition = image.topic(&key.topic)?.partition(PartitionIndex(key.index))?;
@@ -78,7 +78,7 @@ impl Simulation {
         }
     }
 
-    /// Excuses the loss of those batches that no replica's disk holds.
+    /// Allows the loss of each batch in `lost` that is on the disk of no current replica.
     fn excuse_without_copy(&mut self, mut lost: BTreeMap<BatchKey, Vec<u8>>) {
         let image = Arc::clone(&self.invariants.image);
         let partition =
@@ -114,7 +114,7 @@ impl Simulation {
         match self.cluster_pending().or_else(|| self.clients.pending(&self.model)) {
             Some(_) if self.now < self.faults.until + RECOVERY_TIME => Ok(false),
             Some(pending) => {
-                // Lost records are the more serious finding, and often the cause.
+                // Check the logs first: lost records are the more serious finding, and often the cause.
                 self.audit_logs()?;
                 let message =
                     format!("{} s after the last fault, {pending}", RECOVERY_TIME / SECOND);

@@ -38,7 +38,7 @@ impl Simulation {
         Ok(())
     }
 
-    /// Checks that a single node closes a connection only during a disk fault or to fail an `acks=0` request.
+    /// Checks that a single node closes a connection only on a disk fault or a failed `acks=0` Produce.
     pub(crate) fn check_close(&mut self, id: ConnectionId, reason: &str) {
         if !self.profile.is_single_node() {
             return;
@@ -50,7 +50,7 @@ impl Simulation {
         }
     }
 
-    /// Checks that the records of a single node's response stay readable unless their log was truncated.
+    /// Reports a violation if a single node gets an I/O error while it reads the records of a response.
     pub(crate) fn check_write_error(&mut self, error: &WriteError) {
         if self.profile.is_single_node()
             && let WriteError::Io(error) = error

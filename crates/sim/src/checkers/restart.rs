@@ -1,5 +1,5 @@
-//! Durability of a single node: after every start, and before any client connects, its topics and logs are
-//! read in full and compared with the model.
+//! Checks the durability of a single node. After every start, and before any client connects, an audit reads
+//! all topics and logs and compares them with the model.
 
 use std::sync::{Arc, Weak};
 
@@ -31,22 +31,22 @@ const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
 const NODE: NodeId = 1;
-/// How long a run continues after its clients stop. Stalls are shorter.
+/// How long a run continues after its clients stop. This exceeds the longest injected job stall.
 const SETTLE_TIME: u64 = 8 * SECOND;
-/// The settle time of a run with transactions, which may have to time out after a full disk.
+/// Replaces `SETTLE_TIME` in a run with transactions, which may need time to expire after a full disk.
 const TXN_SETTLE_TIME: u64 = 16 * SECOND;
-/// The longest response time. Stalls, full disks, rebalances and the waits that clients request are shorter.
+/// The longest allowed response time. It exceeds any job stall, full disk, rebalance or requested wait.
 const RESPONSE_TIME_MAX: u64 = 15 * SECOND;
 /// The longest time that a request may have been outstanding at the end of the run.
 const FINAL_RESPONSE_TIME_MAX: u64 = 6 * SECOND;
-/// The broker must stop returning storage errors this long after a full disk has space again. Stalls are
-/// shorter.
+/// How long the broker may still return storage errors after a full disk has space again. This exceeds the
+/// longest injected job stall.
 const RESUME_TIME: u64 = 5 * SECOND;
-/// More trace events than this in one run are a livelock.
+/// A run with more trace events than this is reported as a livelock.
 const EVENTS_MAX: u64 = 2_000_000;
 
 pub(crate) struct RestartChecker {
-    /// The data that must have survived all exits since the last audit.
+    /// Which data the next audit must find: the weakest guarantee of any process exit since the last audit.
     survival: Survival,
 }
 
@@ -57,7 +57,7 @@ impl RestartChecker {
 }
 
 impl Simulation {
-    /// The periodic checks of a single node. Returns whether the run is over.
+    /// Runs the periodic checks of a single node. Returns whether the run is over.
     pub(crate) fn check_single_node(&mut self) -> Result<bool, Violation> {
         self.check_node(NODE)?;
         if self.trace.events() > EVENTS_MAX {
@@ -83,7 +83,8 @@ impl Simulation {
         Ok(true)
     }
 
-    /// Everything that was acknowledged must survive a graceful shutdown and then a power loss while idle.
+    /// Restarts the idle node after a graceful shutdown and after a power loss. Everything that was
+    /// acknowledged must survive both.
     fn run_final_restarts(&mut self) {
         self.machines[NODE].storage.set_fault(None);
         self.machines[NODE].pending_crash = None;
@@ -101,8 +102,8 @@ impl Simulation {
         }
     }
 
-    /// Lowers the expectations to what an exit preserves, and checks that nothing retains the broker, if one
-    /// was running. `crash` is `None` after a graceful shutdown.
+    /// Records which data must survive this process exit, and checks that no reference to `broker` is left.
+    /// `crash` is `None` after a graceful shutdown, and `broker` is `None` if no process was running.
     pub(crate) fn record_exit(&mut self, crash: Option<CrashKind>, broker: Option<Weak<Broker>>) {
         let Some(checker) = &mut self.restarts else { return };
         let survival = match crash {
@@ -116,7 +117,7 @@ impl Simulation {
         }
         let Some(broker) = broker else { return };
         self.model.incarnation += 1;
-        // A generation is stored at SyncGroup, so one that only completed JoinGroup may recur.
+        // Forget the generations: one is stored only at SyncGroup, so a restart may reuse its number.
         self.model.generations.forget();
         if broker.strong_count() > 0 {
             self.model.violate(
@@ -125,7 +126,7 @@ impl Simulation {
         }
     }
 
-    /// Audits a node that has just started.
+    /// Compares the topics and logs of a single node that has just started with the model.
     pub(crate) fn audit_restart(&mut self, id: NodeId) {
         if self.restarts.is_none() || self.machines[id].failed().is_some() {
             return;
@@ -137,7 +138,7 @@ impl Simulation {
         let (Some(checker), Some(process)) = (&mut self.restarts, &machine.process) else { return };
         let is_full = self.now < self.faults.full_until;
         if is_full && !has_all_partitions(&process.broker) {
-            // The audit, and therefore the clients, must wait for a start that opens every log.
+            // Some logs did not open on the full disk. Restart once it has space: the audit needs every log.
             return self.crash(id, CrashKind::Kill, self.faults.full_until - self.now);
         }
         self.model.disk_fault = is_full;
@@ -164,8 +165,8 @@ struct Auditor {
     connection: Connection,
 }
 
-/// Compares all topics and logs with the model, which records any violation. Fails if something is
-/// unreadable.
+/// Compares all topics and logs with the model, and records any violation in `model`. Returns an error if the
+/// metadata or a log cannot be read.
 fn audit(
     broker: &Arc<Broker>,
     env: &Arc<SimEnv>,

@@ -38,7 +38,7 @@ struct Position {
     log_start: i64,
     /// The last stable offset in the latest `read_committed` response.
     last_stable: i64,
-    /// The position is out of range and must be reset with ListOffsets.
+    /// Whether `next` is out of range and must be reset with ListOffsets.
     lost: bool,
     /// All offsets below this one were durable when the latest Fetch was sent.
     durable_end: i64,
@@ -49,7 +49,6 @@ enum Pending {
     List(PartitionId),
 }
 
-/// A Fetch request in flight.
 #[derive(Clone, Copy)]
 struct Fetch {
     sent: u64,
@@ -162,7 +161,7 @@ impl Consumer {
     ) {
         let Some(position) = self.positions.get_mut(&partition_id) else { return };
         if data.error_code != 0 {
-            // A session repeats an error only if the request names the partition again.
+            // Name the partition again in the next Fetch; otherwise the session would not repeat the error.
             self.session_offsets.remove(&partition_id);
             return failed(cx, partition_id, position, data.error_code);
         }
@@ -318,7 +317,7 @@ impl Client for Consumer {
     fn on_disconnect(&mut self, cx: &mut Context<'_>) {
         self.connections.lost(cx);
         self.in_flight = None;
-        // A session can outlive its connection, but its epoch is now unknown.
+        // Start a new fetch session: the old one may still exist, but its epoch is now unknown.
         self.session = None;
     }
 

@@ -50,7 +50,7 @@ impl Aborted {
         Self { ahead, open: BTreeSet::new() }
     }
 
-    /// Whether the records of the next batch are aborted.
+    /// Advances to `batch` and returns whether its records belong to an aborted transaction.
     fn hides(&mut self, batch: &BatchView<'_>, entries: &[(i64, Entry)]) -> bool {
         let (header, last) = (batch.header(), entries.last().map_or(-1, |(offset, _)| *offset));
         while let Some((_, producer)) = self.ahead.pop_if(|(first, _)| *first <= last) {
@@ -67,8 +67,8 @@ impl Aborted {
     }
 }
 
-/// The fetched entries from offset `next` on. Fails unless they are contiguous and below the end offset of
-/// the isolation level.
+/// Decodes the fetched entries from offset `next` on. Fails unless they are contiguous and below the high
+/// watermark, or below the last stable offset with `read_committed`.
 pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec<Item>, String> {
     let committed = isolation == READ_COMMITTED;
     let end = if committed { data.last_stable_offset } else { data.high_watermark };

@@ -12,7 +12,7 @@ use crate::topology::Topology;
 
 const METADATA: i16 = 12;
 pub(crate) const CREATE: i16 = 7;
-/// The client tries another broker after this time.
+/// How long the client waits for a response before it tries another broker.
 const TIMEOUT: u64 = 2 * SECOND;
 
 pub(crate) struct MetadataClient {
@@ -21,11 +21,11 @@ pub(crate) struct MetadataClient {
     topics: Vec<&'static str>,
     /// When the request in flight was sent.
     sent_at: Option<u64>,
-    /// The last request was CreateTopics.
+    /// Whether the last request was CreateTopics rather than Metadata.
     is_creating: bool,
 }
 
-/// A topic with the replication and durability settings of a run.
+/// Builds the CreateTopics entry of a topic, with the run's replication and durability settings.
 pub(crate) fn creatable(name: &str, num_partitions: i32, topology: Topology) -> CreatableTopic {
     let min_isr = topology.min_isr.to_string();
     let mut settings = vec![("min.insync.replicas", min_isr.as_str())];
@@ -74,7 +74,7 @@ impl MetadataClient {
                 TOPIC => self.topology.partitions,
                 _ => cx.rng.between(1, 2) as i32,
             };
-            // An earlier request may have succeeded without a response.
+            // Reuse the partition count of an earlier request, which may have succeeded without a response.
             let requested = cx.model.creating.entry(name.to_owned());
             let count =
                 requested.or_insert(PendingTopic { count, durability, retention: false }).count;

@@ -29,11 +29,11 @@ use crate::violation::ViolationKind;
 pub(crate) trait Client {
     /// Called once at the start, and then as requested with [`Context::set_timer`].
     fn on_timer(&mut self, cx: &mut Context<'_>);
-    /// Handles a response frame without its size.
+    /// Handles a response. `frame` excludes the size prefix.
     fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes);
     /// Called when the broker, the network or a request timeout has closed a connection.
     fn on_disconnect(&mut self, cx: &mut Context<'_>);
-    /// Describes unfinished work that must complete after the last fault.
+    /// Describes the work that the client has yet to finish, if any. It must finish after the last fault.
     fn pending(&self, _model: &Model) -> Option<String> {
         None
     }
@@ -78,7 +78,7 @@ pub(crate) enum Command {
     SetTimer(u64),
 }
 
-/// The fate of the requests in flight when a client closes their connection.
+/// What happens to the requests in flight when a client closes their connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LateDelivery {
     /// The requests are lost.
@@ -160,7 +160,7 @@ impl Connections {
         self.send_with(cx, version, body, true)
     }
 
-    /// Like [`Connections::send`], but also for a request without a response (`acks=0`).
+    /// Like [`Connections::send`]. `expects_response` is false for a Produce with `acks=0`.
     pub(crate) fn send_with<R: Request>(
         &mut self,
         cx: &mut Context<'_>,
@@ -186,7 +186,7 @@ impl Connections {
         correlation
     }
 
-    /// Forgets the connection that has just closed and closes the others. The next request reconnects.
+    /// Handles a disconnect by dropping all of the client's connections. The next request reconnects.
     pub(crate) fn lost(&mut self, cx: &mut Context<'_>) {
         let gone = cx.connection;
         self.by_broker.retain(|_, connection| *connection != gone);

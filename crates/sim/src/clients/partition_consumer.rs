@@ -72,7 +72,8 @@ impl PartitionConsumer {
             }
             Some(ErrorCode::OffsetOutOfRange) => {
                 let position = std::mem::replace(&mut self.position, history.delete_requested);
-                // The requested offset may come from a newer leader than this one.
+                // The consumer read up to `position`, so that offset must exist unless it was deleted or a
+                // fault may have shortened the log.
                 if position > history.delete_requested && !history.may_end_before(position) {
                     let message = format!("consumed offset {position} is out of range");
                     return Err(ViolationKind::RecordLost.with(message));

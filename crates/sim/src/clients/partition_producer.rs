@@ -116,7 +116,7 @@ impl PartitionProducer {
                 let offsets = self.batch.drain(..).zip(result.base_offset..);
                 cx.model.ledger.of(self.route.partition_id).acknowledged.extend(offsets);
             }
-            // The error is not fatal (KIP-360). If the leader lost records, the ledger reports that.
+            // Continue with a new producer id (KIP-360). The final check reports any lost records.
             Some(ErrorCode::OutOfOrderSequenceNumber) => self.reset(),
             Some(ErrorCode::RequestTimedOut) if self.route.is_sticky => {}
             _ => {

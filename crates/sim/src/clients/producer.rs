@@ -16,8 +16,8 @@ use crate::mutation::Mutation;
 use crate::records::{self, ProducerFields, RecordId};
 use crate::violation::ViolationKind;
 
-/// The most batches of a partition, counted from the oldest unacknowledged one; the broker remembers as many
-/// for deduplication. Later batches may already be acknowledged, because a batch can time out on its own.
+/// The most batches that a partition may have from its oldest unacknowledged batch on, because the broker
+/// remembers five for deduplication. Acknowledged batches count too if an older one timed out.
 const IN_FLIGHT_MAX: usize = 5;
 const PRODUCE: i16 = 13;
 const INIT: i16 = 4;
@@ -39,7 +39,7 @@ pub(crate) struct Producer {
 struct ProducerSession {
     id: i64,
     epoch: i16,
-    /// The value of [`Sent::session`] for its records.
+    /// The session number, which each record of this session stores in [`Sent::session`].
     number: u64,
 }
 
@@ -54,7 +54,7 @@ impl ProducerSession {
 struct Queue {
     next_sequence: i32,
     batches: VecDeque<Batch>,
-    /// A batch failed. Once none is in flight, all are sent again.
+    /// Whether a batch has failed. If so, the queued batches are sent again once none is in flight.
     rewind: bool,
 }
 
@@ -63,15 +63,14 @@ struct Batch {
     sequence: i32,
     bytes: Bytes,
     first_sent_at: u64,
-    /// The broker incarnation during which the batch was created.
+    /// The value of `Model::incarnation` when the batch was created; it differs after a broker restart.
     incarnation: u64,
     in_flight: Option<i32>,
     tries: u32,
-    /// The number of later batches for the same partition.
+    /// The number of batches created after this one for the same partition.
     newer: usize,
 }
 
-/// A Produce request in flight.
 struct Request {
     sent: u64,
     timeout_ms: i32,
@@ -81,9 +80,9 @@ struct Request {
 /// How the producer handles a rejected batch.
 enum ErrorAction {
     Retry,
-    /// The partition no longer exists.
+    /// Discard the batches, because the partition no longer exists.
     Drop,
-    /// The broker lost this producer's state, so the producer needs a new id.
+    /// Get a new producer id, because the broker lost this producer's state.
     Renew,
 }
 
@@ -243,8 +242,8 @@ impl Producer {
             ErrorAction::Retry => drop(self.queues.remove(&partition_id)),
             ErrorAction::Drop if !self.idempotent => drop(self.queues.remove(&partition_id)),
             ErrorAction::Drop | ErrorAction::Renew => {
-                // A partition that reappears would not know the producer's sequence numbers. Unacknowledged
-                // batches may or may not be in the log, so they are not retried.
+                // Start over with a new producer id, because the broker no longer knows the sequence numbers.
+                // Drop the unacknowledged batches: they may already be in the log.
                 self.identity = None;
                 self.queues.clear();
             }
@@ -281,15 +280,16 @@ impl Producer {
                 }
                 ErrorAction::Retry
             }
-            // An earlier batch failed or timed out.
+            // Retry: an earlier batch failed or timed out, which left a gap in the sequence numbers.
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent && !is_oldest => {
                 ErrorAction::Retry
             }
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => {
-                // Either earlier records or the producer state were lost, or a full disk rejected the first
-                // batch of an unknown producer but not its second.
+                // The oldest batch is out of order only if the broker lost records or producer state, or if a
+                // full disk rejected a new producer's first batch but accepted its second.
                 let survives = cx.model.survives(partition_id);
-                // As in Kafka, a restarted broker may know only the last batch of each producer.
+                // Accept the error after a restart: as in Kafka, the broker may then know only each
+                // producer's last batch.
                 if survives && !predates_restart && !cx.model.disk_fault {
                     cx.unexpected("Produce with the next sequence number", code);
                 }

@@ -16,7 +16,7 @@ pub(crate) struct Route {
     pub(crate) partition_id: PartitionId,
     pub(crate) leader: Option<BrokerNumber>,
     pub(crate) leader_epoch: i32,
-    /// The client takes metadata from any broker and keeps a leader whose requests time out.
+    /// Whether the client keeps a leader whose requests time out, and gets metadata from any broker.
     pub(crate) is_sticky: bool,
 }
 

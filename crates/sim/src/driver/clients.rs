@@ -15,13 +15,14 @@ use crate::mutation::ClusterMutation;
 use crate::time::{EPOCH_MS, SECOND, jitter, now_at};
 use crate::topology::NodeId;
 
-/// The value of [`Context::connection`] for a timer.
+/// The value of [`Context::connection`] in a timer callback, which has no connection.
 const NO_CONNECTION: u64 = u64::MAX;
-/// A cluster's client closes a connection whose response takes longer than this.
+/// In a cluster, a client closes its connection if a response takes longer than this.
 const REQUEST_TIMEOUT: u64 = 10 * SECOND;
-/// During a long fault, clients wait this many times longer between requests, which keeps the run cheap.
+/// Except around the start and end of a fault, a client's timer delay grows by this multiple of itself. That
+/// keeps long faults cheap to simulate.
 const SLOWDOWN: u64 = 20;
-/// The slowdown adds at most this much to a wait, so that most group sessions survive.
+/// The most that `SLOWDOWN` adds to one delay, so that most group members keep their sessions.
 const SLOWDOWN_MAX: u64 = 3 * SECOND / 2;
 
 #[derive(Default)]
@@ -29,10 +30,10 @@ pub(crate) struct Clients {
     all: Vec<Entry>,
     has_workload: bool,
     has_verifier: bool,
-    /// Clients are not slowed down until this time.
+    /// The time until which `SLOWDOWN` does not apply.
     full_speed_until: u64,
-    /// A fault destroyed every copy of records that the checks of groups and transactions rely on. Their
-    /// clients stop, and all other checks continue.
+    /// Whether a fault destroyed every copy of records that the group and transaction checks rely on. If so,
+    /// the group and transaction clients stop, and all other checks continue.
     pub(crate) has_lost_history: bool,
     /// The offset of the clients' wall clock from virtual time.
     pub(crate) clock_offset_ms: i64,
@@ -45,7 +46,7 @@ struct Entry {
 }
 
 impl Clients {
-    /// Suspends the slowdown until the given time.
+    /// Lets clients run without `SLOWDOWN` until the given time.
     pub(crate) fn run_at_full_speed(&mut self, until: u64) {
         self.full_speed_until = self.full_speed_until.max(until);
     }
@@ -90,7 +91,7 @@ impl Simulation {
         self.add_client(Box::new(MetadataClient::new(self.workload.topics(), topology)), false);
     }
 
-    /// Starts the other clients once their topics exist.
+    /// Starts a cluster's workload clients, once the metadata client has created their topics.
     pub(crate) fn start_workload(&mut self) {
         if self.clients.has_workload || self.clients.pending(&self.model).is_some() {
             return;
@@ -110,7 +111,7 @@ impl Simulation {
         }
     }
 
-    /// Starts the final check of all transactions, once. Returns whether it did.
+    /// Starts the final check of all transactions. Returns false if it has already started or is not needed.
     pub(crate) fn start_verifier(&mut self) -> bool {
         if self.workload.transactions.is_none()
             || std::mem::replace(&mut self.clients.has_verifier, true)
@@ -178,7 +179,7 @@ impl Simulation {
                     ),
                 );
                 socket.outstanding.extend(expects_response.then_some((correlation, self.now)));
-                // A single node must respond to every request, which `check_response_times` verifies.
+                // Time out only in a cluster; `check_response_times` makes sure a single node responds.
                 if !self.profile.is_single_node() {
                     self.at(
                         self.now + REQUEST_TIMEOUT,
@@ -199,14 +200,14 @@ impl Simulation {
         }
     }
 
-    /// The trace suffix that makes a single node's hash depend on every byte of every frame.
+    /// Formats the frame's CRC for the trace, so that the trace hash covers every byte. Empty in a cluster.
     fn checksum(&self, frame: &[u8]) -> impl fmt::Display + use<> {
         let crc = self.profile.is_single_node().then(|| crc32c(frame));
         fmt::from_fn(move |f| crc.map_or(Ok(()), |crc| write!(f, ": {crc:08x}")))
     }
 
-    /// Closes a connection. The client decides how late its requests may arrive, because not every protocol
-    /// tolerates a late one.
+    /// Closes a client's connection. `late` says whether and when its requests in flight still arrive. The
+    /// client chooses that, because not every protocol tolerates a late request.
     fn close_client_connection(&mut self, id: ConnectionId, late: LateDelivery) {
         self.trace.note(self.now, format_args!("connection {id} is cut, {late:?}"));
         self.abandon(id);

@@ -54,7 +54,7 @@ impl SimEnv {
         self.state.lock().now = now;
     }
 
-    /// Records that an operation in `dir` hangs, unless an earlier one still does.
+    /// Records that an operation in `dir` starts to hang now. Does nothing if a hang is already recorded.
     pub(crate) fn begin_stall(&self, dir: &'static str) {
         let mut state = self.state.lock();
         let now = state.now.monotonic;

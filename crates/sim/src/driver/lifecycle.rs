@@ -41,7 +41,7 @@ pub(crate) enum Task {
     Tick(Timer),
     Job(JobQueueKey),
     Poll(ConnectionId),
-    /// The call with this number times out.
+    /// Times out the request to this peer that has this sequence number, if it is still in flight.
     Timeout(PeerKey, u64),
     OpenLog,
     BeginShutdown,
@@ -61,7 +61,7 @@ impl Simulation {
     pub(crate) fn run_task(&mut self, id: NodeId, task: Task) {
         let machine = &self.machines[id];
         if self.now < machine.paused_until {
-            // Threads resume in any order.
+            // Run the task at a random time just after the pause, because threads resume in any order.
             let at = machine.paused_until + self.rng.below(1000);
             return self.schedule(at, id, task);
         }
@@ -95,8 +95,8 @@ impl Simulation {
             Task::ShutDown => self.shut_down(id),
         }
         self.apply_effects(id);
-        // Checks are costly, and a timer acts through jobs and requests, which are checked. A single node
-        // handles far more requests per run, so it is checked periodically instead.
+        // Checks are costly, so skip them after a tick, which acts only through jobs and requests. Also skip
+        // them on a single node, which handles far more requests and is checked periodically.
         if !matches!(task, Task::Tick(_))
             && !self.profile.is_single_node()
             && let Err(violation) = self.check_node(id)
@@ -142,7 +142,7 @@ impl Simulation {
         self.schedule(at, id, task);
     }
 
-    /// Carries out what a process has requested.
+    /// Carries out the effects that the node's broker has requested: timers, jobs, polls, requests and exit.
     pub(crate) fn apply_effects(&mut self, id: NodeId) {
         self.advance_phase(id);
         if let Some(crash_kind) = self.machines[id].failed() {
@@ -206,7 +206,7 @@ impl Simulation {
         }
     }
 
-    /// Opens one log, so that metadata keeps arriving during the startup.
+    /// Opens one log per task, so that metadata keeps arriving during startup. Starts serving after the last.
     fn open_log(&mut self, id: NodeId) {
         let process = self.machines[id].running();
         let Phase::Opening(tasks) = &mut process.phase else { return };
@@ -242,7 +242,7 @@ impl Simulation {
         self.apply_effects(id);
     }
 
-    /// Handles SIGTERM, which ends a starting node at once.
+    /// Handles SIGTERM: begins a graceful shutdown, or kills the process if it is not serving.
     fn begin_shutdown(&mut self, id: NodeId) {
         if !self.machines[id].serves() {
             return self.crash(id, CrashKind::Kill, 0);
@@ -264,7 +264,8 @@ impl Simulation {
         }
     }
 
-    /// A process exits with an error, and its supervisor restarts it.
+    /// Ends a process that exits with an error and schedules its restart. Reports a violation unless a fault
+    /// explains the exit.
     fn exit(&mut self, id: NodeId, reason: &str) {
         self.trace.note(self.now, format_args!("node {id} exits: {reason}"));
         let machine = &self.machines[id];
@@ -274,7 +275,7 @@ impl Simulation {
             Some(DiskFault::Capacity(_) | DiskFault::Full(_)) => !machine.serves(),
             fault => fault.is_some(),
         };
-        // The broker exits when an fsync fails in its metadata directory.
+        // A failed fsync also explains the exit: the broker exits if one fails in its metadata directory.
         if crash_kind.is_none() && !is_expected && !machine.storage.has_sync_error {
             self.model.violate(
                 ViolationKind::HealthyNodeFailed.with(format!("node {id} exits: {reason}")),
@@ -301,7 +302,8 @@ impl Simulation {
     fn end_process(&mut self, id: NodeId, crash: Option<CrashKind>) {
         let machine = &mut self.machines[id];
         let crash = if machine.storage.has_sync_error { Some(CrashKind::PowerLoss) } else { crash };
-        // Unsynced writes stay unsynced, so that a later power loss exposes a sync that the shutdown omitted.
+        // After a single node's graceful shutdown, leave unsynced writes unsynced, so that a later power loss
+        // exposes any fsync that the shutdown omitted.
         let keeps_disk = crash.is_none() && self.profile.is_single_node();
         let crash_kind = crash.unwrap_or(CrashKind::Kill);
         if !keeps_disk {
@@ -316,7 +318,7 @@ impl Simulation {
             self.close_sockets(&process, crash_kind);
             let (env, broker) = (Arc::clone(&process.env), Arc::downgrade(&process.broker));
             drop(process);
-            // Its pending requests hold references to the broker.
+            // Drop the pending effects: their requests hold references to the broker.
             drop(env.take());
             broker
         });

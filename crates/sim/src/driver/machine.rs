@@ -21,7 +21,7 @@ use super::storage::{DiskFault, Storage};
 use crate::time::{EPOCH_MS, now_at};
 use crate::topology::{NodeId, Topology};
 
-/// The requests to a broker that touch no partition.
+/// The broker APIs that touch no partition, and so still respond while a disk hangs.
 const DISKLESS: [ApiKey; 9] = [
     ApiKey::ApiVersions,
     ApiKey::Metadata,
@@ -37,7 +37,7 @@ const DISKLESS: [ApiKey; 9] = [
 /// The number of queues for partition jobs, which the server spreads over several threads.
 const DATA_QUEUES: u64 = 3;
 
-/// Identifies a job queue. The jobs of one queue run in order.
+/// Identifies a job queue by its kind and number. The jobs of one queue run in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct JobQueueKey(pub(crate) JobQueue, pub(crate) u64);
 
@@ -76,7 +76,7 @@ pub(crate) struct Machine {
     pub(crate) process: Option<Process>,
     /// Increases whenever the process ends.
     pub(crate) incarnation: u64,
-    /// A machine without power is silent; one with power refuses connections if no process runs.
+    /// Whether the machine is on. If so, it refuses connections while no process runs; if not, it is silent.
     pub(crate) has_power: bool,
     pub(crate) down_until: u64,
     pub(crate) paused_until: u64,
@@ -86,10 +86,10 @@ pub(crate) struct Machine {
     pub(crate) stalled_until: u64,
     /// The time until which each individually stalled queue runs no job.
     pub(crate) stalled_queues: BTreeMap<JobQueueKey, u64>,
-    /// A hung operation holds a partition lock, which blocks the data timer and metadata publishing.
+    /// Whether a hung disk operation holds a partition lock, blocking the data timer and metadata publishing.
     pub(crate) hang_holds_locks: bool,
     pub(crate) clock_offset_ms: i64,
-    /// How the process ends when its disk reaches the operation at which it is set to crash.
+    /// How the process will end at the disk operation chosen for a crash; `None` if no such crash is planned.
     pub(crate) pending_crash: Option<CrashKind>,
     config: Arc<BrokerConfig>,
 }
@@ -105,7 +105,7 @@ pub(crate) struct Process {
     pub(crate) peers: BTreeMap<PeerKey, PeerQueue>,
 }
 
-/// The progress of the main thread.
+/// The startup or shutdown phase of a process.
 pub(crate) enum Phase {
     Registering,
     Opening(Vec<OpenTask>),
@@ -123,7 +123,7 @@ pub(crate) struct Accepted {
     /// Requests in the socket buffer.
     pub(crate) unread: VecDeque<Bytes>,
     pub(crate) in_progress: VecDeque<Bytes>,
-    /// Responses with the earliest time at which each is written. Their records are read from the log then.
+    /// Responses to write, each with its earliest write time. Their records are read only when written.
     pub(crate) unwritten: VecDeque<(u64, Response)>,
     pub(crate) is_closed: bool,
     pub(crate) poll_at: u64,
@@ -179,12 +179,10 @@ impl Machine {
         }
     }
 
-    /// The broker, if it runs.
     pub(crate) fn broker(&self) -> Option<&Arc<Broker>> {
         self.process.as_ref().map(|process| &process.broker)
     }
 
-    /// The process, which must be running.
     pub(crate) fn running(&mut self) -> &mut Process {
         self.process.as_mut().expect("a running process")
     }
@@ -199,8 +197,8 @@ impl Machine {
         self.pending_crash.filter(|_| self.storage.disk.is_dead())
     }
 
-    /// Starts the process. A node that needs no registration opens its logs at once, with `shuffles_logs` in
-    /// a random order.
+    /// Starts the process. A node that need not wait for its registration opens its logs at once, in a random
+    /// order if `shuffles_logs` is true.
     pub(crate) fn start(
         &mut self,
         now: u64,
@@ -236,7 +234,7 @@ impl Machine {
         })
     }
 
-    /// Whether a listener reads its requests. Controllers respond from the start, to form a quorum.
+    /// Whether a listener reads requests now. A controller listener always does, so that a quorum can form.
     pub(crate) fn reads(&self, kind: ListenerKind) -> bool {
         let is_leaving = |process: &Process| matches!(process.phase, Phase::Leaving);
         kind == ListenerKind::Controller
@@ -244,8 +242,8 @@ impl Machine {
             || self.process.as_ref().is_some_and(is_leaving)
     }
 
-    /// Whether work blocks on a hung directory, which `touches` decides. The stall starts with the first
-    /// such work.
+    /// Whether a directory is hung and `touches` returns true for it, so that the caller's work must wait.
+    /// The first such call starts the disk stall that the broker measures.
     pub(crate) fn hangs(&self, touches: impl FnOnce(&Path) -> bool) -> bool {
         let Some(DiskFault::Hung(dir)) = self.storage.fault() else { return false };
         let hangs = touches(Path::new(dir));
@@ -264,7 +262,8 @@ impl Machine {
         now < self.stalled_until || self.stalled_queues.get(&key).is_some_and(|until| now < *until)
     }
 
-    /// Whether the next job of a queue hangs. A job that names no partition may touch any of them.
+    /// Whether the next job of a queue would block on a hung directory. A job that names no partition is
+    /// assumed to touch every partition.
     pub(crate) fn job_hangs(&self, key: JobQueueKey) -> bool {
         let next = self.process.as_ref().and_then(|process| process.job_queues.get(&key)?.front());
         let metadata_dir = Path::new(self.topology.metadata_dir());

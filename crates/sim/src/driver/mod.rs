@@ -42,7 +42,7 @@ use crate::workload::Workload;
 const CHECK_INTERVAL: u64 = SECOND / 5;
 /// How soon blocked work is tried again.
 const RETRY: u64 = SECOND / 10;
-/// More steps than this within one check interval are a livelock.
+/// A run with more events than this within one `CHECK_INTERVAL` is reported as a livelock.
 const STEPS_MAX: u32 = 200_000;
 
 pub(crate) enum Event {
@@ -54,9 +54,9 @@ pub(crate) enum Event {
     },
     /// The next packet of a connection arrives, unless something blocks it.
     Deliver(ConnectionId, Direction),
-    /// The requests of a connection that the server has not read yet are lost.
+    /// Drops the requests on a connection that the server has not read yet.
     Discard(ConnectionId),
-    /// A client's timer.
+    /// The timer of the client with this index fires.
     ClientTimer(usize),
     /// A client closes the connection unless this request has received its response.
     ClientTimeout {
@@ -90,8 +90,7 @@ pub(crate) struct Simulation {
     pub(crate) invariants: InvariantChecker,
     pub(crate) quorum: QuorumChecker,
     pub(crate) availability: AvailabilityChecker,
-    /// The checker of a single node; `None` in a cluster, whose logs are audited once, after it has
-    /// recovered.
+    /// Audits a single node after each restart. `None` in a cluster, whose logs are audited once at the end.
     pub(crate) restarts: Option<RestartChecker>,
     pub(crate) trace: Trace,
     pub(crate) crashes: u32,
@@ -100,7 +99,7 @@ pub(crate) struct Simulation {
     job_delay_max: u64,
     /// The longest time between the wake-up of a connection and its poll.
     wake_delay_max: u64,
-    /// A mutation has corrupted or dropped a response, which happens only once per run.
+    /// Whether a mutation has already corrupted or dropped a response, which it does only once per run.
     has_mutated_response: bool,
 }
 
@@ -128,7 +127,8 @@ impl Simulation {
             let is_founder = voters.get(BrokerId(id as i32)).is_some();
             let storage = &mut machines[id].storage;
             storage.format(if is_founder { &founding_snapshot } else { &joining_snapshot });
-            // On a single node, the first power loss also tests the syncs of the formatter.
+            // Make the formatted disk durable, except on a single node: there, the first power loss tests the
+            // formatter's own fsyncs.
             if !is_single_node {
                 storage.write_back();
             }
@@ -171,7 +171,7 @@ impl Simulation {
         let result = catch_unwind(AssertUnwindSafe(|| self.run_events()));
         let result = result.unwrap_or_else(|panic| Err(Violation::from_panic(&*panic)));
         for process in self.machines.all().iter().filter_map(|machine| machine.process.as_ref()) {
-            // Pending requests hold references to their broker.
+            // Drop the pending effects: their requests hold references that would leak the broker.
             drop(process.env.take());
         }
         result.map_err(|violation| {

@@ -1,4 +1,4 @@
-//! The state of the network: TCP connections, the packets on them, and partitions.
+//! The state of the network: TCP connections, the packets on them, and network partitions.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -56,7 +56,7 @@ pub(crate) type ConnectionId = u64;
 /// The side that opened a connection.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Origin {
-    /// A client. Partitions do not affect clients, so they also reach stale leaders.
+    /// The client with this index. Network partitions do not affect clients, so they can reach stale leaders.
     Client(usize),
     Node(NodeId, PeerKey),
 }
@@ -79,7 +79,7 @@ pub(crate) struct Socket {
     pub(crate) origin: Origin,
     pub(crate) to: Address,
     pub(crate) is_established: bool,
-    /// The client has closed its end. Requests that it sent earlier may still arrive.
+    /// Whether the client has closed its end. Requests that it sent earlier may still arrive.
     pub(crate) is_abandoned: bool,
     /// The send time of each client request that awaits a response, by correlation id.
     pub(crate) outstanding: BTreeMap<i32, u64>,
@@ -87,14 +87,13 @@ pub(crate) struct Socket {
     pipes: [VecDeque<(u64, Packet)>; 2],
 }
 
-/// A network partition.
 #[derive(Debug)]
 pub(crate) struct NetworkPartition {
     /// The nodes that are cut off from the others.
     pub(crate) victims: Vec<NodeId>,
     /// The blocked directions, as sender and receiver.
     pub(crate) blocked: Vec<(NodeId, NodeId)>,
-    /// No packet passes between a victim and another node.
+    /// Whether every link between a victim and any other node is blocked, in both directions.
     pub(crate) is_complete: bool,
     pub(crate) until: u64,
 }
@@ -105,36 +104,36 @@ pub(crate) struct Network {
     pub(crate) next_connection: ConnectionId,
     pub(crate) partitions: Vec<NetworkPartition>,
     latency_min: u64,
-    /// The longest usual one-way latency.
+    /// The longest one-way latency, not counting latency spikes and flakiness.
     pub(crate) latency_max: u64,
-    /// One frame in this many is delayed by seconds, and as many reset their connection.
+    /// With `Some(n)`, 1 in `n` packets is delayed by up to 5 s, and 1 in `n` requests resets its connection.
     pub(crate) flakiness: Option<u64>,
     /// Controllers that close the connection on a pre-vote, as Kafka 3.9 does.
     legacy_voters: Vec<NodeId>,
-    /// The longest extra delay of one packet in 200. Unlike flakiness, it resets no connection.
+    /// The longest latency spike. One packet in 200 gets a spike, which never resets its connection.
     spike_max: u64,
-    /// The longest time that the server holds one response in 20 before it writes it.
+    /// The longest delay before the server writes a response. One response in 20 is delayed.
     write_delay_max: u64,
     /// The longest time that the server keeps reading from a connection that its client has closed.
     pub(crate) linger_max: u64,
-    /// The server reads requests that arrive together as one burst.
+    /// Whether the server reads requests that arrive together as one burst.
     pub(crate) reads_in_bursts: bool,
-    /// The end of a process resets all client connections and drops their packets, so that no request or
-    /// response crosses a restart. The restart checker relies on that.
+    /// Whether a process exit resets all client connections and drops their packets. The restart checker
+    /// relies on this: no request or response may cross a restart.
     pub(crate) resets_on_exit: bool,
 }
 
-/// The API of a request frame without its size.
+/// The API key of a request. `frame` excludes the size prefix.
 pub(crate) fn api_of(frame: &[u8]) -> ApiKey {
     ApiKey::from_key(i16::from_be_bytes([frame[0], frame[1]])).expect("a known API")
 }
 
-/// The correlation id of a response frame without its size.
+/// The correlation id of a response. `response` excludes the size prefix.
 pub(crate) fn correlation_of(response: &[u8]) -> i32 {
     i32::from_be_bytes(*response.first_chunk().expect("a response header"))
 }
 
-/// A delay below `max` in one of `period` cases, and otherwise zero.
+/// Returns a random delay below `max` with probability 1/`period`, and zero otherwise.
 fn rare_delay(rng: &mut Rng, period: u64, max: u64) -> u64 {
     if max > 0 && rng.chance(1, period) { jitter(rng, max) } else { 0 }
 }
@@ -157,7 +156,7 @@ impl Socket {
 }
 
 impl NetworkPartition {
-    /// Blocks both directions between the victims and the rest of the `nodes` nodes.
+    /// Creates a network partition that cuts `victims` off from all other nodes. `nodes` is the node count.
     pub(crate) fn complete(victims: Vec<NodeId>, nodes: usize, until: u64) -> Self {
         let members = (1..=nodes).filter(|id| !victims.contains(id));
         let pairs = members.flat_map(|other| victims.iter().map(move |&victim| (victim, other)));
@@ -202,7 +201,7 @@ impl Network {
         4 * self.latency_max + 2 * self.spike_max + 1000
     }
 
-    /// Whether a node closes the connection when this request arrives.
+    /// Whether `node` imitates Kafka 3.9 and `frame` is a Vote too new for it, so it closes the connection.
     pub(crate) fn is_unknown_to(&self, node: NodeId, frame: &[u8]) -> bool {
         let newest = VoteRequest::VERSIONS.end().to_be_bytes();
         self.legacy_voters.contains(&node) && api_of(frame) == ApiKey::Vote && frame[2..4] == newest
@@ -226,7 +225,7 @@ impl Network {
         if self.glitches(rng) { rng.below(5 * SECOND) } else { 0 }
     }
 
-    /// Whether a partition blocks one direction of a connection. A handshake needs both directions.
+    /// Whether a network partition blocks this direction of a connection. A handshake needs both directions.
     pub(crate) fn is_blocked(&self, socket: &Socket, direction: Direction, now: u64) -> bool {
         let Origin::Node(client, _) = socket.origin else { return false };
         let is_cut = |pair| {

@@ -29,7 +29,7 @@ pub(crate) struct PeerQueue {
     calls: VecDeque<(Call, u64)>,
     completed: u64,
     connection: Option<PeerConnection>,
-    /// The call in flight is repeated once if its connection turns out to be closed.
+    /// Whether the call in flight is sent once more if its reused connection turns out to be closed.
     may_repeat: bool,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct PeerConnection {
 }
 
 impl PeerKey {
-    /// A probe only opens a connection.
+    /// Whether this key is for liveness probes, which only test that a connection can be opened.
     pub(crate) fn is_probe(self) -> bool {
         self.line == TrafficClass::Probe
     }
@@ -104,9 +104,9 @@ impl Simulation {
         self.send_request(connection, frame);
     }
 
-    /// Closes a connection. Its request may still arrive, unless it is a transaction marker from before
-    /// KIP-890. Such a marker does not identify its transaction, so a late one ends the next transaction in
-    /// Kafka too.
+    /// Closes a connection to a peer. Its request may still arrive, except for WriteTxnMarkers in a run with
+    /// transaction V1. A V1 marker does not identify its transaction, so a late one would end the next
+    /// transaction, in Kafka too.
     pub(crate) fn abandon_peer(&mut self, connection: Option<PeerConnection>) {
         let Some(connection) = connection else { return };
         self.abandon(connection.id);
@@ -118,7 +118,7 @@ impl Simulation {
     pub(crate) fn peer_receives(&mut self, id: NodeId, key: PeerKey, packet: Packet) {
         let queue = self.peer_queue(id, key);
         let result = match packet {
-            // An idle connection is not read: the next request finds it closed.
+            // Ignore the packet: an idle connection is not read, so the next request finds it closed.
             _ if queue.calls.is_empty() => return,
             Packet::Close if std::mem::take(&mut queue.may_repeat) => {
                 let closed = queue.connection.take();
@@ -134,7 +134,7 @@ impl Simulation {
         self.apply_effects(id);
     }
 
-    /// Fails a call with a timeout. Returns whether it was still in flight.
+    /// Fails call `number` with a timeout if it is still in flight. Returns whether it was.
     pub(crate) fn time_out_call(&mut self, id: NodeId, key: PeerKey, number: u64) -> bool {
         let is_in_flight = self.peer_queue(id, key).completed == number;
         if is_in_flight {

@@ -31,7 +31,7 @@ const FAILING: [OpKind; 11] = [
 
 pub(crate) struct Storage {
     pub(crate) disk: MemDisk,
-    /// An fsync has failed or will fail. Its pages never reach the disk, however the process ends.
+    /// Whether an fsync has failed or is set to fail. Its data is then lost, even in a graceful shutdown.
     pub(crate) has_sync_error: bool,
     node: NodeId,
     topology: Topology,
@@ -125,7 +125,7 @@ impl Storage {
                     self.disk.fail(Fault::on(kind).path(&format!("{dir}*")));
                 }
             }
-            // The machine withholds the work that would hang.
+            // A hang needs no disk error: the driver postpones the work that would hang (`Machine::hangs`).
             Some(DiskFault::Hung(_)) | None => {}
         }
     }
@@ -184,7 +184,7 @@ impl Storage {
         self.replace(backup.crash_keep_all());
     }
 
-    /// The batches of all partitions, each up to its first gap or corruption.
+    /// The batches on this disk. Each log is read up to its first gap or corrupt batch.
     pub(crate) fn batches(&self) -> BTreeMap<BatchKey, Vec<u8>> {
         self.scan(|name| name)
     }

@@ -63,7 +63,7 @@ impl Simulation {
         self.transmit(id, Direction::ToClient, Packet::Close);
     }
 
-    /// The kernel closes the sockets of a process that ended. After a power loss, peers notice nothing.
+    /// Closes the sockets of an ended process, as the kernel would. After a power loss, peers are not told.
     pub(crate) fn close_sockets(&mut self, process: &Process, crash_kind: CrashKind) {
         for &id in process.connections.keys() {
             if crash_kind == CrashKind::Kill {
@@ -131,7 +131,7 @@ impl Simulation {
         self.machines[node].process.as_mut()?.connections.get_mut(&id)
     }
 
-    /// The kernel accepts connections and buffers requests even while the process is paused or starting.
+    /// Delivers a packet to the server, whose kernel accepts it even while the process is paused or starting.
     fn server_receives(&mut self, id: ConnectionId, packet: Packet) {
         let socket = self.network.sockets.get_mut(&id).expect("it exists");
         let to = socket.to;
@@ -177,7 +177,8 @@ impl Simulation {
         }
     }
 
-    /// Runs the task of a connection. Returns whether the broker ran.
+    /// Polls the server's end of a connection: reads requests and writes responses. Returns whether the
+    /// broker had any work to do.
     pub(crate) fn serve(&mut self, node: NodeId, id: ConnectionId) -> bool {
         let now = self.machines[node].clock(self.now);
         if self.accepted(node, id).is_none_or(|accepted| accepted.poll_at > now.monotonic.0) {
@@ -216,7 +217,7 @@ impl Simulation {
         if let Some(reason) = close_reason {
             self.check_close(id, reason);
         }
-        // The broker writes its remaining responses before it closes a connection.
+        // Close if the client has closed, or if the broker wants to close and has written all responses.
         if (accepted.is_closed && next == u64::MAX)
             || (close_reason.is_some() && write_at.is_none())
         {
@@ -273,7 +274,8 @@ impl Simulation {
                 return false;
             }
         };
-        // Skips Produce requests with `acks=0`, which have no response. Clients check the order of responses.
+        // Find the request, skipping `acks=0` Produce requests, which get no response. Clients check the
+        // order of responses.
         let mut requests = std::iter::from_fn(|| accepted.in_progress.pop_front());
         if let Some(request) = requests.find(|request| request[4..8] == frame[..4]) {
             if let Err(violation) = self.quorum.check_vote(node, &request, &frame) {

@@ -10,7 +10,7 @@ use ottla_protocol::records::{BatchView, crc32c};
 use super::env::{ConnectionWake, SimEnv};
 use super::network::Address;
 
-/// The position of the CRC in a batch. It covers the bytes from `CRC_FROM` on.
+/// The byte position of the CRC in a batch. The CRC covers the bytes from `CRC_FROM` on.
 const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
 
@@ -47,8 +47,8 @@ pub(crate) fn accept(broker: &Arc<Broker>, env: &Arc<SimEnv>, id: u64, to: Addre
     Connection::new(Arc::clone(broker), info, Arc::new(wake))
 }
 
-/// The frame of a response without its size, read from memory and from the log. `corrupt` changes one byte in
-/// the first batch of each log slice and recomputes its CRC.
+/// Serializes a response without its size prefix, reading its records from the log. If `corrupt` is true,
+/// changes one byte in the first batch of each log slice and recomputes that batch's CRC.
 pub(crate) fn flatten(response: Response, corrupt: bool) -> Result<Bytes, WriteError> {
     let mut frame = Vec::new();
     for part in response.parts {
@@ -76,7 +76,7 @@ pub(crate) fn flatten(response: Response, corrupt: bool) -> Result<Bytes, WriteE
 fn corrupt_batch(bytes: &mut [u8]) {
     let Ok(size) = BatchView::parse(bytes).map(|batch| batch.size()) else { return };
     let batch = &mut bytes[..size];
-    // The last byte is the last record's header count, and its value ends just before that.
+    // Change the last byte of the last record's value. Only that record's header count follows it.
     batch[size - 2] ^= 0x40;
     let crc = crc32c(&batch[CRC_FROM..]);
     batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());

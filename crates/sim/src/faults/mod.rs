@@ -16,7 +16,7 @@ use crate::time::SECOND;
 use crate::topology::NodeId;
 use crate::trace::stable_debug;
 
-/// Clients keep working for this long after a fault, and triggers stay armed.
+/// How long clients keep working after a fault ends. During that time, a message can trigger another fault.
 const AFTERMATH: u64 = 2 * SECOND;
 
 #[derive(Default)]
@@ -28,23 +28,23 @@ pub(crate) struct Faults {
     pub(crate) injected: BTreeMap<FaultKind, u64>,
     pub(crate) triggered: u64,
     pub(crate) has_destroyed_records: bool,
-    /// The faults that wait for a message.
+    /// The faults that start when one of their trigger messages passes between two nodes.
     armed: Vec<Fault>,
     has_wiped_voter: bool,
 }
 
-/// The second step of a fault.
+/// What happens when a fault's duration is over.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum FollowUp {
     /// The fault ends by itself.
     Expire,
-    /// The process crashes now if it has not reached the fatal disk operation.
+    /// Crash the process now, unless it has already crashed at the chosen disk operation.
     Crash,
     Repair,
     Restore,
     ResetClock,
     FreeSpace,
-    /// The node is restarted in a random way.
+    /// Restart the node by a power loss, a kill or a graceful shutdown, chosen at random.
     Restart,
 }
 
@@ -57,7 +57,7 @@ impl Simulation {
         }
     }
 
-    /// Starts a fault that waits for this message, if there is one.
+    /// Starts the first armed fault that has this trigger, on the sender or the receiver of the message.
     pub(crate) fn trigger(&mut self, connection: ConnectionId, trigger: Trigger) {
         if !self.model.stopping
             && let Some(index) =
@@ -81,7 +81,7 @@ impl Simulation {
 
     pub(crate) fn begin_fault(&mut self, mut fault: Fault) {
         use FaultKind as K;
-        // A disk that stops accepting writes matters most under a busy leader.
+        // Usually move a full or hung disk to a partition leader, where it matters most.
         if matches!(fault.kind, K::FullDisk | K::HungDisk) && self.rng.chance(2, 3) {
             let mut partitions =
                 self.invariants.image.topic(TOPIC).into_iter().flat_map(|t| t.partitions());
@@ -134,7 +134,8 @@ impl Simulation {
             K::StalledJobs => machine.stalled_until = machine.stalled_until.max(end),
             K::SlowJobs => machine.slow_until = machine.slow_until.max(end),
             K::ClockJump => {
-                // As in Kafka, transactions time out by the wall clock, so a jump postpones their abort.
+                // Keep the jump small with transactions: as in Kafka, they time out by the wall clock, so a
+                // jump can postpone their abort.
                 let max_ms = if self.workload.transactions.is_some() { 20_000 } else { 3_600_000 };
                 machine.clock_offset_ms = self.rng.below(2 * max_ms) as i64 - max_ms as i64;
                 let jumped = &mut self.model.transactions.clock_jumped;
@@ -254,8 +255,8 @@ impl Simulation {
 
     fn partition(&mut self, fault: &Fault) {
         let (nodes, rng) = (self.topology.nodes(), &mut self.rng);
-        // The node is isolated together with random others, or with the ISR of a partition that it leads, so
-        // that it can still commit.
+        // Choose the nodes that are cut off along with the target: either random nodes, or the ISR of a
+        // partition that the target leads, so that it can still commit.
         let partitions = self.invariants.image.topics().flat_map(|topic| topic.partitions());
         let led: Vec<_> = partitions.filter(|(_, p)| p.leader.0 == fault.node as i32).collect();
         let companions: Vec<_> = if !led.is_empty() && rng.chance(1, 2) {
@@ -282,8 +283,8 @@ impl Simulation {
         self.network.partitions.push(cut);
     }
 
-    /// Raft tolerates the loss of a voter's log only if it returns under a new directory id (KIP-853) and
-    /// the other voters are a majority. Other controllers keep their metadata directory.
+    /// Empties some or all directories of a node. A controller keeps its metadata directory unless Raft
+    /// tolerates its loss, which takes a new directory id (KIP-853) and a majority among the other voters.
     fn wipe(&mut self, id: NodeId) {
         let topology = self.topology;
         let mut dirs = topology.dirs();

@@ -1,4 +1,4 @@
-//! Draws the faults of a run: a subset of the kinds, then times, targets and durations.
+//! Chooses the faults of a run at random: first a subset of the kinds, then times, targets and durations.
 
 use ottla_protocol::ApiKey;
 use ottla_testkit::Rng;
@@ -24,7 +24,7 @@ pub enum FaultKind {
     Restart,
     /// A process stops running, as under SIGSTOP.
     Pause,
-    /// No job of a node runs.
+    /// A node runs none of its background jobs.
     StalledJobs,
     /// Each job of a node takes up to half a second longer.
     SlowJobs,
@@ -71,7 +71,7 @@ impl FaultKind {
     ];
 }
 
-/// Requests between nodes that change state, so that their sender must cope with an unknown outcome.
+/// The APIs that can trigger a fault. They change state, so their sender must handle an unknown outcome.
 const TRIGGERS: [ApiKey; 12] = [
     ApiKey::AlterPartition,
     ApiKey::BrokerRegistration,
@@ -87,7 +87,7 @@ const TRIGGERS: [ApiKey; 12] = [
     ApiKey::WriteShareGroupState,
 ];
 
-/// The arrival of a request from another node, or the departure of its response.
+/// A message that starts a fault: a request between nodes as it arrives, or its response as it is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Trigger {
     pub(crate) api: ApiKey,
@@ -98,7 +98,7 @@ pub(crate) struct Trigger {
 pub(crate) struct Fault {
     pub(crate) kind: FaultKind,
     pub(crate) node: NodeId,
-    /// A node that a partition leaves on the other side.
+    /// A node that a network partition must put on the opposite side from `node`.
     pub(crate) peer: Option<NodeId>,
     pub(crate) duration: u64,
     /// If this is not empty, the fault waits for one of these messages and hits its sender or receiver.
@@ -110,7 +110,7 @@ pub(crate) struct Fault {
 /// A special form of a fault kind. Unlike the default disk faults, variants can overlap.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Variant {
-    /// The power fails after this many more disk mutations, even if they belong to a shutdown or a startup.
+    /// The power fails after this many more operations that change the disk, even during shutdown or startup.
     PowerLossAfter(u64),
     /// The disk has this many free bytes.
     FreeBytes(u64),
@@ -132,10 +132,10 @@ pub(crate) fn draw(topology: Topology, workload: &Workload, rng: &mut Rng) -> Ve
         .collect()
 }
 
-/// A fault of at most four seconds. The time limits of the single-node checkers depend on that bound.
+/// Chooses a fault that lasts at most four seconds. The single-node checkers' time limits rely on that bound.
 fn single_node_fault(is_transactional: bool, rng: &mut Rng) -> Fault {
     use FaultKind as K;
-    // Transactions time out by the wall clock, so it must jump by less than the run waits for them.
+    // Keep clock jumps small with transactions, which must time out by the wall clock within the run.
     let step_max_ms = if is_transactional { 2_000 } else { 2_000_000 };
     let (kind, variant) = match rng.below(12) {
         0 | 1 => (K::PowerLoss, None),
@@ -167,14 +167,15 @@ fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
     for _ in 0..rng.between(1, 7) {
         let mut at = rng.between(earliest, 8 * SECOND);
         let mut node = rng.between(1, topology.nodes() as u64) as NodeId;
-        // Bugs gather where a fault hits the failover or the recovery from another one.
+        // Often start just after another fault begins or ends: failover and recovery have the most bugs.
         if !faults.is_empty() && rng.chance(1, 2) {
             let (start, other) = rng.pick(&faults);
             at = start + other.duration * rng.below(2) + rng.below(2 * SECOND);
             node = if rng.chance(1, 3) { other.node } else { node };
         }
         let kind = *rng.pick(&kinds);
-        // A node with such a disk keeps sending heartbeats, so only a long fault shows whether it hands over.
+        // Always allow full and hung disks to last long: the node keeps sending heartbeats, so only a long
+        // fault shows whether it gives up its leaderships.
         let needs_handover = matches!(kind, FaultKind::FullDisk | FaultKind::HungDisk);
         let may_be_long = (has_long_faults || needs_handover) && at < 20 * SECOND;
         let duration = match rng.below(6) {
@@ -194,7 +195,8 @@ fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
     faults
 }
 
-/// Favours ISR changes, on which durability depends, and partitions that outlast the request's timeout.
+/// Makes a fault wait for a message, most often AlterPartition, because durability depends on ISR changes.
+/// Half of these faults become network partitions, some of which outlast the request timeout.
 fn add_triggers(fault: &mut Fault, topology: Topology, rng: &mut Rng) {
     let direction = *rng.pick(&[Direction::ToServer, Direction::ToServer, Direction::ToClient]);
     let apis = match rng.below(2) {

@@ -32,8 +32,8 @@ impl Commits {
         commit.acknowledged = commit.acknowledged.max(value);
     }
 
-    /// Checks the `value` (-1 for none) returned by an OffsetFetch that was sent when `floor` was
-    /// acknowledged. It must not have regressed, and a client must have committed it.
+    /// Checks the offset `value` that an OffsetFetch returned (-1 for none). It must be an offset that a
+    /// client committed, and at least `floor`, the highest offset acknowledged before the request was sent.
     pub(crate) fn found(
         &mut self,
         key: &CommitKey,
@@ -63,7 +63,7 @@ impl Commits {
         self.by_key.get(key).map_or(0, |commit| commit.acknowledged)
     }
 
-    /// Drops the guarantees after a power loss, for runs in which commits are not synced.
+    /// Forgets which commits were acknowledged, because a power loss may lose commits that were not synced.
     pub(crate) fn forget(&mut self) {
         for commit in self.by_key.values_mut() {
             commit.acknowledged = 0;
@@ -76,7 +76,7 @@ impl Commits {
 pub(crate) struct Generations {
     seen: BTreeMap<(String, i32), Generation>,
 
-    /// A generation that was not stored yet may recur with other members under another coordinator.
+    /// Whether a generation number may be reused, as when a new coordinator takes over before it was stored.
     pub(crate) may_recur: bool,
 }
 

@@ -19,7 +19,7 @@ pub(crate) const SHARE_STATES: &str = "__share_group_state";
 /// The metadata cache that the clients of a run share. It may be stale, but its leader epochs never decrease.
 #[derive(Default)]
 pub(crate) struct LeaderCache {
-    /// The run uses the cluster profile, so leaders can move.
+    /// Whether the run simulates a cluster, in which leaders can move.
     pub(crate) is_cluster: bool,
     /// The leader epoch and leader, by topic and partition.
     leaders: BTreeMap<String, BTreeMap<i32, (i32, BrokerNumber)>>,
@@ -36,7 +36,7 @@ impl LeaderCache {
         }
     }
 
-    /// A healthy broker, if there is one: a client eventually finds it among its bootstrap servers.
+    /// A random healthy broker, as a client would find among its bootstrap servers; `ANY` if there is none.
     pub(crate) fn any_healthy(&self, rng: &mut Rng) -> BrokerNumber {
         if self.healthy.is_empty() { ANY } else { *rng.pick(&self.healthy) }
     }
@@ -46,7 +46,8 @@ impl LeaderCache {
         known.map_or(ANY, |(_, leader)| *leader)
     }
 
-    /// The newest known leader epoch, or -1. Without it a follower serves a fetch too (KIP-392).
+    /// The newest known leader epoch, or -1. A Fetch includes it so that a former leader rejects the request
+    /// instead of serving it as a follower (KIP-392).
     pub(crate) fn leader_epoch(&self, topic: &str, index: i32) -> i32 {
         let known = self.leaders.get(topic).and_then(|partitions| partitions.get(&index));
         known.map_or(-1, |(epoch, _)| *epoch)
@@ -65,8 +66,7 @@ impl LeaderCache {
         self.leader(topic, 0)
     }
 
-    /// Whether a failover explains the error, which then clears once leaders, coordinators and replicas
-    /// settle.
+    /// Whether the run is a cluster and `code` is a temporary error that a failover can cause.
     pub(crate) fn is_retriable(&self, code: ErrorCode) -> bool {
         use ErrorCode as E;
         self.is_cluster

@@ -24,11 +24,11 @@ pub(crate) struct History {
     consumed: BTreeMap<i64, Entry>,
     /// The highest offset in a DeleteRecords request.
     pub(crate) delete_requested: i64,
-    /// Offsets and records whose last copy a fault destroyed.
+    /// The offset and id of each record whose last copy a fault destroyed.
     pub(crate) destroyed: BTreeSet<(i64, RecordId)>,
-    /// A fault changed the disk of a replica, whose log may restart below the deleted offsets.
+    /// Whether a fault changed a replica's disk. The log may then reuse offsets freed by DeleteRecords.
     pub(crate) has_damaged_replica: bool,
-    /// Unclean elections are enabled, and one took place.
+    /// Whether the partition has had an unclean election that its topic allows.
     pub(crate) had_unclean_election: bool,
 }
 
@@ -43,7 +43,7 @@ impl Ledger {
 }
 
 impl History {
-    /// Whether the log may legitimately end before `offset` although it once reached it.
+    /// Whether an unclean election or a destroyed record may have truncated the log to below `offset`.
     pub(crate) fn may_end_before(&self, offset: i64) -> bool {
         self.had_unclean_election || self.destroyed.first().is_some_and(|(at, _)| *at < offset)
     }
@@ -53,7 +53,8 @@ impl History {
             || entry.record().is_some_and(|id| self.destroyed.contains(&(offset, id)))
     }
 
-    /// Records that a consumer read `entry`. No consumer may read another entry at that offset.
+    /// Records that a consumer read `entry` at `offset`. Fails if a consumer read a different entry there,
+    /// unless a fault explains the change.
     pub(crate) fn consume(&mut self, offset: i64, entry: Entry) -> Result<(), Violation> {
         let before = self.consumed.insert(offset, entry).unwrap_or(entry);
         let is_reused = self.has_damaged_replica && offset < self.delete_requested;

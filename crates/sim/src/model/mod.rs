@@ -1,5 +1,5 @@
-//! The model: everything that clients have sent, had acknowledged and read, and the checks of its
-//! consistency.
+//! The model: a record of what clients sent, what brokers acknowledged and what clients read, with checks
+//! that these agree.
 
 mod groups;
 mod leaders;
@@ -62,11 +62,11 @@ pub(crate) struct Topic {
     pub(crate) count: i32,
     /// The highest requested partition count.
     pub(crate) count_max: i32,
-    /// `retention.*` has been set at some time, so the log may start at any offset.
+    /// Whether `retention.ms` or `retention.bytes` was ever set. If so, the log may start at any offset.
     pub(crate) retention: bool,
     /// The durability with which new partitions start.
     pub(crate) durability: Durability,
-    /// Only transactional clients write to the topic, and none of its records are deleted.
+    /// Whether only transactional clients write to the topic. No records of such a topic are deleted.
     pub(crate) transactional: bool,
     pub(crate) partitions: BTreeMap<i32, Partition>,
 }
@@ -79,12 +79,12 @@ pub(crate) struct PendingTopic {
     pub(crate) retention: bool,
 }
 
-/// The origin and destination of a record.
+/// What the model knows about a record that a producer sent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sent {
     pub(crate) partition_id: PartitionId,
-    /// The producer session, if the producer is idempotent. Within a session, record ids increase with
-    /// offsets.
+    /// The number of the producer's session, which lasts as long as its producer id or instance; `None` if it
+    /// is not idempotent. Within a session and partition, record ids increase with offsets.
     pub(crate) session: Option<u64>,
     /// The transaction that contains the record.
     pub(crate) transaction: Option<TxnNumber>,
@@ -111,13 +111,13 @@ pub(crate) struct Model {
     pub(crate) leaders: LeaderCache,
     pub(crate) assignments: Assignments,
     pub(crate) ledger: Ledger,
-    /// Describes the step of the transaction verifier that has yet to complete before the run ends.
+    /// Describes what the transaction verifier still waits for. It must be `None` when the run ends.
     pub(crate) awaited: Option<String>,
     /// The number of times that a single node's process has ended. Always zero in a cluster.
     pub(crate) incarnation: u64,
-    /// A disk fault of a single node is active or recent, so storage errors are expected.
+    /// Whether a single node has or recently had a disk fault, so that storage errors are expected.
     pub(crate) disk_fault: bool,
-    /// Clients must finish their work and start nothing new.
+    /// Whether the run is ending, so that clients must finish their work and start nothing new.
     pub(crate) stopping: bool,
     pub(crate) counts: Counts,
     producer_ids: std::collections::BTreeSet<i64>,
@@ -125,7 +125,7 @@ pub(crate) struct Model {
     next_session: u64,
 }
 
-/// Activity counters, with which tests verify that a run exercises its checkers.
+/// Counts of what happened in a run. Tests use them to verify that the checkers had something to check.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Records acknowledged.
@@ -146,7 +146,7 @@ pub struct Counts {
     pub fenced: u64,
     /// Successful changes of topics, partitions and configurations.
     pub changes: u64,
-    /// Starts of the broker.
+    /// Starts of the broker in a single-node run. Always zero in a cluster.
     pub starts: u64,
     /// Batches that producers sent again.
     pub retries: u64,
@@ -243,7 +243,8 @@ impl Model {
         self.topics.get(&topic).map_or(ANY, |topic| self.leaders.leader(&topic.name, index))
     }
 
-    /// Records entries that a `read_committed` consumer fetched, each with whether it was visible or aborted.
+    /// Records the entries that a `read_committed` consumer fetched. Each item is an offset, its entry, and a
+    /// flag that is false if the consumer hid the entry as aborted.
     pub(crate) fn seen(
         &mut self,
         partition_id: PartitionId,
@@ -270,8 +271,8 @@ impl Model {
         self.topics.get(&topic).is_some_and(|t| t.existence == Existence::Exists && index < t.count)
     }
 
-    /// Whether the partition's producer state must be complete: all acknowledged records were synced, and
-    /// none were deleted.
+    /// Whether the broker must still have the partition's producer state: all acknowledged records were
+    /// synced, and none were deleted.
     pub(crate) fn survives(&self, (topic, index): PartitionId) -> bool {
         let partition = self
             .topics
@@ -403,7 +404,7 @@ impl Topic {
         }
     }
 
-    /// Records that `flush.messages=1` was acknowledged.
+    /// Records that the broker acknowledged the config change to `flush.messages=1` at time `now`.
     pub(crate) fn switch_to_synced(&mut self, now: u64) {
         self.durability = Durability::Synced;
         for partition in self.partitions.values_mut() {

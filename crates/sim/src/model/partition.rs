@@ -11,8 +11,8 @@ use crate::violation::{Violation, ViolationKind};
 pub(crate) enum Durability {
     /// The broker acknowledges after fsync, so acknowledged and visible records survive every fault.
     Synced,
-    /// The topic was switched to fsync at this time. The acknowledgement of a batch sent later implies that
-    /// all earlier records are on disk too.
+    /// The topic was switched to `flush.messages=1` at this time. Once a batch sent after that is
+    /// acknowledged, all earlier records are on disk too.
     SyncedSince(u64),
     /// Acknowledged records survive a process crash but not a power loss.
     Unsynced,
@@ -25,7 +25,7 @@ pub(crate) enum Survival {
     Synced,
     /// After a kill, which preserves the page cache: all acknowledged or visible records.
     All,
-    /// After a graceful shutdown: those records and the log start offset.
+    /// After a graceful shutdown: all acknowledged or visible records, and the log start offset.
     Clean,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct Audit {
     pub(crate) records: Vec<(i64, Entry)>,
     pub(crate) survival: Survival,
     pub(crate) partition_id: PartitionId,
-    /// `retention.*` has been set at some time.
+    /// Whether `retention.ms` or `retention.bytes` was ever set. If so, the log may start at any offset.
     pub(crate) retention: bool,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Partition {
     high_watermark: i64,
     /// All offsets below this one are on disk.
     durable_end: i64,
-    /// The partition has always been [`Durability::Synced`].
+    /// Whether the partition has always been [`Durability::Synced`].
     always_synced: bool,
     /// The highest offset in a DeleteRecords request.
     pub(crate) delete_requested: i64,
@@ -158,8 +158,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether `offset` may be out of range for a Fetch that was sent when the log was durable up to
-    /// `durable_end`.
+    /// Whether a Fetch at `offset` may fail with OFFSET_OUT_OF_RANGE. `durable_end` is where the synced log
+    /// ended when the Fetch was sent, and `retention` says whether the topic ever had a retention limit.
     pub(crate) fn may_be_out_of_range(
         &self,
         offset: i64,
@@ -173,8 +173,8 @@ impl Partition {
         self.durable_end
     }
 
-    /// Compares the partition's actual contents with the model and then adopts them. Fails if a record is
-    /// lost, changed, duplicated or misplaced.
+    /// Compares the partition's actual contents with the model, then updates the model to match them. Fails
+    /// if a record is lost, changed, duplicated or misplaced.
     pub(crate) fn audited(&mut self, audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
         let Audit { log_start, high_watermark, survival, .. } = *audit;
         let must_end = match survival {
@@ -199,8 +199,8 @@ impl Partition {
                 "the log starts at {log_start}, but deletion up to {deleted} was acknowledged"
             )));
         }
-        // Deleting records may also delete their producer's state, so an unacknowledged one may be written
-        // again.
+        // Forget the offsets of records that are no longer in the log. Deleting a record may also delete its
+        // producer's state, so a retry may write the record again.
         self.offset_of.retain(|_, offset| (log_start..high_watermark).contains(offset));
         drop(self.at.split_off(&high_watermark));
         check_order(audit, sent)?;
@@ -208,9 +208,9 @@ impl Partition {
             self.put(offset, entry).map_err(|violation| violation.context("after the restart"))?;
         }
         self.high_watermark = high_watermark;
-        // The log start offset is checkpointed, so only a graceful shutdown is certain to preserve it.
+        // Accept a lower log start offset: only a graceful shutdown is sure to checkpoint the latest one.
         self.deleted = self.deleted.min(log_start);
-        // Recovery syncs the log before the broker serves it.
+        // The whole log is durable now, because recovery syncs it before the broker serves it.
         self.durable_end = high_watermark;
         Ok(())
     }

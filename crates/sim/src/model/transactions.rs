@@ -44,7 +44,7 @@ struct Transaction {
     owner: String,
     commit_state: CommitState,
     records: Vec<RecordId>,
-    /// Whether a consumer saw the transaction as committed or as aborted; `None` until one reads it.
+    /// True if a consumer saw the transaction as committed, false if as aborted; `None` until one reads it.
     seen: Option<bool>,
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Transactions {
     instances: Instance,
     /// The transactions whose producers are alive and have not learned their outcome.
     open: BTreeSet<TxnNumber>,
-    /// When a broker last acted as the coordinator although another one had taken over.
+    /// The last time that a broker still acted as transaction coordinator after another had taken over.
     pub(crate) deposed_coordinator: Option<u64>,
     /// When the wall clock last jumped.
     pub(crate) clock_jumped: Option<u64>,
@@ -98,15 +98,15 @@ impl Transactions {
         self.owners.keys().cloned().collect()
     }
 
-    /// Whether another instance has sent InitProducerId since the given time, and so may have fenced this
-    /// one.
+    /// Whether another instance with the transactional id `owner` has sent InitProducerId since `since`,
+    /// which may have fenced `instance`.
     pub(crate) fn may_be_fenced(&self, owner: &str, instance: Instance, since: u64) -> bool {
         self.owners.get(owner).is_some_and(|owner| {
             owner.requested_at.iter().any(|(other, at)| *other != instance && *at >= since)
         })
     }
 
-    /// Records that an instance received a producer id and epoch. Fails if another instance has the same.
+    /// Records that an instance received a producer id and epoch. Fails if another instance got that pair.
     pub(crate) fn issued(
         &mut self,
         (id, epoch): (i64, i16),
@@ -195,7 +195,8 @@ impl Transactions {
     }
 
     /// Compares the final state with all commit requests and responses. Fails if a transaction is lost or
-    /// torn, a record is duplicated, or the invariant of the bank or the processors is broken.
+    /// partly visible, a record is duplicated, the bank's total is wrong, or an input was not processed
+    /// exactly once.
     pub(crate) fn verify(&mut self, state: &FinalState<'_>) -> Result<(), Violation> {
         let mut seen = BTreeSet::new();
         for (record, offset) in state.visible {

@@ -105,7 +105,7 @@ impl Client for RecordDeleter {
         let code = response.topics[0].partitions[0].error_code;
         match ErrorCode::from_code(code) {
             Some(ErrorCode::None) => cx.model.ledger.deletions.extend(deletion),
-            // The high watermark of a new or stale leader may be lower.
+            // Accept the error: a new or stale leader's high watermark may be below the requested offset.
             Some(ErrorCode::OffsetOutOfRange) => {}
             _ => check_retriable(cx, "DeleteRecords", code),
         }

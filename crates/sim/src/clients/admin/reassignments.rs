@@ -26,7 +26,6 @@ type Partition = (String, i32);
 pub(crate) struct ReassignmentAdmin {
     topology: Topology,
     connections: Connections,
-    /// A request is in flight.
     is_waiting: bool,
 }
 

@@ -30,7 +30,6 @@ const CREATE_PARTITIONS: i16 = 3;
 const RECORDS: i16 = 2;
 const ALTER: i16 = 1;
 const TOPICS_MAX: usize = 5;
-/// The config resource type of a topic.
 const TOPIC: i8 = 2;
 const SET: i8 = 0;
 
@@ -39,7 +38,7 @@ pub(crate) struct TopicAdmin {
     synced: bool,
     /// Topics that are created first, and never deleted.
     fixed: Vec<&'static str>,
-    /// The client creates no topics besides the fixed ones.
+    /// Whether the client creates only the topics in `fixed`.
     only_fixed: bool,
     next_name: u32,
     in_flight: Option<Pending>,
@@ -54,8 +53,8 @@ enum Pending {
 }
 
 impl TopicAdmin {
-    /// With `synced`, topics fsync before they acknowledge unless they override that. With `transactional`,
-    /// the client creates only the topics of the transactional clients.
+    /// `synced` says whether topics fsync before they acknowledge by default. If `transactional` is true, the
+    /// client creates only the topics of the transactional clients.
     pub(crate) fn new(synced: bool, transactional: bool) -> Self {
         let fixed = if transactional { TRANSACTIONAL.to_vec() } else { vec![STABLE] };
         let connections = Connections::default();
@@ -159,7 +158,7 @@ impl TopicAdmin {
                 ("internal.segment.bytes", one_of(cx.rng, &[SEGMENT_BYTES_MIN, "20000"]))
             }
             0 => {
-                // The change may take effect before its response arrives.
+                // Stop expecting fsync now: the change may take effect before its response arrives.
                 topic.set_durability(Durability::Unsynced);
                 ("flush.messages", "100")
             }
@@ -228,7 +227,7 @@ impl TopicAdmin {
                 1 if cx.model.counts.processed > 0 => {
                     self.shrink_segments(cx, "__consumer_offsets")
                 }
-                // No topic may exist yet.
+                // There is nothing to alter until the first topic exists.
                 _ if exists.is_empty() => {}
                 _ => {
                     let (id, _) = *cx.rng.pick(&exists);
@@ -347,8 +346,8 @@ impl Client for TopicAdmin {
                 .violate(ViolationKind::InvalidResponse.with("an admin response is incomplete")),
             Some(0) => cx.model.counts.changes += 1,
             Some(code) => match ErrorCode::from_code(code) {
-                // The offset came from an acknowledgement or a high watermark whose records have since been
-                // lost.
+                // Accept the error: the broker may have lost the records up to the offset that the client
+                // chose.
                 Some(ErrorCode::OffsetOutOfRange) if records => {}
                 _ if cx.model.disk_fault => {}
                 _ => cx.unexpected("admin request", code),

@@ -20,7 +20,7 @@ pub(crate) struct VoterAdmin {
     connections: Connections,
     /// The node id and metadata directory id of each controller.
     controllers: Vec<(NodeId, Uuid)>,
-    /// A voter whose disk was replaced. If there is one, no other voter is removed.
+    /// The node id and old directory id of a voter whose disk was replaced. If set, only it is removed.
     lost: Option<(NodeId, Uuid)>,
     in_flight: Option<Request>,
 }
@@ -36,7 +36,7 @@ impl VoterAdmin {
         Self { connections: Connections::default(), controllers, lost: None, in_flight: None }
     }
 
-    /// Makes the client also remove the voter whose metadata directory no longer exists.
+    /// Makes the client remove voter `id` with its old metadata `directory`, which no longer exists.
     pub(crate) fn replacing(self, id: NodeId, directory: Uuid) -> Self {
         Self { lost: Some((id, directory)), ..self }
     }
@@ -71,7 +71,7 @@ impl VoterAdmin {
         self.in_flight = Some(Request::Removal);
     }
 
-    /// Accepts the errors that a voter change may return while nodes fail.
+    /// Reports a violation unless `code` is success or an error that a voter change may return during faults.
     fn check(cx: &mut Context<'_>, api: &str, code: i16) {
         let is_known = matches!(
             ErrorCode::from_code(code),

@@ -147,7 +147,7 @@ impl ClassicMember {
         self.in_flight = Some(Pending::Commit(value));
     }
 
-    /// Rejoins after a membership error. Any other error must be retriable.
+    /// Rejoins after a membership error. Reports a violation for any other error that is not retriable.
     fn failed(&mut self, cx: &mut Context<'_>, api: &str, code: i16) {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::UnknownMemberId | ErrorCode::GroupIdNotFound) => {

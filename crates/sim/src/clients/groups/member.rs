@@ -36,7 +36,7 @@ pub(crate) struct GroupMember {
     epoch: i32,
     owned: Vec<i32>,
     is_waiting: bool,
-    /// A heartbeat succeeded after the last fault.
+    /// Whether a heartbeat has succeeded since the last fault ended.
     has_recovered: bool,
 }
 
@@ -161,7 +161,8 @@ impl GroupMember {
         cx.model.assignments.set(self.protocol.group(), self.index, &[]);
     }
 
-    /// Handles a heartbeat with an unknown outcome. A streams group repeats an assignment only on a join.
+    /// Handles a heartbeat with an unknown outcome. A streams member rejoins, because the coordinator resends
+    /// an assignment only on a join.
     fn on_failure(&mut self, cx: &mut Context<'_>) {
         if self.protocol == Protocol::Streams {
             self.rejoin(cx);

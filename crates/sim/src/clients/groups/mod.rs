@@ -19,7 +19,7 @@ pub(super) fn find_coordinator(cx: &mut Context<'_>, connections: &mut Connectio
     connections.send(cx, FIND, &request);
 }
 
-/// Whether FindCoordinator succeeded. An error must be retriable.
+/// Whether FindCoordinator succeeded. Reports a violation if it failed with a non-retriable error.
 pub(super) fn is_coordinator_found(cx: &mut Context<'_>, frame: Bytes) -> bool {
     let response = cx.decode::<FindCoordinatorRequest>(frame, FIND);
     let code = response.and_then(|response| Some(response.coordinators.first()?.error_code));

@@ -1,5 +1,5 @@
-//! A client that commits offsets for a group without members and reads them back. The offsets increase, so a
-//! regression is detectable.
+//! A client that commits offsets for a group without members and reads them back. Each commit is higher than
+//! the last, so a lost commit shows as a lower offset.
 
 use bytes::Bytes;
 

@@ -1,5 +1,5 @@
-//! Consumes one partition for the share group. Every record from the first accepted one on must be
-//! delivered, and none again after the broker confirmed its acceptance.
+//! Consumes one partition for the share group. From the first accepted offset on, every record must be
+//! delivered. No record may be delivered again after the broker has confirmed its acceptance.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub(crate) struct ShareConsumer {
     delivered: BTreeSet<i64>,
     accepted: BTreeSet<i64>,
     last_error: i16,
-    /// A fetch succeeded after the last fault.
+    /// Whether a ShareFetch has succeeded since the last fault ended, with no error after it.
     has_recovered: bool,
 }
 
@@ -72,7 +72,7 @@ impl ShareConsumer {
             (Some(GROUP.into()), Some(format!("member-{}", self.index).into()));
         let share_session_epoch = self.session_epoch;
         self.session_epoch += 1;
-        // Some acquisition locks expire.
+        // Sometimes fetch again without acknowledging, so that some acquisition locks expire.
         if self.acquired.is_empty() || cx.rng.chance(1, 20) {
             let partitions = vec![FetchPartition { partition_index, ..Default::default() }];
             let request = ShareFetchRequest {
@@ -143,8 +143,8 @@ impl ShareConsumer {
         self.acquired.clear();
     }
 
-    /// Handles an error. Like the Java client's `commitSync`, it repeats an acknowledgement if that is
-    /// retriable.
+    /// Handles an error. Session, record state and leader errors reset the share session. After other
+    /// retriable errors the acknowledgement is sent again, as by the Java client's `commitSync`.
     fn on_error(&mut self, cx: &mut Context<'_>, code: i16) {
         self.last_error = code;
         self.has_recovered = false;
@@ -198,7 +198,8 @@ impl Client for ShareConsumer {
             return Some(format!("a successful fetch; the last error was {}", self.last_error));
         }
         let history = model.ledger.partitions.get(&self.partition_id(model))?;
-        // The start offset is durable from the first acknowledgement on.
+        // Start at the first accepted offset: the group's start offset is durable only after an
+        // acknowledgement.
         let first = history.delete_requested.max(*self.accepted.first()?);
         let mut offsets = history.acknowledged.values();
         let missing =

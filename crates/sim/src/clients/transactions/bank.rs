@@ -1,6 +1,6 @@
-//! The bank workload. Account balances are records, and a transfer writes two of them in one transaction. A
-//! client that obtains the transactional id reads all balances and can rely on them, because it has fenced
-//! all other writers. A lost update or a torn transfer changes the total.
+//! The bank workload. Account balances are records, and a transfer writes two of them in one transaction. All
+//! clients share one transactional id, so InitProducerId fences the other writers, and the balances that a
+//! client then reads stay current. A lost update or a partly committed transfer changes the total.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ pub(crate) struct BankClient {
     balances: BTreeMap<i64, i64>,
     /// The balances that the open transaction has written.
     transfers: BTreeMap<i64, i64>,
-    /// No commit has succeeded since the load. The first one proves that the client was not fenced while it
-    /// read.
+    /// True until the first commit after the balances were loaded. That commit proves that the client was not
+    /// fenced while it read them, so their total can be checked.
     unproven: bool,
     restart_at: u64,
 }
@@ -33,8 +33,8 @@ pub(crate) struct BankClient {
 /// The progress of loading the balances.
 enum Load {
     Needed,
-    /// `left` holds the unread partitions. `next` and `end` are the position in the last one and its end
-    /// offset.
+    /// `left` holds the unread partitions, and the last of them is being read. `next` is its fetch offset,
+    /// and `end` is its end offset once that is known.
     InProgress {
         left: Vec<PartitionId>,
         next: i64,

@@ -25,7 +25,7 @@ enum Request {
     Fetch(PartitionId, i64),
 }
 
-/// The result of a response.
+/// What a ListOffsets or Fetch response returned.
 pub(super) enum ReadResult {
     /// The request failed and must be repeated.
     Nothing,
@@ -147,7 +147,7 @@ fn fetched(cx: &mut Context<'_>, frame: Bytes, partition_id: PartitionId, next: 
     ReadResult::Items(partition_id, items, next)
 }
 
-/// Checks an error. Nothing is ever deleted from these partitions, so only a fault can explain one.
+/// Reports a violation unless a fault explains the error. No client deletes these topics or their records.
 fn on_error(cx: &mut Context<'_>, api: &str, code: i16) -> ReadResult {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower)

@@ -1,4 +1,4 @@
-//! Transactional clients, and the mix of them that a seed draws.
+//! Transactional clients, and the random choice of which ones a run uses.
 
 mod bank;
 mod committed_reader;
@@ -51,7 +51,7 @@ impl TxnWorkload {
         clients
     }
 
-    /// Whether a producer keeps its epoch across transactions (before KIP-890).
+    /// Whether any client uses transaction V1, which keeps one epoch across transactions (before KIP-890).
     pub(crate) fn has_v1_client(&self) -> bool {
         let mut all = [&self.producers, &self.bank_clients, &self.processors].into_iter().flatten();
         all.any(|client| client.txn_protocol == TxnProtocol::Explicit)

@@ -1,6 +1,6 @@
 //! A consume-transform-produce client. It writes one output record for each committed input record and
 //! commits its offsets in the same transaction (KIP-447). Each processor has its own transactional id, so
-//! only the group's generations keep two of them from processing the same input.
+//! only fencing by group generation keeps two processors from processing the same input.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ enum Pending {
     Sync,
     Offsets,
     Heartbeat,
-    /// The OffsetCommit of [`Mutation::OffsetsOutside`].
+    /// An OffsetCommit outside the transaction, which only [`Mutation::OffsetsOutside`] sends.
     Commit,
 }
 
@@ -80,7 +80,7 @@ struct Input {
     next: i64,
     /// The offsets of the records that were fetched but not processed.
     waiting: Vec<i64>,
-    /// The group's committed offset once the open transaction commits.
+    /// The offset that the group will have committed once the open transaction commits.
     position: i64,
 }
 
@@ -117,8 +117,8 @@ impl TxnProcessor {
             }
             State::Unjoined => Some(self.join(cx)),
             State::Joined => Some(self.sync(cx)),
-            // Until InitProducerId completes, a transaction of an earlier instance may still change the
-            // offsets.
+            // Fetch the offsets only after InitProducerId: until then, a transaction of an earlier instance
+            // may still change them.
             State::Assigned if self.session_is(Status::Ready) => Some(self.positions(cx)),
             State::Assigned => None,
             State::Working if cx.rng.chance(1, 4) => Some(self.heartbeat(cx)),
@@ -277,7 +277,7 @@ impl TxnProcessor {
         else {
             return;
         };
-        // The partition may have been revoked or rewound since the request.
+        // Ignore the response if the partition was revoked or rewound after the request was sent.
         let Some(input) = self.inputs.get_mut(&partition_id.1) else { return };
         if items.first().is_none_or(|first| first.offset != input.next) {
             return;
@@ -393,8 +393,8 @@ pub(super) fn positions_of(partition_indexes: Vec<i32>) -> OffsetFetchRequest {
     OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() }
 }
 
-/// The committed offsets by partition index, or the response's error code. `None` while a transaction that
-/// commits offsets is undecided.
+/// Decodes an OffsetFetch response into the committed offsets by partition index, or its error code. Returns
+/// `Ok(None)` while an open transaction has pending offsets.
 pub(super) fn positions_in(
     cx: &mut Context<'_>,
     frame: Bytes,
@@ -440,7 +440,7 @@ impl Client for TxnProcessor {
                 }
             }
         }
-        // An occasional pause exceeds the group's session timeout.
+        // Occasionally pause for longer than the session timeout, so that the group removes this member.
         let pause = if cx.rng.chance(1, 150) { 3_500_000 } else { 50_000 };
         cx.set_timer(500, pause);
     }

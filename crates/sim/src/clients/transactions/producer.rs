@@ -47,7 +47,6 @@ impl TxnProducer {
         self.write(cx);
     }
 
-    /// Writes one or more batches.
     fn write(&mut self, cx: &mut Context<'_>) {
         let mut partition_ids: Vec<PartitionId> = cx.model.partitions_of(JOURNAL);
         partition_ids.extend(cx.model.partitions_of(SOURCE));

@@ -47,7 +47,7 @@ fn begin(session: &mut TxnSession, cx: &mut Context<'_>) {
     if cx.rng.chance(1, 3) {
         return session.abort_unsent(cx);
     }
-    // Some transactions stay empty.
+    // Write up to three records; some transactions stay empty.
     for _ in 0..cx.rng.below(4) {
         let partition_id = *cx.rng.pick(&cx.model.partitions_of(JOURNAL));
         session.write(cx, partition_id, &[Content::Plain]);

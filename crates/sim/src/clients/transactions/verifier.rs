@@ -20,9 +20,10 @@ pub(crate) struct TxnVerifier {
     reader: CommittedReader,
     connections: Connections,
     in_flight: bool,
-    /// FindCoordinator has succeeded. It comes first because the offsets topic may not exist yet.
+    /// Whether FindCoordinator has succeeded. It is sent first because the offsets topic may not exist yet.
     found: bool,
-    /// The partitions that the current step has yet to process. `ends` has the end offsets of the last one.
+    /// The partitions left in the current step. The last is in progress, and `ends` holds its end offsets by
+    /// isolation level.
     partition_ids: Vec<PartitionId>,
     ends: BTreeMap<i8, i64>,
     next: i64,

@@ -16,12 +16,12 @@ use crate::clients::{Connections, Context, LateDelivery};
 use crate::model::{Content, Instance, PartitionId, Sent, TxnNumber};
 use crate::records::{self, ProducerFields, RecordId};
 
-/// The most batches of a partition, counted from the oldest unacknowledged one; the broker remembers as many
-/// for deduplication. Later batches may already be acknowledged, because a batch can time out on its own.
+/// The most batches that a partition may have from its oldest unacknowledged batch on, because the broker
+/// remembers five for deduplication. Acknowledged batches count too if an older one timed out.
 const IN_FLIGHT_MAX: usize = 5;
-/// The longest extra delay of a KIP-890 client's request after its connection closes, in microseconds.
+/// The longest time by which a transaction V2 request arrives late after a disconnect, in microseconds.
 const LATE_MAX: u64 = 3_000_000;
-/// How long after it was sent an InitProducerId request may still arrive and fence another instance.
+/// The longest time that an InitProducerId request may take to arrive and fence another instance.
 const FENCE_LATE_MAX: u64 = 10_000_000;
 
 /// How a producer adds partitions to a transaction.
@@ -62,18 +62,17 @@ enum Phase {
     Fenced,
 }
 
-/// An unacknowledged batch.
 struct Batch {
     partition_id: PartitionId,
     ids: Vec<RecordId>,
     sequence: i32,
     bytes: Bytes,
     first_sent_at: u64,
-    /// The broker incarnation during which the batch was created.
+    /// The value of `Model::incarnation` when the batch was created; it differs after a broker restart.
     incarnation: u64,
     in_flight: Option<i32>,
     tries: u32,
-    /// The number of later batches for the same partition.
+    /// The number of batches created after this one for the same partition.
     newer: usize,
 }
 
@@ -98,14 +97,12 @@ enum Control {
     End { commit: bool },
 }
 
-/// A Produce request in flight.
 struct InFlightProduce {
     sent: u64,
     timeout_ms: i32,
     partition_ids: Vec<(PartitionId, ByteString)>,
 }
 
-/// The open transaction.
 #[derive(Default)]
 struct Open {
     number: TxnNumber,
@@ -129,22 +126,22 @@ pub(super) struct TxnSession {
     timeout_ms: i32,
     produce_version: i16,
     instance: Instance,
-    /// The value of [`Sent::session`] for its records.
+    /// The session number, which each record of this session stores in [`Sent::session`].
     session: u64,
     phase: Phase,
     producer: (i64, i16),
     /// When the latest InitProducerId was sent.
     since: u64,
-    /// The number of InitProducerId requests that may still arrive. A late one fences the epoch of another.
+    /// The number of this session's InitProducerId requests that may still arrive. If there are several, a
+    /// late one can fence the epoch that the session received.
     inits: u32,
-    /// The next transaction needs a new epoch, because the outcome of some batches is unknown.
+    /// Whether the next transaction needs a new epoch, because the outcome of some batches is unknown.
     bump: bool,
     sequences: BTreeMap<PartitionId, i32>,
     batches: VecDeque<Batch>,
-    /// The batches in flight of transactions that have been aborted.
+    /// Batches that were still in flight when their transaction was aborted.
     strays: Vec<Batch>,
-    /// The partitions with a failed batch. Once none of a partition's batches is in flight, all are sent
-    /// again.
+    /// The partitions with a failed batch. Their batches are sent again once none of them is in flight.
     rewind: BTreeSet<PartitionId>,
     open: Open,
     control: Option<Control>,
@@ -152,7 +149,7 @@ pub(super) struct TxnSession {
     /// The session sends nothing before this time.
     pause_until: u64,
     outcome: Option<bool>,
-    /// [`crate::Mutation::CommitInPart`] has been applied.
+    /// Whether [`crate::Mutation::CommitInPart`] has already split a transaction of this session.
     split: bool,
 }
 
@@ -210,7 +207,7 @@ impl TxnSession {
         self.connections.is(cx.connection)
     }
 
-    /// Returns, once, whether the last transaction was committed.
+    /// Takes the last transaction's outcome: true for a commit, false for an abort, `None` if already taken.
     pub(super) fn take_outcome(&mut self) -> Option<bool> {
         self.outcome.take()
     }
@@ -228,7 +225,7 @@ impl TxnSession {
         waiting < IN_FLIGHT_MAX && !self.rewind.contains(&partition_id)
     }
 
-    /// Writes one batch and omits the records that do not fit.
+    /// Queues one batch with a record for each of `contents`. Records that exceed the batch size are dropped.
     pub(super) fn write(
         &mut self,
         cx: &mut Context<'_>,
@@ -284,18 +281,18 @@ impl TxnSession {
         self.open.offsets = Some(offsets);
     }
 
-    /// Ends the transaction. A commit is allowed when the status is [`Status::Open`].
+    /// Commits or aborts the transaction. A commit requires the status [`Status::Open`].
     pub(super) fn end(&mut self, cx: &mut Context<'_>, commit: bool) {
         self.phase = Phase::Ending { commit };
         let in_flight = self.batches.drain(..).filter(|batch| batch.in_flight.is_some());
         self.strays.extend(in_flight);
         self.rewind.clear();
         if !commit && self.txn_protocol == TxnProtocol::Explicit {
-            // Unacknowledged batches may or may not be in the log.
+            // Bump the epoch afterwards: unacknowledged batches may or may not be in the log.
             self.bump |= self.open.since.is_some();
         }
         if self.open.since.is_none() {
-            // No request was sent, so the broker does not know the transaction.
+            // Skip EndTxn: no request was sent, so the broker does not know the transaction.
             self.ended(cx, false);
         }
     }
@@ -338,7 +335,8 @@ impl TxnSession {
             return;
         }
         if self.txn_protocol == TxnProtocol::Explicit {
-            // The broker detects a duplicate request only if both copies arrive within the same transaction.
+            // Pause until the old requests have arrived: with transaction V1, the broker detects a duplicate
+            // only if both copies arrive within the same transaction.
             self.pause_until = cx.now + cx.round_trip_max;
         }
         self.reset();
@@ -359,7 +357,7 @@ impl TxnSession {
         }
     }
 
-    /// Records that the broker may know the transaction from now on.
+    /// Records when the transaction's first request was sent; from then on, the broker may know of it.
     fn mark_started(&mut self, cx: &Context<'_>) {
         self.open.since.get_or_insert(cx.now);
     }
@@ -369,10 +367,11 @@ impl TxnSession {
         let since = self.since.saturating_sub(FENCE_LATE_MAX);
         let timeout = self.timeout_ms as u64 * 1000;
         let late = self.open.since.is_some_and(|since| {
-            // The broker's clock may be a millisecond ahead of the client's, after rounding.
+            // A jump of the wall clock may have made the transaction time out early.
             let jumped = cx.model.transactions.clock_jumped.is_some_and(|at| at >= since);
-            // As in Kafka, a deposed coordinator rejects epochs and partitions that only its successor knows.
+            // As in Kafka, a replaced coordinator rejects epochs and partitions that only the new one knows.
             let is_stale = cx.model.transactions.deposed_coordinator.is_some_and(|at| at >= since);
+            // Allow 2 ms for rounding: the broker's clock may be a millisecond ahead of the client's.
             jumped || is_stale || cx.now + 2_000 >= since + timeout
         });
         late || self.inits > 1

@@ -75,7 +75,7 @@ impl TxnSession {
         }
     }
 
-    /// Whether [`Mutation::CommitInPart`] commits the writes so far as a transaction of their own.
+    /// Whether to commit the writes so far as a separate transaction, for [`Mutation::CommitInPart`].
     fn splits(&self, cx: &Context<'_>) -> bool {
         let written = self.open.since.is_some() && self.batches.is_empty();
         cx.mutation == Mutation::CommitInPart && written && !self.split
@@ -234,7 +234,6 @@ impl TxnSession {
             chosen.retain(|at| cx.model.leader(self.batches[*at].partition_id) == leader);
             self.connections.to(leader);
             if cx.rng.chance(1, 3) {
-                // Sometimes a batch gets a request of its own.
                 chosen = chosen.into_iter().take(1).collect();
             }
             self.send_batches(cx, &chosen);

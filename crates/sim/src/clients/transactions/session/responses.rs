@@ -21,11 +21,9 @@ const LAST_EPOCH: i16 = i16::MAX - 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ErrorAction {
     Done,
-    /// The request is sent again.
     Retry,
     /// The transaction can only be aborted.
     Abort,
-    /// This instance is fenced.
     Fenced,
 }
 
@@ -94,8 +92,8 @@ impl TxnSession {
             ErrorAction::Done => {}
             ErrorAction::Retry => self.pause_until = cx.now + cx.rng.below(40_000),
             ErrorAction::Abort => self.open.failed = true,
-            // The coordinator aborts the rest of the transaction, or already has. A producer that misses this
-            // sends an abort and learns from the response that it is fenced.
+            // Half the time, act like a producer that overlooks the error: it sends an abort and learns from
+            // that response that it is fenced. The coordinator aborts the transaction either way.
             ErrorAction::Fenced if self.phase == Phase::Open && cx.rng.chance(1, 2) => {
                 self.open.failed = true;
             }
@@ -133,7 +131,7 @@ impl TxnSession {
             return;
         }
         if self.txn_protocol == TxnProtocol::Implicit {
-            // A rejected request is no longer in flight, so it cannot fence its own retry.
+            // Stop counting the rejected request: it can no longer fence its own retry.
             self.inits -= 1;
         }
         if action == ErrorAction::Fenced && first {
@@ -165,7 +163,7 @@ impl TxnSession {
                 "AddPartitionsToTxn for {expected} partitions returned {got} results"
             )));
         }
-        // If one partition fails, the others report OPERATION_NOT_ATTEMPTED.
+        // Pick the real error: if one partition fails, the other partitions report OPERATION_NOT_ATTEMPTED.
         let left_out = ErrorCode::OperationNotAttempted.code();
         let failed = codes.into_iter().filter(|code| *code != 0);
         let code = failed.min_by_key(|code| *code == left_out).unwrap_or(0);
@@ -208,7 +206,7 @@ impl TxnSession {
             !commit && self.txn_protocol == TxnProtocol::Explicit && self.open.added.is_empty();
         if nothing && ErrorCode::from_code(response.error_code) == Some(ErrorCode::InvalidTxnState)
         {
-            // The request that would have begun the transaction was lost.
+            // Treat the abort as complete: the request that would have begun the transaction was lost.
             return self.ended(cx, false);
         }
         let action = self.action(cx, "EndTxn", response.error_code);
@@ -227,7 +225,7 @@ impl TxnSession {
             ErrorAction::Retry | ErrorAction::Abort => return self.conclude(cx, action),
         }
         if self.phase == Phase::Open {
-            // `Mutation::CommitInPart` continues the writes in a second transaction.
+            // Only `Mutation::CommitInPart` gets here. The remaining writes go into a second transaction.
             self.open.added.clear();
         } else {
             self.conclude_end(cx, commit);
@@ -334,9 +332,10 @@ impl TxnSession {
                 }
                 ErrorAction::Retry
             }
-            // An earlier batch failed or timed out.
+            // Retry: an earlier batch failed or timed out, which left a gap in the sequence numbers.
             Some(ErrorCode::OutOfOrderSequenceNumber) if !oldest => ErrorAction::Retry,
-            // As in Kafka, a restarted broker may know only the last batch of each producer.
+            // Abort if a restart, a fault or fencing explains the error. As in Kafka, a restarted broker may
+            // know only the last batch of each producer.
             Some(ErrorCode::OutOfOrderSequenceNumber)
                 if self.batches[at].incarnation != cx.model.incarnation
                     || cx.model.disk_fault
