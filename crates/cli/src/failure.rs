@@ -12,7 +12,7 @@ pub(crate) fn print_error(why: impl fmt::Display) {
     let _ = writeln!(io::stderr(), "{}", escape(&why.to_string()));
 }
 
-/// Prints a Kafka tool's error to standard error, escaping it only for a terminal.
+/// Prints a Kafka tool's error to standard error. Escapes control characters only if that is a terminal.
 pub(crate) fn print_tool_error(why: impl fmt::Display) {
     let (mut stderr, why) = (io::stderr(), why.to_string());
     let why = if stderr.is_terminal() { escape_lines(&why) } else { why.as_str().into() };
@@ -34,7 +34,7 @@ pub(crate) fn exit_code(failure: &Failure) -> u8 {
 /// The exit code for a panic.
 const INTERNAL_ERROR: u8 = 70;
 
-/// Makes a print to a closed pipe exit silently with 0, and any other panic exit with 70.
+/// Installs a panic hook that exits silently with 0 if printing hit a closed pipe, and otherwise with 70.
 pub(crate) fn install_panic_hook() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -48,12 +48,12 @@ pub(crate) fn install_panic_hook() {
     }));
 }
 
-/// Restores the default hook: a broker must survive a closed output and a panic in one connection.
+/// Restores the default panic hook: a broker must not exit when its output closes or one connection panics.
 pub(crate) fn remove_panic_hook() {
     drop(std::panic::take_hook());
 }
 
-/// Converts an error from writing to standard output.
+/// Converts an error from writing to standard output into a failure; a broken pipe becomes `OutputClosed`.
 pub(crate) fn output_error(error: &io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Failure::OutputClosed,

@@ -11,7 +11,8 @@ use crate::io::output::Out;
 const SIGINT: u8 = 2;
 const SIGTERM: u8 = 15;
 
-/// Runs `work` until it finishes or a signal arrives. Its borrows end then, so the caller can clean up.
+/// Runs `work` until it ends or SIGINT or SIGTERM arrives. Dropping `work` then ends its borrows, so the
+/// caller can use the borrowed values to clean up.
 pub(crate) async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
     let take = |kind| {
         signal(kind)
@@ -26,7 +27,7 @@ pub(crate) async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> O
     }
 }
 
-/// Runs `work` on a single-threaded runtime. Boxing avoids a copy of the runtime's loop per future type.
+/// Runs `work` on a single-threaded runtime. `work` is boxed so that the runtime's loop is compiled once.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Outcome<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -9,7 +9,8 @@ use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredent
 use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
 
-/// Kafka's range of SCRAM iterations: fewer are too easy to brute-force, and more overload brokers.
+/// The minimum (also the default) and maximum SCRAM iterations, as in Kafka. Fewer are too easy to
+/// brute-force, and more overload brokers.
 pub(crate) const ITERATIONS: i32 = 4096;
 pub(crate) const ITERATIONS_MAX: i32 = 16_384;
 
@@ -123,7 +124,7 @@ mod tests {
         let of_password =
             "SCRAM-SHA-256=[name=user,password=pencil,salt=\"W22ZaJ0SNY7soEsUEjb6gQ==\"]";
         let made = parse_add_scram(of_password).unwrap();
-        // RFC 7677, section 3.
+        // The expected value is from the example in RFC 7677, section 3.
         assert_eq!(
             STANDARD.encode(&made.salted_password),
             "xKSVEDI6tPlSysH6mUQZOeeOp01r6B3fcJbodRPcYV0="

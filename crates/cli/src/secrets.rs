@@ -36,7 +36,7 @@ pub(crate) fn make(dir: &Path, hosts: &[String], servers: &str) -> Outcome<Strin
     Ok(password)
 }
 
-/// Generates a CA certificate, and a server key and certificate for `hosts` and localhost, as PEM.
+/// Returns two PEM texts: a CA certificate, and the key and certificate of a server on `hosts` and localhost.
 fn certificates(hosts: &[String]) -> Result<(String, String), rcgen::Error> {
     let this_year = 1970 + i32::try_from(now_millis() / YEAR_MS).unwrap_or_default();
     let params = |names: Vec<String>, name: &str| {

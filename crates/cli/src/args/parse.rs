@@ -31,7 +31,7 @@ pub(crate) fn parse(words: Vec<OsString>) -> Args {
     Args::try_parse_from(&words).unwrap_or_else(|error| exit_with_usage(error, &words))
 }
 
-/// The broker configuration of a command line, or `None` if it does not start a broker.
+/// The broker configuration that a command line specifies, or `None` if the command is not `ottla start`.
 pub(crate) fn started_with(words: &[OsString]) -> Option<Configuration> {
     match Args::try_parse_from(words).ok()?.command {
         Command::Start(start) => Some(start.options()),
@@ -63,7 +63,7 @@ fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
 /// Prints a usage error with advice, and exits.
 fn exit_with_usage(mut error: clap::Error, words: &[OsString]) -> ! {
     match error.kind() {
-        // A broker set in the environment counts as an argument, so clap would not show the help.
+        // Print the help here: clap does not if `OTTLA_BROKERS` is set, which counts as an argument.
         ErrorKind::MissingSubcommand => {
             let help = words.iter().map(OsString::as_os_str).chain([OsStr::new("-h")]);
             if let Err(help) = Args::try_parse_from(help) {
@@ -89,7 +89,8 @@ fn text(error: &clap::Error, kind: ContextKind) -> Option<String> {
     }
 }
 
-/// Drops clap's suggestion unless it fixes a typo: `--port` would get `--format`, which formats disks.
+/// Removes clap's "similar argument" tip unless it corrects a typo. For `--port`, clap would suggest
+/// `--format`, which formats disks.
 fn drop_distant_suggestion(error: &mut clap::Error) {
     if let Some(given) = text(error, ContextKind::InvalidArg)
         && let Some(near) = text(error, ContextKind::SuggestedArg)
@@ -99,7 +100,7 @@ fn drop_distant_suggestion(error: &mut clap::Error) {
     }
 }
 
-/// Whether the edit distance is at most a third of the length of `meant`.
+/// Whether `given` is a typo of `meant`: the edit distance is 1, or up to a third of `meant`'s length.
 fn is_typo(given: &str, meant: &str) -> bool {
     let (given, meant) = (given.trim_start_matches('-'), meant.trim_start_matches('-'));
     levenshtein(given, meant) <= (meant.chars().count() / 3).max(1)

@@ -17,7 +17,7 @@ apply to those subcommands. See [CLI.md](../CLI.md) for exit codes and the `kafk
 
 fn reference_markdown() -> String {
     let mut root = Args::command();
-    // Propagates global options and gives each subcommand its full name.
+    // `build` copies the global options to the subcommands, and gives each subcommand its full name.
     root.build();
     let mut page = format!("{HEAD}\n{}", subcommand_table(&root));
     for command in visible_subcommands(&root) {
@@ -94,7 +94,7 @@ fn description(arg: &Arg) -> String {
             parts.push(format!("Default: `{}`.", default.to_string_lossy()));
         }
     }
-    // Only the name of the variable: the page must not depend on the environment.
+    // Show the variable's name but not its value: the page must not depend on the environment.
     if let Some(variable) = arg.get_env() {
         parts.push(format!("Environment variable: `{}`.", variable.to_string_lossy()));
     }

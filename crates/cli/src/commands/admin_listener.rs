@@ -12,7 +12,7 @@ use ureq::{Agent, Body};
 use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
-/// Holds the console token that a node without password login prints in its log.
+/// The environment variable for the console token, which a node logs if it has no password login.
 const TOKEN_VARIABLE: &str = "OTTLA_CONSOLE_TOKEN";
 /// The timeout of one HTTP request.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -21,13 +21,13 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct Admin {
     agent: Agent,
     address: String,
-    /// The body of a login request.
+    /// The JSON body to send when logging in: a token, or a user and password.
     credentials: Option<Value>,
     cookie: Option<String>,
 }
 
 impl Admin {
-    /// `settings` is the path given by `--client-config`.
+    /// Creates a client for `address`. `settings` is the `--client-config` file, which may hold a password.
     pub(super) fn new(address: &str, settings: Option<&Path>) -> Outcome<Self> {
         let settings = settings.map(|path| Properties::read(path)?.resolved()).transpose()?;
         let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
@@ -41,8 +41,9 @@ impl Admin {
         Ok(Self { agent: config.into(), address: address.to_owned(), credentials, cookie: None })
     }
 
-    /// Logs in if the `/troubles` response omits its details, and returns whether it did. Sends credentials
-    /// only to loopback addresses, because the listener has no TLS and the user did not request a login.
+    /// Logs in if `troubles`, the node's `/troubles` response, is redacted. Returns whether it logged in.
+    /// Credentials go only to loopback addresses: the listener has no TLS, and the user did not ask to log
+    /// in.
     pub(super) fn log_in_for_details(&mut self, troubles: &Value) -> bool {
         let is_local = |address: &str| {
             address.to_socket_addrs().is_ok_and(|mut all| all.all(|one| one.ip().is_loopback()))
@@ -57,7 +58,7 @@ impl Admin {
         text(self.get(path)?)
     }
 
-    /// Fetches a console API view. Logs in if the node requires it or the session has expired.
+    /// Fetches `api/v1/<view>` as JSON. Logs in if the node requires a login or the session has expired.
     pub(super) fn view(&mut self, view: &str) -> Outcome<Value> {
         let path = format!("api/v1/{view}");
         let response = self.get(&path)?;
@@ -75,7 +76,7 @@ impl Admin {
         read(self.get(&path)?)
     }
 
-    /// Returns false if there are no credentials.
+    /// Logs in and stores the session cookie. Returns false if there are no credentials.
     fn log_in(&mut self) -> Outcome<bool> {
         let Some(credentials) = &self.credentials else { return Ok(false) };
         let response = self.agent.post(self.url("api/v1/session")).send(credentials.to_string());
@@ -107,7 +108,7 @@ impl Admin {
 impl Drop for Admin {
     fn drop(&mut self) {
         if let Some(cookie) = &self.cookie {
-            // If the logout fails, the session expires on its own.
+            // Ignore a failed logout: the session expires anyway.
             let _ =
                 self.agent.delete(self.url("api/v1/session")).header(header::COOKIE, cookie).call();
         }

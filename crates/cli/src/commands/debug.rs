@@ -142,9 +142,9 @@ fn ids(output: &[u8]) -> Vec<i64> {
     array(&info, "brokers").iter().filter_map(|broker| broker.get("broker")?.as_i64()).collect()
 }
 
-/// Fetches [`PAGES`] by file name, logging in if that adds details.
+/// Fetches [`PAGES`], and returns each result with its file name. Logs in first if details are redacted.
 fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>)> {
-    // An unreadable client configuration is reported in the bundle's other files.
+    // Continue without the client configuration if it is unreadable; the bundle's other files show the error.
     let admin = Admin::new(address, servers.settings_path()).or_else(|_| Admin::new(address, None));
     let Ok(mut admin) = admin else { return Vec::new() };
     let troubles = admin.page("troubles").unwrap_or_default();

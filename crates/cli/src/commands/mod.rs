@@ -1,4 +1,4 @@
-//! The native commands, one module each, and their global options. Must not import `kafka_tools`.
+//! The native commands, one module each, and their global options. This module must not import `kafka_tools`.
 
 pub(crate) mod acl;
 mod admin_listener;

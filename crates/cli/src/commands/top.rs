@@ -54,7 +54,7 @@ pub(crate) fn run(args: &TopArgs) -> Outcome {
     let mut out = Out::new(args.output);
     let is_interactive = args.output == Format::Table && std::io::stdout().is_terminal();
     if args.once || !is_interactive {
-        // The node needs two samples to compute rates.
+        // Fetch once and wait, because the node needs two samples to compute rates.
         fetch(&mut console)?;
         std::thread::sleep(interval);
         let (overview, clients) = fetch(&mut console)?;
@@ -71,10 +71,10 @@ pub(crate) fn run(args: &TopArgs) -> Outcome {
     }))?
 }
 
-/// The overview and the busiest clients, as the node sent them.
+/// Fetches the overview and the busiest clients as JSON. The clients are `None` if they cannot be listed.
 fn fetch(console: &mut Admin) -> Outcome<(Value, Option<Vec<Value>>)> {
     let overview = console.view("overview")?;
-    // Listing clients needs Describe on the cluster; the overview does not.
+    // Ignore a failure: unlike the overview, the client list needs the Describe permission on the cluster.
     let clients = console.view(&format!("clients?limit={CLIENTS_MAX}")).ok();
     let clients = clients.and_then(|page| from_value::<Page<Value>>(page).ok());
     Ok((overview, clients.map(|page| page.rows)))
@@ -87,7 +87,7 @@ fn show(out: &mut Out, mut overview: Value, clients: Option<Vec<Value>>) -> Outc
         let overview = from_value(overview).map_err(invalid)?;
         return out.text(&text(&overview, &clients.unwrap_or_default()));
     }
-    // JSON and YAML have exactly the fields that the node sent, whatever its release.
+    // Print the node's own JSON, so that JSON and YAML keep all its fields, whichever release it runs.
     if let Some(fields) = overview.as_object_mut() {
         fields.insert("clients".to_owned(), clients.into());
     }
@@ -125,7 +125,7 @@ fn text(overview: &Overview, clients: &[Client]) -> String {
     });
     let groups = (overview.lagging_groups.iter())
         .map(|group| json!({"group": group.id, "state": group.state, "behind": group.lag}));
-    // The node counts bytes from the broker's side; the table shows them from the client's.
+    // Swap sent and received: the node counts from the broker's side, and the table shows the client's.
     let clients = clients.iter().map(|Client { connection, error, .. }| {
         json!({
             "client": connection.client_id, "address": connection.address,
@@ -155,7 +155,6 @@ fn rate(bytes: Option<f64>) -> String {
     format!("{}/s", bytes.map_or_else(|| "-".to_owned(), size))
 }
 
-/// Formats a number of bytes with a binary unit.
 fn size(mut number: f64) -> String {
     for unit in ["B", "KiB", "MiB", "GiB"] {
         if number < 1024.0 {

@@ -76,7 +76,7 @@ struct AddArgs {
 }
 
 pub(crate) fn run(args: &UserArgs) -> Outcome {
-    // Read the password before connecting, because the user may take any time to type it.
+    // Read the password before connecting, because the user may take a long time to type it.
     let password = match &args.command {
         Command::Add(add) => Some(password(add)?),
         _ => None,

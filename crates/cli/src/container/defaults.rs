@@ -1,4 +1,4 @@
-//! Fills in the settings that a node needs to start, so that overriding one keeps the defaults of the others.
+//! Fills in defaults for the settings that a node needs to start. Each setting gets its default separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ const CONTROLLER_PORT: u16 = 9093;
 const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL,\
     PLAINTEXT_HOST:PLAINTEXT";
 
-/// Address and directory settings, for which an empty value means unset.
+/// Address and directory settings. For these, an empty value is treated as unset.
 pub(super) const NEVER_EMPTY: [&str; 10] = [
     "advertised.listeners",
     "controller.listener.names",
@@ -98,7 +98,7 @@ struct Draft {
     notes: Vec<String>,
 }
 
-/// The legacy host and port settings that preceded `listeners`.
+/// The values of the legacy host and port settings, which Kafka replaced with `listeners`.
 #[derive(Default)]
 struct OldAddress {
     host: String,
@@ -148,7 +148,7 @@ impl Draft {
         list(&self.settings, key)
     }
 
-    /// Drops empty values, because Compose passes unset variables as empty strings.
+    /// Drops empty values unless the setting accepts one: Docker Compose passes unset variables as empty.
     fn drop_empty(&mut self) {
         let takes_empty = |key: &str| {
             !NEVER_EMPTY.contains(&key)
@@ -157,7 +157,7 @@ impl Draft {
         self.settings.retain(|key, value| !value.trim().is_empty() || takes_empty(key));
     }
 
-    /// Sets `node.id` and `broker.id` to the configured ID, else the stored ID, the only voter's ID, or 1.
+    /// Chooses the node ID: the configured one, else the one in `meta.properties`, the only voter's, or 1.
     fn identity(&mut self, host_info: &HostInfo<'_>) {
         for key in ["node.id", "broker.id"] {
             if let Some(id) = self.settings.get_mut(key)
@@ -195,8 +195,8 @@ impl Draft {
         OldAddress { host: host.unwrap_or_default(), port, advertised }
     }
 
-    /// Defaults `listeners` to one per advertised listener, or else one for clients. Adds a controller
-    /// listener that is local to the container, because anyone who can reach it controls the cluster.
+    /// Defaults `listeners` to one per advertised listener, or else to one PLAINTEXT listener. A missing
+    /// controller listener is added on localhost, because anyone who can reach it controls the cluster.
     fn listeners(&mut self, old: &OldAddress) {
         let mut listeners = self.list("listeners");
         if listeners.is_empty() {
@@ -221,7 +221,8 @@ impl Draft {
         self.set("listeners", listeners.join(","));
     }
 
-    /// The only voter's port if no listener uses it, otherwise the next free port.
+    /// Picks the controller listener's port: the first voter's port, or if there is none or a listener uses
+    /// it, the first unused port from 9093.
     fn controller_port(&self, listeners: &[String]) -> u16 {
         let is_free = |port: &u16| {
             let port = port.to_string();
@@ -233,8 +234,8 @@ impl Draft {
         voter.filter(is_free).or(free).unwrap_or(CONTROLLER_PORT)
     }
 
-    /// Completes `advertised.listeners`. A wildcard listener gets an empty host by default, which advertises
-    /// to each client the address that it connected to.
+    /// Completes `advertised.listeners`. A listener on a wildcard address is advertised with an empty host by
+    /// default, so that the broker gives each client the address that the client connected to.
     fn advertised(&mut self, old: &OldAddress) {
         let advertised = self.list("advertised.listeners");
         if !advertised.is_empty() {
@@ -253,7 +254,7 @@ impl Draft {
         for text in self.list("listeners").iter().filter(|text| !is_of(&controllers, text)) {
             let Endpoint { name, host, port } = Endpoint::parse(text);
             let host = if Endpoint::parse(text).is_wildcard() { "" } else { host };
-            // The legacy settings describe only one listener.
+            // Apply the legacy advertised host and port to the first listener only.
             let (host, port) = match old.take() {
                 Some((host, old_port)) => (host.as_str(), old_port.as_deref().unwrap_or(port)),
                 None => (host, port),
@@ -263,8 +264,8 @@ impl Draft {
         self.set("advertised.listeners", advertised.join(","));
     }
 
-    /// Maps an unmapped controller listener to PLAINTEXT. If another listener uses TLS or SASL, this happens
-    /// only when the controller listener is local; otherwise the user must choose.
+    /// Maps a controller listener that has no security protocol to PLAINTEXT. If another listener uses TLS or
+    /// SASL, only a controller listener on localhost is mapped; for any other, the user must choose.
     fn protocols(&mut self) {
         self.or("listener.security.protocol.map", PROTOCOLS);
         let mut map = self.list("listener.security.protocol.map");
@@ -315,7 +316,7 @@ impl Draft {
             return matches!(&voters[..], [voter] if voter.split_once('@').is_some_and(|(it, _)| it == id));
         }
         if !servers.is_empty() {
-            // Different ports on this host mean different nodes.
+            // The node is alone if all servers are local and share one port: another port is another node.
             let ports: BTreeSet<_> =
                 servers.iter().map(|server| server.rsplit(':').next()).collect();
             return ports.len() == 1 && servers.iter().all(is_local);
@@ -330,7 +331,7 @@ impl Draft {
         own.is_some()
     }
 
-    /// Limits internal topics to one replica; otherwise offset commits and transactions fail on one node.
+    /// Limits internal topics to one replica, or a single node would fail offset commits and transactions.
     fn replicas(&mut self) {
         for key in INTERNAL_REPLICAS {
             let set = self.get(key).to_owned();
@@ -343,7 +344,8 @@ impl Draft {
         }
     }
 
-    /// Restores listener names in `listener.name.*` keys, since variables blur dots, hyphens and underscores.
+    /// Corrects the listener name in `listener.name.*` keys to its spelling in `listeners`. Converting a
+    /// variable name to a key can turn the name's hyphens and underscores into dots.
     fn names_of_listeners(&mut self) {
         const PREFIX: &str = "listener.name.";
         let listeners = self.list("listeners");
@@ -480,7 +482,7 @@ mod tests {
     #[test]
     fn what_the_modules_of_testcontainers_set_starts() {
         let with = |pairs: &[(&'static str, &'static str)]| [&STD[..], pairs].concat();
-        // Java's deprecated ZooKeeper-based class, which occupies the controller's usual port.
+        // The deprecated ZooKeeper-based Java module, which puts a broker listener on the controller's port.
         starts(
             &with(&[
                 ("broker.id", "1"),

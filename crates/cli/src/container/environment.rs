@@ -1,5 +1,5 @@
-//! Classifies the environment variables of Kafka's images: broker settings, options of the image itself, and
-//! variables that have no effect in Ottla, each of which is reported.
+//! Sorts the environment variables of Kafka's images into broker settings, options of the image itself, and
+//! variables that have no effect in Ottla. The user is told about the variables without effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use super::security::{Variables, is_any, is_variable};
 /// The configuration read from environment variables.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Environment {
-    /// By setting name, the value and the variable that set it.
+    /// For each setting: (its value, the name of the environment variable that set it).
     pub(super) settings: BTreeMap<String, (String, String)>,
     pub(super) cluster_id: Option<String>,
     /// The entries of `KAFKA_CREATE_TOPICS`.
@@ -65,7 +65,7 @@ const OF_IMAGES: [&str; 13] = [
 const PROPERTIES: [&str; 3] =
     ["java.security.auth.login.config=", "java.security.krb5.", "javax.net.ssl.trustStore"];
 
-/// Variables that set a new cluster's ID. The image itself sets the last one.
+/// The variables that set a new cluster's ID. Ottla's image has a default for `CLUSTER_ID`.
 const CLUSTER_IDS: [&str; 3] = ["KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID", "CLUSTER_ID"];
 
 impl Environment {
@@ -82,7 +82,7 @@ impl Environment {
                 "KAFKA_CREATE_TOPICS" => topics = value,
                 "KAFKA_CREATE_TOPICS_SEPARATOR" if !value.is_empty() => separator = value,
                 "KAFKA_LOG4J_ROOT_LOGLEVEL" => read.set("ottla.log.level", &level(value), name),
-                // The server reads these properties from the environment itself.
+                // Skip the variable: the server reads these Java properties directly from the environment.
                 "KAFKA_OPTS" if PROPERTIES.iter().any(|name| value.contains(name)) => {}
                 _ if is_any(&super::quorum::VARIABLES, name) => {
                     read.quorum.0.insert(name.clone(), value.clone());
@@ -122,7 +122,7 @@ impl Environment {
     }
 }
 
-/// Accepted keys that are not declared settings: the predecessors of `listeners`, and authorizer settings.
+/// Accepted keys that the table of broker settings lacks: legacy addresses and authorizer settings.
 const OLD: [&str; 8] = [
     "advertised.host",
     "advertised.host.name",

@@ -24,7 +24,7 @@ pub(super) fn mounted_properties() -> Option<(&'static str, Vec<u8>)> {
     MOUNTED.into_iter().find_map(|path| Some((path, std::fs::read(path).ok()?)))
 }
 
-/// The default data directory: the one with data, else the one on a mounted volume, else the first.
+/// Picks the default from `DATA_DIRS`: a formatted directory, else one on a mounted volume, else the first.
 pub(super) fn data_dir() -> &'static str {
     choose(|dir| Path::new(dir).join("meta.properties").exists(), is_mounted)
 }
@@ -52,8 +52,8 @@ pub(super) fn is_local(host: &str) -> bool {
     UdpSocket::bind((host, 0)).is_ok()
 }
 
-/// The source address of clients that connect through a published port. `None` in Kubernetes, where a Service
-/// gives clients a stable address.
+/// The container's default gateway, which is the source address of clients that use a published port. `None`
+/// in Kubernetes, where a Service gives clients a stable address.
 pub(super) fn gateway() -> Option<IpAddr> {
     if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
         return None;

@@ -1,8 +1,8 @@
 //! `ottla container`: runs a node in a container, configured by the environment variables of Kafka's images.
 //!
-//! `run` does everything in one process. The start scripts of Kafka's images use two steps, between which
-//! third-party scripts insert their own: `configure` writes [`PROPERTIES`], and `launch` starts from that
-//! file.
+//! `run` configures and starts the node in one process. The start scripts of Kafka's images use two steps, so
+//! that third-party scripts can run in between: `configure` writes [`PROPERTIES`], and `launch` starts the
+//! node from that file.
 
 mod defaults;
 mod environment;
@@ -108,8 +108,8 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
         return Ok(());
     }
     std::fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))?;
-    // This marker is created first. Files next to it are from an interrupted run and may be replaced; without
-    // it, they belong to the user.
+    // `password.new` is created first, as a marker. If it exists, the PEM files come from an interrupted run
+    // and may be replaced. Otherwise they belong to the user.
     let unfinished = dir.join("password.new");
     let known = ["ca.pem", "server.pem"].map(|name| dir.join(name));
     let known = known.into_iter().find(|path| path.exists() && !unfinished.exists());
@@ -165,8 +165,8 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     Ok(properties::render(settings.iter().map(|(key, value)| (key.as_str(), value.as_str()))))
 }
 
-/// Resolves placeholders only in the settings that defaults depend on. The others are resolved when the node
-/// starts, so that no secret is written to the properties file.
+/// Resolves config provider placeholders, but only in the settings that defaults depend on. All other
+/// placeholders are resolved when the node starts, so that no secret is written to the properties file.
 fn resolve_addresses(settings: &mut Settings) -> Outcome {
     for key in NEVER_EMPTY.into_iter().chain(["node.id", "broker.id"]) {
         let expanded = providers::expand(settings, key, &LocalHost).map_err(crate::failed)?;
@@ -233,7 +233,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     result.map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
 }
 
-/// Adds to a message the variables that set the settings it mentions.
+/// Extends an error message with the environment variables that set the settings it mentions.
 fn with_variables(message: &str, environment: &Environment) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let words: Vec<_> = message.split(|c| !is_part(c)).map(|word| word.trim_matches('.')).collect();

@@ -18,7 +18,7 @@ pub(crate) fn print_ready_lines(node: &Node) {
     }
 }
 
-/// The readiness messages and their classes. The last is added only if ZooKeeper is configured.
+/// Returns each readiness message with its Java class. The last is added only if ZooKeeper is configured.
 fn lines(id: i32, with_zookeeper: bool) -> Vec<(String, &'static str)> {
     let unfenced = "The broker has been unfenced. Transitioning from RECOVERY to RUNNING.";
     let mut lines = vec![

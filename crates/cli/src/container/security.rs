@@ -34,7 +34,8 @@ const SASL: [&str; 7] = [
     "KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS",
 ];
 
-/// Variables that name a key store file, and their settings. [`CREDENTIALS`] is the same for password files.
+/// Each variable that names a key store or trust store file, with the setting that it maps to.
+/// [`CREDENTIALS`] lists the variables that name password files in the same way.
 const NAMES: [(&str, &str); 2] = [
     ("KAFKA_SSL_KEYSTORE_FILENAME", "ssl.keystore.location"),
     ("KAFKA_SSL_TRUSTSTORE_FILENAME", "ssl.truststore.location"),
@@ -50,9 +51,9 @@ const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 
 /// The directories where Kafka's images look for keys.
 pub(super) struct Folders {
-    /// The directory of Apache's and Confluent's images.
+    /// The secrets directory in Apache's and Confluent's images.
     pub(super) secrets: PathBuf,
-    /// The directories of Bitnami's image; the user mounts one of them.
+    /// The certificate directories in Bitnami's image; the user mounts one of them.
     pub(super) certificates: [PathBuf; 2],
 }
 
@@ -173,8 +174,8 @@ fn named_keys(settings: &mut Settings, variables: &Variables, folders: &Folders)
     Ok(())
 }
 
-/// Uses keys from Bitnami's certificate directory unless the settings name others. As in that image, client
-/// certificates are then required by default.
+/// Uses the keys in Bitnami's certificate directory, unless the settings already specify a key store. With
+/// those keys, client certificates are required by default, as in Bitnami's image.
 fn mounted_keys(settings: &mut Settings, variables: &Variables, folders: &Folders) -> Outcome {
     let own = ["ssl.keystore.location", "ssl.keystore.key"];
     let is_pem = variables.get("KAFKA_TLS_TYPE")?.is_some_and(|kind| kind == "PEM");
@@ -240,7 +241,7 @@ fn modules<'a>(settings: &mut Settings, users: &Users, listeners: impl Iterator<
     }
 }
 
-/// The SASL mechanism between nodes: the configured one, else the first enabled one.
+/// Returns `sasl.mechanism.<between>.protocol`, and sets it to the first enabled mechanism if it is unset.
 fn mechanism(settings: &mut Settings, between: &str, enabled: &[String]) -> String {
     let key = format!("sasl.mechanism.{between}.protocol");
     settings.entry(key).or_insert_with(|| enabled.first().cloned().unwrap_or_default()).clone()

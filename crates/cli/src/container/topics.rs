@@ -52,7 +52,7 @@ fn number<T: FromStr>(part: Option<&str>) -> Result<Option<T>, String> {
     part.map(str::parse).transpose().map_err(|_| EXPECTED.to_owned())
 }
 
-/// Connects to the node's local address, because the advertised one may belong to the container's host.
+/// Creates a topic through the node's local address: the advertised one may belong to the container's host.
 async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
     let config = node.broker().config();
     let is_open = |name: &str| {
@@ -87,7 +87,7 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
         let Some(made) = response.topics.first() else { return Ok(()) };
         match ErrorCode::from_code(made.error_code) {
             Some(ErrorCode::TopicAlreadyExists) => return Ok(()),
-            // The other brokers may still be starting.
+            // Retry, because the other brokers may still be starting.
             Some(ErrorCode::InvalidReplicationFactor) if Instant::now() < deadline => {
                 tokio::time::sleep(PAUSE).await;
             }

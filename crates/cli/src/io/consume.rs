@@ -43,7 +43,7 @@ pub(crate) enum Stop {
 #[derive(Debug, Clone)]
 pub(crate) struct ReadOptions {
     pub(crate) topics: Vec<String>,
-    /// Empty means all partitions.
+    /// The partitions to read; empty means all.
     pub(crate) partitions: Vec<i32>,
     pub(crate) start: Start,
     pub(crate) stop: Stop,
@@ -61,7 +61,7 @@ pub(crate) async fn read_topics(
         let mut reader = GroupReader { group, reading, member: None, fetcher: None, ends: None };
         let done = until_signal(reader.read(cluster, sink)).await;
         if matches!(done, Err(Failure::Signal(_))) {
-            // The interruption may have left a partly read response on a connection.
+            // Drop the connections: an interrupted request may have left a partly read response on one.
             cluster.disconnect();
         }
         return done.and(reader.end(cluster).await);
@@ -239,8 +239,8 @@ impl GroupReader<'_> {
 
     /// Commits, rejoins the group, and continues with the new assignment.
     async fn rejoin(&mut self, cluster: &mut Cluster, sink: &mut impl Sink) -> Outcome {
-        // The commit fails if the group has evicted this member. Other members then reread the uncommitted
-        // records, as with any consumer.
+        // Only report a failed commit: it fails if the group has evicted this member. Other members then
+        // reread the uncommitted records, as with any consumer.
         if let Err(failure) = self.commit(cluster).await {
             crate::failure::print_error(format_args!("ottla: {failure}"));
         }

@@ -10,7 +10,7 @@ use crate::failure::{Failure, Outcome, file_error};
 
 /// The size limit of a text input file.
 const FILE_BYTES_MAX: u64 = 256 << 20;
-/// Longer lines are split. No broker accepts a record of this size.
+/// The maximum line length; longer lines are split. No broker accepts a record of this size.
 const LINE_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,5 @@
-//! Reads group offsets from a file: CSV as `kafka-consumer-groups` exports and spreadsheets save it, or the
-//! JSON that `-o json` prints.
+//! Reads group offsets from a file. The file is CSV, exported by `kafka-consumer-groups` or saved by a
+//! spreadsheet, or the JSON that `-o json` prints.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,7 +31,7 @@ struct Columns {
     topic: usize,
     partition: usize,
     offset: usize,
-    /// The maximum number of columns, including unused ones in the header.
+    /// The maximum number of fields in a row. It includes header columns that are ignored.
     width: usize,
 }
 
@@ -54,7 +54,7 @@ impl OffsetsFile {
         !self.groups.contains_key(&None)
     }
 
-    /// The last entry for a partition wins, because exports may be concatenated.
+    /// Adds an offset, replacing an earlier one for the partition: a file may hold several exports.
     fn add(&mut self, group: Option<&str>, partition: TopicPartition, offset: i64) {
         let group = group.map(str::to_owned);
         self.groups.entry(group).or_default().insert(partition, offset);
@@ -66,7 +66,7 @@ fn from_csv(text: &str) -> Result<OffsetsFile, String> {
     // Excel declares the separator in a leading `sep=` line.
     let declared = first.trim().trim_matches('"').strip_prefix("sep=").map(str::as_bytes);
     if let Some(declared) = declared {
-        // Trimming removed the tab from `sep=<tab>`.
+        // An empty separator means a tab, which `trim` removed from `sep=<tab>`.
         return separated(rest, declared.first().copied().unwrap_or(b'\t'), 1);
     }
     let mut nearest = None;
@@ -179,7 +179,7 @@ impl Columns {
     }
 }
 
-/// Parses digits only, to reject long numbers that a spreadsheet has rounded to `1,2E+15`.
+/// Parses a field of digits only. This rejects a number that a spreadsheet rounded, such as `1,2E+15`.
 fn number<T: std::str::FromStr>(name: &str, field: &str) -> Result<T, String> {
     let digits = field.bytes().all(|byte| byte.is_ascii_digit());
     let number = if digits { field.parse().ok() } else { None };

@@ -1,7 +1,7 @@
 //! Command output as a table, JSON or YAML.
 //!
-//! Clients choose the names of groups, members and users. All text is therefore escaped with
-//! [`crate::client::text`], so that none reaches the terminal as a control sequence. [`cell`] also keeps a
+//! Clients choose the names of groups, members and users, so a name may contain terminal control sequences.
+//! All text is therefore escaped with [`crate::client::text`]. [`cell`] also escapes line breaks, to keep a
 //! name on one line.
 
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
@@ -60,7 +60,7 @@ impl Out {
         }
     }
 
-    /// Prints `text` in the table format, and `value` in JSON or YAML.
+    /// Prints `text()` if the output format is table, and `value` if it is JSON or YAML.
     pub(crate) fn report(&mut self, value: &Value, text: impl FnOnce() -> String) -> Outcome {
         match self.format {
             Format::Table => self.text(&text()),
@@ -77,12 +77,12 @@ impl Out {
         if text.ends_with('\n') { self.end_line() } else { self.line("") }
     }
 
-    /// Prints each value with `text` in the table format, and all as one array in JSON or YAML.
+    /// Prints one `text(value)` per value if the output format is table, or else one JSON or YAML array.
     pub(crate) fn report_each(&mut self, values: &[Value], text: fn(&Value) -> String) -> Outcome {
         self.report(&values.into(), || values.iter().map(text).collect::<Vec<_>>().join("\n"))
     }
 
-    /// Prints a line only in the table format.
+    /// Prints a line if the output format is table; prints nothing for JSON and YAML.
     pub(crate) fn note(&mut self, text: &str) -> Outcome {
         if self.format == Format::Table { self.line(text) } else { Ok(()) }
     }

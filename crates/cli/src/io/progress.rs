@@ -53,7 +53,7 @@ impl Progress {
             .map_or_else(Self::none, Self::of_bytes)
     }
 
-    /// Sets the total progress.
+    /// Sets the amount of work done so far.
     pub(crate) fn set(&mut self, done: u64) {
         self.0.set_position(done);
     }

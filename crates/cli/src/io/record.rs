@@ -18,7 +18,7 @@ const BASE64: &str = "base64";
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     pub(crate) partition: Option<i32>,
-    /// The record's offset is ignored.
+    /// The parsed record. Its offset is ignored.
     pub(crate) record: Record<'static>,
     /// Whether the line has a timestamp.
     pub(crate) timed: bool,

@@ -225,7 +225,6 @@ fn question(resource: &Resource, entries: &BTreeSet<Entry>) -> String {
     )
 }
 
-/// Prompts the user for confirmation.
 fn confirm(question: &str) -> Outcome<bool> {
     println!("{question}");
     let _ = std::io::stdout().flush();
@@ -237,7 +236,7 @@ fn confirm(question: &str) -> Outcome<bool> {
     }
 }
 
-/// The ACLs that the options describe. Without a principal, each resource has no entries.
+/// The ACLs that the options describe, by resource. Without a principal option, the entry sets are empty.
 fn rules(options: &Options, pattern: i8) -> Outcome<Acls> {
     use Operation::{Create, Describe, IdempotentWrite, Read, Write};
     let resources = resources(options, pattern);
@@ -405,7 +404,6 @@ fn show_resource((kind, name, pattern): &Resource) -> String {
     format!("ResourcePattern(resourceType={kind}, name={name}, patternType={pattern})")
 }
 
-/// Formats one indented line per entry.
 fn show_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
     join_with(entries.into_iter().map(|entry| format!("\t{}", show_entry(entry))), "\n")
 }

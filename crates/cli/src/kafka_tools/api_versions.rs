@@ -35,7 +35,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }))
 }
 
-/// One line per API that this client knows, plus the broker's APIs that it does not know.
+/// Formats one line for each API that this client knows, and one for each unknown API that the broker lists.
 fn lines(connection: &Connection) -> Vec<String> {
     let known = ApiKey::all().filter(|key| key.on_broker() && !key.versions().is_empty());
     let known = known.map(|key| {

@@ -28,7 +28,7 @@ impl Options {
         Ok(self.client.get_or_init(|| all))
     }
 
-    /// The properties in the file that the option `file` names, overridden by the options `pairs`.
+    /// Reads the properties file named by option `file`, then applies the `name=value` options in `pairs`.
     pub(super) fn properties(&self, file: &str, pairs: &[&str]) -> Outcome<Properties> {
         let file = self.value(file).map(|path| Properties::read(Path::new(path)));
         let mut all = file.transpose()?.unwrap_or_default();

@@ -83,7 +83,7 @@ async fn change(options: &Options, name: String, cluster: &mut Cluster, out: &mu
 
 async fn delete(name: String, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let resource = ConfigResource { kind: ConfigType::ClientMetrics, name };
-    // A subscription exists as long as it has explicit settings.
+    // Delete the subscription by deleting all its settings: it exists as long as any is set.
     let described = cluster.describe_config(&resource, false).await?;
     let set = described.into_iter().filter(|entry| entry.is_set(ConfigType::ClientMetrics));
     let changes: Vec<_> = set.map(|entry| AlterConfigOp::Delete(entry.name)).collect();

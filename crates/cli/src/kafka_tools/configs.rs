@@ -242,7 +242,7 @@ async fn show(entity: &Entity, all: bool, cluster: &mut Cluster, out: &mut Out) 
     Ok(())
 }
 
-/// The existing entity names. For brokers, includes the empty name of the cluster default.
+/// Lists the existing entities of a type. For brokers, the list includes "", the cluster-wide default.
 async fn known(cluster: &mut Cluster, kind: ConfigType) -> Outcome<Vec<String>> {
     let mut found = cluster.list_config_resources(kind).await?;
     match kind {

@@ -63,7 +63,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     exit(run(&options))
 }
 
-/// Validates option values. Numeric options only tune Java's client, but must still parse.
+/// Returns the error for an invalid option value. Options that only tune Java's client must be valid too.
 fn wrong_value(options: &Options) -> Option<String> {
     let properties = ["command-property", "producer-property", "property", "reader-property"];
     let numbers = [
@@ -91,7 +91,7 @@ fn run(options: &Options) -> Outcome {
         cluster.topic_or_create(topic).await?;
         let mut producer = Producer::new(cluster, producer_config).await?;
         let done = lines(&reader, topic, cluster, &mut producer).await;
-        // Records before an invalid line are still sent.
+        // Flush even after an invalid line, so that the records before it are sent.
         producer.flush(cluster).await.and(done)
     })
 }
@@ -176,7 +176,7 @@ impl Reader {
         })
     }
 
-    /// Takes the bytes before the next separator; `None` if it is missing and errors are ignored.
+    /// Splits off the bytes of `rest` before `separator`; `None` if there is none and `ignore.error` is set.
     fn part<'a>(
         &self,
         rest: &mut &'a [u8],
@@ -237,7 +237,8 @@ fn parse_error(text: &str) -> Failure {
     Failure::Failed(format!("org.apache.kafka.common.KafkaException: {text}"))
 }
 
-/// Finds two settings whose equal values would be ambiguous. The key and headers may share a separator.
+/// Returns the names of two settings with the same value, which would make a line ambiguous. The last
+/// separator, the key's, may equal a header separator but not the null marker.
 fn equal<'a>(
     separators: &'a [(&'a str, String); 4],
     null_marker: Option<&'a String>,
@@ -254,7 +255,7 @@ fn equal<'a>(
     same.next().map(|((one, _), (other, _))| (one, other))
 }
 
-/// Converts a literal `\t` to a tab. Neither the shell nor Kafka's tool does, but users expect it.
+/// Converts the two characters `\t` to a tab. Users expect this, although the shell and Kafka's tool do not.
 fn unescape(text: String) -> String {
     if text == "\\t" { "\t".to_owned() } else { text }
 }
@@ -272,7 +273,6 @@ async fn lines(
     loop {
         if prompt {
             print!(">");
-            // Failing to show the prompt is not fatal.
             let _ = std::io::stdout().flush();
         }
         let Some(line) = input.next()? else { return Ok(()) };

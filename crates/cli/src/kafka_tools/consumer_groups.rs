@@ -87,7 +87,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     }
 }
 
-/// Validates option values as Kafka's tool does.
+/// Returns the error that Kafka's tool gives for a repeated option or an invalid number.
 fn wrong_value(options: &Options) -> Option<String> {
     let numbers = ["timeout", "to-offset", "shift-by"];
     let number = numbers.iter().find_map(|name| options.parse_number::<i64>(name).err());
@@ -137,7 +137,7 @@ fn missing(options: &Options, action: &str) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Rejects options that do not apply to the action.
+/// Returns an error message if an option does not apply to the action.
 fn unavailable(options: &Options, action: &str) -> Option<String> {
     let only: [(&str, &[&str]); 5] = [
         ("members", &["describe"]),
@@ -164,7 +164,7 @@ const RESET_OPTIONS: [&str; 8] = [
     "from-file",
 ];
 
-/// Checks that a reset has one target and one scope.
+/// Returns an error message unless the options give one reset target and select the topics to reset.
 fn reset_conflict(options: &Options) -> Option<String> {
     if !RESET_OPTIONS.iter().any(|name| options.has(name)) {
         let all = RESET_OPTIONS.map(|name| format!("[{name}]")).join(", ");
@@ -199,7 +199,7 @@ async fn list(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcom
         list.iter().all(String::is_empty) || list.contains(&word.to_ascii_lowercase())
     };
     let all = cluster.list_groups().await?;
-    // Share groups and streams groups have their own tools.
+    // List only consumer groups: share groups and streams groups have their own tools.
     let found: Vec<_> = all
         .iter()
         .filter(|group| matches!(&*group.protocol_type, "consumer" | ""))

@@ -110,7 +110,7 @@ struct Count {
 
 /// Counts consumed records and reports the throughput.
 struct Meter<'a> {
-    /// `None` until the client is connected.
+    /// The output; `None` until the client is connected.
     out: Option<&'a mut Out>,
     wanted: u64,
     /// The reporting interval. If `None`, one line is printed at the end.
@@ -143,7 +143,7 @@ impl Meter<'_> {
         }
     }
 
-    /// Formats the throughput columns. `joining` is excluded from the fetch time.
+    /// Formats the throughput columns. The fetch time excludes `joining`, the time to join the group.
     fn rates(&self, window: Count, joining: Duration) -> String {
         let mebibytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
         let elapsed = window.since.elapsed();

@@ -252,7 +252,7 @@ fn print_record(
             keys.collect::<Vec<_>>().join(",")
         ));
     }
-    // Without metadata, a record with no contents prints as an empty line.
+    // If neither metadata nor contents are printed for the record, its line is empty.
     if header.is_control() && config.metadata {
         line.push_str(&decode::control(record));
     } else if !header.is_control() && config.contents {

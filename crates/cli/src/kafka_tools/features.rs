@@ -169,7 +169,7 @@ fn update(options: &Options, change: Change) -> Outcome {
     })
 }
 
-/// Formats the result of one feature update in Kafka's wording.
+/// Formats one feature update in Kafka's wording. `why` is its error, if any, and `dry` means `--dry-run`.
 fn outcome(name: &str, level: i16, change: Change, dry: bool, why: Option<&str>) -> String {
     let (verb, done, to) = match change {
         Change::Upgrade => ("upgrade", "upgraded", format!(" to {level}")),

@@ -143,7 +143,7 @@ impl Rule {
     }
 }
 
-/// An empty pattern matches every topic.
+/// Compiles a topic pattern. An empty pattern matches every topic.
 fn pattern(text: &str) -> Outcome<Pattern> {
     Pattern::topics(if text.is_empty() { ".*" } else { text })
 }

@@ -64,7 +64,7 @@ fn list(options: &Options) -> Outcome {
     })
 }
 
-/// The group type. Older brokers report none, because they have only classic groups.
+/// The group type in lower case. Older brokers report no type, which means "classic", their only one.
 fn type_of(group: &ListedGroup) -> String {
     match group.group_type.to_lowercase() {
         kind if kind.is_empty() => "classic".to_owned(),

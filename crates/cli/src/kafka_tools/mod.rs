@@ -1,5 +1,5 @@
-//! Replacements for Kafka's command-line tools, with their usual arguments, their exit codes, and the output
-//! that scripts parse. Must not import `commands`.
+//! Replacements for Kafka's command-line tools, with the same arguments, exit codes and script-readable
+//! output. This module must not import `commands`.
 //!
 //! A tool is selected by the program's name (a link called `kafka-topics` or `kafka-topics.sh`) or by the
 //! first argument: `ottla kafka-topics ...`. Options that only tune a JVM client are accepted and ignored.
@@ -84,8 +84,8 @@ pub(crate) const TOOLS: &[Tool] = &[
     ("kafka-transactions", &transactions::SPEC, transactions::main),
 ];
 
-/// Runs the Kafka tool that the arguments name, if any, and returns its exit code. Also handles unknown
-/// `kafka-*` names, for which clap would give a confusing error.
+/// Runs the Kafka tool that the arguments name and returns its exit code, or `None` if they name no tool. An
+/// unknown `kafka-*` name is reported here, because clap's error for it would be confusing.
 pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     let (name, rest) = called(arguments)?;
     let Some((_, _, run)) = TOOLS.iter().find(|(tool, ..)| *tool == name) else {
@@ -95,7 +95,7 @@ pub(crate) fn run(arguments: &[String]) -> Option<u8> {
     Some(run(rest).err().unwrap_or(0))
 }
 
-/// The tool's name, from the program name or the first argument, and the tool's arguments.
+/// Returns the tool's name and its arguments. The name is the program name or the first argument.
 fn called(arguments: &[String]) -> Option<(&str, &[String])> {
     let (program, rest) = arguments.split_first()?;
     let program = tool_name(program);
@@ -150,7 +150,7 @@ fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Targ
     Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with_access(access))
 }
 
-/// Parses the arguments; usage errors, `--help` and `--version` end here, with an exit code.
+/// Parses the arguments. Prints a usage error, the help or the version itself, and returns `Err(exit code)`.
 fn parse(spec: &options::Spec, arguments: &[String]) -> Exit<Options> {
     let options = Options::parse(spec, arguments).or_else(|error| usage(spec, &error))?;
     if options.has("help") {
@@ -181,13 +181,13 @@ fn invalid(text: impl Into<String>) -> Failure {
     Failure::Usage(text.into())
 }
 
-/// Prints a usage error and the help, and exits with 1 as Kafka's tools do.
+/// Prints a usage error and the help, and returns exit code 1 as Kafka's tools do.
 fn usage<T>(spec: &options::Spec, error: &str) -> Exit<T> {
     print_tool_error(format_args!("{error}\n{}", spec.help()));
     Err(1)
 }
 
-/// Ends with [`usage`] if there is an error.
+/// If `error` is set, prints it with [`usage`] and returns exit code 1.
 fn validate(spec: &options::Spec, error: Option<String>) -> Exit {
     error.map_or(Ok(()), |error| usage(spec, &error))
 }

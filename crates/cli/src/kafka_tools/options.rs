@@ -24,7 +24,7 @@ pub(super) type OptionHelp = (&'static str, &'static str);
 /// The connection option that nearly all tools share.
 pub(super) const BOOTSTRAP_SERVER: OptionHelp =
     ("bootstrap-server", "Brokers to begin with: HOST1:PORT1,HOST2:PORT2");
-/// For tools that can connect to controllers directly, even when no broker is running (KIP-919).
+/// The option of the tools that can connect directly to controllers, even if no broker is running (KIP-919).
 pub(super) const BOOTSTRAP_CONTROLLER: OptionHelp =
     ("bootstrap-controller", "Controllers to begin with, in place of brokers");
 /// The client configuration option that nearly all tools share.
@@ -179,7 +179,7 @@ impl Options {
         self.values(name).last().copied()
     }
 
-    /// Like [`Self::value`], but fails in argparse4j's wording if the option is absent.
+    /// Like [`Self::value`], but an absent option is an error, worded as in Kafka's argparse4j-based tools.
     pub(super) fn required(&self, name: &str) -> Outcome<&str> {
         self.value(name).ok_or_else(|| Failure::Usage(format!("argument --{name} is required")))
     }
@@ -225,7 +225,7 @@ impl Options {
         self.values(name).into_iter().map(split).collect()
     }
 
-    /// The error message for the first conflict. `rules` pairs each option with those that it excludes.
+    /// The error message for the first pair of conflicting options. Each rule is (option, excluded options).
     pub(super) fn conflict(&self, rules: &[(&str, &[&str])]) -> Option<String> {
         let given = rules.iter().filter(|(name, _)| self.has(name));
         let mut pairs =
@@ -240,7 +240,7 @@ impl Options {
         self.conflict(&[(given.next()?, &[given.next()?])])
     }
 
-    /// The error message for the first repeated option that is not in `lists`.
+    /// The error message for the first option that is given twice. Options in `lists` may be repeated.
     pub(super) fn repeated(&self, lists: &[&str]) -> Option<String> {
         let mut once = self.given.iter().filter(|(name, value)| {
             value.is_some() && !lists.contains(name) && self.values(name).len() > 1

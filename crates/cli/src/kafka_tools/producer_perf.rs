@@ -137,7 +137,7 @@ impl Plan {
 /// The Java producer settings that this tool honours.
 fn settings(options: &Options) -> Outcome<Properties> {
     let mut properties = options.client()?.clone();
-    // Several properties may follow one option, so they arrive as positional arguments.
+    // Read the positional arguments as properties: in `--producer-props a=1 b=2`, `b=2` is parsed as one.
     for word in &options.words {
         let unrecognized = || invalid(format!("unrecognized arguments: '{word}'"));
         let (key, value) = word.split_once('=').ok_or_else(unrecognized)?;

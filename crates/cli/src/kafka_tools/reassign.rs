@@ -76,7 +76,7 @@ pub(super) const SPEC: Spec = Spec {
     optional: &[],
 };
 
-/// Each action with its required and optional options.
+/// Tuples of (action, the options it requires, the other options it accepts).
 const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
     ("generate", &["topics-to-move-json-file", "broker-list"], &["disable-rack-aware"]),
     (
@@ -272,7 +272,7 @@ fn move_timeout(options: &Options) -> Outcome<Duration> {
     Ok(Duration::from_millis(options.number("timeout")?.unwrap_or(MOVE_MS)))
 }
 
-/// Removes the throttles from the running brokers and from `topics`. One failure does not stop the rest.
+/// Removes the throttles from the running brokers and from `topics`, continuing after a failure.
 async fn clear_throttles(cluster: &mut Cluster, topics: &[String], out: &mut Out) -> Outcome {
     let s = |count: usize| if count == 1 { "" } else { "s" };
     let (names, count) = (join(cluster.nodes.keys()), cluster.nodes.len());
@@ -307,7 +307,7 @@ async fn verify(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outc
     Ok(())
 }
 
-/// Describes whether a partition has reached its target replicas.
+/// Describes whether a partition has reached its target replicas. `moves` means a reassignment is active.
 fn state(partition: &TopicPartition, want: &[i32], now: &[i32], moves: bool) -> String {
     if moves {
         format!("Reassignment of partition {partition} is still in progress.")

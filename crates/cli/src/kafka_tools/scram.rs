@@ -61,7 +61,7 @@ fn upsertion(user: &str, mechanism: &str, settings: &str) -> Outcome<ScramCreden
     if password.is_empty() {
         return Err(wrong("Password must not be empty"));
     }
-    // Kafka's tool would silently treat this as part of the password.
+    // Reject `iterations` after the password: Kafka's tool would silently make it part of the password.
     if password.contains(",iterations=") {
         return Err(wrong("iterations come before the password"));
     }

@@ -48,7 +48,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     exit(configuration.load().and_then(run).map_err(crate::failed))
 }
 
-/// Splits off a leading `-daemon`. Kafka's script accepts it only as the first argument.
+/// Returns whether the first argument is `-daemon`, and the rest. Kafka's script accepts it only there.
 fn background(arguments: &[String]) -> (bool, &[String]) {
     match arguments.split_first() {
         Some((first, rest)) if first == "-daemon" || first == "--daemon" => (true, rest),
@@ -77,7 +77,7 @@ fn configuration(file: &str, options: &Options) -> Result<Configuration, String>
     Ok(Configuration { config: Some(PathBuf::from(file)), overrides, ..Configuration::default() })
 }
 
-/// Starts this program again as a background process.
+/// Starts Ottla again as a background process that runs the broker.
 fn daemon(configuration: &Configuration, file: &str, options: &Options) -> Outcome {
     // Validate the configuration first, so that errors reach the terminal and not only the log file.
     configuration.load().map_err(crate::failed)?;
@@ -123,7 +123,7 @@ fn output_file() -> PathBuf {
     dir.unwrap_or_else(|| program_dir().join("../logs")).join("kafkaServer.out")
 }
 
-/// The directory of the path that this program was invoked by, without resolving symbolic links.
+/// The directory part of the path that Ottla was invoked with. Symbolic links are not resolved.
 fn program_dir() -> PathBuf {
     let called = std::env::args_os().next().map(PathBuf::from).unwrap_or_default();
     let parent = |path: &Path| path.parent().map(Path::to_owned);

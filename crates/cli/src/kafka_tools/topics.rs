@@ -87,7 +87,7 @@ const CONFLICTS: &[(&str, &[&str])] = &[
     ("if-not-exists", &["alter", "list", "describe", "delete"]),
     ("exclude-internal", &["alter", "create", "delete"]),
 ];
-/// The options that the partition filters of `--describe` exclude.
+/// The options that cannot be combined with a partition filter such as `--under-replicated-partitions`.
 const REPORT: &[&str] = &["topics-with-overrides", "alter", "create", "list", "delete"];
 
 const COLLISION: &str = "WARNING: Due to limitations in metric names, topics with a period ('.') or \
@@ -218,7 +218,7 @@ fn configs(options: &Options) -> Outcome<Vec<(String, String)>> {
     let mut last: Vec<(String, String)> = Vec::new();
     for text in options.values("config") {
         let mut parts: Vec<_> = text.split('=').map(str::trim).collect();
-        // Java's `split` drops trailing empty strings.
+        // Drop trailing empty parts, as Java's `split` does.
         while parts.last().is_some_and(|part| part.is_empty()) {
             parts.pop();
         }

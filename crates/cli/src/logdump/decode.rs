@@ -19,7 +19,7 @@ use serde_json::{Map, Value, json};
 use super::Decode;
 use crate::io::record::bytes_value;
 
-/// Decodes a record's key and value. An undecodable part is replaced by the error.
+/// Decodes a record's key and value. If one cannot be decoded, its JSON describes the error.
 pub(crate) fn record(decode: Decode, key: Option<Bytes>, value: Option<Bytes>) -> (Value, Value) {
     macro_rules! coordinator {
         ($key_type:ident, $value_type:ident) => {{

@@ -40,7 +40,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let found = cluster.describe_acls(&filter).await?;
     let mut rules = Rules::default();
     found.iter().for_each(|acl| rules.insert(acl.clone()));
-    // Without `--host`, use an address that no real client has.
+    // Without `--host`, check from 0.0.0.0, an address that no real client has.
     let host = args.host.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)).to_canonical();
     let resource = Resource::new(args.subject.kind, name);
     let authorizer = Authorizer::default();
@@ -68,7 +68,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     })
 }
 
-/// Finds a host-specific ACL of the principal, which could change the decision for that host.
+/// Finds an ACL for this principal and operation that names a host; the decision could differ on that host.
 fn other_hosts<'a>(found: &'a [Acl], ask: &Ask<'_>) -> Option<&'a Acl> {
     found.iter().find(|acl| {
         acl.host != "*"
@@ -137,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    /// Explains a decision under ACLs such as `alice read topic orders`. A leading `!` denies.
+    /// Explains a decision for alice under ACLs such as `alice read topic orders *`. A leading `!` denies.
     fn why(lines: &[&str], operation: Operation, topic: &str) -> String {
         let (mut rules, mut all) = (Rules::default(), Vec::new());
         for (number, line) in lines.iter().enumerate() {

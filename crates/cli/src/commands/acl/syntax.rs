@@ -73,7 +73,7 @@ impl ResourceArgs {
         }
     }
 
-    /// The pattern type, and the resource name without a prefix's trailing `*`.
+    /// Returns the pattern type and the resource name, without the trailing `*` that marks a prefix.
     fn pattern(&self) -> Outcome<(PatternType, &str)> {
         let name = self.name()?;
         Ok(match name.strip_suffix('*').filter(|_| !self.literal && name != EVERY_NAME) {

@@ -22,7 +22,7 @@ const DAY_MS: i64 = 86_400_000;
 /// Most certificate authorities renew a certificate at least this long before it expires.
 const SOON_MS: i64 = 14 * DAY_MS;
 
-/// Checks the expiry of the server's certificate. The connection check that follows verifies trust.
+/// Checks the expiry of the server's certificate. Trust is verified later, by the connection check.
 pub(super) fn check(address: &Address, timeout: Duration) -> Option<Finding> {
     let certificate = fetch_certificate(address, timeout).ok().flatten()?;
     let now = now_millis();
@@ -71,7 +71,8 @@ fn fetch_certificate(
         .with_no_client_auth();
     let name = ServerName::try_from(address.host.clone()).map_err(io::Error::other)?;
     let mut connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-    // A server that requires a client certificate fails the handshake, but only after sending its own.
+    // The handshake fails if the server requires a client certificate, but the server's certificate has been
+    // received by then.
     let ended = connection.complete_io(&mut stream);
     while connection.wants_write() && connection.write_tls(&mut stream).is_ok_and(|sent| sent > 0) {
     }
@@ -79,7 +80,7 @@ fn fetch_certificate(
     if seen.is_some() { Ok(seen) } else { ended.map(|_| None) }
 }
 
-/// Accepts and records any certificate. Aborting the handshake would log a warning on the server.
+/// Stores the server's certificate and always accepts it: a rejection would make the server log a warning.
 #[derive(Debug, Default)]
 struct CapturingVerifier {
     seen: Mutex<Option<CertificateDer<'static>>>,

@@ -14,16 +14,16 @@ use crate::time::{now_millis, show_duration, show_millis};
 
 /// The number of fsyncs timed in each directory.
 const SYNCS: usize = 20;
-/// A higher median fsync time slows metadata writes, and producers that wait for the disk.
+/// A median fsync time above this slows down metadata writes and any producer that waits for an fsync.
 const SYNC_SLOW: Duration = Duration::from_millis(30);
-/// Thresholds for free disk space, in percent.
+/// Free disk space, in percent, below which the check warns (`SPACE_LOW`) or fails (`SPACE_OUT`).
 const SPACE_LOW: u64 = 10;
 const SPACE_OUT: u64 = 1;
 /// Less memory than this is too little even for a lightly loaded node.
 const MEMORY_LOW: u64 = 256 << 20;
-/// The warning threshold for the open file limit. A partition needs a few descriptors, a connection one.
+/// An open file limit below this gets a warning. Each partition needs a few files, and each connection one.
 const FILES_LOW: u64 = 4096;
-/// 2025-01-01, which predates this program: an earlier system time must be wrong.
+/// 2025-01-01 in epoch milliseconds. Ottla is newer, so an earlier system time must be wrong.
 const CLOCK_LEAST: i64 = 1_735_689_600_000;
 /// How far in the future a file's modification time may be.
 const CLOCK_AHEAD: Duration = Duration::from_secs(60);

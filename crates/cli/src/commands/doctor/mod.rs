@@ -82,7 +82,7 @@ impl Finding {
         Self { verdict: Verdict::Failed, check, found, advice: Some(advice) }
     }
 
-    /// A problem that the node reported; `found` includes the node's own advice.
+    /// Creates a finding for a health issue that the node reported. `found` includes the node's advice.
     pub(super) fn reported(check: &'static str, found: String, is_critical: bool) -> Self {
         let verdict = if is_critical { Verdict::Failed } else { Verdict::Warning };
         Self { verdict, check, found, advice: None }
@@ -109,7 +109,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
         let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
         let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
         let admin = args.admin.as_deref().unwrap_or(configured);
-        // The default admin address is local, so it says nothing about a remote broker.
+        // Check the default admin address only if a broker is local: the address points at this machine.
         if !admin.is_empty() && (is_named || is_local) {
             findings.extend(node::check(admin, is_named, args.common.servers.settings_path()));
         }
@@ -123,7 +123,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     }
 }
 
-/// The configured data directories. Default ones are included only if they exist.
+/// The data directories to check. A default directory is included only if it exists.
 fn directories(args: &ConfigArgs, config: &BrokerConfig) -> Vec<PathBuf> {
     let dirs = config.log_dirs().iter().map(PathBuf::from);
     let named = args.names_directory();
@@ -135,7 +135,7 @@ pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
     if out.format != Format::Table {
         return out.report(&Value::Array(rows), String::new);
     }
-    // The JSON value "log-in" is released; the table shows the conventional term.
+    // Show "log-in" as "authentication" in the table. JSON keeps "log-in", because that value is released.
     for check in rows.iter_mut().filter_map(|row| row.get_mut("check")) {
         if check.as_str() == Some("log-in") {
             *check = Value::from("authentication");

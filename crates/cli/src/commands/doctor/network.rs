@@ -6,7 +6,7 @@ use super::{Finding, certificate};
 use crate::client::{Address, Cluster, Connection, Target};
 use crate::failure::{Failure, Outcome};
 
-/// A connection within one site should take less time than this.
+/// The connection time that counts as slow for a broker in the same data center.
 const SLOW: Duration = Duration::from_millis(200);
 
 const NOT_RUNNING: &str = "start the broker, or specify its address with -b HOST:PORT; also check the firewall and the \

@@ -14,7 +14,7 @@ use super::Finding;
 use crate::commands::admin_listener::Admin;
 use crate::time::{now_millis, show_duration};
 
-/// The response size limit. A node's list of problems is bounded.
+/// The response size limit. It suffices because a node keeps a bounded number of health issues.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// A short timeout suffices, because the node serves the response from memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ const UNREACHABLE: &str = "specify the node's ottla.admin.listener with --admin 
      --admin ''";
 const CLOCKS: &str = "certificate and token validity and record timestamps depend on the clock; synchronize both \
      machines with NTP";
-/// The tolerated clock difference, which covers response latency and the `Date` header's whole seconds.
+/// The tolerated clock difference. It allows for latency and for the `Date` header's one-second resolution.
 const CLOCKS_APART_MS: i64 = 10_000;
 const STARTING: &str = "wait until the node logs that it is ready";
 
@@ -73,13 +73,13 @@ fn findings(address: &str, response: &Value) -> Vec<Finding> {
     findings
 }
 
-/// A JSON string with control characters replaced, so that it is safe to print to a terminal.
+/// Returns a JSON string's text with spaces for control characters, so that it is safe for a terminal.
 fn text(value: &Value) -> String {
     let visible = |letter: char| if letter.is_control() { ' ' } else { letter };
     value.as_str().unwrap_or("?").chars().map(visible).collect()
 }
 
-/// Reports a difference between the node's clock and the local one.
+/// Warns if the node's time (`there`) and the local time (`here`) differ by more than the tolerance.
 fn clock(there: i64, here: i64) -> Option<Finding> {
     let (ahead, word) =
         if there > here { (there - here, "ahead") } else { (here - there, "behind") };
@@ -94,9 +94,9 @@ fn date(header: &str) -> Option<i64> {
     Some(DateTime::parse_from_rfc2822(header).ok()?.timestamp_millis())
 }
 
-/// Sends `GET /troubles`, and returns the body and the node's clock.
+/// Sends `GET /troubles`, and returns the body and the node's time in epoch milliseconds.
 fn fetch_health(address: &str) -> io::Result<(Value, Option<i64>)> {
-    // Resolved here, because a URL without a port would go to port 80.
+    // Resolve the address first, which rejects one without a port; in a URL, it would default to port 80.
     let first = address.to_socket_addrs()?.next();
     let first =
         first.ok_or_else(|| io::Error::other("the host name did not resolve to an address"))?;

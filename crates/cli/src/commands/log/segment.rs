@@ -55,7 +55,7 @@ fn report_corrupt(location: &Location<'_>, why: &str, out: &mut Out) -> Outcome<
     Ok(false)
 }
 
-/// Prints an entry, unless it precedes the start offset. The inner error reports corruption.
+/// Prints an entry unless it precedes `--from`, and returns whether it did. The inner `Err` means corruption.
 fn show(
     location: &Location<'_>,
     entry: Bytes,

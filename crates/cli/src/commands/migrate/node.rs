@@ -1,4 +1,4 @@
-//! `ottla migrate node`: restarts one node with the other broker software, once it is safe to stop.
+//! `ottla migrate node`: switches one node from Kafka to Ottla, or back, once it is safe to stop.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

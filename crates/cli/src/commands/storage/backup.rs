@@ -38,7 +38,7 @@ Examples:
 
 /// The manifest is written last, so a backup without it is incomplete.
 const MANIFEST: &str = "backup.json";
-/// Files in a data directory, apart from its logs, that a node cannot rebuild.
+/// The files to back up from the top level of a data directory, because a node cannot rebuild them.
 const OF_DIRECTORY: [&str; 2] = [META_PROPERTIES, "log-start-offset-checkpoint"];
 
 #[derive(Debug, clap::Args)]
@@ -68,7 +68,7 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
         Failure::NotFound(format!("{dir} is not a log directory: {META_PROPERTIES} is missing"))
     })?;
     make_empty(&args.to)?;
-    // Every segment stays open until it is copied.
+    // Raise the open file limit, because every segment stays open until it is copied.
     ottla_server::raise_open_files();
     // Owner-only permissions: the backup contains all records and credentials.
     let only_owner = Permissions::from_mode(0o700);
@@ -181,7 +181,7 @@ fn backup_dir(backup: &Path, index: usize) -> PathBuf {
     backup.join((index + 1).to_string())
 }
 
-/// Copies a log up to its captured length.
+/// Copies a log's files, each up to the length that it had when the log was captured.
 fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
     let dir = to.join(&log.name);
     make(&dir)?;

@@ -1,11 +1,11 @@
 //! Captures a consistent view of a running node's logs, for a backup.
 //!
-//! Logs are append-only, so a set of open files with their lengths is what a crash at that time would have
-//! left. Compaction and retention replace and unlink names, which does not affect open files.
+//! A capture opens each file and notes its length. Logs are append-only, so this equals what a crash would
+//! have left at that time. Compaction and retention only rename and unlink files, so open files stay intact.
 //!
-//! Transactions are consistent across logs: the transaction state logs are measured before and after the
-//! others, and the capture is repeated if they grew. Committed offsets are measured before the records that
-//! they refer to.
+//! To keep transactions consistent across logs, the lengths of the `__transaction_state` logs are read before
+//! and after those of all other logs, and the capture is repeated if they grew. The lengths of the
+//! `__consumer_offsets` logs are read before those of the topics that their offsets refer to.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ use crate::failure::{Failure, Outcome, file_error};
 
 /// How long to retry while transactions or changing files prevent a consistent capture.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of attempts to measure the logs before their files are listed again.
+/// How often to try reading a consistent set of log lengths before listing the files again.
 const TRIES: u32 = 200;
 /// Small files that are copied along with the transaction indexes. The broker rebuilds the other indexes and
 /// the producer snapshots from the records.
@@ -36,9 +36,9 @@ pub(super) struct Log {
     pub(super) name: String,
     /// Segments and metadata snapshots, sorted by name.
     pub(super) files: Vec<FilePrefix>,
-    /// The name and content of each small file.
+    /// The name and content of each transaction index and of each file in `SMALL`.
     pub(super) small: Vec<(String, Vec<u8>)>,
-    /// Used to detect files that were added, removed or replaced.
+    /// The inode of each file when it was opened, to detect files that were added, removed or replaced.
     names: Inodes,
 }
 
@@ -84,7 +84,7 @@ pub(super) fn capture(dirs: &[PathBuf]) -> Outcome<Vec<Log>> {
 }
 
 /// Rereads `quorum-state`, because an election may have happened during the capture. A controller does not
-/// start if its log has a later epoch than that file.
+/// start if its metadata log has a later epoch than `quorum-state`.
 fn renew_quorum_state(dirs: &[PathBuf], logs: &mut [Log]) -> Outcome {
     for log in logs.iter_mut().filter(|log| log.name == METADATA_LOG) {
         let state = log.small.iter_mut().find(|(name, _)| name == QUORUM_STATE);
@@ -120,7 +120,8 @@ fn refresh(dirs: &[PathBuf], logs: &mut Vec<Log>) -> Outcome<bool> {
             }
         }
     }
-    // Offsets first, so that the backup has every consumed record. Metadata last, so that it has every topic.
+    // Set the order in which lengths are read. Committed offsets come first, so that the backup has every
+    // consumed record. The metadata log comes last, so that it knows every topic in the backup.
     logs.sort_by_cached_key(|log| {
         let rank = match log.name.as_str() {
             METADATA_LOG => 2,
@@ -218,15 +219,16 @@ fn measure(logs: &mut [Log]) -> Outcome<bool> {
 }
 
 impl Log {
-    /// The recovery point after a restore: just past the newest segment's base offset, so only that segment
-    /// is checked. Older ones are complete, even with compaction gaps. `None` if the newest segment is empty.
+    /// The recovery point for the restored log; `None` if the newest segment is empty. It is just past that
+    /// segment's base offset, so recovery skips the older segments: they are complete despite compaction
+    /// gaps.
     pub(super) fn recovery_point(&self) -> Option<Offset> {
         let newest = self.files.iter().rfind(|piece| piece.name.ends_with(".log"))?;
         let base = newest.name.strip_suffix(".log")?.parse().ok()?;
         (newest.len > 0).then_some(Offset(base).plus(1))
     }
 
-    /// Records the length of the active segment, the only one that grows. Returns whether it changed.
+    /// Rereads the length of the active segment, the only one that grows. Returns whether it changed.
     fn measure(&mut self) -> Outcome<bool> {
         let newest = self.files.iter_mut().rfind(|piece| piece.name.ends_with(".log"));
         let Some(newest) = newest else { return Ok(false) };
@@ -292,7 +294,7 @@ mod tests {
         let mut logs = Vec::new();
         refresh(std::slice::from_ref(&dir), &mut logs).unwrap();
         assert!(measure(&mut logs).unwrap());
-        // Only growth of the transaction state log during the measurement counts as a transaction change.
+        // `measure` must return false only if the transaction state log grows during the call.
         append(&state, b"prepared");
         let stop = std::sync::atomic::AtomicBool::new(false);
         std::thread::scope(|scope| {

@@ -1,7 +1,7 @@
 //! `ottla topic backup`: writes the records, settings and committed group offsets of topics to a directory.
 //!
-//! Each partition becomes one segment in the broker's format, so `ottla log dump` and Kafka's tools can read
-//! it.
+//! Each partition becomes one segment file in the broker's format, which `ottla log dump` and Kafka's tools
+//! can read.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -39,7 +39,7 @@ Examples:
 pub(super) const MANIFEST: &str = "topics.json";
 /// The uncompressed size at which a batch is written. It is below brokers' default message size limit.
 const BATCH_BYTES: usize = 512 << 10;
-/// The largest offset delta in a batch. Deltas have 32 bits, and compaction can leave larger gaps.
+/// The largest offset delta within a batch. Deltas have 32 bits, and compaction can leave gaps beyond that.
 const GAP_MAX: i64 = 1 << 30;
 /// The limit on buffered bytes across all partitions.
 const OPEN_BYTES: usize = 64 << 20;
@@ -76,7 +76,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let made = fs::DirBuilder::new().mode(0o700).create(&args.to);
     made.map_err(|error| file_error(&args.to, &error))?;
     let time = now_millis();
-    // Fetch committed offsets first, so that the backup's records reach at least that far.
+    // Fetch the committed offsets before the end offsets, so that no commit points past the backup's end.
     let groups = committed(cluster, &topics).await?;
     let ends =
         cluster.partitions_of(&topics).await?.into_iter().map(|part| (part, OffsetSpec::Latest));
@@ -177,7 +177,7 @@ struct Writer<'a> {
     to: &'a Path,
     /// The end offsets at the start of the backup. Later records are skipped.
     ends: BTreeMap<TopicPartition, i64>,
-    /// Each partition's unwritten batch and its base offset.
+    /// For each partition, the base offset and the builder of the batch that is not yet written.
     open: BTreeMap<TopicPartition, (i64, BatchBuilder)>,
     open_bytes: usize,
     /// The number of records per partition.

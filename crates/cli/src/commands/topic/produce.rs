@@ -112,7 +112,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let config = ProducerConfig { compression: args.compression.into(), acks: args.acks as i16 };
     let mut producer = Producer::new(cluster, config).await?;
     let added = read(args, cluster, &mut producer).await;
-    // Records before an invalid line are still sent.
+    // Flush even after an invalid line, so that the records before it are sent.
     producer.flush(cluster).await.and(added)?;
     let sent = producer.sent;
     let value = json!({"topic": args.topic, "records": sent});
@@ -130,7 +130,7 @@ async fn read(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Ou
     Ok(())
 }
 
-/// Produces the lines of standard input, flushing before it waits for more.
+/// Sends each line of standard input as a record. Flushes the producer before waiting for more input.
 async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Outcome {
     let stdin = std::io::stdin();
     if stdin.is_terminal() {

@@ -47,8 +47,8 @@ pub(crate) struct Args {
     configs: Vec<(String, String)>,
 }
 
-/// Temporary settings for the restore. A topic's own values could reject records, change their timestamps or
-/// delete them, so they are applied afterwards.
+/// The settings that a topic has while its records are restored. The backed-up values could reject records,
+/// change their timestamps or delete them, so those values are applied afterwards.
 const DEFERRED_CONFIGS: [(&str, &str); 7] = [
     ("max.message.bytes", "2147483647"),
     ("message.timestamp.type", "CreateTime"),

@@ -12,7 +12,7 @@ pub(in crate::kafka_tools) struct Entity {
 const TYPES: [&str; 8] =
     ["topics", "clients", "users", "brokers", "ips", "client-metrics", "groups", "broker-loggers"];
 
-/// Options that name an entity, with its type, in the order that Kafka's tool checks them.
+/// The options that name an entity, as (option, entity type), in the order that Kafka's tool checks them.
 const FLAGS: [(&str, &str); 12] = [
     ("topic", "topics"),
     ("client", "clients"),

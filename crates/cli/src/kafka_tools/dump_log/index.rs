@@ -20,7 +20,7 @@ fn broken(path: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::Failed(format!("{}: {why}", path.display()))
 }
 
-/// By position in the index's segment, each batch's last offset and maximum timestamp.
+/// Reads the index's segment, and maps each batch's file position to (last offset, maximum timestamp).
 fn batches(index: &Path) -> Outcome<BTreeMap<u64, (i64, i64)>> {
     let entries = Entries::open(&index.with_extension("log"))?;
     let found = entries.map_while(Result::ok).filter_map(|(position, entry)| {

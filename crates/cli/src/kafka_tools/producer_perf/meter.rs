@@ -17,7 +17,7 @@ struct Count {
     bytes: u64,
     latency: Duration,
     longest: Duration,
-    /// Latencies in milliseconds, sampled at a fixed interval of records.
+    /// The latency of one in every `each` records, in milliseconds.
     samples: Vec<u32>,
     each: u64,
 }

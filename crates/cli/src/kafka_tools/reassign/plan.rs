@@ -56,7 +56,7 @@ impl Plan {
         self.listed.iter().cloned().collect()
     }
 
-    /// The assignment. Fails on empty lists and on duplicate partitions or replicas.
+    /// Returns the validated assignment. Fails on an empty list, or a duplicate partition or replica.
     pub(super) fn checked(&self) -> Outcome<Assignment> {
         if self.listed.is_empty() {
             return Err(failed("Partition reassignment list cannot be empty"));
@@ -98,7 +98,7 @@ pub(super) fn topics(bytes: &[u8]) -> Outcome<Vec<String>> {
     Ok(topics)
 }
 
-/// Parses a version 1 JSON file, and returns its array `name`.
+/// Parses a JSON file, whose `version` must be 1 if present, and returns the array in its field `name`.
 fn items(bytes: &[u8], name: &str) -> Outcome<Vec<Value>> {
     let file: Value = serde_json::from_slice(bytes).map_err(|e| failed(format!("no JSON: {e}")))?;
     let version = file.get("version").unwrap_or(&Value::Null);
@@ -158,7 +158,7 @@ pub(super) fn render(assignment: &Assignment, directories: &Directories) -> Stri
     json!({"version": 1, "partitions": rows.collect::<Vec<_>>()}).to_string()
 }
 
-/// Assigns replicas round-robin. Each partition takes consecutive brokers from a ring that alternates racks.
+/// Assigns replicas round-robin: each partition gets consecutive brokers from a list that alternates racks.
 pub(super) fn spread(
     current: &Assignment,
     brokers: &[(i32, Option<String>)],

@@ -10,21 +10,21 @@ use crate::client::admin::throttles::{RATE_KEYS, REPLICA_KEYS};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, check};
 
-/// Extra cluster state, fetched only when replicas are missing.
+/// Extra cluster state, fetched only when replicas are missing from an ISR.
 #[derive(Debug, Default)]
 struct Details {
-    /// By responding broker, the out-of-sync replicas that exist in its log directories.
+    /// For each broker that responded, its out-of-sync partitions that exist in its log directories.
     present: BTreeMap<i32, BTreeSet<TopicPartition>>,
-    /// By broker, the log end offsets of missing replicas and their leaders.
+    /// Log end offsets by broker and partition, for out-of-sync replicas and their leaders.
     ends: BTreeMap<i32, BTreeMap<TopicPartition, i64>>,
     moving: BTreeMap<TopicPartition, PartitionReassignment>,
-    /// By topic, the throttled replica lists ([`REPLICA_KEYS`]) that are set.
+    /// For each topic, the values of its throttled-replicas settings ([`REPLICA_KEYS`]), by setting name.
     throttled: BTreeMap<String, BTreeMap<String, String>>,
     /// Throttle rates by broker and setting name.
     rates: BTreeMap<(i32, &'static str), i64>,
 }
 
-/// Finds each partition's missing replicas, and queries their brokers and leaders for the cause.
+/// Adds each partition's out-of-sync replicas to `snapshot`, with the cause found by querying the brokers.
 pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> Outcome {
     let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     for part in &snapshot.partitions {
@@ -45,7 +45,7 @@ pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> O
         let topics: Vec<_> = topics.into_iter().cloned().collect();
         details.throttled = cluster.topic_config_values(&topics, &REPLICA_KEYS).await?;
         details.throttled.retain(|_, lists| lists.values().any(|list| !list.is_empty()));
-        // This fails if the quorum has no leader, which is reported separately.
+        // Ignore a failure: the request fails if the quorum has no leader, which is reported separately.
         details.moving = cluster.list_partition_reassignments().await.unwrap_or_default();
         log_ends(cluster, snapshot, &mut details).await;
         rates(cluster, snapshot, &mut details).await?;
@@ -60,13 +60,13 @@ pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> O
     Ok(())
 }
 
-/// The brokers whose replica is out of sync, or that are down.
+/// The brokers that hold a replica of the partition but are outside its ISR or down.
 fn missing<'a>(part: &'a Partition, snapshot: &'a Snapshot) -> impl Iterator<Item = i32> + 'a {
     let is_missing = |node: &i32| !part.isr.contains(node) || snapshot.is_down(*node);
     part.replicas.iter().copied().filter(is_missing)
 }
 
-/// Describes a broker's log directories, and records which of `wanted` they contain.
+/// Returns the broker's state, and adds to `details` the `wanted` partitions that its log directories hold.
 async fn directories(
     cluster: &mut Cluster,
     broker: i32,
@@ -93,7 +93,7 @@ async fn directories(
     Ok(Broker::Up(failed))
 }
 
-/// Fetches the log end offsets of missing replicas and their leaders. Skips unresponsive brokers.
+/// Fetches the log end offsets of out-of-sync replicas and their leaders. Skips unresponsive brokers.
 async fn log_ends(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) {
     let mut wanted: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     for part in snapshot.partitions.iter().filter(|part| part.leader >= 0) {

@@ -89,7 +89,7 @@ async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
 }
 
 /// Polls until the condition holds or `timeout` expires, and returns the last snapshot. Each poll reconnects,
-/// because the previous broker may be the one that is restarting.
+/// because the broker that served the previous poll may be restarting.
 async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Snapshot> {
     let (started, one) = (Instant::now(), target.timeout);
     loop {
@@ -139,7 +139,7 @@ impl Until {
     }
 }
 
-/// Waits for a condition. Returns [`Failure::Failed`] on timeout, and the caller must not proceed.
+/// Waits until the condition holds. Returns [`Failure::Failed`] on timeout; the caller must then stop.
 pub(in crate::commands) async fn wait_for(
     until: Until,
     target: Target,
@@ -149,7 +149,7 @@ pub(in crate::commands) async fn wait_for(
     if until.is_met(&found) { Ok(()) } else { Err(Failure::Failed(until.timeout_message())) }
 }
 
-/// Counts the partitions that lack a leader or replicas.
+/// Counts the partitions that have no leader, or have a replica that is out of sync or down.
 pub(in crate::commands) async fn problems(cluster: &mut Cluster) -> Outcome<usize> {
     let snapshot = snapshot::take(cluster).await?;
     let parts = snapshot.partitions.iter();

@@ -15,7 +15,7 @@ const LINES_MAX: usize = 20;
 /// The maximum number of topics or partition ranges listed in one line.
 const NAMED_MAX: usize = 3;
 
-/// A partition's fault, most severe first.
+/// The state of an unhealthy partition. The variants are ordered from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
     Offline,
@@ -104,7 +104,7 @@ fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
     }
 }
 
-/// Describes each node problem in one sentence.
+/// Returns one message for each problem with a broker or the controller quorum.
 fn problems(snapshot: &Snapshot) -> Vec<String> {
     let mut problems = Vec::new();
     for (id, node) in &snapshot.nodes {
@@ -150,7 +150,7 @@ fn line((part, state): (&Partition, State)) -> String {
     if why.is_empty() { what } else { format!("{what} ({})", why.join("; ")) }
 }
 
-/// Describes why a replica is missing. For a group of replicas, `behind` is the largest lag.
+/// Describes why a replica is out of sync. `behind` is the largest lag in its table row, in records.
 fn reason(one: &MissingReplica, behind: Option<i64>) -> String {
     let why = match &one.why {
         Cause::NodeDown => "down".to_owned(),
@@ -206,7 +206,7 @@ fn fault_value((part, state): (&Partition, State)) -> Value {
     })
 }
 
-/// Partitions of one topic that miss the same replicas for the same reason.
+/// One table row: the partitions of a topic whose replicas on one broker are out of sync for the same reason.
 #[derive(Debug, Default)]
 struct Group<'a> {
     partitions: Vec<i32>,
@@ -251,7 +251,7 @@ fn faults_text(snapshot: &Snapshot) -> String {
     format!("Partitions: {counts}\n\n{table}{more}")
 }
 
-/// Formats sorted partitions as ranges, such as `0-5,7`, listing at most [`NAMED_MAX`].
+/// Formats sorted partition numbers as ranges, such as `0-5,7`. Lists at most [`NAMED_MAX`] ranges.
 fn ranges(partitions: &[i32]) -> String {
     let mut ranges: Vec<(i32, i32)> = Vec::new();
     for &one in partitions {
@@ -336,7 +336,7 @@ fn describe_impact(impact: &StopImpact) -> String {
     parts.join("; ")
 }
 
-/// Lists the topics of `partitions`, at most [`NAMED_MAX`] by name.
+/// Names up to [`NAMED_MAX`] topics of `partitions`, followed by the number of other topics.
 fn topics(partitions: &[TopicPartition]) -> String {
     let all: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let shown = all.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");

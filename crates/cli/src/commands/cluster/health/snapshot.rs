@@ -29,13 +29,13 @@ pub(super) struct Snapshot {
 
 #[derive(Debug, Default)]
 pub(super) struct Node {
-    /// `None` for a controller-only node.
+    /// The state of the node's broker; `None` for a controller-only node.
     pub(super) broker: Option<Broker>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Broker {
-    /// Running; holds the failed log directories.
+    /// The broker is running. Holds the paths of its failed log directories.
     Up(Vec<String>),
     /// Fenced or not registered.
     Down,
@@ -49,9 +49,9 @@ pub(super) enum Quorum {
     /// The brokers do not report the quorum.
     #[default]
     Unknown,
-    /// Holds the reason why there is no leader.
+    /// The quorum has no leader. Holds the error or timeout from the DescribeQuorum request.
     Leaderless(String),
-    /// Each voter, with the reason if it is not following the leader.
+    /// By voter ID, why the voter is not following the leader; `None` if it is healthy.
     Voters(BTreeMap<i32, Option<String>>),
 }
 
@@ -81,10 +81,10 @@ pub(super) struct MissingReplica {
 pub(super) enum Cause {
     NodeDown,
     NoResponse,
-    /// The broker's failed log directories; the replica is in none of its healthy ones.
+    /// The replica is in no healthy log directory of its broker. Holds the paths of the failed directories.
     Directory(Vec<String>),
     NoReplica,
-    /// The throttle rate in bytes per second.
+    /// Replication is throttled. Holds the rate in bytes per second.
     Throttled(i64),
     Lag,
 }
@@ -170,7 +170,8 @@ async fn quorum(cluster: &mut Cluster) -> Outcome<Quorum> {
     Ok(Quorum::Leaderless(why))
 }
 
-/// Checks each voter's progress, using the leader's own timestamps as the current time.
+/// Returns, for each voter, why it is not following the leader, or `None` if it is. The leader's own last
+/// fetch timestamp serves as the current time.
 fn voters(found: &PartitionData) -> BTreeMap<i32, Option<String>> {
     let leader = found.current_voters.iter().find(|voter| voter.replica_id == found.leader_id);
     let now = leader.map_or(-1, |leader| leader.last_fetch_timestamp);

@@ -9,7 +9,7 @@ use crate::client::TopicPartition;
 pub(super) struct StopImpact {
     /// Partitions whose only replica is on this node.
     pub(super) only_replica: Vec<TopicPartition>,
-    /// Other partitions that would have no leader.
+    /// Partitions that have replicas elsewhere but would be left without a leader.
     pub(super) leaderless: Vec<TopicPartition>,
     /// Partitions that would keep a leader but fall below `min.insync.replicas`.
     pub(super) below_min_isr: Vec<TopicPartition>,
@@ -31,7 +31,7 @@ impl StopImpact {
     }
 }
 
-/// The impact of stopping each node on its own. Stopping a node that is already down has none.
+/// For each node, the impact of stopping only that node. Stopping a node that is already down has no impact.
 pub(super) fn impact(snapshot: &Snapshot) -> BTreeMap<i32, StopImpact> {
     let mut all: BTreeMap<i32, StopImpact> = BTreeMap::new();
     for &node in snapshot.nodes.keys() {
@@ -64,7 +64,7 @@ fn controllers(snapshot: &Snapshot, node: i32) -> Option<QuorumLoss> {
         Quorum::Leaderless(_) => return Some(QuorumLoss::Leaderless),
         Quorum::Voters(voters) => voters,
     };
-    // An unresponsive broker may be dead, and so may the controller in the same process.
+    // Do not count a voter whose broker is unresponsive: the process that runs both may be dead.
     let is_running = |id: i32| {
         snapshot.is_up(id) || snapshot.nodes.get(&id).is_some_and(|node| node.broker.is_none())
     };

@@ -67,7 +67,7 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
     let mut topics = BTreeSet::new();
     let moved = until_signal(execute_plan(goal, args, cluster, out, &mut topics)).await;
     if moved.is_err() {
-        // The interruption may have left a partly read response on a connection.
+        // Drop the connections: an interrupted request may have left a partly read response on one.
         cluster.disconnect();
     }
     if !topics.is_empty() {
@@ -90,7 +90,7 @@ async fn execute_plan(
     loop {
         let layout = current_layout(cluster).await?;
         let ongoing = cluster.list_partition_reassignments().await?;
-        // Cancel reassignments to dead brokers; they are planned again.
+        // Cancel reassignments to brokers that are down; a later step plans those partitions again.
         let is_lost = |id: &i32| !layout.brokers.contains_key(id);
         let lost = ongoing.iter().filter(|(_, one)| one.adding.iter().any(is_lost));
         let lost: BTreeMap<_, _> = lost.map(|(partition, _)| (partition.clone(), None)).collect();
@@ -182,7 +182,7 @@ async fn current_layout(cluster: &mut Cluster) -> Outcome<Layout> {
     let mut layout = Layout::default();
     let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
     for broker in response.brokers.iter().filter(|broker| !broker.is_fenced) {
-        // A broker that does not respond receives no replicas.
+        // Leave out a broker that does not respond, so that no replicas are moved to it.
         let Ok(response) = cluster.describe_log_dirs(broker.broker_id, None).await else {
             continue;
         };

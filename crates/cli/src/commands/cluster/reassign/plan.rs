@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::TopicPartition;
 
-/// The allowed load difference between the fullest and emptiest broker, as a fraction of the average.
+/// The allowed difference between the highest and lowest broker load, as a fraction of the average load.
 const TOLERANCE: f64 = 0.1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,8 +46,8 @@ impl Layout {
         loads
     }
 
-    /// The brokers that may take over the replica on `from`. Excludes brokers that already have a replica
-    /// and, unless no other rack is available, racks that already have one.
+    /// The brokers that may take over the replica on `from`: those without a replica of this partition.
+    /// Brokers in a rack that holds another replica qualify only if no other broker does.
     fn destinations<'a>(&'a self, placement: &'a Placement, from: i32) -> Vec<i32> {
         let free = self.brokers.iter().filter(|(id, _)| !placement.replicas.contains(id));
         let free: Vec<_> = free.collect();
@@ -68,14 +68,14 @@ impl Layout {
         }
     }
 
-    /// Plans moving all replicas off a broker. The error is a partition that no other broker can take.
+    /// Plans moving all replicas off `node`. Fails with a partition that no other broker can take.
     pub(super) fn drain(mut self, node: i32) -> Result<Vec<Move>, TopicPartition> {
         self.brokers.remove(&node);
         let mut loads = self.loads();
         let mut moves = Vec::new();
         let mut here: Vec<_> = self.partitions.iter().collect();
         here.retain(|(_, placement)| placement.replicas.contains(&node));
-        // Place large partitions first, so that small ones can even out the rest.
+        // Place large partitions first, so that the small ones can even out the remaining imbalance.
         here.sort_by_key(|(_, placement)| std::cmp::Reverse(placement.bytes));
         for (partition, placement) in here {
             let destinations = self.destinations(placement, node);
@@ -92,7 +92,7 @@ impl Layout {
     pub(super) fn balance(mut self) -> Vec<Move> {
         let mut tally = BrokerLoads::of(&self);
         let mut moves: Vec<Move> = Vec::new();
-        // This terminates: each move reduces the imbalance, and no move repeats.
+        // The loop ends because each move reduces the imbalance, and no move repeats.
         while let Some(next) = self.next_move(&tally, moves.len()) {
             tally.apply(&next, self.partitions.get(&next.partition));
             self.apply(&next);
@@ -101,7 +101,7 @@ impl Layout {
         moves
     }
 
-    /// Picks a move from the fullest broker to a less loaded one. `turn` differs on every call.
+    /// Picks a move from the most loaded broker to a less loaded one. `turn` varies the partitions sampled.
     fn next_move(&self, tally: &BrokerLoads, turn: usize) -> Option<Move> {
         let (from, _) = tally.loads.iter().max_by_key(|(_, load)| **load)?;
         let here = tally.here.get(from)?;
@@ -123,7 +123,7 @@ impl Layout {
             let to = self.destinations(placement, from).into_iter().min_by_key(|id| load(*id))?;
             let gap = load(from).saturating_sub(load(to));
             let fits = weight(placement) < gap && gap as f64 > average * TOLERANCE;
-            // The ideal move transfers half of the load difference.
+            // Compute the load difference left after the move. Moving half of `gap` would leave none.
             let left = gap.abs_diff(2 * weight(placement));
             fits.then(|| {
                 ((tally.skew(partition, placement, from, to), left), partition, to, placement)
@@ -134,8 +134,8 @@ impl Layout {
     }
 }
 
-/// The sample size when choosing a partition to move; all are compared only if none in the sample fits.
-/// Sampling keeps planning for thousands of partitions to seconds instead of hours.
+/// The number of partitions sampled to choose a move. All partitions are compared only if the sample has no
+/// useful move. With thousands of partitions, sampling cuts planning from hours to seconds.
 const CANDIDATES_MAX: usize = 200;
 
 /// The load of each broker, updated as moves are planned.
@@ -143,7 +143,7 @@ const CANDIDATES_MAX: usize = 200;
 struct BrokerLoads {
     loads: BTreeMap<i32, u64>,
     here: BTreeMap<i32, BTreeSet<TopicPartition>>,
-    /// By broker and topic, the number of replicas and of preferred leaders.
+    /// By broker and topic: (number of replicas, number of those that are the preferred leader).
     topics: BTreeMap<i32, BTreeMap<String, (usize, usize)>>,
 }
 
@@ -181,8 +181,8 @@ impl BrokerLoads {
         (*all, *first) = (*all + 1, *first + leads);
     }
 
-    /// Scores how much a move unbalances a topic's replicas and leaders; lower is better. This matters
-    /// because a topic's traffic spreads evenly over its partitions.
+    /// Scores how unevenly a move would spread the topic's replicas and leaders; lower is better. Traffic is
+    /// spread evenly over a topic's partitions, so uneven counts mean uneven traffic per broker.
     fn skew(&self, partition: &TopicPartition, placement: &Placement, from: i32, to: i32) -> u8 {
         let count = |id| {
             let topics = self.topics.get(&id);

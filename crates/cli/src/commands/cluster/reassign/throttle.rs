@@ -14,10 +14,10 @@ const MAX_RATE: i64 = 4 << 30;
 /// A probe is slow if it takes longer than `SLOW_FACTOR` times the baseline latency plus [`NOISE`].
 const SLOW_FACTOR: u32 = 3;
 const NOISE: Duration = Duration::from_millis(5);
-/// Each slower probe raises the baseline by 1/`AGING`, because the cluster's own load may have grown.
+/// A probe above the baseline latency raises it by up to 1/`AGING`, because client load may have grown.
 const AGING: u32 = 32;
 
-/// Requests per latency measurement.
+/// The number of requests in one probe (latency measurement).
 const PROBES: usize = 5;
 
 /// A replication throttle that adapts to the brokers' latency.
@@ -52,8 +52,8 @@ impl AdaptiveThrottle {
     }
 }
 
-/// The median latency of small requests, spread over the partitions. They compete with client requests for
-/// the same processors, locks and network.
+/// Measures the median latency of a few ListOffsets requests to the partitions' leaders. These requests
+/// compete with client requests for the same processors, locks and network.
 async fn probe_latency(cluster: &mut Cluster, partitions: &[TopicPartition]) -> Outcome<Duration> {
     let mut times = Vec::with_capacity(PROBES);
     for partition in partitions.iter().cycle().take(PROBES) {

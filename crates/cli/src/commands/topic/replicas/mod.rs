@@ -99,7 +99,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         first_failure(rejected.into_iter().map(|(_, failure)| failure).collect())?;
     }
     until_signal(in_sync(args, &steps, cluster)).await?;
-    // Raise `min.insync.replicas` only now; earlier, writes would fail until the new replicas caught up.
+    // Raise `min.insync.replicas` last: while the new replicas catch up, a higher value would reject writes.
     for step in &steps {
         if let Some([_, to]) = step.min_isr {
             let change = AlterConfigOp::Set(MIN_ISR.to_owned(), to.to_string());
@@ -236,7 +236,7 @@ async fn count_in_sync(
     let topics = cluster.metadata(Some(topics)).await?.topics;
     let (mut done, mut all) = (0, 0);
     for part in topics.iter().flat_map(|topic| &topic.partitions) {
-        // A broker with stale metadata still reports the old replica list.
+        // Expect at least `replicas`: a broker with stale metadata still reports the old, shorter list.
         all += part.replica_nodes.len().max(replicas) as u64;
         done += part.isr_nodes.len() as u64;
     }

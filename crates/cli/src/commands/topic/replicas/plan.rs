@@ -7,8 +7,8 @@ pub(super) use crate::client::admin::reassignments::Assignment;
 /// The rack of each broker.
 pub(super) type Brokers = BTreeMap<i32, Option<String>>;
 
-/// Extends each partition that has fewer than `count` replicas. Existing replicas keep their order, so no
-/// leader changes. New ones go to the brokers with the fewest replicas of the topic, preferring unused racks.
+/// Adds replicas to each partition that has fewer than `count`. Existing replicas keep their order, so no
+/// leader changes. New replicas go to unused racks first, then to the brokers with the fewest of the topic.
 pub(super) fn raise(current: &Assignment, brokers: &Brokers, count: usize) -> Assignment {
     let mut loads: BTreeMap<(&str, i32), usize> = BTreeMap::new();
     let mut totals: BTreeMap<i32, usize> = BTreeMap::new();
@@ -40,7 +40,7 @@ pub(super) fn raise(current: &Assignment, brokers: &Brokers, count: usize) -> As
     raised
 }
 
-/// `min.insync.replicas` for an internal topic: Kafka's default of 2, if that tolerates losing one replica.
+/// `min.insync.replicas` for an internal topic: 2, as in Kafka, or 1 if it has fewer than three replicas.
 pub(super) fn min_isr(replicas: usize) -> usize {
     replicas.saturating_sub(1).clamp(1, 2)
 }
