@@ -8,7 +8,7 @@ use ottla_protocol::records::{BatchView, ControlType, WalkLimits, records};
 /// Tracks the aborted transactions of one fetched partition, as a `read_committed` consumer does.
 #[derive(Debug, Default)]
 pub(super) struct Aborted {
-    /// The first offset and producer id of each transaction not yet reached, by descending offset.
+    /// The first offset and producer id of each aborted transaction still ahead, by descending offset.
     ahead: Vec<(i64, i64)>,
     /// The producers whose current transaction is aborted.
     open: BTreeSet<i64>,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The pause after each failure doubles up to a maximum.
+/// An exponential backoff: the pause doubles after each failure, up to a maximum.
 #[derive(Debug, Clone, Copy)]
 pub struct Backoff {
     first: Duration,

@@ -101,7 +101,7 @@ impl Cluster {
                     let diagnosis = sasl::diagnose_missing_sasl(address, &target).await;
                     return Err(diagnosis.unwrap_or(failure));
                 }
-                // The other servers would reject the same credentials.
+                // Do not try the other bootstrap servers: they would reject the same credentials.
                 Err(failure @ Failure::Access(_)) => return Err(failure),
                 Err(failure) => match sasl::diagnose_plaintext_server(address, &target).await {
                     Some(failure) => return Err(failure),
@@ -184,8 +184,8 @@ impl Cluster {
         self.call_address(&self.bootstrap.clone(), request, max).await
     }
 
-    /// Sends a request to the node that the metadata names as the controller; in KRaft, a broker that
-    /// forwards it.
+    /// Sends a request to the node that the metadata names as the controller. In KRaft, that node is a
+    /// broker, which forwards the request.
     pub async fn call_controller<R: Request>(
         &mut self,
         request: &R,
@@ -438,8 +438,8 @@ impl Cluster {
         self.coordinators.remove(&(kind, key.to_owned()));
     }
 
-    /// Sends a request to a coordinator. While it is unreachable or `error_code` finds a retriable error in
-    /// the response, looks it up again and retries up to the deadline.
+    /// Sends a request to a coordinator. If the coordinator is unreachable, or `error_code` extracts a
+    /// retriable error from the response, repeats the lookup and the request until the deadline.
     pub async fn call_coordinator<R: Request>(
         &mut self,
         kind: Coordinator,

@@ -194,7 +194,7 @@ impl Connection {
         self.decode::<R>(sent, response)
     }
 
-    /// Sends a frame and reads the response. Not generic, so that it is compiled once for all requests.
+    /// Sends a frame and reads the response. It is not generic, so it is compiled once, not per request type.
     async fn exchange(&mut self, frame: &[u8]) -> Outcome<Bytes> {
         self.send_frame(frame).await?;
         self.receive_frame().await

@@ -62,8 +62,8 @@ pub trait Sink {
         LIMITS.inflated_bytes_max
     }
 
-    /// Reports that a batch exceeds that limit from `offset` on. Returns whether to skip it; otherwise the
-    /// read fails.
+    /// Called when a batch exceeds `inflated_bytes_max`; `offset` is its first unread offset. Returns true to
+    /// skip the rest of the batch, or false to fail the read.
     fn skips_large_batch(&mut self, _: &TopicPartition, _offset: i64, _: &BatchView<'_>) -> bool {
         false
     }
@@ -110,7 +110,7 @@ impl Fetcher {
         }
     }
 
-    /// Pauses after a retriable failure, or returns it once failures have lasted for the whole timeout.
+    /// Pauses before a retry. Returns `failure` instead if fetches have been failing for the whole timeout.
     async fn back_off(&mut self, cluster: &mut Cluster, failure: Failure) -> Outcome<Next> {
         self.leaders.clear();
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= cluster.target.timeout {
@@ -135,7 +135,7 @@ impl Fetcher {
             match cluster.node(leader).await?.send(&request, FETCH_MAX).await {
                 Ok(in_flight) => sent.push((leader, in_flight)),
                 Err(failure) => {
-                    // Responses are outstanding on these connections, so they cannot be reused.
+                    // Close these connections: they have unread responses, so they cannot be reused.
                     sent.iter().for_each(|(id, _)| cluster.disconnect_broker(*id));
                     cluster.disconnect_broker(leader);
                     return Err(failure);
@@ -246,7 +246,7 @@ impl Fetcher {
         let mut aborted = Aborted::new(part.aborted_transactions.as_deref());
         let corrupt = |why: &dyn std::fmt::Display| Failure::Failed(format!("{partition}: {why}"));
         for batch in batches(bytes) {
-            // A response may end with a partial batch, which only ends the iteration.
+            // A partial batch at the end of a response is not an error: the iterator just stops before it.
             let batch = batch.map_err(|error| corrupt(&error))?;
             batch.verify_crc().map_err(|error| corrupt(&error))?;
             let skips = match self.isolation {

@@ -17,7 +17,7 @@ use crate::{https, java};
 /// How long an identity provider may take to respond.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Creates an agent with an overall timeout that does not treat error statuses as errors.
+/// Creates an HTTP agent with an overall timeout. The agent returns 4xx and 5xx as responses, not as errors.
 #[must_use]
 pub fn agent(timeout: Duration) -> Agent {
     with_system_trust(builder(timeout))
@@ -58,15 +58,15 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Creates an endpoint. As in Kafka, the TLS settings are the `ssl.*` options of the login module.
-    /// Without a trust store there, the system property `javax.net.ssl.trustStore` names one.
+    /// Creates an endpoint. As in Kafka, the TLS settings are the `ssl.*` options of the login module. If
+    /// they name no trust store, the system property `javax.net.ssl.trustStore` is used.
     ///
     /// # Errors
     /// The key store or trust store cannot be loaded.
     pub fn new(url: &str, module: Option<&Module>) -> Result<Self, String> {
         let mut settings = Properties::default();
         let options = module.into_iter().flat_map(Module::options);
-        // Kafka verifies the provider's host name whatever the options say.
+        // Drop the option that disables host name verification: Kafka always verifies the provider's name.
         let options = options.filter(|(name, _)| {
             name.starts_with("ssl.") && *name != "ssl.endpoint.identification.algorithm"
         });
@@ -101,13 +101,13 @@ impl Endpoint {
         &self.url
     }
 
-    /// Creates the agent for one request. It reloads the stores, so that a renewed certificate needs no
-    /// restart.
+    /// Creates the HTTP agent for one request. The key store and trust store are reloaded each time, so that
+    /// a renewed certificate needs no restart.
     pub(crate) fn agent(&self) -> Result<Agent, String> {
         // A redirect must not lead from HTTPS to HTTP.
         let mut builder = builder(ENDPOINT_TIMEOUT).https_only(self.url.starts_with("https:"));
         if is_loopback(&self.url) {
-            // As in Java: a proxy cannot reach this machine's loopback interface.
+            // Bypass the proxy, as Java does: a proxy cannot reach this machine's loopback interface.
             builder = builder.proxy(None);
         }
         let Some(settings) = &self.tls else { return Ok(with_system_trust(builder)) };

@@ -1,4 +1,4 @@
-//! Runs `ureq` over our own `rustls` configuration, so that HTTPS uses the same stores as Kafka connections.
+//! Runs `ureq` with Ottla's `rustls` configuration, so HTTPS and Kafka connections load certificates alike.
 
 use std::io::{Read, Write};
 use std::sync::Arc;

@@ -16,8 +16,8 @@ pub fn file(name: &str) -> Option<PathBuf> {
     property(name).map(|value| path(&value))
 }
 
-/// Converts a property value to a path. Java also accepts a second `=`, which means "only this file", and a
-/// `file:` URL.
+/// Converts a property value to a path. As in Java, the value may be a `file:` URL, or start with a second
+/// `=`, which means "only this file".
 fn path(value: &str) -> PathBuf {
     let value = value.strip_prefix('=').unwrap_or(value);
     value.strip_prefix("file://").or_else(|| value.strip_prefix("file:")).unwrap_or(value).into()

@@ -28,7 +28,7 @@ const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 const PROTOCOL_TYPE: &str = "consumer";
 /// The only assignor that this member offers; every client supports it.
 const ASSIGNOR: &str = "range";
-/// The last versions of JoinGroup and SyncGroup without fields that this member would have to handle.
+/// The highest JoinGroup and SyncGroup versions used. Later ones add fields that this member does not handle.
 const JOIN_MAX: i16 = 5;
 const SYNC_MAX: i16 = 3;
 /// The version of the subscriptions and assignments that this member writes.
@@ -133,8 +133,8 @@ impl Member {
         Ok(true)
     }
 
-    /// Whether an error code only calls for rejoining. Adopts `assigned_id` or resets the member id as the
-    /// code requires.
+    /// Whether the member can recover from this error code by rejoining. If the code requires it, also sets
+    /// the member id to `assigned_id` or clears it.
     fn should_rejoin(&mut self, code: i16, assigned_id: &ByteString) -> bool {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::MemberIdRequired) => self.id = assigned_id.clone(),
@@ -209,7 +209,7 @@ impl Member {
 
     /// Leaves the group, so that the other members need not wait for the session timeout.
     pub async fn leave(mut self, cluster: &mut Cluster) -> Outcome {
-        // The connection may have an unread response from a cancelled call.
+        // Drop the connection: it may have an unread response from a cancelled call.
         self.connection = None;
         let request = LeaveGroupRequest {
             group_id: self.group.clone(),

@@ -23,7 +23,7 @@ impl Pattern {
     /// # Errors
     /// [`Failure::Usage`] with the position of the syntax error.
     pub fn new(text: &str) -> Outcome<Self> {
-        // Validate the bare pattern first: `a)|(b` is invalid, but would be valid inside the group.
+        // Validate the pattern before wrapping it in a group: `a)|(b` is invalid, but `(?:a)|(b)` is valid.
         compile(text).map_err(|error| wrong(text, &error))?;
         let regex = compile(&format!(r"\A(?:{text})\z")).map_err(|error| wrong(text, &error))?;
         Ok(Self { text: text.to_owned(), regex })
@@ -101,8 +101,8 @@ fn compile(text: &str) -> Result<Regex, fancy_regex::Error> {
     RegexBuilder::new(&translated(text)).backtrack_limit(STEPS_MAX).build()
 }
 
-/// Translates the Java syntax that `fancy_regex` reads differently: `\Q...\E` quotes, and `\h` is horizontal
-/// whitespace.
+/// Rewrites the Java syntax that `fancy_regex` reads differently: `\Q...\E` (literal text) and `\h`
+/// (horizontal whitespace).
 fn translated(text: &str) -> Cow<'_, str> {
     if !text.contains(r"\Q") && !text.contains(r"\h") && !text.contains(r"\H") {
         return Cow::Borrowed(text);

@@ -23,7 +23,7 @@ const PRODUCE_MAX: i16 = 12;
 /// The uncompressed size at which a batch is sent, like `batch.size`. It is below the broker's default
 /// `message.max.bytes` (1,048,588).
 const BATCH_BYTES: usize = 512 << 10;
-/// The total size of the open batches at which all are sent.
+/// When the open batches reach this total size, all of them are sent.
 const OPEN_BYTES: usize = 16 << 20;
 
 /// The producer's settings.
@@ -141,7 +141,7 @@ impl Producer {
             None => {
                 let count = cluster.topic(topic).await?.partitions.len();
                 self.partition_counts.insert(topic.to_owned(), count);
-                // Several short runs should not all write to the first partition.
+                // Pick the first sticky partition by process id, so that short runs use different ones.
                 let start = usize::from(std::process::id() as u16) % count.max(1);
                 self.sticky.insert(topic.to_owned(), start);
                 count

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Escapes control characters, and those that reorder or hide text, as `\n` or `\u{1b}`. The result is one
-/// line.
+/// Escapes control characters, and characters that reorder or hide text, in the style of `\n` and `\u{1b}`.
+/// The result is one line.
 #[must_use]
 pub fn escape(text: &str) -> Cow<'_, str> {
     replace(text, is_unsafe, |letter, out| out.extend(letter.escape_default()))
@@ -29,7 +29,7 @@ pub fn escape_json(document: &str) -> Cow<'_, str> {
 #[must_use]
 pub fn shell_word(word: &str) -> Cow<'_, str> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.:/@=,".contains(letter);
-    // zsh expands `=name`.
+    // A word that starts with `=` needs quotes, because zsh expands `=name`.
     if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
         return word.into();
     }

@@ -18,7 +18,7 @@ pub fn show_millis(millis: i64) -> String {
     if millis < 0 {
         return "-".to_owned();
     }
-    // Timestamps may exceed chrono's range of years, so whole calendar cycles are counted separately.
+    // A timestamp may exceed chrono's range of years, so count whole 400-year cycles separately.
     let time = DateTime::from_timestamp_millis(millis % CYCLE_MS).unwrap_or_default();
     let year = i64::from(time.year()) + millis / CYCLE_MS * 400;
     let (month, day, h, m, s) =
@@ -131,7 +131,7 @@ pub fn parse_iso_duration(text: &str) -> Result<i64, String> {
 }
 
 fn iso_duration(text: &str) -> Option<i64> {
-    // A T has to be followed by a time, and a P by anything.
+    // Reject a trailing `P` or `T`: each must be followed by at least one component.
     if text.ends_with(['T', 't', 'P', 'p']) {
         return None;
     }

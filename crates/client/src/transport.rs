@@ -29,7 +29,7 @@ pub trait Connector: Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) enum Link {
     Socket(Client),
-    /// A transport and its queued requests. Each is sent only when its response is read.
+    /// A custom transport and its queued requests. A request is sent only when the caller reads its response.
     Custom(Box<dyn Transport>, VecDeque<Bytes>),
 }
 

@@ -71,7 +71,7 @@ pub struct Traffic {
     pub bytes_out: Option<f64>,
 }
 
-/// A row of `GET nodes`: a registered broker. The fields from `version` on are `None` without its report.
+/// A row of `GET nodes`: a registered broker. `version` and the later fields are `None` if it sent no report.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Node {
@@ -148,9 +148,9 @@ pub struct GroupSummary {
     pub state: String,
     pub members: usize,
     pub epoch: i32,
-    /// The lag in the partitions that have a replica on the coordinator.
+    /// The group's lag, counting only the partitions that have a replica on the coordinator's node.
     pub lag: i64,
-    /// The number of partitions without such a replica.
+    /// The number of partitions left out of `lag` because the coordinator's node has no replica of them.
     #[serde(rename = "unknown")]
     pub unknown_lag_partitions: usize,
     /// The lag in each topic that has committed offsets.
@@ -268,7 +268,7 @@ pub(crate) struct Setting {
 #[derive(Serialize)]
 pub(crate) struct Records {
     pub(crate) records: Vec<Record>,
-    /// The `at` parameter that continues the scan.
+    /// The value to pass as the `at` parameter to continue the scan.
     pub(crate) next: String,
     pub(crate) scanned: usize,
     /// The number of offsets between `next` and the end offsets.
@@ -287,7 +287,7 @@ pub(crate) struct Record {
     pub(crate) value: Option<Payload>,
     pub(crate) headers: Vec<Header>,
     pub(crate) headers_omitted: usize,
-    /// Set on the placeholder for a batch that is too large to decompress: the batch's last offset.
+    /// If this row stands in for a batch that is too large to decompress, the last offset of that batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) too_large_until: Option<i64>,
 }
@@ -301,7 +301,7 @@ pub(crate) struct Header {
 /// A key or value of a record or header. `text` and `base64` may be truncated; `size` is the full size.
 #[derive(Default, Serialize)]
 pub(crate) struct Payload {
-    /// The bytes if they are UTF-8, or the JSON that `schema` decodes them to.
+    /// The data as text: the JSON decoded with `schema`, or else the bytes themselves if they are UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) text: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -437,7 +437,7 @@ pub(crate) struct QuotaValue {
     pub(crate) value: f64,
 }
 
-/// `GET session`. The first three fields are `None` unless the caller `may_view`.
+/// `GET session`. `node`, `cluster` and `user` are `None` unless `may_view` is true.
 #[derive(Serialize)]
 pub(crate) struct Session {
     pub(crate) node: Option<i32>,

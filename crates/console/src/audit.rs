@@ -50,7 +50,8 @@ pub(crate) fn session(broker: &Broker, identity: &ForwardedClient, event: Sessio
         }
         SessionEvent::Rejected(reason) => {
             authenticated(AuditOutcome::Failure, None, reason);
-            // Unauthenticated clients can cause this. A wrong password is also a health issue, logged once.
+            // Log at debug level, because unauthenticated clients could flood the log. A wrong password also
+            // raises a health issue, which is logged once.
             tracing::debug!("console authentication failed for {user}: {reason}");
         }
         SessionEvent::Ended(reason) => {

@@ -1,8 +1,8 @@
 //! Authentication of console requests and logins.
 //!
 //! A node that authenticates its clients or has an authorizer shows nothing without a login. Any other node
-//! allows reads by a direct request from this machine. A loopback peer may be a proxy that gives no sign of
-//! it, so records are shown without a login only to a process that could read the node's files anyway.
+//! allows reads without a login if the request comes from this machine and not through a proxy. A local proxy
+//! may be undetectable, so records also require that the client process could read the node's files.
 //!
 //! A login takes a SASL username and password, or the token that a node without password authentication logs
 //! at startup. Changes always need a login, and cross-origin changes are rejected.
@@ -27,11 +27,11 @@ use crate::reports::Host;
 use crate::sessions::{EndedSession, Password, Session, Sessions, key};
 use crate::transport::LocalConnection;
 
-/// Headers that proxies add.
+/// Headers that show that a request came through a proxy.
 const FORWARDED: [&str; 6] =
     ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
-/// The most characters of a rejected username that are logged.
+/// A rejected username is truncated to this many characters in logs.
 const USER_CHARS_MAX: usize = 256;
 
 /// The sender of an accepted request.
@@ -107,8 +107,8 @@ impl Authenticator {
         self.is_protected
     }
 
-    /// Identifies the sender of a request. Fails with 403 for a foreign Host header or a cross-origin change,
-    /// and with 401 if a login is required.
+    /// Identifies the sender of a request. Fails with 403 if the Host header is not allowed or a change is
+    /// cross-origin, and with 401 if a login is required.
     pub(crate) fn authenticate(&self, peer: SocketAddr, head: &Parts) -> Result<Caller, ApiError> {
         let headers = &head.headers;
         let host = header_text(headers, header::HOST.as_str()).unwrap_or_default();
@@ -129,7 +129,7 @@ impl Authenticator {
             let identity = ForwardedClient { address, ..identity };
             return Ok(Caller { identity, is_logged_in: true, has_token: password.is_none() });
         }
-        // nginx adds no header by default, but forwards in HTTP/1.0, which browsers do not speak.
+        // Also treat HTTP/1.0 as proxied: nginx uses it by default and adds no header; browsers never use it.
         let is_direct = address.is_loopback()
             && self.proxies.is_empty()
             && head.version >= Version::HTTP_11
@@ -189,7 +189,7 @@ impl Authenticator {
         password: &str,
     ) -> Result<String, ApiError> {
         let _permit = self.password_checks.acquire().await;
-        // Read before the SASL exchange, so that a credential change during the exchange ends the session.
+        // Read the user's credentials before the SASL exchange, so that a change during it ends the session.
         let checked = Password::of(&self.broker.image(), user);
         let is_complete = !user.is_empty() && !password.is_empty();
         for listener in self.listeners.iter().filter(|_| is_complete) {
@@ -283,8 +283,8 @@ impl Authenticator {
         format!("{}=; Path=/; HttpOnly; SameSite=Strict; Max-Age=0", self.cookie)
     }
 
-    /// Whether a Host header names this node or a configured proxy. Rejecting other names prevents DNS
-    /// rebinding.
+    /// Whether a Host header is any IP address, `localhost`, a host name of this node or a configured proxy.
+    /// Rejecting other names prevents DNS rebinding.
     fn is_allowed_host(&self, host: &str) -> bool {
         let name = strip_port(host);
         let bare = name.trim_start_matches('[').trim_end_matches(']');
@@ -314,7 +314,7 @@ impl Caller {
         )))
     }
 
-    /// If a session of the node's token is denied, adds to the error how to change the token's principal.
+    /// Adds a hint about `ottla.admin.token.principal` to a 403 error if the caller logged in with the token.
     pub(crate) fn explain(&self, mut error: ApiError) -> ApiError {
         if self.has_token && error.status == StatusCode::FORBIDDEN {
             error.message.push_str(
@@ -340,7 +340,8 @@ fn requires_authentication(config: &BrokerConfig, listener: &str) -> bool {
         || requires_certificate(config, listener)
 }
 
-/// As in Kafka, `ssl.client.auth` applies to a SASL_SSL listener only with the listener's prefix.
+/// Whether the listener requires a client certificate. As in Kafka, a SASL_SSL listener uses
+/// `ssl.client.auth` only if it is set with the listener's prefix.
 fn requires_certificate(config: &BrokerConfig, listener: &str) -> bool {
     let value = match config.protocol(listener) {
         Some(SecurityProtocol::Ssl) => config.listener_text(listener, "ssl.client.auth"),
@@ -360,8 +361,8 @@ fn strip_port(host: &str) -> &str {
     }
 }
 
-/// Whether the browser marks the request as coming from the console's own page. Other HTTP clients send
-/// neither header, and pass.
+/// Whether the Origin and Sec-Fetch-Site headers show that the request comes from the console's own page. A
+/// request with neither header is not from a browser, and passes.
 fn is_same_origin(headers: &HeaderMap, host: &str, proxies: &[String]) -> bool {
     let site = header_text(headers, "sec-fetch-site");
     let origin = header_text(headers, header::ORIGIN.as_str());

@@ -28,14 +28,14 @@ use crate::unsupported_peers::UnsupportedPeers;
 /// How long cached reports are served without a refresh.
 const FRESH_MS: i64 = 2000;
 
-/// After a refresh that took at least this long, the next one runs in the background while requests get the
-/// cached reports.
+/// If a refresh takes at least this long, the next one runs in the background, and requests get the cached
+/// reports meanwhile.
 const SLOW_MS: i64 = 50;
 
 /// The maximum age of the reports that are served during a background refresh.
 const STALE_MS_MAX: i64 = 10_000;
 
-/// The most samples in a cache. Rates cover the time from the oldest to the latest.
+/// The maximum number of samples in a cache. Rates are computed between the oldest and the latest.
 const SAMPLES_MAX: usize = 6;
 
 /// The reason why a broker's report is missing.
@@ -65,7 +65,7 @@ struct ReportCache<T> {
 /// The latest reports, with earlier ones to compute rates from.
 pub(crate) struct Samples<T> {
     pub(crate) latest: Arc<ByNode<T>>,
-    /// The oldest cached reports and the seconds from them to `latest`; `None` if there is only one sample.
+    /// The oldest cached reports, and how many seconds older than `latest` they are; `None` with one sample.
     pub(crate) before: Option<(Arc<ByNode<T>>, f64)>,
 }
 
@@ -84,7 +84,7 @@ impl<T> ReportCache<T> {
 
     fn push(&self, now: Monotonic, reports: ByNode<T>) {
         let mut cache = self.reports.lock();
-        // Samples from before an idle period would distort the current rates.
+        // Drop samples from before an idle period, which would distort the current rates.
         let is_old = |at: Monotonic| now >= at.plus_millis(FRESH_MS * 3 * SAMPLES_MAX as i64);
         while cache.front().is_some_and(|(at, _)| is_old(*at)) || cache.len() >= SAMPLES_MAX {
             cache.pop_front();
@@ -131,7 +131,8 @@ impl Cluster {
         self.cached(|all| &all.topics, Query::Topics).await
     }
 
-    /// The groups of each coordinator. Also starts a new epoch window for each group that needs one.
+    /// Returns the groups of each coordinator. Also restarts a group's count of epoch changes if the group is
+    /// new or the count is older than `EPOCH_WINDOW_MS`.
     pub(crate) async fn groups(self: &Arc<Self>) -> Samples<Vec<GroupSummary>> {
         let samples = self.cached(|all| &all.groups, Query::Groups).await;
         let now = self.broker.env().monotonic();
@@ -147,7 +148,7 @@ impl Cluster {
         samples
     }
 
-    /// By how much a group's epoch has grown in its current window, and the window's age in seconds.
+    /// Returns how often a group's epoch changed since counting last restarted, and the seconds since then.
     pub(crate) fn epoch_changes(&self, group: &str) -> (i32, i64) {
         let now = self.broker.env().monotonic();
         let latest = self.groups.reports.lock().back().map(|(_, latest)| Arc::clone(latest));

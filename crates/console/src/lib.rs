@@ -53,13 +53,13 @@ pub use reports::{Host, Process, handle_query};
 
 /// The maximum size of a request body. A record to produce is the largest body.
 const BODY_BYTES_MAX: usize = 2 << 20;
-/// A body above this size, or of unknown size, needs one of [`LARGE_BODIES_MAX`] permits, which bounds
-/// memory.
+/// To bound memory, a request body that is larger than this, or of unknown size, needs one of
+/// [`LARGE_BODIES_MAX`] permits.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
 const LARGE_BODIES_MAX: usize = 8;
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most requests that are handled at once. The others wait, and are dropped if their connection closes.
+/// The limit on concurrent requests. Further requests wait, and are dropped if their connection closes.
 const REQUESTS_MAX: usize = 8;
 
 /// The console of one node.
@@ -70,7 +70,7 @@ pub struct Console {
     registry: Option<Registry>,
     large_bodies: Arc<Semaphore>,
     requests: Arc<Semaphore>,
-    /// Logins are checked one at a time, so they queue here and not in front of authenticated users.
+    /// A separate queue for logins, so that their serial password checks do not delay other requests.
     logins: Arc<Semaphore>,
 }
 
@@ -105,9 +105,8 @@ impl Console {
         self.authenticator.token()
     }
 
-    /// Whether the response to a request may name the users, addresses and topics in the node's health
-    /// issues. A node that authenticates clients or has an authorizer requires a session with Describe on the
-    /// cluster.
+    /// Whether the sender of a request may see the users, addresses and topics named in health issues. If the
+    /// node authenticates clients or has an authorizer, that takes a session with Describe on the cluster.
     #[must_use]
     pub fn may_see_health_issues(&self, peer: SocketAddr, head: &Parts) -> bool {
         let may_describe = |caller: Caller| {
@@ -126,8 +125,8 @@ impl Console {
     }
 }
 
-/// Reads a body within the size and time limits. A large body comes with its permit, which the caller must
-/// hold for as long as the body is in memory.
+/// Reads a request body within the size and time limits. For a large body, also returns a permit, which the
+/// caller must hold for as long as the body is in memory.
 async fn read_body(
     console: &Console,
     body: Body,
@@ -161,7 +160,7 @@ async fn serve(
     let request = Request::new(peer, head, body);
     let queue = if request.is_login() { &console.logins } else { &console.requests };
     let permit = Arc::clone(queue).acquire_owned().await;
-    // A request about a large cluster is slow, and must not block the thread that also serves health checks.
+    // Use a blocking thread: a request about a large cluster is slow, and this thread serves health checks.
     let work = tokio::task::spawn_blocking(move || {
         let _permits = (permit, body_permit);
         let runtime = tokio::runtime::Handle::current();

@@ -8,7 +8,7 @@ use ottla_protocol::ids::Monotonic;
 use ottla_security::sasl::Hash;
 use ring::digest::{SHA256, digest};
 
-/// The most sessions of one node. Beyond it, the least recently used session is evicted.
+/// The limit on a node's sessions. Beyond the limit, the least recently used session is evicted.
 const SESSIONS_MAX: usize = 1000;
 
 /// The maximum lifetime of a session. Use does not extend it.
@@ -48,7 +48,8 @@ impl Password {
 }
 
 impl Session {
-    /// `reauth_ms` is the listener's `connections.max.reauth.ms`.
+    /// Creates a session that expires after `LIFETIME_MS`, or after `reauth_ms` (the listener's
+    /// `connections.max.reauth.ms`) if that is shorter.
     pub(crate) fn new(
         identity: ForwardedClient,
         password: Option<Password>,
@@ -69,8 +70,8 @@ impl Session {
 }
 
 impl Sessions {
-    /// Adds a session. Returns the sessions that it removed because they had ended, or to stay within the
-    /// limit.
+    /// Adds a session. Returns the sessions removed meanwhile: those that had ended, and any that was evicted
+    /// to stay within `SESSIONS_MAX`.
     pub(crate) fn open(
         &mut self,
         cookie: &str,
@@ -93,7 +94,7 @@ impl Sessions {
         ended
     }
 
-    /// Looks up the session of a cookie. A session that has ended is removed and returned as the error, once.
+    /// Looks up the session of a cookie. If the session has ended, removes it and returns it as the error.
     pub(crate) fn find(
         &mut self,
         cookie: &str,

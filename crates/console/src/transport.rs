@@ -29,8 +29,8 @@ use crate::unsupported_peers::UnsupportedPeers;
 /// How long another node may take to respond.
 pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The host in the bootstrap address, which resolves to the local connection. Its port is 0, which no real
-/// listener has.
+/// The placeholder host name that stands for this node in the bootstrap address. It is paired with port 0,
+/// which no real listener has.
 pub(crate) const LOCAL_HOST: &str = "this-node";
 
 /// Opens the Kafka client's connections for one user.
@@ -39,8 +39,8 @@ pub(crate) struct Dialer {
     pub(crate) broker: Arc<Broker>,
     pub(crate) identity: ForwardedClient,
     pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
-    /// Whether requests to unsupported peers, which reject the Envelope, may be sent with this node's own
-    /// identity. That bypasses the user's ACLs, so it requires ClusterAction.
+    /// Whether to use this node's own identity for brokers that reject the console's Envelope requests. That
+    /// bypasses the user's ACLs, so the user must have ClusterAction.
     pub(crate) may_use_node_identity: bool,
 }
 
@@ -140,7 +140,7 @@ impl LocalConnection {
             return Err(Failure::Failed(reason.to_owned()));
         }
         let left = self.connection.deadline().since(self.broker.env().monotonic());
-        // The deadline may be infinite, which a timer cannot represent.
+        // Cap the wait: the connection's deadline may be infinite, which a timer cannot represent.
         let _ = tokio::time::timeout(left.min(PEER_TIMEOUT), self.notifier.0.notified()).await;
         self.connection.poll(self.broker.env().now());
         Ok(())

@@ -138,8 +138,8 @@ fn routes(state: AdminState) -> Router {
 }
 
 impl AdminState {
-    /// The active health issues, redacted unless the requester may see their details, and whether any were
-    /// redacted.
+    /// Returns the active health issues, and whether any was redacted because the requester may not see its
+    /// details.
     fn health_issues(&self, peer: SocketAddr, head: &Parts) -> (Vec<HealthIssue>, bool) {
         // These causes describe the node's own setup. Any other may name a user, an address, a group or a
         // topic.

@@ -33,8 +33,8 @@ pub struct Loaded {
     pub file: Option<PathBuf>,
     /// Configuration warnings, to be logged once logging is initialized.
     pub warnings: Vec<Warning>,
-    /// Whether startup formats unformatted directories: on request, or if there is no configuration file that
-    /// could name the wrong disk.
+    /// Whether startup formats unformatted directories. True if requested, or if there is no configuration
+    /// file; a file could name the wrong disk.
     pub formats: bool,
     /// Whether the node advertises the address that each client connected to, because `advertised.listeners`
     /// is not set.
@@ -99,13 +99,13 @@ impl Options {
 /// binds to loopback: any client that reaches it controls the cluster.
 const LISTENERS: &str = "PLAINTEXT://:9092,CONTROLLER://localhost:9093";
 
-/// Differs from Kafka's default because a node without a configuration file is for development, where a
-/// group's first member is often its only one.
+/// Turns off Kafka's initial rebalance delay for a node without a configuration file. Such a node is for
+/// development, where a group often has only one member.
 const REBALANCE_DELAY: (&str, &str) = ("group.initial.rebalance.delay.ms", "0");
 
 /// Adds the defaults of a node without a configuration file: a data directory, listeners and the rebalance
-/// delay. Listeners from the command line get advertised addresses and a controller listener. Its port is
-/// ephemeral, because a custom broker port suggests several nodes on this machine.
+/// delay. If the command line sets `listeners`, adds any missing advertised addresses and controller
+/// listener. That listener's port is ephemeral, because other nodes may be running on this machine.
 fn packaged_overrides(overrides: &mut Vec<(String, String)>) -> Result<(), StartError> {
     let find = |name: &str| overrides.iter().rev().find(|(key, _)| key == name);
     let has_dirs = find("log.dirs").is_some() || find("log.dir").is_some();
@@ -162,9 +162,9 @@ fn read(path: &Path) -> Result<Vec<u8>, StartError> {
     std::fs::read(path).map_err(|error| StartError::ConfigFile { path: path.to_path_buf(), error })
 }
 
-/// Resolves directory settings that are UTF-8 in the file. Java decodes them as ISO 8859-1, so a node
-/// migrated from Kafka has its data under that other name. Returns the key, the chosen paths and a warning
-/// for each setting whose two decodings differ.
+/// Chooses between the UTF-8 and the ISO 8859-1 decoding of each directory setting. Kafka reads the file as
+/// ISO 8859-1, so a node migrated from Kafka has its data under that decoding of the path. Returns the key,
+/// the chosen paths and a warning for each setting whose two decodings differ.
 fn resolve_path_encodings(file: &Decoded) -> Result<Vec<(String, String, Warning)>, ConfigError> {
     let Some(in_java) = &file.in_java else { return Ok(Vec::new()) };
     let (ours, javas) = (properties::parse(&file.text)?, properties::parse(in_java)?);
@@ -186,7 +186,7 @@ fn resolve_path_encodings(file: &Decoded) -> Result<Vec<(String, String, Warning
     Ok(decoded_paths)
 }
 
-/// Whether `one` ranks above `other`: a formatted directory, then any directory, then a missing one.
+/// Whether path `one` outranks `other`. A formatted directory ranks highest, and a missing one lowest.
 fn has_more_data(one: &str, other: &str) -> bool {
     let rank = |path: &str| {
         let path = Path::new(path);

@@ -54,9 +54,9 @@ pub struct RealEnv {
 }
 
 impl RealEnv {
-    /// Creates an environment that is idle until [`Self::attach`]. Configuration changes update `keys` and
-    /// the connection limits of `net` (broker listeners) and `controller`, which never exceed
-    /// `connections_max`.
+    /// Creates an environment that is idle until [`Self::attach`]. Dynamic configuration changes update the
+    /// TLS `keys` and the connection limits of `net` (the broker listeners) and `controller` (the controller
+    /// listeners). Those limits never exceed `connections_max`.
     #[must_use]
     pub(crate) fn new(
         clock: Clock,
@@ -129,7 +129,7 @@ impl Env for RealEnv {
     }
 
     fn random(&self) -> u64 {
-        /// Random numbers per system call. They are batched because every group command needs some.
+        /// How many random numbers one system call fetches. Every group command needs some, hence the batch.
         const NUMBERS: usize = 32;
         thread_local!(static BUFFERED: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) });
         BUFFERED.with_borrow_mut(|buffered| {
@@ -171,7 +171,8 @@ impl Env for RealEnv {
     }
 
     fn disk_stall_blocks(&self, log_dir: &Path) -> bool {
-        // The ISR check takes every partition's lock, so the timer gets stuck behind an fsync that holds one.
+        // Ignore a slow fsync unless it blocks the timer thread. That happens if the fsync holds a
+        // partition's lock, because the timer's ISR check takes every partition's lock.
         let stall = self.disk.monitor(log_dir).stall_without_syncs(Instant::now());
         stall.max(self.timer.stall()) >= BLOCKED_AFTER
     }
@@ -221,7 +222,7 @@ pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
         match rustix::rand::getrandom(rest, rustix::rand::GetRandomFlags::empty()) {
             Ok(count) => filled += count,
             Err(rustix::io::Errno::INTR) => {}
-            // There is no safe fallback: duplicate ids would mix up directories and producers.
+            // Exit, because weaker randomness could yield duplicate directory or producer ids.
             Err(error) => fatal_exit(&format!(
                 "failed to get random bytes from the operating system: {error}"
             )),

@@ -141,8 +141,8 @@ pub fn format(
     Ok((cluster_id, formatted))
 }
 
-/// The voters for the bootstrap snapshot: `None` for a static quorum, and an empty set if this node has yet
-/// to discover them.
+/// The voters for the bootstrap snapshot: `None` for a static quorum, and an empty set if this node will
+/// learn the voters from the other controllers.
 fn first_voters(
     config: &BrokerConfig,
     format: &Format,

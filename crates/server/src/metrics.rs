@@ -54,7 +54,7 @@ impl Page {
     fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         self.0.push_str(name);
         for (index, (label, text)) in labels.iter().enumerate() {
-            // Distinct names must yield distinct labels, so every escape has the form `\u{..}`.
+            // Escape a literal `\u{` too, so that two different names never yield the same label.
             let text = text.replace("\\u{", "\\u{5c}u{").replace('\r', "\\u{d}");
             let text = ottla_client::text::escape_lines(&text);
             let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");

@@ -58,8 +58,8 @@ struct State {
 enum IoThread {
     /// Votes, heartbeats and metadata. Nothing here waits for a partition.
     Control,
-    /// Replica fetches. Small responses are appended here, so that a replicated record wakes one thread, not
-    /// three.
+    /// Replica fetches. This thread appends small responses to the log itself, so that replicating a record
+    /// wakes one thread, not three.
     Replicas,
     /// All other requests. Their responses may append to logs.
     Coordinators,
@@ -117,7 +117,7 @@ impl Peers {
         let call = match state.connections.get(&key) {
             Some(connection) => match connection.send(call) {
                 Ok(()) => return,
-                // The connection's task has ended after the idle timeout.
+                // The connection's task has ended after the idle timeout, so open a new connection.
                 Err(unsent) => unsent.0,
             },
             None => call,
@@ -234,8 +234,8 @@ impl PeerConnection {
         }
     }
 
-    /// Sends a request. An existing connection may have broken when the other node restarted, so a request
-    /// that is safe to repeat is retried at once on a new connection, which spares the caller its backoff.
+    /// Sends a request. If an existing connection fails, as after a restart of the other node, and the
+    /// request is safe to repeat, retries at once on a new connection, so that the caller need not back off.
     async fn request(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
         if self.line == TrafficClass::Probe {
             return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
@@ -308,8 +308,8 @@ impl PeerConnection {
             AuthenticationError::Connection(error) => call_error(error),
             AuthenticationError::Rejected(reason) => self.authentication_failed(redact(reason)),
         })?;
-        // Reconnect at 80% of the session lifetime: after it, the peer closes the connection on the next
-        // request.
+        // Reconnect at 80% of the SASL session lifetime. Once the session expires, the peer closes the
+        // connection at the next request.
         self.reauthenticate_at = lifetime.map(|lifetime| Instant::now() + lifetime / 10 * 8);
         self.logged_error = None;
         Ok(client)
@@ -345,7 +345,7 @@ fn call_error(error: ClientError) -> CallError {
     }
 }
 
-/// The next call, or `None` once `idle` completes. A call that races with the timeout is still returned.
+/// Returns the next call, or `None` once `idle` completes. A call queued at that moment is still returned.
 async fn next<T>(
     calls: &mut mpsc::UnboundedReceiver<T>,
     idle: impl Future<Output = ()>,

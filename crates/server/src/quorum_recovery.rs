@@ -18,8 +18,8 @@ use crate::env::clock::wall_time;
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
 
-/// The gap between the last local epoch and the new one. The lost voters may have started later epochs; if
-/// one were reused, their records in it would be mistaken for this log's.
+/// How many epochs the recovery skips. The lost voters may have started later epochs than this node knows; if
+/// one of those were reused, their records from that epoch would be mistaken for this log's.
 const EPOCHS_SKIPPED: i32 = 1000;
 
 /// A stopped controller's quorum state, as [`stand_alone`] found it.
@@ -126,7 +126,7 @@ impl MetadataLog {
             let path = dir.join(name);
             let end = read(disk, &path, |(next, at), found| {
                 (log_end, epoch) = (log_end.max(next), epoch.max(at));
-                // The log may still hold records that the snapshot covers.
+                // Keep the latest voter set found, even in log records that the snapshot already covers.
                 voters = found.or(voters.take());
             })?;
             segment = Some((path, end));

@@ -261,12 +261,12 @@ impl Node {
         }
         broker.serve()?;
         lifecycle::wait_for_stage(&broker, Stage::Serving)?;
-        // The dynamic settings are known only now.
+        // Check for unsafe settings again, because the dynamic settings are known only now.
         refuse_unsafe(&broker.config()).map_err(|error| StartError::config(None, error))?;
         if config.is_broker() && broker.quorum.is_alone() {
             warn_of_replication_factors(&broker);
         }
-        // Set before the first client is accepted: from then on a signal must trigger a graceful shutdown.
+        // Set `is_ready` before accepting clients: from then on a signal must cause a graceful shutdown.
         is_ready.store(true, Ordering::Release);
         let client_budget = listeners::budget(&config);
         let mut served = serve(&broker, &net, bound.broker, &client_budget, runtime, clock)?;
@@ -338,7 +338,7 @@ async fn watch_keys(keys: Arc<TlsKeys>, broker: Weak<Broker>) {
     loop {
         let (keys, broker) = (Arc::clone(&keys), Weak::clone(&broker));
         let poll = move || broker.upgrade().map(|broker| keys.poll(&broker));
-        // `None` means that the broker was dropped, and an error that the runtime is shutting down.
+        // Stop polling if the broker was dropped (`None`) or the runtime is shutting down (an error).
         if !matches!(tokio::task::spawn_blocking(poll).await, Ok(Some(()))) {
             return;
         }
@@ -355,7 +355,7 @@ fn recovery_threads(config: &BrokerConfig) -> usize {
 fn open_dirs(disk: &Arc<dyn Disk>, loaded: &Loaded) -> Result<LogDirs, StartError> {
     let config = &loaded.config;
     let paths = all_dirs(config);
-    // Only the metadata directory is fatal here; any other just goes offline.
+    // Fail only if the metadata directory is not a directory; any other bad path just goes offline.
     format::check_is_dir(Path::new(config.metadata_log_dir()))?;
     let plan = OpenDirs {
         paths: &paths,
@@ -377,7 +377,7 @@ fn open_dirs(disk: &Arc<dyn Disk>, loaded: &Loaded) -> Result<LogDirs, StartErro
     Ok(dirs)
 }
 
-/// Warns of replication settings that need more brokers than the cluster has, before a client waits on them.
+/// Warns if a replication setting needs more brokers than the cluster has, which would make clients wait.
 fn warn_of_replication_factors(broker: &Broker) {
     let image = broker.image();
     let brokers = image.brokers().count().max(1);

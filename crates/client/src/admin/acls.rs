@@ -61,8 +61,8 @@ pub const fn supported_operations(kind: ResourceType) -> &'static [Operation] {
 }
 
 impl Cluster {
-    /// Returns the matching ACLs, ordered by [`sort_key`]. Brokers do not report ACL ids, so the ids count
-    /// from 1.
+    /// Returns the matching ACLs, ordered by [`sort_key`]. Brokers do not report ACL ids, so this method
+    /// numbers the ACLs from 1.
     pub async fn describe_acls(&mut self, filter: &Filter<'_>) -> Outcome<Vec<Acl>> {
         let text = |text: Option<&str>| text.map(Into::into);
         let request = DescribeAclsRequest {

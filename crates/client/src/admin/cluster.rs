@@ -62,7 +62,7 @@ impl Cluster {
         check(format_args!("broker {id}"), response.error_code, response.error_message.as_deref())
     }
 
-    /// Returns the supported and finalized features, as `node` or else any broker reports them.
+    /// Returns the supported and finalized features. Queries the broker `node`, or any broker if `None`.
     pub async fn describe_features(&mut self, node: Option<i32>) -> Outcome<ApiVersionsResponse> {
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_ID.into(),
@@ -105,7 +105,7 @@ impl Cluster {
         let response = self.call_controller(&request, i16::MAX).await?;
         let results = levels.keys().map(|name| {
             check("features", response.error_code, response.error_message.as_deref())?;
-            // Only versions 0 and 1 have a result per feature.
+            // Only response versions 0 and 1 have a result per feature; a missing result means success.
             let own = response.results.iter().find(|result| &*result.feature == name);
             own.map_or(Ok(()), |own| check(name, own.error_code, own.error_message.as_deref()))
         });

@@ -18,7 +18,7 @@ use ottla_protocol::messages::{
 use crate::Cluster;
 use crate::failure::{Failure, Outcome, check};
 
-/// The most topics in one DescribeConfigs request.
+/// The maximum number of topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST: usize = 1000;
 /// The config source of a value that is not set anywhere.
 const DEFAULT_CONFIG: i8 = 5;
@@ -71,7 +71,8 @@ impl ConfigResource {
         Self { kind: ConfigType::Broker, name: id.to_string() }
     }
 
-    /// The broker that requests must go to: only a broker itself knows its configuration and loggers.
+    /// The broker that a request about this resource must go to; `None` if any will do. Only the broker
+    /// concerned knows its own configuration and loggers.
     fn node(&self) -> Option<i32> {
         let is_per_node = matches!(self.kind, ConfigType::Broker | ConfigType::BrokerLogger);
         self.name.parse().ok().filter(|_| is_per_node)
@@ -145,7 +146,7 @@ impl ConfigEntry {
         self.source == DEFAULT_CONFIG
     }
 
-    /// Whether the value is set on the resource itself. For a broker, static and cluster-wide values count.
+    /// Whether the value is set on the resource, not inherited. For a broker, any non-default value counts.
     pub const fn is_set(&self, kind: ConfigType) -> bool {
         match kind {
             ConfigType::Broker => !self.is_default(),
@@ -188,8 +189,8 @@ impl Cluster {
         Ok(resources.map(|resource| resource.resource_name.to_string()).collect())
     }
 
-    /// Describes resources in one request, which is routed by the first of them. The caller checks the error
-    /// code of each result.
+    /// Describes resources in one request. If the first resource names a broker, the request goes to that
+    /// broker. The caller checks the error code of each result.
     pub async fn describe_configs(
         &mut self,
         resources: &[ConfigResource],
@@ -232,7 +233,7 @@ impl Cluster {
         Ok(entries)
     }
 
-    /// Returns the values of some settings of many topics, by topic and key. Omits deleted topics.
+    /// Returns the values of `keys` for many topics, by topic and key. Omits deleted topics.
     pub async fn topic_config_values(
         &mut self,
         topics: &[String],
@@ -280,7 +281,8 @@ impl Cluster {
             }],
             ..Default::default()
         };
-        // The active controller changes the configuration of all controllers, but each has its own loggers.
+        // When connected to controllers, send configuration changes to the active controller. Logger changes
+        // go to the named node, because each node has its own loggers.
         let is_direct = resource.kind == ConfigType::BrokerLogger || !self.target.are_controllers;
         let response = match resource.node().filter(|_| is_direct) {
             Some(id) => self.call_broker(id, &request, i16::MAX).await?,

@@ -59,7 +59,7 @@ impl Cluster {
         check("the token", response.error_code, None).map(|()| response.expiry_timestamp_ms)
     }
 
-    /// Lists the tokens of some owners or, without owners, all that the user may see.
+    /// Lists the tokens of `owners`. If `owners` is empty, lists every token that the user may see.
     pub async fn describe_delegation_tokens(
         &mut self,
         owners: &[Principal],

@@ -23,7 +23,8 @@ use crate::member::read_assignment;
 use crate::partition::{expand, topic_entries};
 use crate::{Cluster, Coordinator, TopicPartition};
 
-/// The last version of OffsetFetch for a single group. Both versions name topics instead of using ids.
+/// The highest versions used of OffsetFetch (the last for a single group) and OffsetCommit. Both identify
+/// topics by name.
 const OFFSET_FETCH_MAX: i16 = 7;
 const OFFSET_COMMIT_MAX: i16 = 7;
 
@@ -214,8 +215,8 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Sets the committed offsets of a group from outside it. The coordinator accepts this only for an empty
-    /// group.
+    /// Sets a group's committed offsets without joining the group. The coordinator accepts this only if the
+    /// group is empty.
     pub async fn alter_consumer_group_offsets(
         &mut self,
         group: &str,

@@ -18,8 +18,8 @@ pub struct PartitionLag {
     pub end: Option<i64>,
     /// The member that the partition is assigned to.
     pub member: Option<GroupMember>,
-    /// The lag that a share group's coordinator reports. The offsets do not give it, because members may have
-    /// acknowledged records after the start offset.
+    /// The lag that a share group's coordinator reports. It cannot be computed from the offsets, because
+    /// members may have acknowledged records after the start offset.
     pub told_lag: Option<i64>,
 }
 

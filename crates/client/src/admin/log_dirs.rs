@@ -54,8 +54,8 @@ pub fn logs_in(
 }
 
 impl Cluster {
-    /// Describes a broker's log directories with the given partitions in them, or with all. The caller
-    /// checks the error codes.
+    /// Describes a broker's log directories, listing the given partitions or, if `None`, all partitions. The
+    /// caller checks the error codes.
     pub async fn describe_log_dirs(
         &mut self,
         broker: i32,

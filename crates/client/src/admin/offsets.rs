@@ -14,7 +14,7 @@ use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_cod
 const DEBUGGING_REPLICA_ID: i32 = -2;
 const NO_LEADER: i16 = ottla_protocol::ErrorCode::LeaderNotAvailable as i16;
 
-/// The offset of a partition to look up.
+/// Which offset of a partition to look up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetSpec {
     /// The log start offset.
@@ -63,7 +63,7 @@ impl Cluster {
         Ok(found)
     }
 
-    /// Like [`Self::list_offsets`], but returns the error codes of failed partitions beside the offsets.
+    /// Like [`Self::list_offsets`], but returns the offsets found and each failed partition's error code.
     pub async fn list_offsets_partial(
         &mut self,
         wanted: &[(TopicPartition, OffsetSpec)],

@@ -20,7 +20,7 @@ use crate::failure::{Failure, Outcome, check};
 use crate::partition::{index_entries, topic_entries};
 use crate::{Cluster, TopicPartition};
 
-/// The most partitions in one DescribeTopicPartitions response; Kafka's default.
+/// The maximum number of partitions in one DescribeTopicPartitions response; Kafka's default.
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
 
 /// The eligible leader replicas and the last known ELR of each partition (KIP-966).
@@ -133,7 +133,7 @@ impl Cluster {
                 Ok(leaders) => leaders.into_keys().for_each(|leader| {
                     by_leader.entry(leader).or_default().push((partition, *offset));
                 }),
-                // Fails at once, where Kafka's client retries for a minute.
+                // Report an unknown partition at once; Kafka's client would retry for a minute.
                 Err(Failure::NotFound(_)) => {
                     record(partition.clone(), ErrorCode::UnknownTopicOrPartition.code(), 0);
                 }

@@ -31,7 +31,7 @@ impl Cluster {
         Ok(Some((partition, response.nodes)))
     }
 
-    /// Returns the state of the metadata partition; `None` also if the broker lacks DescribeQuorum.
+    /// Returns the metadata partition's state; `None` if the broker lacks DescribeQuorum or omits the state.
     pub async fn describe_quorum_if_supported(&mut self) -> Outcome<Option<PartitionData>> {
         if !self.supports::<DescribeQuorumRequest>().await {
             return Ok(None);

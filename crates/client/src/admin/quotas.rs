@@ -25,8 +25,9 @@ pub struct Quotas {
 }
 
 impl Cluster {
-    /// Returns the matching quotas. Each filter component has an entity type and a name, `Some(None)` for the
-    /// default entity, or `None` for any. `strict` excludes entities with other components.
+    /// Returns the quotas that match `filter`, which pairs entity types with names. A name of `Some(None)`
+    /// matches the default entity, and `None` matches any name. With `strict`, an entity matches only if it
+    /// has no other types.
     pub async fn describe_client_quotas(
         &mut self,
         filter: &[(&str, Option<Option<String>>)],

@@ -183,7 +183,7 @@ impl Cluster {
         self.alter_consumer_group_offsets(group, &offsets).await
     }
 
-    /// Returns the partitions that `scopes` select or, without scopes, those in which the group has offsets.
+    /// Returns the partitions that `scopes` select. An empty list selects all in which the group has offsets.
     pub async fn resolve_scopes(
         &mut self,
         group: &str,

@@ -17,7 +17,8 @@ pub const REPLICA_KEYS: [&str; 2] =
 pub const LOG_DIR_RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 impl Cluster {
-    /// Throttles the ongoing reassignments, and those from `current` to `wanted`, to `rate` bytes per second.
+    /// Limits replication to `rate` bytes per second for the `ongoing` reassignments, and for the new ones
+    /// that move partitions from `current` to `wanted`.
     pub async fn set_replication_throttles(
         &mut self,
         ongoing: &BTreeMap<TopicPartition, PartitionReassignment>,

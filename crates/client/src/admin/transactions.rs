@@ -32,8 +32,8 @@ pub struct ActiveProducer {
 }
 
 impl ActiveProducer {
-    /// Whether no coordinator will end the open transaction: none knows the producer, or its current
-    /// transaction does not include this partition.
+    /// Whether no coordinator will ever end the open transaction. That is the case if no coordinator knows
+    /// the producer, or if the producer has no current transaction that includes this partition.
     pub fn is_hanging(&self) -> bool {
         let Some(transaction) = &self.transaction else { return true };
         let epoch = i32::from(transaction.producer_epoch);
@@ -199,7 +199,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fences the producer of a transactional id by initializing a new one, which makes the coordinator abort
+    /// Fences the producer of a transactional id by calling InitProducerId, which makes the coordinator abort
     /// the open transaction.
     pub async fn force_terminate_transaction(&mut self, id: &str) -> Outcome {
         let request = InitProducerIdRequest {

@@ -1,5 +1,5 @@
-//! A client's TLS and SASL settings, under the names of both Kafka's Java clients and librdkafka, so that
-//! existing configuration files work.
+//! A client's TLS and SASL settings. The setting names of both Kafka's Java clients and librdkafka are
+//! accepted, so that existing configuration files work.
 
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ use ottla_security::sasl::client::Credentials;
 
 use crate::{java, now_millis, random_text};
 
-/// The limits for one KDC; after a failure, the next KDC is tried.
+/// The timeouts and the response size limit for one KDC. If a KDC fails, the next one is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: u32 = 1 << 20;

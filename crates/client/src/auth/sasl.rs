@@ -12,7 +12,7 @@ use crate::auth::access::Login;
 use crate::failure::{Failure, Outcome};
 use crate::{Address, Connection, Target, now_millis, random_text};
 
-/// The version of SaslHandshake after which the exchange uses SaslAuthenticate requests.
+/// The SaslHandshake version to send. With version 1, SASL messages travel in SaslAuthenticate requests.
 const HANDSHAKE_VERSION: i16 = 1;
 
 /// Authenticates. Returns when to re-authenticate, if the server limits the session's lifetime (KIP-368).
@@ -41,7 +41,7 @@ pub(crate) async fn authenticate(
             Next::Done => break,
         }
     }
-    // The last fifth of the lifetime is left for re-authentication itself.
+    // Re-authenticate after 80% of the session lifetime, which leaves time to complete the exchange.
     let lifetime = requests.lifetime_ms().and_then(|millis| u64::try_from(millis).ok());
     Ok(lifetime.map(|millis| started + Duration::from_millis(millis) * 4 / 5))
 }

@@ -12,7 +12,7 @@ use crate::properties::Properties;
 const SYSTEM_CA_FILES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// librdkafka's inline and file settings, each with the Java setting that takes the same PEM text.
+/// Three names for each piece of PEM text: librdkafka's inline setting, its file setting, and Java's setting.
 const PEM_SETTINGS: [(&str, &str, &str); 3] = [
     ("ssl.ca.pem", "ssl.ca.location", "ssl.truststore.certificates"),
     ("ssl.certificate.pem", "ssl.certificate.location", "ssl.keystore.certificate.chain"),

@@ -21,7 +21,7 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 const LIFETIME_MAX: Duration = Duration::from_hours(24);
 /// The fraction of a token's lifetime for which it is used. The rest is a margin for authentication.
 const USED_PART: f64 = 0.95;
-/// Shortest time from fetching a token to replacing it because a server rejected it.
+/// The minimum age of a token before a server's rejection causes it to be replaced.
 const REJECTED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A source of tokens: a token endpoint, or a file that another process renews.
@@ -46,7 +46,7 @@ struct Grant {
     renew_part: f64,
     backoff: Backoff,
     cache: Mutex<Cache>,
-    /// Held during a request, so that concurrent callers share it.
+    /// Held while a token is fetched, so that concurrent callers share one request.
     fetching: Mutex<()>,
 }
 
@@ -61,7 +61,7 @@ struct Cache {
 }
 
 impl Provider {
-    /// Reads the old or new settings of Java's clients, or those of librdkafka.
+    /// Creates a provider from the settings of Java's clients (old or new names) or of librdkafka.
     ///
     /// # Errors
     /// A message that names the missing or unusable setting.
@@ -109,8 +109,8 @@ impl Provider {
         task.await.map_err(|error| error.to_string())?
     }
 
-    /// Records that a server rejected the token, so that it is renewed early: the provider may have withdrawn
-    /// its key.
+    /// Records that a server rejected the token, so that the token is renewed early: the identity provider
+    /// may have withdrawn its signing key.
     pub fn rejected(&self) {
         let Source::Endpoint(grant) = &self.0 else { return };
         let mut cache = grant.cache();
@@ -122,7 +122,7 @@ impl Provider {
 }
 
 impl Cache {
-    /// The token if it is valid, and whether a request is due.
+    /// Returns the cached token if it is still valid, and whether it is time to fetch a new one.
     fn status(&self, now: Instant) -> (Option<Secret>, bool) {
         let valid = self.token.as_ref().filter(|(_, _, until)| now < *until);
         (valid.map(|(token, ..)| token.clone()), self.next_fetch.is_none_or(|next| next <= now))
@@ -153,8 +153,8 @@ impl Grant {
                 http::without_credentials(url)
             ));
         };
-        // RFC 6749, section 2.3.1, requires the encoding. Not all providers decode it, so it is an option in
-        // Kafka.
+        // RFC 6749, section 2.3.1, requires URL-encoding the client id and secret. Not all providers decode
+        // them, so Kafka makes the encoding optional.
         let encodes = settings.first(&["sasl.oauthbearer.header.urlencode"]);
         let encode = |text: &str| match encodes.is_some_and(|is| is.eq_ignore_ascii_case("true")) {
             true => form_urlencoded::byte_serialize(text.as_bytes()).collect(),
@@ -182,8 +182,8 @@ impl Grant {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Requests a token, unless another caller just did or the backoff after a failure has not passed.
-    /// Blocks.
+    /// Fetches a token, blocking the thread. If another caller just fetched one, or the backoff after a
+    /// failure has not elapsed, returns the cached token or error instead.
     fn renew(&self) -> Result<Secret, String> {
         let _fetching = self.fetching.lock().unwrap_or_else(PoisonError::into_inner);
         let started = Instant::now();
@@ -232,7 +232,7 @@ impl Grant {
                 self.id
             ));
         };
-        // Some providers send the number as a string, and some omit it.
+        // Some providers send `expires_in` as a string, and some omit it.
         let stated =
             body.get("expires_in").and_then(|it| it.as_u64().or_else(|| it.as_str()?.parse().ok()));
         let lifetime = stated.map(Duration::from_secs).into_iter().chain(time_left(token)).min();

@@ -42,7 +42,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
     if group.state == "Dead" && group.members.is_empty() {
         return Err(ApiError::not_found(&format!("group {id}")));
     }
-    // DescribeGroups returns assignments regardless of the ACLs of their topics.
+    // Hide the topics that the caller may not describe: DescribeGroups does not check topic ACLs.
     for member in &mut group.members {
         member.partitions.retain(|partition| ctx.may_describe_topic(&partition.topic));
     }

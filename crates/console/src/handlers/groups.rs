@@ -16,7 +16,7 @@ pub(super) async fn visible(ctx: Context<'_>) -> Vec<GroupSummary> {
     let visible = all.filter(|group| ctx.may(Operation::Describe, Resource::Group(&group.id)));
     let mut groups: Vec<_> = visible.cloned().collect();
     groups.sort_by(|a, b| a.id.cmp(&b.id));
-    // While a coordinator moves, both nodes may report its groups.
+    // Remove duplicates: while a coordinator moves, the old and the new node may both report its groups.
     groups.dedup_by(|a, b| a.id == b.id);
     for group in &mut groups {
         let hidden = group.topics.extract_if(.., |topic, _| !ctx.may_describe_topic(topic));

@@ -30,7 +30,7 @@ pub(super) fn degradation(image: &Image, partition: &PartitionImage) -> Option<D
     (!missing.is_empty()).then_some(Degraded::UnderReplicated(missing))
 }
 
-/// Lists the health issues, critical ones first. A partition counts only if its topic `is_visible`.
+/// Lists the health issues, critical ones first. Ignores partitions whose topic `is_visible` rejects.
 pub(super) fn find(
     broker: &Broker,
     nodes: &ByNode<NodeReport>,

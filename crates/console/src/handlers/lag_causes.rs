@@ -15,7 +15,7 @@ use crate::cluster::ByNode;
 use crate::reports::clients::ClientReport;
 use crate::reports::groups::Commit;
 
-/// The most partitions whose open transactions are looked up.
+/// The maximum number of partitions whose open transactions are looked up.
 const TRANSACTIONS_MAX: usize = 20;
 /// A member with lag counts as stuck after this long without an offset commit.
 const STUCK_MS: i64 = 60_000;
@@ -34,9 +34,9 @@ struct Evidence<'a> {
     transactions: Vec<ActiveProducer>,
     clients: Vec<ClientReport>,
     commits: Vec<Commit>,
-    /// The number of group epoch changes, and the seconds in which they happened.
+    /// The number of group epoch changes, and the length in seconds of the period observed.
     changes: (i32, i64),
-    /// The increase of the lag in records, and the seconds in which it happened.
+    /// The increase of the lag in records, and the length in seconds of the period observed.
     growth: Option<(i64, f64)>,
 }
 

@@ -25,19 +25,19 @@ use crate::schemas::{Described, Registry};
 /// The default number of records in a response.
 const RECORDS: usize = 50;
 const RECORDS_MAX: usize = 1000;
-/// The most records that one request scans.
+/// The maximum number of records that one request scans.
 const SCANNED_MAX: usize = 100_000;
 const TIME_MAX_MS: i64 = 2000;
 /// The bytes shown of each key, value and header, unless the request has `whole=true`.
 const PREVIEW_BYTES: usize = 4 << 10;
 const WHOLE_BYTES_MAX: usize = 4 << 20;
-/// The approximate size limit of a response. The record that exceeds it is the last one.
+/// The approximate size limit of a response. The response ends after the record that crosses the limit.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
-/// The size charged for each key, value, header key and header value, in addition to its bytes.
+/// The overhead added to a response's estimated size for each key, value, header key and header value.
 const PART_BYTES: usize = 1200;
-/// The most headers of a record that a response shows.
+/// The maximum number of headers shown per record.
 const HEADERS_MAX: usize = 1000;
-/// The most bytes that a batch may decompress to. The console runs inside the broker.
+/// The size limit of a decompressed batch. It is low because the console shares the broker's memory.
 const INFLATED_BYTES_MAX: u64 = 32 << 20;
 
 type Offsets = BTreeMap<TopicPartition, i64>;
@@ -294,8 +294,8 @@ impl Sink for Collector<'_> {
         INFLATED_BYTES_MAX
     }
 
-    /// Adds one placeholder for the rest of the batch. A search gets it too, because the batch may have
-    /// matches.
+    /// Adds one placeholder row for the rest of the batch. A search also shows the placeholder, because the
+    /// skipped records might have matched.
     fn skips_large_batch(
         &mut self,
         partition: &TopicPartition,
@@ -332,7 +332,7 @@ impl Search {
     }
 }
 
-/// The estimated size of a record in a response, with each part truncated to `bytes`.
+/// The estimated size of a record in a response, with its key, value and headers each truncated to `bytes`.
 fn shown_bytes(record: &Record<'_>, bytes: usize) -> usize {
     let part = |data: Option<&[u8]>| data.map_or(0, |data| data.len().min(bytes)) + PART_BYTES;
     let headers = record.headers.iter().take(HEADERS_MAX);
@@ -340,19 +340,19 @@ fn shown_bytes(record: &Record<'_>, bytes: usize) -> usize {
     part(record.key.as_deref()) + part(record.value.as_deref()) + headers.sum::<usize>()
 }
 
-/// The bytes of text that schemas add to a row. The size of the record does not bound them.
+/// The size of a row's key and value as decoded with a schema, which may far exceed the record's size.
 fn decoded_bytes(row: &api::Record) -> usize {
     let decoded = row.key.iter().chain(&row.value).filter(|payload| payload.schema.is_some());
     decoded.filter_map(|payload| payload.text.as_deref()).map(str::len).sum()
 }
 
-/// The data in base64 and as its schema decodes it, both truncated to `bytes`.
+/// Builds a payload with both the raw data in base64 and its decoded JSON, each truncated to `bytes`.
 fn with_schema(data: &[u8], described: Described, bytes: usize) -> Payload {
     let base64 = Some(STANDARD.encode(data.get(..bytes).unwrap_or(data)));
     let (text, decode_error) = match described.value {
         Ok(mut text) => {
             text.truncate(text.floor_char_boundary(bytes));
-            // The size limit of a response counts only the truncated text.
+            // Free the excess capacity: the response's size limit counts only the truncated text.
             text.shrink_to_fit();
             (Some(text), None)
         }
@@ -366,7 +366,7 @@ fn raw_payload(data: &[u8], bytes: usize) -> Payload {
     let prefix = data.get(..bytes).unwrap_or(data);
     let text = match std::str::from_utf8(prefix) {
         Ok(text) => Some(text),
-        // The limit splits a character.
+        // The truncation split a UTF-8 character, so drop the incomplete character.
         Err(error) if error.error_len().is_none() && prefix.len() < data.len() => {
             std::str::from_utf8(prefix.get(..error.valid_up_to()).unwrap_or_default()).ok()
         }

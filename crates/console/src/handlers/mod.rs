@@ -175,7 +175,7 @@ impl Context<'_> {
         self.may(Operation::Describe, Resource::Topic(topic))
     }
 
-    /// Selects the items of the `from` and `limit` parameters, and converts only those to rows.
+    /// Returns the page of `items` that the `from` and `limit` parameters select. Calls `row` only for those.
     fn page<T, R>(&self, items: Vec<T>, row: impl FnMut(T) -> R) -> Handled<Page<R>> {
         let total = items.len();
         let from = self.request.number("from")?.unwrap_or(0_usize);

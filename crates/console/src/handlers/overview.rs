@@ -5,7 +5,7 @@ use ottla_security::{Operation, Resource};
 use super::{Context, Handled, groups, health, nodes, topics};
 use crate::api::{Overview, Topic, Traffic};
 
-/// The most topics, and the most groups, that the overview lists.
+/// The length limit of the overview's list of topics, and of its list of groups.
 const LISTED_MAX: usize = 5;
 
 pub(super) async fn get(ctx: Context<'_>) -> Handled<Overview> {

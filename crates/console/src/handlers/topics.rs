@@ -45,7 +45,7 @@ pub(super) async fn visible(ctx: Context<'_>) -> Vec<Topic> {
             row.bytes += now.bytes;
             let Some((before, seconds)) = &samples.before else { continue };
             let before = before.get(node).and_then(|topics| topics.as_ref().ok());
-            // The counters of a topic that is missing from the earlier report started at zero.
+            // If the earlier report lacks the topic, take its earlier counters as zero.
             let before = before.map(|topics| topics.get(&*topic.name).copied().unwrap_or_default());
             let add = |sum: &mut Option<f64>, counter: fn(&TopicStats) -> u64| {
                 let rate = rate(counter(now), before.as_ref().map(counter), *seconds);

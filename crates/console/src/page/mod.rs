@@ -31,7 +31,7 @@ pub(crate) fn routes() -> Router {
             (header::CONTENT_SECURITY_POLICY, POLICY),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::REFERRER_POLICY, "no-referrer"),
-            // An upgrade changes the files without changing their URLs.
+            // Make browsers revalidate: an upgrade changes the files without changing their URLs.
             (header::CACHE_CONTROL, "no-cache"),
         ];
         router = router.route(path, get(move || async move { (headers, text) }));

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Connection;
 
-/// The most connections in a report. Those with the most recent requests are kept.
+/// The maximum number of connections in a report. The most recently active ones are kept.
 const CLIENTS_MAX: usize = 10_000;
 
 /// One connection in a node's report.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::GroupSummary;
 
-/// The most committed offsets that count towards the lag in one report.
+/// The maximum number of committed offsets from which one report computes lag.
 const POSITIONS_MAX: usize = 1_000_000;
 
 /// Summarizes the groups that this node coordinates.

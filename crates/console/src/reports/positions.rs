@@ -24,8 +24,8 @@ pub(crate) struct PartitionState {
     pub(crate) last_stable_offset: i64,
     /// The size of the log.
     pub(crate) bytes: u64,
-    /// The timestamp of the record at the requested offset, in milliseconds since the Unix epoch. `None` from
-    /// the high watermark on, and if reading the record would block on the disk.
+    /// The timestamp of the record at the requested offset, in milliseconds since the Unix epoch. `None` if
+    /// the offset is at or above the high watermark, or if reading the record would block on the disk.
     #[serde(rename = "written")]
     pub(crate) timestamp: Option<i64>,
 }

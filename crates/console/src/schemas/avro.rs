@@ -24,8 +24,8 @@ pub(super) struct Schema {
 struct Reader<'a> {
     names: &'a BTreeMap<String, Avro>,
     rest: &'a [u8],
-    /// The output. Every value adds to it, even one that takes no bytes in the record, so its size limit
-    /// bounds the work.
+    /// The JSON output. Its size limit also bounds the decoding work, because every value adds output, even a
+    /// value that takes no bytes in the record.
     out: Text,
     is_too_deep: bool,
 }
@@ -180,8 +180,8 @@ impl Reader<'_> {
     }
 }
 
-/// Converts through the shortest decimal form, because a plain cast to `f64` would show 0.1 with excess
-/// digits.
+/// Converts an `f32` to a JSON number by way of its shortest decimal form. A plain cast to `f64` would show
+/// 0.1 as 0.10000000149011612.
 fn shortest(number: f32) -> Value {
     number.to_string().parse::<f64>().map_or(Value::Null, Value::from)
 }

@@ -1,5 +1,5 @@
-//! JSON text of bounded size, which every record decoder writes. A few bytes of a record can stand for any
-//! amount of output: field names and defaults come from the schema.
+//! A size-limited buffer for the JSON that the record decoders write. The limit is needed because field names
+//! and defaults come from the schema, so a few bytes of a record can produce any amount of output.
 
 use std::io;
 
@@ -41,7 +41,7 @@ impl Text {
         self.raw(":")
     }
 
-    /// Returns the text. The size limit's error takes precedence over the decoder's error, which it causes.
+    /// Returns the text. If the size limit was hit, returns that error rather than the decoder's.
     pub(super) fn finish(self, decoded: Result<(), String>) -> Result<String, String> {
         if self.is_full {
             return Err(format!("the record is larger than {} MiB as JSON", TEXT_BYTES_MAX >> 20));
@@ -70,8 +70,8 @@ pub(super) fn too_deep() -> String {
     format!("the record is nested more than {DEPTH_MAX} levels deep")
 }
 
-/// Validates a JSON record and removes its white space. It builds no tree, which could take 100 times the
-/// bytes.
+/// Validates a JSON record and removes its white space. It builds no parse tree, which could take 100 times
+/// the record's size.
 pub(super) fn read(record: &[u8]) -> Result<String, String> {
     serde_json::from_slice::<IgnoredAny>(record).map_err(|error| error.to_string())?;
     let mut text = Text::default();

@@ -21,9 +21,9 @@ use serde::Deserialize;
 /// The timeout of a registry request. The API request that reads the records waits for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const SCHEMA_BYTES_MAX: u64 = 4 << 20;
-/// The most schemas in the cache, which is cleared when full.
+/// The maximum number of cached schemas. The cache is cleared when it is full.
 const SCHEMAS_MAX: usize = 1000;
-/// The most schemas that one schema may reference, directly or indirectly.
+/// The maximum number of schemas that one schema may reference, directly or indirectly.
 const REFERENCES_MAX: usize = 100;
 /// How long a failure to fetch a schema is cached.
 const RETRY_BACKOFF_MS: i64 = 10_000;

@@ -18,7 +18,7 @@ const MESSAGE_BYTES: usize = 768;
 
 const MALFORMED: &str = "the record does not match its Protobuf schema";
 
-/// Decodes a message that is safe to write as JSON.
+/// Decodes a message, and checks that writing it as JSON stays within the depth and memory limits.
 pub(super) fn decode(
     descriptor: MessageDescriptor,
     bytes: &[u8],
@@ -52,9 +52,9 @@ impl Budget {
         Ok(())
     }
 
-    /// Charges the budget for the fields of an encoded message, or of a group up to its end tag, without
-    /// allocating. The library rejects an unmatched end tag, so it never decodes bytes that were not
-    /// measured.
+    /// Subtracts the estimated memory of an encoded message's fields from the budget, without allocating.
+    /// Stops at a Protobuf group's end tag. The library rejects an unmatched end tag, so it never decodes
+    /// bytes that were not measured.
     fn measure(
         &mut self,
         descriptor: Option<&MessageDescriptor>,
@@ -89,8 +89,9 @@ impl Budget {
         Ok(())
     }
 
-    /// Decodes the payload of every `Any` as the library will. This needs the decoded message: a field that
-    /// occurs twice is merged, so the type and the payload may come from different parts of the record.
+    /// Checks the payload of every `Any` against the limits by decoding it as the library will. This needs
+    /// the decoded message: a field that occurs twice is merged, so the type and the payload may come from
+    /// different parts of the record.
     fn check_payloads(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), String> {
         let descriptor = message.descriptor();
         if descriptor.full_name() == "google.protobuf.Any" {

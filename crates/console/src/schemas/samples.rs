@@ -66,7 +66,7 @@ type Nesting = fn(&[u8]) -> Vec<u8>;
 const NESTINGS: [Nesting; 7] = [
     |node| field(2, node),
     |node| field(1, &any(node)),
-    // The type and the payload in two occurrences of the field, which are merged.
+    // An `Any` split over two occurrences of its field, one with the payload and one with the type.
     |node| [field(1, &field(2, node)), field(1, &field(1, b"x/Node"))].concat(),
     |node| field(5, &[field(1, b"k"), field(2, &any(node))].concat()),
     |node| field(9, &any(node)),

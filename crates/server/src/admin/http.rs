@@ -55,7 +55,7 @@ impl Limits {
 /// Serves connections until the future is dropped.
 pub(super) async fn serve(socket: TcpListener, router: Router, limits: Limits) {
     let table = Arc::new(Mutex::new(ConnectionTable { limits, open: BTreeMap::new() }));
-    // One more than the limit, because the evicted connection closes after the new one is accepted.
+    // Allow one extra descriptor, because an evicted connection closes only after the new one is accepted.
     let descriptors = Arc::new(Semaphore::new(limits.connections + 1));
     for id in 0.. {
         let descriptor = Arc::clone(&descriptors).acquire_owned().await;
@@ -70,7 +70,7 @@ pub(super) async fn serve(socket: TcpListener, router: Router, limits: Limits) {
             slot.table.lock().close(id);
             drop(descriptor);
         });
-        // Let the new connection read its request before a flood of others can evict it.
+        // Yield, so that the new connection reads its request before a flood of connections can evict it.
         tokio::task::yield_now().await;
     }
 }
@@ -112,7 +112,7 @@ enum Phase {
 struct Entry {
     phase: Phase,
     since: Instant,
-    /// The size of the last response until it is written. A pipelined request may be handled before then.
+    /// The size of the last response, or 0 once it is written. A pipelined request may start earlier.
     unread_bytes: u64,
     changed: Arc<Notify>,
 }
@@ -205,7 +205,7 @@ impl Slot {
     }
 }
 
-/// A socket that reports when a response is written: hyper flushes once its buffer is empty.
+/// A socket wrapper that detects when a response is fully written: hyper flushes once its buffer is empty.
 struct FlushTracker<'a> {
     stream: TcpStream,
     slot: &'a Slot,

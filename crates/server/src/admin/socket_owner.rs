@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 
 /// The TCP state of a socket that a process still holds open. The kernel lists a closed socket as root's.
 const ESTABLISHED: &str = "01";
-/// The uid of `nobody`. It is never trusted: proxies run as it, and users of other namespaces appear as it.
+/// The uid of `nobody`, which is never trusted: proxies run as `nobody`, and users of other user namespaces
+/// appear under this uid.
 const NOBODY: u32 = 65534;
 
 /// Whether the socket that connects from `peer` to the local `port` belongs to root or to this process's

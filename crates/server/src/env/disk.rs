@@ -25,7 +25,7 @@ const PARTS_MAX: usize = 1024;
 /// takes 12 ms, in which the disk writes 6 MB.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
-/// Above this amount of other programs' dirty data, individual fsyncs are always preferred to `syncfs`.
+/// If other programs have more dirty bytes than this, individual fsyncs are preferred to `syncfs`.
 const BYTES_OF_OTHERS_MAX: u64 = 1 << 30;
 
 /// The size of each read that loads a range into the page cache.
@@ -34,7 +34,7 @@ const FETCH_STEP: usize = 128 << 10;
 /// How long a fetched range is assumed to stay in the page cache, on file systems that cannot report it.
 const FETCHED_MS: u128 = 2000;
 
-/// The number of fetched ranges remembered per file. One search may need several at a time.
+/// How many recently loaded ranges each file remembers. One search in a log may need several at a time.
 const FETCHED_MAX: usize = 16;
 
 /// The [`Disk`] of a real node. It tracks the operations in each data directory to detect stalls.
@@ -53,7 +53,7 @@ struct DataDir {
     /// The descriptor for `syncfs`, which reports the write errors since the descriptor was opened. `None` if
     /// the kernel or the file system does not report them.
     handle: Option<File>,
-    /// Held open so that renames of logs can be synced when no file descriptor is left.
+    /// The directory, kept open so that it can be synced after a rename even if no file descriptor is left.
     spare: Option<File>,
     monitor: Arc<DiskMonitor>,
 }
@@ -189,8 +189,8 @@ impl Disk for RealDisk {
         fs::remove_dir_all(path)
     }
 
-    /// Succeeds without syncing where that is impossible: the process may lack read permission on the parent
-    /// of a data directory, and some file systems (9p, CIFS, some FUSE ones) cannot sync directories.
+    /// Syncs a directory, but succeeds without syncing if the process may not read it (as with the parent of
+    /// a data directory) or if the file system cannot sync directories (9p, CIFS, some FUSE ones).
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let _operation = self.monitor(path).begin_sync(0);
         let synced = match File::open(path) {
@@ -208,16 +208,16 @@ impl Disk for RealDisk {
         }
     }
 
-    /// Uses `syncfs` if the kernel (Linux 5.8 or later) and the file system report its errors. It also
-    /// flushes other programs' dirty data, so this returns false if `syncs` individual fsyncs would be
-    /// faster.
+    /// Syncs the whole file system with `syncfs`. Returns false without syncing if the kernel (before Linux
+    /// 5.8) or the file system would not report errors, or if `syncs` individual fsyncs would be faster,
+    /// since `syncfs` also flushes other programs' dirty data.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
         let data_dir = self.data_dir(path);
         let Some(handle) = data_dir.and_then(|dir| dir.handle.as_ref()) else {
             return Ok(false);
         };
         let threshold = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);
-        // `usize::MAX` means that the caller cannot fall back to individual fsyncs.
+        // A `syncs` of `usize::MAX` means that the caller cannot fall back to individual fsyncs.
         let of_others = self.unsynced_of_others();
         if syncs < usize::MAX && of_others > threshold {
             return Ok(false);

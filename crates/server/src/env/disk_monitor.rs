@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 /// time that its bytes take at this rate.
 const WRITEBACK_BYTES_PER_SECOND_MIN: u64 = 10 << 20;
 
-/// Caps that allowance, because the kernel writes back most of a large file long before the sync.
+/// The most time that a sync is allowed for writeback, however many bytes it covers: the kernel writes back
+/// most of a large file long before the sync.
 const WRITEBACK_SECONDS_MAX: u64 = 30;
 
 /// The times by which the operations in progress should have returned. Holds at most one entry per thread.

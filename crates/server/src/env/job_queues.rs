@@ -5,10 +5,10 @@
 //! thread: its jobs run in order, and a slow disk delays only the partitions that share that thread. A thread
 //! starts with its first job.
 //!
-//! The queues need no bound because their producers have one. At most one flush and one read per partition,
-//! one flush and one snapshot of the metadata log, one load per coordinator partition and one run of each
-//! periodic job are queued or running. There is one removal per deleted segment or directory, and a node that
-//! requests a report waits for it before it requests the next.
+//! The queues need no size limit, because the code that submits jobs limits them. At most one flush and one
+//! read per partition, one flush and one snapshot of the metadata log, one load per coordinator partition and
+//! one run of each periodic job are queued or running. There is one removal per deleted segment or directory,
+//! and a node waits for each console report before it requests the next.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -35,7 +35,7 @@ const INLINE_BYTES: usize = 64 << 10;
 thread_local! {
     /// Whether this thread appends small replica fetch responses itself instead of queueing them.
     static REPLICATES_INLINE: Cell<bool> = const { Cell::new(false) };
-    /// The jobs that this thread runs after the request that it is handling; `None` outside a request.
+    /// The jobs that this thread will run once its current request handler returns; `None` outside a handler.
     static AFTER_REQUEST: RefCell<Option<Vec<Job>>> = const { RefCell::new(None) };
 }
 
@@ -44,9 +44,9 @@ pub(crate) fn enable_inline_replication() {
     REPLICATES_INLINE.set(true);
 }
 
-/// Runs `handle`, a request handler. If a follower's fetch commits records of `__consumer_offsets`, this
-/// thread then sends the waiting group responses itself, which saves waking a job thread. It does so only
-/// after the handler returns, because the handler may hold a shard's lock.
+/// Runs the request handler `handle`. If the request is a follower's fetch that commits records of
+/// `__consumer_offsets`, this thread also sends the group responses that waited for them, which saves waking
+/// a job thread. It sends them after `handle` returns, because `handle` may hold a group shard's lock.
 pub(crate) fn with_inline_commits(broker: &Broker, handle: impl FnOnce()) {
     AFTER_REQUEST.set(Some(Vec::new()));
     let handled = catch_unwind(AssertUnwindSafe(handle));
@@ -116,7 +116,8 @@ impl JobQueues {
         {
             return run(&broker, job);
         }
-        // Commits of `__transaction_state` are always queued: they write markers to any number of partitions.
+        // Run commits of `__consumer_offsets` on this thread after the request. Those of
+        // `__transaction_state` are always queued, because they write markers to any number of partitions.
         if matches!(&job, Job::Committed(partition) if partition.name.topic == OFFSETS_TOPIC)
             && AFTER_REQUEST.with_borrow(Option::is_some)
         {
@@ -167,7 +168,7 @@ fn worker_of<'w>(workers: &'w [Worker; DATA_THREADS], job: &Job) -> &'w Worker {
         | Job::Fetch(partition, _) => {
             (partition.name.topic_id, partition.name.index).hash(&mut hasher);
         }
-        // The fetch responses of one leader are appended in order.
+        // Hash by leader, so that the fetch responses of one leader are appended in order.
         Job::Replicate(fetched) => fetched.leader().hash(&mut hasher),
         _ => {}
     }
@@ -191,7 +192,7 @@ impl Worker {
         let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
         match builder.spawn(move || shared.run(&broker)) {
             Ok(thread) => state.thread = Some(thread),
-            // Without the thread, acknowledgements would wait forever.
+            // Exit: without this thread, requests would wait forever for their acknowledgements.
             Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
         }
     }

@@ -17,8 +17,8 @@ const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 
 impl Format {
     /// Checks with the bootstrap servers whether the cluster already exists. If it does, and this node would
-    /// create it again or vote with a lost log, changes the options to format an observer and returns a
-    /// warning.
+    /// create the cluster again or vote although it lost its log, changes these options so that the node is
+    /// formatted as an observer, and returns a warning.
     ///
     /// # Errors
     /// A directory cannot be read.
@@ -55,8 +55,8 @@ pub fn format_for_start(loaded: &Loaded, voters: FirstVoters) -> Result<(), Star
     execute(&loaded.config, plan(loaded, voters)?, loaded.config.advertised_controller_listeners())
 }
 
-/// Chooses the options for automatic formatting. Call it before binding the listeners: controllers that start
-/// together then reject each other's connections instead of waiting for each other.
+/// Chooses the options for automatic formatting. Call this before binding the listeners, so that controllers
+/// that start together fail to connect to each other at once, instead of waiting for each other's responses.
 pub(crate) fn plan(loaded: &Loaded, requested: FirstVoters) -> Result<Format, StartError> {
     let config = &loaded.config;
     let known = known_cluster_id(&RealDisk::default(), config)?;
@@ -158,8 +158,8 @@ fn is_new_controller(config: &BrokerConfig) -> Result<bool, StartError> {
     Ok(config.is_controller() && MetaProperties::read(&RealDisk::default(), dir)?.is_none())
 }
 
-/// Whether the only bootstrap server just fills a required setting: it is left over from the packaged
-/// single-node configuration, or the controller has no fixed port that it could name.
+/// Whether the only entry of `controller.quorum.bootstrap.servers` is a placeholder: either it is left over
+/// from the packaged single-node configuration, or it is local and the controller has no fixed port.
 fn has_placeholder_server(loaded: &Loaded) -> bool {
     let config = &loaded.config;
     let [server] = &config.bootstrap_servers()[..] else { return false };

@@ -30,7 +30,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the first election of a new cluster may take.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-/// A leader sends BeginQuorumEpoch to a silent voter several times in this period.
+/// How long to listen for a running quorum. A leader sends BeginQuorumEpoch to an unresponsive voter several
+/// times in this period.
 const LISTEN_PERIOD: Duration = Duration::from_secs(2);
 /// How long a connection may take to send its first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
@@ -46,8 +47,8 @@ struct QuorumView {
     registered: Vec<BrokerId>,
 }
 
-/// Returns a running controller of `cluster_id` if this node must not be formatted as one of `voters`. An
-/// initial controller that merely starts later than the others has never registered, so it may be.
+/// Returns a running controller of `cluster_id` if formatting this node as one of `voters` is unsafe. It is
+/// safe for an initial controller that has never registered, because that one is merely starting late.
 pub(super) fn find(
     config: &BrokerConfig,
     cluster_id: &str,
@@ -79,7 +80,8 @@ pub(super) fn find(
             if views.iter().any(|view| view.has_leader) {
                 return None;
             }
-            // A controller that restarted without a majority has not replayed the registrations.
+            // Without a leader, the registrations may not have been replayed since a restart. Wait for an
+            // election, and on timeout assume that this node was registered.
             if Instant::now() >= deadline {
                 return Some(server);
             }
@@ -88,8 +90,9 @@ pub(super) fn find(
     })
 }
 
-/// Listens briefly for a node of `cluster_id` that treats this node's address as a voter's. That is the only
-/// evidence of a quorum that the configuration does not name, and it works only on a PLAINTEXT listener.
+/// Listens briefly on the controller listener, and returns whether a node of `cluster_id` contacts it as a
+/// voter. This is the only way to detect a quorum that the configuration does not name, and it works only on
+/// a PLAINTEXT listener.
 pub(super) fn is_contacted_as_voter(
     config: &BrokerConfig,
     cluster_id: &str,
@@ -98,7 +101,7 @@ pub(super) fn is_contacted_as_voter(
     let Server { host, port } = &listener.server;
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let listen = async {
-        // Startup reports an address that cannot be bound later.
+        // Ignore a bind error here; startup reports it later.
         let Ok(socket) = TcpListener::bind((host, *port)).await else { return false };
         while let Ok((stream, _)) = socket.accept().await {
             let request = is_request_to_voter(&stream, cluster_id);
@@ -118,14 +121,14 @@ async fn is_request_to_voter(stream: &TcpStream, cluster_id: &str) -> bool {
     let Ok(frame) = RequestFrame::parse(received.to_vec().into()) else { return false };
     let is_about_a_log = match frame.key {
         ApiKey::Vote | ApiKey::BeginQuorumEpoch => true,
-        // The brokers of a new cluster fetch from offset 0.
+        // A fetch from offset 0 proves nothing, because the brokers of a new cluster send one too.
         ApiKey::Fetch => frame.decode::<FetchRequest>().is_ok_and(|fetch| {
             let mut partitions = fetch.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.any(|partition| partition.fetch_offset > 0)
         }),
         _ => false,
     };
-    // All three requests carry the cluster id.
+    // Vote, BeginQuorumEpoch and Fetch all carry the cluster id, so search the raw bytes for it.
     is_about_a_log && String::from_utf8_lossy(received).contains(cluster_id)
 }
 

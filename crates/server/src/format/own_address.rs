@@ -39,10 +39,11 @@ impl Machine {
         let (local, remote): (Vec<_>, Vec<_>) =
             (self.resolve)(&server.host).into_iter().partition(|ip| (self.has_address)(*ip));
         if local.is_empty() {
-            // The host may be a Kubernetes Service, or a pod name that resolves only once the pod is ready.
+            // No address is local, so compare names: the host may be a Kubernetes Service, or a pod name that
+            // resolves only once the pod is ready.
             return remote.len() <= 1 && self.is_own_name(config, &server.host);
         }
-        // Nodes on one machine can share a port on different addresses.
+        // Also compare the bound address: nodes on one machine can use the same port on different addresses.
         let accepts = |bound: &IpAddr| {
             bound.is_unspecified()
                 || local.contains(bound)
@@ -54,7 +55,7 @@ impl Machine {
 
     fn is_own_name(&self, config: &BrokerConfig, host: &str) -> bool {
         let label = host.split('.').next().unwrap_or(host);
-        // Nodes that join automatically may all advertise one Service.
+        // With auto-join, all nodes may advertise one Kubernetes Service, which then identifies no node.
         let may_be_shared = config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE);
         let mut advertised = config.advertised_listeners().iter();
         [host, label].iter().any(|name| name.eq_ignore_ascii_case(&self.name))
@@ -73,7 +74,8 @@ fn resolve(host: &str) -> Vec<IpAddr> {
 }
 
 fn has_address(ip: IpAddr) -> bool {
-    // With `ip_nonlocal_bind` any address can be bound, but only a local one can connect. No packet is sent.
+    // Also connect, which sends no packet: with `ip_nonlocal_bind` any address can be bound, but only a
+    // socket on a local address can connect.
     ip.is_loopback() || UdpSocket::bind((ip, 0)).and_then(|socket| socket.connect((ip, 1))).is_ok()
 }
 

@@ -19,10 +19,11 @@ use crate::env::clock::wall_time;
 
 /// The value of `ottla.audit.log.file` that selects standard output.
 const STDOUT: &str = "-";
-/// The size limit of the queue. Authentications and denials, which any client can cause, may fill a quarter.
+/// The size limit of the queue. Authentication and denial events, which any client can cause, are dropped
+/// once the queue is a quarter full.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// The limit on authentication events, and separately on denials, per [`RATE_WINDOW`]. Change events have no
-/// rate limit.
+/// The maximum number of authentication events, and separately of denials, per [`RATE_WINDOW`]. Events that
+/// record a change have no rate limit.
 const RATE_MAX: u32 = 10_000;
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// Fields are truncated to this length, because clients can send names of up to 32 KiB.
@@ -154,7 +155,7 @@ impl Shared {
                 text.push_str(&format!("{gap}\n"));
             }
             if has_failed {
-                // The failed write may have left a partial line.
+                // Start a new line, because the failed write may have left a partial one.
                 text.insert(0, '\n');
             }
             let written = sink.write(&text);

@@ -18,8 +18,8 @@ const WINDOW_MS: i64 = 60_000;
 
 type Snapshots = BTreeMap<(&'static str, &'static str), Times>;
 
-/// Histogram snapshots from earlier scrapes, by metric family and request type. Subtracting `older` leaves
-/// the recent requests. Bounded by the number of APIs.
+/// Histogram snapshots from earlier scrapes, by metric family and request type. The current histogram minus
+/// `older` gives the recent requests. The number of APIs bounds the size.
 #[derive(Default)]
 pub(crate) struct QuantileWindow {
     older: Snapshots,

@@ -11,7 +11,7 @@ struct Counts {
     all: usize,
     leaderless: usize,
     not_preferred: usize,
-    /// The partitions that this broker leads. The next three counts are subsets of them.
+    /// The number of partitions that this broker leads. The next three fields count only these partitions.
     led: usize,
     under_replicated: usize,
     under_min_isr: usize,
@@ -107,7 +107,7 @@ fn changes(page: &mut Page, broker: &Broker) {
     let name = "kafka_controller_controllerstats_uncleanleaderelections_total";
     let help = "Unclean leader elections in the cluster.";
     page.counter(name, help, metrics.unclean_elections.get());
-    // Kafka's metric is a timer. Ottla elects within a controller command, so it reports only the count.
+    // Kafka's metric is a timer, but Ottla does not time elections separately, so it reports only the count.
     let name = "kafka_controller_controllerstats_leaderelectionrateandtimems";
     page.head(name, "summary", "Partition leader elections in the cluster.");
     page.sample(&format!("{name}_count"), &[], metrics.leader_elections.get());

@@ -21,8 +21,8 @@ use crate::process::memory;
 use crate::security::sasl;
 use crate::security::tls::{self, TlsKeys};
 
-/// The controller listeners' request memory budget unless `queued.max.request.bytes` is set. Requests from
-/// brokers and tools are small.
+/// The default memory budget for requests on the controller listeners; `queued.max.request.bytes` overrides
+/// it. Requests from brokers and tools are small.
 const CONTROLLER_BYTES_MAX: usize = 64 << 20;
 
 /// A listener that is bound but does not accept connections yet.
@@ -45,8 +45,8 @@ pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartErr
     let (config, gateway) = (&loaded.config, loaded.gateway);
     let advertised_for = |name: &str| {
         let entry = config.advertised_listeners().iter().find(|entry| entry.name == *name);
-        // A host in `listeners` is advertised as written, except in a container: its names do not resolve
-        // outside.
+        // Advertise a host from `listeners` as written, except in a container, whose host names do not
+        // resolve outside it.
         let is_literal = |entry: &ottla_config::Listener| {
             let is_wildcard = entry.server.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
             let mut bound = config.broker_listeners().iter();
@@ -178,8 +178,8 @@ fn per_ip_overrides(config: &BrokerConfig) -> BTreeMap<IpAddr, u32> {
 
 fn settings(config: &BrokerConfig, listener: &str) -> Settings {
     let own = |key: &str| config.listener_number(listener, key);
-    // The kernel sizes a socket buffer that is unset or -1. With Kafka's default of 100 KiB, a 1 MB batch
-    // would take ten round trips.
+    // If the buffer size is unset or -1, let the kernel choose it. With Kafka's default of 100 KiB, a 1 MB
+    // batch would take ten round trips.
     let buffer = |key: &str, general: i32| {
         let bytes = own(key).or_else(|| config.is_set(key).then_some(general.into()))?;
         u32::try_from(bytes).ok()
@@ -201,7 +201,8 @@ fn settings(config: &BrokerConfig, listener: &str) -> Settings {
         ),
         backlog: u32::try_from(config.get(keys::SOCKET_LISTEN_BACKLOG_SIZE))
             .unwrap_or(defaults.backlog),
-        // Slow readers are closed before they fill the budget that expensive requests wait for.
+        // Limit unread responses to half of the response memory budget, split among the listeners, so that
+        // slow readers are disconnected before they block other requests.
         unread_bytes_max: memory::plan().response_bytes()
             / (2 * config.broker_listeners().len().max(1)),
         is_exempt: listener == config.inter_broker_listener()

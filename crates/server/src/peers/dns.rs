@@ -1,5 +1,5 @@
-//! Resolves the host names of other nodes, and falls back to cached addresses. A name server may not respond
-//! for seconds, as Docker's does when a container is gone and its host is offline.
+//! Resolves the host names of other nodes, and falls back to cached addresses if a lookup is slow. Docker's
+//! name server, for example, takes seconds when a container is gone and the machine is offline.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -97,7 +97,7 @@ impl DnsCache {
     }
 }
 
-/// Whether glibc's or musl's resolver reports a name that does not exist. The error has no distinct kind.
+/// Whether `error` is glibc's or musl's message for a name that does not exist. No `ErrorKind` identifies it.
 pub(crate) fn is_not_found(error: &str) -> bool {
     error.ends_with("not known") || error.ends_with("does not resolve")
 }

@@ -46,7 +46,7 @@ impl TokenProviders {
         if is_unsecured {
             return Ok(None);
         }
-        // A dynamic change of the login module takes effect with the next connection.
+        // Reuse the provider only if the login module is unchanged, so that a dynamic change takes effect.
         if let Some((_, provider)) =
             self.0.lock().get(listener).filter(|(known, _)| known == module)
         {

@@ -55,7 +55,7 @@ pub(crate) enum AuthenticationError {
 }
 
 impl PeerSecurity {
-    /// The security settings of the listener that `line` uses: the controller or the inter-broker listener.
+    /// The security settings for traffic of class `line`: those of the controller or inter-broker listener.
     pub(crate) fn of(
         config: &BrokerConfig,
         keys: &TlsKeys,
@@ -126,7 +126,8 @@ impl PeerSecurity {
     }
 }
 
-/// The mechanism that the setting `key` names, and this node's credentials for `listener` on other nodes.
+/// Returns the SASL mechanism named by the setting `key`, and the credentials with which this node
+/// authenticates to `listener` on other nodes.
 fn credentials(
     config: &BrokerConfig,
     listener: &str,

@@ -4,7 +4,7 @@
 use ottla_config::{BrokerConfig, keys};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Caps the open file limit, and stands in for an unlimited one.
+/// The highest open file limit that is used, even if the actual limit is higher or unlimited.
 const LIMIT_MAX: u64 = 1 << 20;
 
 /// The split of the open file limit between logs and connections.
@@ -38,8 +38,8 @@ impl Descriptors {
         u32::try_from(self.connections).unwrap_or(u32::MAX)
     }
 
-    /// The admin listener's connection limit: a quarter of what logs and Kafka listeners leave, within 4 to
-    /// 256.
+    /// The admin listener's connection limit: a quarter of the descriptors not allotted to logs and Kafka
+    /// listeners, but at least 4 and at most 256.
     pub(crate) fn admin_connections(self) -> usize {
         usize::try_from(self.limit / 32).unwrap_or(usize::MAX).clamp(4, 256)
     }

@@ -23,8 +23,8 @@ pub(crate) fn plan() -> MemoryPlan {
     )
 }
 
-/// Reads the limit of the process's cgroup and of every ancestor. That also covers containers, where the
-/// mount point is the container's own cgroup and the path below it may not exist.
+/// Returns the lowest memory limit of the process's cgroup and its ancestors. Reading the ancestors also
+/// covers containers, where the mount point is the container's own cgroup and the full path may not exist.
 fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let files = groups.lines().filter_map(|line| {

@@ -55,8 +55,9 @@ impl Signals {
         }
     }
 
-    /// Returns a receiver that completes on the first signal after `ready` is set. An earlier signal exits at
-    /// once, because nothing has been acknowledged yet. So does a second one after [`COALESCE_WINDOW`].
+    /// Returns a receiver that completes on the first signal after `ready` is set. A signal before `ready`
+    /// exits the process at once, because nothing has been acknowledged yet. A second signal also exits at
+    /// once, unless it arrives within [`COALESCE_WINDOW`] of the first.
     pub(crate) fn stop(mut self, ready: Arc<AtomicBool>) -> tokio::sync::oneshot::Receiver<()> {
         let (stop, stopped) = tokio::sync::oneshot::channel();
         tokio::spawn(async move {

@@ -26,7 +26,7 @@ pub(crate) struct Jwks {
 }
 
 impl Jwks {
-    /// Fails if the TLS options of the login module are invalid.
+    /// Creates the endpoint. Fails if the TLS options of the login module are invalid.
     pub(crate) fn new(
         config: &BrokerConfig,
         listener: &str,

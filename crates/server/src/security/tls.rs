@@ -21,8 +21,8 @@ use crate::error::StartError;
 /// read while it is being written.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A certificate that expires within this many days is a health issue, once it is in the last quarter of its
-/// lifetime.
+/// A certificate becomes a health issue when it expires within this many days and is also in the last quarter
+/// of its lifetime.
 const EXPIRY_WARNING_DAYS: i64 = 30;
 
 /// The keys of every TLS listener that this node serves or connects to on other nodes.
@@ -142,7 +142,8 @@ impl TlsKeys {
     }
 }
 
-/// Rejects or reports the properties of `KAFKA_OPTS` with which an operator has restricted Java's TLS.
+/// Checks the Java TLS restrictions in `KAFKA_OPTS`, which Ottla does not apply. Fails if revocation checking
+/// is on, and warns about the other restrictions.
 fn check_system_properties(property: &dyn Fn(&str) -> Option<String>) -> Result<(), String> {
     const REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
     if property(REVOCATION).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
@@ -210,13 +211,14 @@ impl ListenerKeys {
         Ok(loaded)
     }
 
-    /// Reloads the keys if their fingerprint has changed: `immediately`, or once two checks agree on it.
+    /// Reloads the keys if their fingerprint has changed. Unless `immediately` is set, waits until two
+    /// consecutive checks see the same fingerprint.
     fn reload(&self, config: &BrokerConfig, immediately: bool) {
         let now = fingerprint(config, &self.listener);
         {
             let mut state = self.state.lock();
             if now == state.fingerprint {
-                // This also clears the error of a change that was reverted.
+                // The settings and files match the keys in use, so clear the error of any reverted change.
                 (state.tried, state.problem) = (now, None);
             }
             let was_seen = std::mem::replace(&mut state.seen, now) == now;
@@ -345,7 +347,7 @@ fn load(config: &BrokerConfig, listener: &str, serves: bool) -> Result<LoadedKey
     Ok(LoadedKeys { server, lifetime, client: settings.client(&files), settings })
 }
 
-/// Formats an error with the listener's name, and with the setting's listener prefix if it was set with one.
+/// Formats an error with the listener's name. A setting that was set with a listener prefix is shown with it.
 fn describe_error(config: &BrokerConfig, listener: &str, error: &TlsError) -> String {
     let key = error.setting.split('=').next().unwrap_or_default();
     let own = prefixed(listener, key);

@@ -9,8 +9,8 @@ use ottla_broker::{Broker, Stage};
 
 use crate::error::StartError;
 
-/// How long the controller may take to move this broker's leaderships. A container has ten seconds for the
-/// whole shutdown.
+/// How long the controller may take to move this broker's leaderships. Docker allows ten seconds for the
+/// whole shutdown by default.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Unpark(Thread);
@@ -38,6 +38,6 @@ pub(crate) fn wait_for_stage(broker: &Broker, stage: Stage) -> Result<(), StartE
 /// Requests a controlled shutdown and waits for it. The broker serves clients while its leaderships move.
 pub(crate) fn controlled_shutdown(broker: &Broker) {
     broker.begin_controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT);
-    // A rejected broker has no leaderships to move.
+    // Ignore the error: a broker that the controller rejected has no leaderships to move.
     let _ = wait_for_stage(broker, Stage::Gone);
 }
