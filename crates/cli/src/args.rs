@@ -183,7 +183,7 @@ Examples:
   ottla storage standalone --config server.properties
   ottla storage standalone --config server.properties --execute";
 
-/// Where the configuration comes from.
+/// The sources of a node's configuration.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConfigArgs {
     /// Configuration file in Kafka's server.properties format

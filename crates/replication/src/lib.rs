@@ -7,9 +7,9 @@
 //! - [`Pace`]: how long a leader delays a follower's fetch response to coalesce small batches.
 
 mod compat;
-mod fetcher;
+mod fetch_delay;
+mod fetch_session;
 mod follower_fetch;
-mod followers;
 mod isr;
 mod leaderless;
 mod manager;
@@ -18,9 +18,9 @@ pub mod partition;
 mod partitions;
 mod throttle;
 
-pub use fetcher::{FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep, PartitionKey};
+pub use fetch_delay::Followers;
+pub use fetch_session::{FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep, PartitionKey};
 pub use follower_fetch::{Fetched, FitReplica};
-pub use followers::Followers;
 pub use isr::{
     FollowerFetch, IsrMember, IsrWish, Leader, LeaderState, alter_partition, partition_errors,
 };

@@ -14,8 +14,8 @@ use ottla_rpc::{ControllerClient, PeerClient, Sender};
 use ottla_runtime::{MetadataCache, Scheduler};
 
 use crate::Partitions;
+use crate::fetch_delay::Followers;
 use crate::follower_fetch::{Fetched, Fetchers, FitReplica};
-use crate::followers::Followers;
 use crate::isr::Proposals;
 use crate::leaderless::Leaderless;
 use crate::partition::{Directory, Partition};

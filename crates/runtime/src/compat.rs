@@ -16,4 +16,10 @@ impl<T> Promise<T> {
     pub fn keep(&self, value: T) {
         self.complete(value)
     }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `try_take`")]
+    pub fn peek(&self) -> Option<T> {
+        self.try_take()
+    }
 }

@@ -177,7 +177,7 @@ impl<T> Promise<T> {
     }
 
     /// Takes the value if the promise is complete, without registering a waiter.
-    pub fn peek(&self) -> Option<T> {
+    pub fn try_take(&self) -> Option<T> {
         self.state.lock().value.take()
     }
 

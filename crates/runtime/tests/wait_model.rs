@@ -165,6 +165,6 @@ fn a_promise_is_taken_once_by_the_one_who_waits() {
             assert!(task.take() && waiter.has_fired(), "nobody says that the promise was kept");
             taken = promise.take(&waiter);
         }
-        assert_eq!((taken, promise.peek()), (Some(7), None));
+        assert_eq!((taken, promise.try_take()), (Some(7), None));
     });
 }

@@ -107,7 +107,8 @@ impl Fixture {
     fn fetch_offset(&self) -> i64 {
         let group =
             OffsetFetchRequestGroup { group_id: GROUP.into(), topics: None, ..Default::default() };
-        let response = self.submit(Command::OffsetFetch { group, require_stable: false }).peek();
+        let response =
+            self.submit(Command::OffsetFetch { group, require_stable: false }).try_take();
         let Some(Response::OffsetFetch(group)) = response else { panic!("got {response:?}") };
         only(only(group.topics).partitions).committed_offset
     }
@@ -115,7 +116,9 @@ impl Fixture {
 
 /// Returns the error code of a commit, or `None` while it waits.
 fn outcome(commit: &Promise<Response>) -> Option<ErrorCode> {
-    let Response::OffsetCommit(response) = commit.peek()? else { panic!("expected OffsetCommit") };
+    let Response::OffsetCommit(response) = commit.try_take()? else {
+        panic!("expected OffsetCommit")
+    };
     Some(ErrorCode::from_code(only(only(response.topics).partitions).error_code).unwrap())
 }
 

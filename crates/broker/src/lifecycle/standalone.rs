@@ -29,7 +29,7 @@ impl NodeLifecycle {
         } else {
             commit();
         }
-        match registration.and_then(|registration| registration.peek()).transpose()? {
+        match registration.and_then(|registration| registration.try_take()).transpose()? {
             Some(Response::ControllerRegistration(response)) => {
                 check_error_code(response.error_code)
             }
@@ -88,7 +88,7 @@ impl NodeLifecycle {
     fn run_command(&self, command: Command, commit: Commit<'_>) -> CommandResult {
         let promise = self.quorum.send_command(self.runtime.now(), command);
         commit();
-        promise.peek().unwrap_or(Err(ErrorCode::RequestTimedOut))
+        promise.try_take().unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 }
 

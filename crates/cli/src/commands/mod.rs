@@ -30,7 +30,7 @@ use crate::io::output::{Format, Out};
 use crate::properties::Properties;
 use crate::runtime::with_connection;
 
-/// What every command for people takes.
+/// The options that all native commands share.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Common {
     #[command(flatten)]
@@ -57,7 +57,7 @@ pub(crate) struct Common {
     pub(crate) timeout_ms: u64,
 }
 
-/// Which cluster, and how it lets this command in.
+/// The bootstrap servers and the client credentials.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Servers {
     /// Bootstrap servers [default: localhost:9092, or bootstrap.servers from --client-config]

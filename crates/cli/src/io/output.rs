@@ -16,7 +16,7 @@ use crate::failure::{Outcome, output_error};
 /// Clears a terminal and moves the cursor to its top.
 pub(crate) const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// The form of the output.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
     /// Human-readable text

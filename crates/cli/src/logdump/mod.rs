@@ -5,7 +5,7 @@ pub(crate) mod segment;
 
 use clap::ValueEnum;
 
-/// What the records of a log are.
+/// The format in which the records of a log are decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Decode {
     /// Text or raw bytes

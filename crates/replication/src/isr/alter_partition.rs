@@ -96,7 +96,7 @@ impl Proposals {
     pub(crate) fn tick(&self, manager: &ReplicaManager, now: Now) -> Monotonic {
         let mut state = self.state.lock();
         if let Some(in_flight) = &state.in_flight {
-            let Some(result) = in_flight.peek() else { return Monotonic::NEVER };
+            let Some(result) = in_flight.try_take() else { return Monotonic::NEVER };
             state.in_flight = None;
             state.complete(&result, &manager.partitions, now.monotonic);
         }

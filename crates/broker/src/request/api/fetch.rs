@@ -22,7 +22,7 @@ use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
 use ottla_security::Resource;
 use parking_lot::Mutex;
 
-use super::{Handler, Operation, Reply, Rule, Wait, error_response, fetch_metadata};
+use super::{Handler, Operation, Reply, Rule, Wait, error_response, raft_fetch};
 use crate::broker::jobs::Job;
 use crate::clients::fetch_sessions::{
     FINAL_EPOCH, FetchKey, FetchWant, INITIAL_EPOCH, Session, SessionPartition, Told,
@@ -59,7 +59,7 @@ impl Handler for Fetch {
     fn handle(ctx: &Context<'_>, request: FetchRequest) -> Reply<FetchResponse> {
         if ctx.connection.listener.kind == ListenerKind::Controller {
             return match ctx.check(Operation::ClusterAction, Resource::Cluster) {
-                Ok(()) => fetch_metadata::handle(ctx, &request),
+                Ok(()) => raft_fetch::handle(ctx, &request),
                 Err(error) => Reply::Now(error_response(error)),
             };
         }

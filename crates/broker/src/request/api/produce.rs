@@ -19,7 +19,7 @@ use ottla_storage::VerificationGuard;
 use parking_lot::Mutex;
 
 use super::produce_txn::{self, Guards};
-use super::verify::Verification;
+use super::txn_verification::Verification;
 use super::{Handler, Operation, Reply, Rule, Wait};
 use crate::clients::quotas::Quota;
 use crate::log::append::{BatchValidator, Failure};

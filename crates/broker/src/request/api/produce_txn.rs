@@ -12,7 +12,7 @@ use ottla_protocol::records::{BatchHeader, batches};
 use ottla_storage::VerificationGuard;
 
 use super::produce::{find, partition_error};
-use super::verify::{Support, Verification, VerificationResults, Writer};
+use super::txn_verification::{Support, Verification, VerificationResults, Writer};
 use crate::request::context::Context;
 
 /// The first version with TRANSACTION_ABORTABLE.

@@ -16,7 +16,7 @@ use ottla_security::Resource;
 use ottla_storage::VerificationGuard;
 
 use super::offset_commit::readable;
-use super::verify::{Support, Verification, Writer};
+use super::txn_verification::{Support, Verification, Writer};
 use super::{Handler, Operation, Reply, Rule, Wait, group};
 use crate::request::context::Context;
 

@@ -65,7 +65,7 @@ enum Command {
     Why(explain::Args),
 }
 
-/// A rule in words.
+/// The ACLs to add.
 #[derive(Debug, clap::Args)]
 struct AddArgs {
     /// User or principal; * matches all users
@@ -90,7 +90,7 @@ struct HostAndPermission {
     deny: bool,
 }
 
-/// A user, or a rule.
+/// A filter that selects ACLs by user, operation and resource.
 #[derive(Debug, clap::Args)]
 struct RemoveArgs {
     /// User or principal; * is the wildcard principal

@@ -18,7 +18,7 @@ const KINDS: [(&str, ResourceType); 6] = [
     ("user", ResourceType::User),
 ];
 
-/// What a rule is about.
+/// The resource of an ACL.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct ResourceArgs {
     /// Resource type: topic, group, txn, cluster, token or user
@@ -32,7 +32,7 @@ pub(super) struct ResourceArgs {
     literal: bool,
 }
 
-/// The same where it may be left out.
+/// The resource of an ACL filter; without it, the filter matches any resource.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct OptionalResourceArgs {
     /// Resource type: topic, group, txn, cluster, token or user

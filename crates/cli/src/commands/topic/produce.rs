@@ -66,7 +66,7 @@ enum Input {
     Json,
 }
 
-/// A codec by its name.
+/// A compression codec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Codec {
     #[default]
