@@ -6,27 +6,6 @@ use std::fmt::{self, Write};
 /// The most lines that are kept for a failure report.
 const LINES_MAX: usize = 200;
 
-/// Replacements in `Debug` output, as (current text, text in the trace). They keep trace hashes the same when
-/// types and fields are renamed.
-const STABLE_NAMES: [(&str, &str); 9] = [
-    ("Topology {", "Shape {"),
-    ("TxnWorkload {", "Transactions {"),
-    ("TxnConfig {", "TxnClient {"),
-    ("NetworkPartition {", "Cut {"),
-    ("txn_protocol:", "style:"),
-    ("producers:", "scribes:"),
-    ("bank_clients:", "tellers:"),
-    ("processors:", "workers:"),
-    (", end: None", ""),
-];
-
-/// The `Debug` output of a value with [`STABLE_NAMES`] applied.
-pub(crate) fn stable_debug(value: &impl fmt::Debug) -> String {
-    STABLE_NAMES
-        .iter()
-        .fold(format!("{value:?}"), |text, (name, stable)| text.replace(name, stable))
-}
-
 pub(crate) struct Trace {
     hash: Fnv,
     events: u64,

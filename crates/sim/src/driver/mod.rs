@@ -34,7 +34,7 @@ use crate::mutation::ClusterMutation;
 use crate::profile::Profile;
 use crate::time::SECOND;
 use crate::topology::{NodeId, Topology};
-use crate::trace::{Trace, stable_debug};
+use crate::trace::Trace;
 use crate::violation::{Counterexample, Failure, Violation, ViolationKind};
 use crate::workload::Workload;
 
@@ -182,10 +182,7 @@ impl Simulation {
 
     fn run_events(&mut self) -> Result<(), Violation> {
         let Network { latency_max, flakiness, .. } = self.network;
-        self.trace.note(
-            0,
-            format_args!("{}, {}", stable_debug(&self.topology), stable_debug(&self.workload)),
-        );
+        self.trace.note(0, format_args!("{:?}, {:?}", self.topology, self.workload));
         self.trace.note(0, format_args!("latency up to {latency_max} us, flakiness {flakiness:?}"));
         for id in 1..=self.topology.nodes() {
             self.at(id as u64 * 1000, Event::Start(id));

@@ -14,7 +14,6 @@ use crate::driver::{Event, Simulation};
 use crate::model::TOPIC;
 use crate::time::SECOND;
 use crate::topology::NodeId;
-use crate::trace::stable_debug;
 
 /// How long clients keep working after a fault ends. During that time, a message can trigger another fault.
 const AFTERMATH: u64 = 2 * SECOND;
@@ -279,7 +278,7 @@ impl Simulation {
             FaultKind::PartialPartition => rng.chance(1, 3),
             _ => true,
         });
-        self.trace.note(self.now, format_args!("network fault {}", stable_debug(&cut)));
+        self.trace.note(self.now, format_args!("network fault {cut:?}"));
         self.network.partitions.push(cut);
     }
 
