@@ -468,3 +468,34 @@ fn a_log_that_was_made_by_halves_does_not_stand_in_for_the_one_with_records_in_a
     assert_eq!(directory(&node), MORE);
     assert_eq!(numbers(&node, &mut node.connect()), [0, 1, 2]);
 }
+
+#[test]
+fn a_move_keeps_the_log_start_offset_of_a_log_that_a_full_disk_keeps_closed() {
+    use m::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+    let (disk, node) = node_with_topic(&[]);
+    let mut client = node.connect();
+    create(&node, &mut client, "u", &[]);
+    assert!(produce(&node, &mut client, 0..9));
+    let partitions = vec![DeleteRecordsPartition { offset: 5, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
+    client.call(&node, 2, &m::DeleteRecordsRequest { topics, ..Default::default() });
+    node.broker.shut_down();
+
+    // Without its index, the log needs recovery, which the full disk prevents.
+    let disk = disk.crash_keep_all();
+    disk.remove_file(Path::new("/data/t-0/00000000000000000000.index")).unwrap();
+    for kind in [OpKind::Create, OpKind::Write, OpKind::SetLen] {
+        disk.fail(Fault::on(kind).path("*/t-0/*").error(Errno::NoSpace));
+    }
+    let node = Node::start_with(&disk, &[DIRS]).unwrap();
+    let moved = node.broker.partitions.get(node.broker.image().topic("u").unwrap().id, 0).unwrap();
+    assert_eq!(moved.directory().path, Path::new(MORE));
+    assert_eq!(try_move_to(&node, &mut node.connect(), DIR, "u"), ErrorCode::None);
+    node.pass(100);
+    assert_eq!(moved.directory().path, Path::new(DIR));
+
+    let disk = disk.crash_keep_all();
+    disk.clear_faults();
+    let node = Node::start_with(&disk, &[DIRS]).unwrap();
+    assert_eq!(partition(&node).offsets(None).unwrap().log_start, Offset(5));
+}

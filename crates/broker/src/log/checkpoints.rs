@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use ottla_protocol::ids::{Now, Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition};
-use ottla_storage::dirs::{CleanShutdown, log_dir_name};
+use ottla_storage::dirs::{CleanShutdown, DirsError, log_dir_name};
 use ottla_storage::{StorageError, checkpoint};
 
 use super::LogManager;
@@ -86,15 +86,7 @@ impl LogManager {
         let local = all.filter(|partition| partition.directory().id == directory.id);
         let offsets: Vec<_> = local.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
         let entries = offsets.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
-        let postponed = self.postponed.names(&self.cache.image());
-        let mut all = self.directories.iter().zip(&self.recovery);
-        let recovery = all.find(|(other, _)| other.id == directory.id).map(|(_, state)| state);
-        // Keep the entries of logs that are not open yet; otherwise their deleted records would reappear.
-        let retained = postponed.iter().filter_map(|(topic, index)| {
-            Some((&**topic, *index, recovery?.entry(name, topic, *index)?))
-        });
-        let entries: Vec<_> = entries.chain(retained).collect();
-        match checkpoint::write(self.disk(), &directory.path, name, entries) {
+        match self.write_entries(directory, name, entries) {
             Ok(()) => Some(offsets),
             Err(error) if error.is_temporary() => {
                 tracing::warn!("failed to write a checkpoint: {error}");
@@ -105,6 +97,24 @@ impl LogManager {
                 None
             }
         }
+    }
+
+    /// Writes `entries` to a checkpoint file, with the entries of the logs that are not open yet. Without those,
+    /// their deleted records would reappear after a crash.
+    pub(super) fn write_entries<'a>(
+        &self,
+        directory: &Directory,
+        name: &str,
+        entries: impl Iterator<Item = (&'a str, PartitionIndex, Offset)>,
+    ) -> Result<(), DirsError> {
+        let postponed = self.postponed.names(&self.cache.image());
+        let mut all = self.directories.iter().zip(&self.recovery);
+        let recovery = all.find(|(other, _)| other.id == directory.id).map(|(_, state)| state);
+        let mut entries: Vec<_> = entries.collect();
+        entries.extend(postponed.iter().filter_map(|(topic, index)| {
+            Some((&**topic, *index, recovery?.entry(name, topic, *index)?))
+        }));
+        checkpoint::write(self.disk(), &directory.path, name, entries)
     }
 
     /// Closes every log and writes the checkpoints.

@@ -549,8 +549,7 @@ impl LogManager {
         });
         let own = (&*partition.name.topic, partition.name.index, start);
         let own = Some(own).filter(|_| start > Offset::ZERO);
-        let path = &future.target.path;
-        checkpoint::write(self.disk(), path, checkpoint::LOG_START, entries.chain(own))?;
+        self.write_entries(&future.target, checkpoint::LOG_START, entries.chain(own))?;
         Ok(start)
     }
 
