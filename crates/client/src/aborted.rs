@@ -10,7 +10,8 @@ use ottla_protocol::records::{BatchView, ControlType, WalkLimits, records};
 pub(super) struct Aborted {
     /// The first offset and producer id of each aborted transaction still ahead, by descending offset.
     ahead: Vec<(i64, i64)>,
-    /// The producers whose current transaction is aborted.
+    /// The producers with an aborted transaction whose first offset has been reached, but not its abort
+    /// marker.
     open: BTreeSet<i64>,
 }
 

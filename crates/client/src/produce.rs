@@ -177,8 +177,9 @@ impl Producer {
         }
     }
 
-    /// Sends the pending batches to their leaders once, and removes the acknowledged ones. After a failure
-    /// that the caller may retry, continues with the other batches and returns the last such failure.
+    /// Tries once to send each pending batch to its leader, and removes those that succeed from `pending`. A
+    /// failed call or a retriable error does not stop the other batches; the last such error is returned at
+    /// the end.
     async fn send(
         &mut self,
         cluster: &mut Cluster,

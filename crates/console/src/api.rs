@@ -301,7 +301,8 @@ pub(crate) struct Header {
 /// A key or value of a record or header. `text` and `base64` may be truncated; `size` is the full size.
 #[derive(Default, Serialize)]
 pub(crate) struct Payload {
-    /// The data as text: the JSON decoded with `schema`, or else the bytes themselves if they are UTF-8.
+    /// With a `schema`, the data decoded to JSON; without one, the data as UTF-8 text. `None` if that
+    /// decoding fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) text: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -314,7 +315,7 @@ pub(crate) struct Payload {
     pub(crate) decode_error: Option<String>,
 }
 
-/// `POST topics/{topic}/messages`.
+/// The response to `POST topics/{topic}/messages`.
 #[derive(Serialize)]
 pub(crate) struct Produced {
     pub(crate) written: u64,

@@ -124,8 +124,8 @@ fn report_hung(node: &NodeLifecycle, directory: &Directory, is_hung: bool, now: 
     }
 }
 
-/// Whether fencing this broker helps clients: another broker can lead one of its partitions, or it has no
-/// replicas and another broker is alive.
+/// Whether another broker could take over at least one of this broker's partitions, so that fencing this one
+/// helps clients. If this broker has no replicas, any other live broker is enough.
 fn is_replaceable(node: &NodeLifecycle, image: &Image) -> bool {
     let node_id = node.cache.node_id();
     let all = image

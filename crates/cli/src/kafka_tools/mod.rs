@@ -192,7 +192,8 @@ fn validate(spec: &options::Spec, error: Option<String>) -> Exit {
     error.map_or(Ok(()), |error| usage(spec, &error))
 }
 
-/// Prints any failure to standard error, and converts it to an exit code.
+/// Converts the outcome to an exit code. Prints failures to standard error, except a signal or a closed
+/// output.
 fn exit(done: Outcome) -> Exit {
     match done {
         Err(failure @ Failure::Signal(_)) => Err(exit_code(&failure)),
@@ -200,7 +201,7 @@ fn exit(done: Outcome) -> Exit {
     }
 }
 
-/// Prints any failure with `print`, and converts it to exit code 1.
+/// Prints a failure with `print` and returns exit code 1. A closed output counts as success.
 fn exit_with(done: Outcome, print: impl FnOnce(&Failure)) -> Exit {
     match done {
         Ok(()) | Err(Failure::OutputClosed) => Ok(()),

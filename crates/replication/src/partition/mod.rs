@@ -233,7 +233,8 @@ impl Partition {
         self.state.lock().leader_epoch
     }
 
-    /// Applies a new configuration. A change to `flush.messages=1` takes effect for later appends.
+    /// Applies a new configuration. Once `flush.messages` is 1, acknowledgements and further advances of the
+    /// high watermark wait for fsync. This call does not start a flush.
     pub fn configure(&self, log_config: LogConfig, config: Arc<TopicConfig>) {
         let mut wakes = Wakes::default();
         {

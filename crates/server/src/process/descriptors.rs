@@ -44,8 +44,9 @@ impl Descriptors {
         usize::try_from(self.limit / 32).unwrap_or(usize::MAX).clamp(4, 256)
     }
 
-    /// Reserves an eighth of `limit` for files held by responses in flight and for other uses. Logs get three
-    /// eighths, or `log_files` (at most half) if that is positive. Connections get the rest.
+    /// Splits the open file limit. Logs get `log_files`, capped at half of `limit`, or 3/8 of `limit` if
+    /// `log_files` is not positive. 1/8 is reserved for responses in flight and other uses. Connections get
+    /// the rest.
     fn split(limit: u64, log_files: i32) -> Self {
         let log_files = match u64::try_from(log_files) {
             Ok(count @ 1..) => count.min(limit / 2),

@@ -78,7 +78,8 @@ impl Simulation {
         }
     }
 
-    /// Allows the loss of each batch in `lost` that is on the disk of no current replica.
+    /// Makes the checkers accept the loss of each batch in `lost`, unless a current replica still has a copy
+    /// on disk.
     fn excuse_without_copy(&mut self, mut lost: BTreeMap<BatchKey, Vec<u8>>) {
         let image = Arc::clone(&self.invariants.image);
         let partition =

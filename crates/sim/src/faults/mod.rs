@@ -254,8 +254,8 @@ impl Simulation {
 
     fn partition(&mut self, fault: &Fault) {
         let (nodes, rng) = (self.topology.nodes(), &mut self.rng);
-        // Choose the nodes that are cut off along with the target: either random nodes, or the ISR of a
-        // partition that the target leads, so that it can still commit.
+        // Choose the nodes on the target's side of the network split: random nodes, or the ISR of a partition
+        // that the target leads. With its ISR on its side, the target can still commit.
         let partitions = self.invariants.image.topics().flat_map(|topic| topic.partitions());
         let led: Vec<_> = partitions.filter(|(_, p)| p.leader.0 == fault.node as i32).collect();
         let companions: Vec<_> = if !led.is_empty() && rng.chance(1, 2) {

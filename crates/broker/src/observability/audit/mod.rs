@@ -47,8 +47,8 @@ pub(crate) trait AuditSink: Runtime {
 #[derive(Debug, Default)]
 pub(crate) struct AuditLog {
     window: Mutex<RateWindow>,
-    /// For each client that commits without group membership: when it was last reported, and its commits
-    /// since.
+    /// Rate-limits the reports of offset commits by non-members. Maps each group and client to the time of
+    /// its last report and the number of commits since then.
     committers: Mutex<BTreeMap<String, (Monotonic, u64)>>,
 }
 

@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 /// The interval of the periodic health checks.
 pub(crate) const HEALTH_CHECK_INTERVAL_MS: i64 = 10_000;
 
-/// The maximum number of issues per cause; further subjects are counted together under [`OTHERS`].
+/// How many subjects (topics, directories, clients) get their own issue for one cause. Any more share one
+/// issue, [`OTHERS`].
 const SUBJECTS_MAX: usize = 10;
 
 /// The subject that aggregates the issues beyond [`SUBJECTS_MAX`].

@@ -68,7 +68,8 @@ impl Layout {
         }
     }
 
-    /// Plans moving all replicas off `node`. Fails with a partition that no other broker can take.
+    /// Plans moving all replicas off `node`. If no other broker can take one, returns its partition as the
+    /// error.
     pub(super) fn drain(mut self, node: i32) -> Result<Vec<Move>, TopicPartition> {
         self.brokers.remove(&node);
         let mut loads = self.loads();
