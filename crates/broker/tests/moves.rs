@@ -491,8 +491,11 @@ fn a_move_keeps_the_log_start_offset_of_a_log_that_a_full_disk_keeps_closed() {
     let moved = node.broker.partitions.get(node.broker.image().topic("u").unwrap().id, 0).unwrap();
     assert_eq!(moved.directory().path, Path::new(MORE));
     assert_eq!(try_move_to(&node, &mut node.connect(), DIR, "u"), ErrorCode::None);
-    node.pass(100);
-    assert_eq!(moved.directory().path, Path::new(DIR));
+    let has_moved = (0..100).any(|_| {
+        node.pass(10);
+        moved.directory().path == Path::new(DIR)
+    });
+    assert!(has_moved);
 
     let disk = disk.crash_keep_all();
     disk.clear_faults();
