@@ -30,7 +30,7 @@ const QUEUED_MAX: usize = 10_000;
 /// The items that are sent in one request.
 pub(super) trait Batch: Default + Sized + 'static {
     type Item: Send;
-    /// This request kind uses [`CHANNELS`] channels of [`TrafficClass::Transactions`], starting at this one.
+    /// The first of the [`CHANNELS`] consecutive connections that are reserved for this kind of request.
     const FIRST_CHANNEL: u8;
 
     fn outbox(outboxes: &Outboxes) -> &Outbox<Self>;

@@ -64,7 +64,7 @@ pub enum PartitionError {
         got: Offset,
         /// The log start offset.
         start: Offset,
-        /// The high watermark for DeleteRecords; the log end offset for a read.
+        /// The highest valid offset: the high watermark for DeleteRecords, otherwise the log end offset.
         end: Offset,
     },
 }

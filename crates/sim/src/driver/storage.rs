@@ -125,7 +125,7 @@ impl Storage {
                     self.disk.fail(Fault::on(kind).path(&format!("{dir}*")));
                 }
             }
-            // A hang needs no disk error: the driver postpones the work that would hang (`Machine::hangs`).
+            // A hung disk returns no errors. The driver simulates it by delaying the jobs that use it.
             Some(DiskFault::Hung(_)) | None => {}
         }
     }

@@ -21,11 +21,11 @@ pub(super) const BYTES_MAX: usize = 16 << 20;
 /// of handlers that copy a name into a record or an error message for each item.
 pub(super) const EXPANDED_BYTES_MAX: usize = 64 << 20;
 
-/// The highest cost, in items, at which a request runs on its network thread. That takes a few milliseconds.
+/// A request with more items than this, a few milliseconds of work, is handled off the network threads.
 const INLINE_COST_MAX: usize = 10_000;
 
-/// Replaces `INLINE_COST_MAX` for Produce, Fetch and inter-broker requests. It is higher because they must
-/// not queue behind admin requests.
+/// The higher limit for Produce, Fetch and inter-broker requests, which keeps them out of the queue that large
+/// admin requests wait in.
 const DATA_PATH_INLINE_COST_MAX: usize = 50_000;
 
 /// The number of request bytes that cost as much as one item.
