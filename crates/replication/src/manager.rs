@@ -25,7 +25,7 @@ use crate::throttle::Throttles;
 /// learns the high watermark and the log start offset, so DeleteRecords can free its disk space.
 pub const STALLED_FETCH_BYTES: i32 = 0;
 
-/// What replication needs from the log manager.
+/// The log manager's operations that replication calls.
 pub trait LocalLogs: Send + Sync {
     /// Returns the log directories, in the order of the configuration.
     fn directories(&self) -> &[Arc<Directory>];

@@ -1,5 +1,5 @@
 //! Sorts the environment variables of Kafka's images into broker settings, options of the image itself, and
-//! variables that have no effect in Ottla. The user is told about the variables without effect.
+//! variables that have no effect in Ottla. Startup reports the variables without effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -41,7 +41,7 @@ pub struct Directory {
     pub changed: DirtyFlags,
 }
 
-/// What a directory stores.
+/// Whether a directory stores replicas, the metadata log, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// One of `log.dirs`, with or without the metadata log.

@@ -171,7 +171,7 @@ impl ControllerClient for FakeController {
     }
 }
 
-/// What the components of broker [`LOCAL`] share.
+/// The shared dependencies of the components of broker [`LOCAL`].
 pub(crate) struct Deps {
     pub(crate) runtime: Arc<FakeRuntime>,
     pub(crate) controller: Arc<FakeController>,

@@ -78,7 +78,7 @@ pub(crate) enum Command {
     SetTimer(u64),
 }
 
-/// What happens to the requests in flight when a client closes their connection.
+/// The delivery policy for requests still in flight when their connection closes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LateDelivery {
     /// The requests are lost.

@@ -32,7 +32,7 @@ pub(crate) struct Faults {
     has_wiped_voter: bool,
 }
 
-/// What happens when a fault's duration is over.
+/// The action that runs when a fault ends.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum FollowUp {
     /// The fault ends by itself.

@@ -79,7 +79,7 @@ pub(crate) struct PendingTopic {
     pub(crate) retention: bool,
 }
 
-/// What the model knows about a record that a producer sent.
+/// The model's state of a record that a producer sent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Sent {
     pub(crate) partition_id: PartitionId,

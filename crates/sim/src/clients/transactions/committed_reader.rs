@@ -25,7 +25,7 @@ enum Request {
     Fetch(PartitionId, i64),
 }
 
-/// What a ListOffsets or Fetch response returned.
+/// The result of a ListOffsets or Fetch request.
 pub(super) enum ReadResult {
     /// The request failed and must be repeated.
     Nothing,
