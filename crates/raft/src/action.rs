@@ -12,7 +12,7 @@ use crate::voters::VoterSet;
 /// The node's durable state when it starts.
 #[derive(Debug, Clone)]
 pub struct Start {
-    /// From the file `quorum-state`; the default if there is none.
+    /// From the file `quorum-state`, through [`QuorumState::recover`].
     pub quorum_state: QuorumState,
     /// One past the last record, snapshot included. All below is durable.
     pub log_end: Offset,

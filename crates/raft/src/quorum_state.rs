@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::voters::{ReplicaKey, VoterSet};
 
+/// How far a voter that lost its state advances beyond its log's epoch. It can have voted only in elections
+/// after which it appended nothing, and pre-votes keep those few.
+const EPOCHS_SKIPPED: i32 = 100;
+
 /// Epoch, leader and vote of a node. The default is that of a node that never took part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumState {
@@ -21,10 +25,7 @@ pub struct QuorumState {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidQuorumState {
     /// Not the JSON object that Kafka writes.
-    #[error(
-        "failed to parse quorum-state: {0}; restore the file or, if this node is not the only \
-         voter, remove the metadata directory so that the node fetches it again"
-    )]
+    #[error("failed to parse quorum-state: {0}; delete the file, and the node starts without it")]
     Json(String),
     /// Written by a later Kafka.
     #[error(
@@ -68,6 +69,29 @@ struct FileVoter {
 }
 
 impl QuorumState {
+    /// Chooses the state to start with from the `stored` file and its `backup`, either of which may be missing or
+    /// older than the log. `voter` is this node, if it may have voted.
+    ///
+    /// A voter without a usable state skips the epochs in which it may have voted, which costs one election.
+    #[must_use]
+    pub fn recover(
+        stored: Option<Self>,
+        backup: Option<Self>,
+        log_epoch: LeaderEpoch,
+        voter: Option<ReplicaKey>,
+    ) -> Self {
+        // Within an epoch, `stored` wins: Kafka updates only that file.
+        let newest = backup.into_iter().chain(stored).max_by_key(|state| state.epoch);
+        match newest.unwrap_or_default() {
+            state if state.epoch >= log_epoch => state,
+            _ if voter.is_none() => Self { epoch: log_epoch, ..Self::default() },
+            _ => {
+                let epoch = LeaderEpoch(log_epoch.0.saturating_add(EPOCHS_SKIPPED));
+                Self { epoch, leader: None, voted: voter }
+            }
+        }
+    }
+
     /// Reads the file's text.
     ///
     /// # Errors
@@ -138,6 +162,25 @@ mod tests {
         assert_eq!(QuorumState::parse(&text), Ok(state));
         let voted = QuorumState { epoch: LeaderEpoch(4), leader: None, voted: Some(key) };
         assert_eq!(QuorumState::parse(&voted.to_text(1, &voters)), Ok(voted));
+    }
+
+    #[test]
+    fn a_voter_without_a_usable_state_skips_the_epochs_in_which_it_may_have_voted() {
+        let me = ReplicaKey { id: BrokerId(1), directory_id: Uuid::ZERO };
+        let at = |epoch| Some(QuorumState { epoch: LeaderEpoch(epoch), ..QuorumState::default() });
+        for (stored, backup, log, voter, expected) in [
+            (None, None, 0, Some(me), 0),
+            (at(5), at(4), 4, Some(me), 5),
+            (at(3), at(5), 4, Some(me), 5),
+            (None, at(4), 4, Some(me), 4),
+            (None, at(3), 4, Some(me), 104),
+            (at(3), None, 4, Some(me), 104),
+            (None, None, 4, None, 4),
+        ] {
+            let row = format!("{stored:?} {backup:?} {log} {voter:?}");
+            let state = QuorumState::recover(stored, backup, LeaderEpoch(log), voter);
+            assert_eq!(state.epoch.0, expected, "{row}");
+        }
     }
 
     #[test]

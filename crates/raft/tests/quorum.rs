@@ -84,6 +84,7 @@ struct Cluster {
     leaders: BTreeMap<LeaderEpoch, usize>,
     committed: Vec<Record>,
     initial: VoterSet,
+    has_lost_state: bool,
 }
 
 fn key(id: usize) -> ReplicaKey {
@@ -136,6 +137,7 @@ impl Cluster {
             leaders: BTreeMap::new(),
             committed: Vec::new(),
             initial,
+            has_lost_state: false,
         }
     }
 
@@ -175,7 +177,14 @@ impl Cluster {
                 before = Some((Offset(offset as i64), earlier));
             }
         }
-        let quorum_state = node.state.clone();
+        // At most once per run, a node starts without its stored state.
+        let is_lost = last_epoch.0 > 0 && !self.has_lost_state && self.rng.chance(1, 3);
+        self.has_lost_state |= is_lost;
+        let has_vote = |set: &VoterSource| set.voters().contains(key(id));
+        let was_voter = before.as_ref().is_some_and(|(_, earlier)| has_vote(earlier));
+        let voter = (was_voter || has_vote(&voters)).then(|| key(id));
+        let stored = (!is_lost).then(|| node.state.clone());
+        let quorum_state = QuorumState::recover(stored, None, last_epoch, voter);
         let start = Start { quorum_state, log_end, last_epoch, voters, before };
         node.quorum = Some(Quorum::new(config, start).expect("what was stored fits"));
         self.step(id, Input::Start);

@@ -18,7 +18,8 @@ use ottla_storage::{StorageError, is_temporary};
 use super::retention::Retention;
 use super::status::StateGuard;
 use super::{
-    CommandResult, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, open, snapshot,
+    CommandResult, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, snapshot,
+    state_file,
 };
 
 /// An input for the Raft state machine, and the requester that waits for its result.
@@ -142,8 +143,10 @@ impl MetadataQuorum {
                 let voters = state.raft.voters();
                 let text = quorum_state.to_text(voters.kraft_version(), voters.voters());
                 state.quorum_state_dirty = true;
+                let has_peers =
+                    state.controller.config().broker.is_controller() && !state.raft.is_alone();
                 let written =
-                    state.unlocked(|| open::write_quorum_state(&*self.disk, &self.dir, &text));
+                    state.unlocked(|| state_file::write(&*self.disk, &self.dir, &text, has_peers));
                 if let Err(error) = written {
                     for action in actions.into_iter().filter(|action| !action.is_said()) {
                         state.apply(action, now, todo);

@@ -22,6 +22,7 @@ mod requests;
 mod retention;
 mod session_clock;
 mod snapshot;
+mod state_file;
 mod status;
 mod write_health;
 

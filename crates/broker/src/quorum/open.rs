@@ -11,30 +11,26 @@ use ottla_metadata::{Controller, ControllerConfig, Image, Provenance, VersionedR
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 use ottla_protocol::records::batches;
 use ottla_raft::{
-    Address, Endpoint, Input, Quorum, QuorumConfig, QuorumState, ReplicaKey, SnapshotKey, Start,
-    Timing, VoterSet, VoterSource, decode_control,
+    Address, Endpoint, Input, Quorum, QuorumConfig, ReplicaKey, SnapshotKey, Start, Timing,
+    VoterSet, VoterSource, decode_control,
 };
 use ottla_replication::partition::Directory;
 use ottla_rpc::{BrokerLiveness, ControllerChannel, PeerClient, Transport};
 use ottla_runtime::wait::WaitList;
 use ottla_runtime::{MetadataCache, Scheduler};
-use ottla_storage::dirs::files;
 use ottla_storage::{Disk, Log, LogConfig, LogDisk, OpenFiles, OpenLog};
 use parking_lot::Mutex;
 
 use super::drive::Todo;
 use super::{
     Committed, DecisionLog, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, StateLock,
-    WriteHealth, divergence, snapshot,
+    WriteHealth, divergence, snapshot, state_file,
 };
 use crate::log::KnownTopics;
 use crate::observability::health::HealthIssues;
 
 /// The limit on metadata that is appended but not yet flushed.
 const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
-
-/// The file that holds this node's epoch and vote.
-const QUORUM_STATE: &str = "quorum-state";
 
 /// The size of one read during replay.
 const READ_BYTES: u32 = 1 << 20;
@@ -95,14 +91,14 @@ impl MetadataQuorum {
         })?;
         let known_topics = KnownTopics::new(controller.speculative(), open.node_id);
         let last_epoch = controller.speculative().provenance().epoch.max(LeaderEpoch(0));
-        let start = Start {
-            quorum_state: read_quorum_state(&*disk, &dir)?,
-            log_end: log.log_end_offset(),
-            last_epoch,
-            voters,
-            before,
-        };
         let replica = ReplicaKey { id: open.node_id, directory_id: open.directory.id };
+        let was_voter =
+            before.as_ref().is_some_and(|(_, earlier)| earlier.voters().contains(replica));
+        let is_voter = config.is_controller() && (was_voter || voters.voters().contains(replica));
+        let quorum_state =
+            state_file::recover(&*disk, &dir, last_epoch, is_voter.then_some(replica))?;
+        let start =
+            Start { quorum_state, log_end: log.log_end_offset(), last_epoch, voters, before };
         let settings = quorum_config(config, replica, open.endpoints, open.seed);
         let raft = Quorum::new(settings, start)?;
         let state = State::new(raft, controller, log, snapshot::list(&*disk, &dir)?);
@@ -347,19 +343,4 @@ fn quorum_config(
         unflushed_bytes_max: UNFLUSHED_BYTES_MAX,
         seed,
     }
-}
-
-fn read_quorum_state(disk: &dyn Disk, dir: &Path) -> Result<QuorumState, QuorumError> {
-    let path = dir.join(QUORUM_STATE);
-    let Some(text) = files::read_text(disk, &path)? else { return Ok(QuorumState::default()) };
-    QuorumState::parse(&text)
-        .map_err(|error| QuorumError::QuorumState { path, reason: error.to_string() })
-}
-
-pub(super) fn write_quorum_state(
-    disk: &dyn Disk,
-    dir: &Path,
-    text: &str,
-) -> Result<(), QuorumError> {
-    Ok(files::replace(disk, &dir.join(QUORUM_STATE), text.as_bytes())?)
 }
