@@ -10,6 +10,7 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
 use crate::command::{Command, CommandContext, ControllerError, Outcome, Response, dispatch};
 use crate::commands::{Env, own_command};
+use crate::healing::{Healer, HealingStep};
 use crate::heartbeats::Heartbeats;
 use crate::image::{Image, Provenance, ReplayError};
 use crate::loader::Loader;
@@ -91,6 +92,7 @@ pub struct Controller {
     pending: VecDeque<(Offset, Loader)>,
     beats: Heartbeats,
     recovery: Recovery,
+    healer: Healer,
     outages: Outages,
     active: bool,
     /// Empty unless active.
@@ -112,6 +114,7 @@ impl Controller {
             pending: VecDeque::new(),
             beats: Heartbeats::default(),
             recovery: Recovery::default(),
+            healer: Healer::default(),
             outages: Outages::default(),
             active: false,
             checks: Vec::new(),
@@ -156,6 +159,7 @@ impl Controller {
             config: &self.config,
             beats: &mut self.beats,
             recovery: &mut self.recovery,
+            healer: &mut self.healer,
             outages: &self.outages,
             ctx,
         };
@@ -208,6 +212,7 @@ impl Controller {
     pub fn activate(&mut self, now: Now) {
         self.active = true;
         self.recovery = Recovery::default();
+        self.healer = Healer::default();
         self.last_append = now.monotonic;
         self.checks = ElectionCheck::all(&self.config, now.monotonic);
         self.beats.restart(self.speculative.working(), now.monotonic);
@@ -314,6 +319,21 @@ impl Controller {
     #[must_use]
     pub fn next_election_check(&self) -> Monotonic {
         self.checks.iter().map(|check| check.due).min().unwrap_or(Monotonic::NEVER)
+    }
+
+    /// Runs a self-healing step, if one is due. The driver appends its records as in [`Controller::handle`].
+    pub fn heal(&mut self, now: Now) -> Option<HealingStep> {
+        let is_due = now.monotonic >= self.next_healing_step();
+        is_due.then(|| self.healer.step(self.speculative.working(), &self.config, now.monotonic))
+    }
+
+    /// When to call [`Controller::heal`] again.
+    #[must_use]
+    pub fn next_healing_step(&self) -> Monotonic {
+        match self.active {
+            true => self.healer.next_step(self.speculative.working(), &self.config),
+            false => Monotonic::NEVER,
+        }
     }
 
     fn next_stale(&self) -> Monotonic {

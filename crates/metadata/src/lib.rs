@@ -15,6 +15,7 @@ mod compat;
 mod controller;
 mod election;
 pub mod features;
+mod healing;
 mod heartbeats;
 mod image;
 mod loader;
@@ -28,6 +29,7 @@ mod record;
 mod recovery;
 mod rules;
 pub mod snapshot;
+mod storage_report;
 mod tokens;
 
 pub use command::{
@@ -36,6 +38,7 @@ pub use command::{
 };
 pub use commands::{credential_record, fence_duplicates};
 pub use controller::{Controller, ControllerConfig};
+pub use healing::HealingStep;
 pub use image::{
     BrokerRegistration, ConfigMap, ConfigResource, ControllerRegistration, DelegationToken,
     Difference, Image, LeaderRecovery, Listener, PartitionImage, ProducerIdBlock, Provenance,
@@ -46,4 +49,5 @@ pub use log_report::LogReport;
 pub use random::{Random, SplitMix64};
 pub use record::{VersionedRecord, record_name};
 pub use rules::effective_broker;
+pub use storage_report::StorageReport;
 pub use tokens::token_hmac;

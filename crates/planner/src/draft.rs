@@ -38,8 +38,8 @@ pub(crate) struct Item<'a> {
 struct Load {
     weights: BTreeMap<Class, u64>,
     bytes: u64,
-    /// The bytes that the plan copies to the broker. Removed replicas do not offset them: their files are
-    /// deleted later.
+    /// The bytes that the plan and ongoing reassignments copy to the broker. Removed replicas do not offset
+    /// them: their files are deleted later.
     incoming_bytes: u64,
     leaders: usize,
     topic_replicas: BTreeMap<usize, usize>,
@@ -184,10 +184,11 @@ impl<'a> Draft<'a> {
     /// Sets the target replicas of a partition, and updates the brokers' loads.
     pub(crate) fn assign(&mut self, item: Item<'_>, replicas: Vec<i32>) {
         let Some(target) = self.targets.get_mut(item.position) else { return };
-        let before = std::mem::replace(target, replicas);
+        let (partition, before) = (item.partition, std::mem::replace(target, replicas));
         for (ids, is_added) in [(&before, false), (&*target, true)] {
             for (at, id) in ids.iter().enumerate() {
-                let is_copied = !item.partition.replicas.contains(id);
+                let is_copied = !partition.replicas.contains(id)
+                    || (partition.is_reassigning && !partition.isr.contains(id));
                 self.loads.entry(*id).or_default().count(item, at == 0, is_copied, is_added);
             }
         }

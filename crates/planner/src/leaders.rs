@@ -13,10 +13,12 @@ use crate::draft::{Draft, Item};
 /// higher count, because each search can visit all partitions.
 const CHAIN_DIVISOR: usize = 20;
 
-/// Moves preferred leaderships to `receivers`. A broker that is down keeps its own, for its return.
-pub(crate) fn plan(draft: &mut Draft<'_>, receivers: &BTreeSet<i32>) {
-    let receivers = draft.available(receivers);
+/// Reorders the partitions that have a replica on one of `brokers`. A broker that is down keeps its preferred
+/// leaderships, for its return.
+pub(crate) fn plan(draft: &mut Draft<'_>, brokers: &BTreeSet<i32>) {
+    let receivers = draft.available(&draft.layout.brokers.keys().copied().collect());
     let mut items = draft.movable();
+    items.retain(|item| draft.replicas(*item).iter().any(|id| brokers.contains(id)));
     items.retain(|item| {
         preferred(draft, *item).is_some_and(|id| draft.layout.state(id) != BrokerState::Down)
     });

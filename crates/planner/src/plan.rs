@@ -12,7 +12,7 @@ pub enum Goal {
     /// Replicas are spread over as many racks as possible, and the available brokers have about the same
     /// bytes, small partitions and preferred leaders. Offline and reassigning partitions stay as they are.
     Balance,
-    /// As `Balance`, but replicas and preferred leaders move only to `brokers`.
+    /// As `Balance`, but replicas move only to `brokers`, and only their partitions change leaders.
     Fill {
         /// The brokers to fill.
         brokers: BTreeSet<i32>,

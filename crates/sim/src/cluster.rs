@@ -64,6 +64,8 @@ pub struct Report {
     pub triggered_faults: u64,
     /// Whether a fault destroyed the last copy of a committed record.
     pub has_destroyed_records: bool,
+    /// The number of partitions that self-healing began to reassign, in runs without other reassignments.
+    pub healing_moves: u64,
 }
 
 /// Runs a seed.
@@ -96,5 +98,6 @@ pub fn simulate(seed: u64, options: &Options) -> Report {
         faults: simulation.faults.injected,
         triggered_faults: simulation.faults.triggered,
         has_destroyed_records: simulation.faults.has_destroyed_records,
+        healing_moves: simulation.faults.healing_moves,
     }
 }

@@ -43,6 +43,7 @@ struct Summary {
     violations: BTreeMap<ViolationKind, u64>,
     faults: BTreeMap<FaultKind, u64>,
     triggered_faults: u64,
+    healing_moves: u64,
     seeds_with_destroyed_records: u64,
 }
 
@@ -98,6 +99,7 @@ impl Arguments {
             *summary.faults.entry(kind).or_default() += count;
         }
         summary.triggered_faults += report.triggered_faults;
+        summary.healing_moves += report.healing_moves;
         summary.seeds_with_destroyed_records += u64::from(report.has_destroyed_records);
         Ok(format!("{:?}", report.result?))
     }
@@ -107,6 +109,9 @@ impl Summary {
     fn print(&self) {
         for (kind, count) in &self.faults {
             println!("fault {kind:?}: {count}");
+        }
+        if self.healing_moves > 0 {
+            println!("partitions reassigned by self-healing: {}", self.healing_moves);
         }
         if !self.faults.is_empty() {
             println!("faults triggered by a message: {}", self.triggered_faults);

@@ -59,6 +59,12 @@ group.share.min.record.lock.duration.ms=1000
 group.share.record.lock.duration.ms=3000
 transaction.abort.timed.out.transaction.cleanup.interval.ms=900";
 
+const SELF_HEALING: &str = "\
+ottla.self.healing.enable=true
+ottla.self.healing.delay.ms=2000
+ottla.self.healing.bytes.per.second=100000
+ottla.self.healing.moves.max=3";
+
 /// Overrides of the packaged configuration, with intervals so short that every periodic job runs many times.
 const SINGLE_NODE_SETTINGS: &str = "\
 log.initial.task.delay.ms=700
@@ -102,6 +108,10 @@ pub(crate) struct Topology {
     /// Whether the non-transactional topic allows unclean elections.
     pub(crate) allows_unclean: bool,
     pub(crate) has_small_segments: bool,
+    /// Whether the controllers replace dead brokers and fill new ones.
+    pub(crate) is_self_healing: bool,
+    /// Whether `quorum-state` is deleted before every start, as Strimzi does.
+    pub(crate) deletes_quorum_state: bool,
 }
 
 impl Topology {
@@ -132,6 +142,8 @@ impl Topology {
             is_synced: is_transactional || rng.chance(1, 2),
             allows_unclean: false,
             has_small_segments: false,
+            is_self_healing: false,
+            deletes_quorum_state: false,
         }
     }
 
@@ -163,7 +175,17 @@ impl Topology {
             is_synced: rng.chance(1, 2),
             allows_unclean: rng.chance(1, 12),
             has_small_segments: rng.chance(1, 3),
+            is_self_healing: false,
+            deletes_quorum_state: false,
         }
+    }
+
+    /// Chooses how the cluster is operated. A separate generator keeps these draws from changing a seed's others.
+    pub(crate) fn with_operations(self, profile: Profile, rng: &mut Rng) -> Self {
+        let has_spare = self.brokers > self.replicas;
+        let is_self_healing =
+            rng.chance(if has_spare { 6 } else { 1 }, 10) && !profile.is_single_node();
+        Self { is_self_healing, deletes_quorum_state: rng.chance(1, 3), ..self }
     }
 
     pub(crate) const fn nodes(self) -> usize {
@@ -210,6 +232,7 @@ impl Topology {
         lines.push(format!("log.dirs={}", self.log_dirs().join(",")));
         lines.extend(self.has_metadata_dir.then(|| format!("metadata.log.dir={METADATA_DIR}")));
         lines.extend(self.rack(id).map(|rack| format!("broker.rack=rack-{rack}")));
+        lines.extend(self.is_self_healing.then(|| SELF_HEALING.to_owned()));
         if !self.has_default_timeouts {
             lines.push(SHORT_TIMEOUTS.to_owned());
             for group in ["consumer", "share", "streams"] {

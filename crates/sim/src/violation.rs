@@ -71,6 +71,8 @@ pub enum ViolationKind {
     Leak,
     /// A node or the simulation panicked.
     Panic,
+    /// Self-healing moved a replica that it must not move, or failed to replace a dead broker.
+    WrongHealing,
 }
 
 /// The details of a violation.

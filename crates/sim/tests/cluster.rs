@@ -55,6 +55,11 @@ fn a_leader_with_frozen_metadata_is_fenced_after_it_expands_the_isr() {
 }
 
 #[test]
+fn self_healing_reassigns_partitions() {
+    assert!((0..100).any(|seed| simulate(seed, &Options::default()).healing_moves > 0));
+}
+
+#[test]
 fn clusters_at_the_levels_of_kafka_3_9_pass() {
     run_seeds(0..25, &Options { is_3_9: true, ..Options::default() });
 }

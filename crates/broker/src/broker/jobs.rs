@@ -222,6 +222,7 @@ impl From<LogJob> for Job {
             LogJob::Fetch(partition, cold) => Self::Fetch(partition, cold),
             LogJob::OpenPartitions => Self::OpenPartitions,
             LogJob::Retention => Self::Retention,
+            LogJob::CheckDisks => Self::Watch,
             LogJob::CheckpointRecoveryPoints => Self::CheckpointRecoveryPoints,
             LogJob::Clean => Self::Clean,
             LogJob::Move => Self::Move,

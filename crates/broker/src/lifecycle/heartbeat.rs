@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ottla_config::keys;
-use ottla_metadata::{Command, Response};
+use ottla_metadata::{Command, Response, StorageReport};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
@@ -266,6 +266,9 @@ impl State {
                 return None;
             }
         }
+        if StorageReport::is_requested(&response) {
+            node.logs.request_storage_report();
+        }
         let interval = i64::from(node.cache.config().get(keys::BROKER_HEARTBEAT_INTERVAL_MS));
         self.next_at = match self.stage {
             _ if self.is_urgent => now.monotonic.plus_millis(1),
@@ -297,6 +300,9 @@ impl NodeLifecycle {
             ..BrokerHeartbeatRequest::default()
         };
         self.replicas.attach_log_positions(&mut request);
+        if let Some(report) = self.logs.take_storage_report() {
+            report.attach(&mut request);
+        }
         request
     }
 

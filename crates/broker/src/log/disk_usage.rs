@@ -55,6 +55,7 @@ impl LogManager {
             _ => false,
         });
         *self.last_usage.lock() = usages;
+        self.make_storage_report();
     }
 
     /// Raises a health issue for each offline directory.

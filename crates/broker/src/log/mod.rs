@@ -16,6 +16,7 @@ mod open;
 mod recovery;
 mod retention;
 mod startup;
+mod storage_report;
 #[cfg(test)]
 mod tests;
 pub mod topic_config;
@@ -43,6 +44,7 @@ use self::cleaner::Cleaner;
 use self::moves::{FutureReplica, Moves};
 use self::open::Postponed;
 use self::recovery::RecoveryState;
+use self::storage_report::ReportState;
 use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 
@@ -55,6 +57,7 @@ pub(crate) enum LogJob {
     Fetch(Arc<Partition>, ColdRead),
     OpenPartitions,
     Retention,
+    CheckDisks,
     CheckpointRecoveryPoints,
     Clean,
     Move,
@@ -113,6 +116,7 @@ pub(crate) struct LogManager {
     moves: Moves,
     /// The result of the last [`LogManager::check_disk_usage`].
     last_usage: Mutex<Vec<DiskUsage>>,
+    storage_report: Mutex<ReportState>,
 }
 
 impl LogManager {
@@ -148,6 +152,7 @@ impl LogManager {
             last_checkpoint: AtomicU64::new(0),
             moves: Moves::default(),
             last_usage: Mutex::default(),
+            storage_report: Mutex::default(),
         })
     }
 

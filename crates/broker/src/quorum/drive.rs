@@ -304,6 +304,7 @@ impl MetadataQuorum {
         for command in commands {
             drop(self.submit_locally(now, command));
         }
+        self.maybe_heal(now);
         self.state.lock().next_step().min(watch)
     }
 
@@ -401,6 +402,7 @@ impl State {
             return raft;
         }
         let controller = self.controller.next_deadline().min(self.controller.next_election_check());
+        let controller = controller.min(self.controller.next_healing_step());
         let controller = if self.needs_activation { Monotonic(0) } else { controller };
         raft.min(controller.max(self.backoff_until)).min(self.sessions.next_sample())
     }

@@ -16,6 +16,7 @@ mod decisions;
 mod divergence;
 mod drive;
 mod follower;
+mod healing;
 mod leader;
 mod open;
 mod requests;
@@ -59,7 +60,7 @@ use parking_lot::Mutex;
 use self::decisions::{Decision, DecisionLog};
 use self::drive::Todo;
 use self::session_clock::SessionClock;
-use self::status::StateLock;
+use self::status::{StateGuard, StateLock};
 use self::write_health::WriteHealth;
 use crate::observability::health::HealthIssues;
 
@@ -219,29 +220,40 @@ impl MetadataQuorum {
             }
             return promise;
         }
-        let mut todo = Todo::default();
-        match state.append(outcome, &promise, context.now, &mut todo) {
-            Ok(()) => {
-                state.needs_activation = false;
-                if !state.raft.is_alone() {
-                    state.delayed_fetches.take_into(&mut todo.wakes);
-                }
-                drop(state);
-                todo.wakes.deliver();
-                if todo.flush {
-                    self.runtime.submit(QuorumJob::FlushMetadata);
-                }
-                if let Some(decision) = decision {
-                    self.decisions.log(&decision, context.now.monotonic);
-                }
-            }
-            Err(error) => {
-                state.backoff_until = context.now.monotonic.plus(WRITE_BACKOFF);
-                drop(state);
-                promise.complete(Err(self.on_write_error(&error)));
-            }
+        if self.append_outcome(state, outcome, &promise, context.now)
+            && let Some(decision) = decision
+        {
+            self.decisions.log(&decision, context.now.monotonic);
         }
         promise
+    }
+
+    /// Appends an outcome's records, releases the lock and starts their replication. If the write fails, completes
+    /// `promise` with the error and returns false.
+    fn append_outcome(
+        &self,
+        mut state: StateGuard<'_>,
+        outcome: Outcome,
+        promise: &Arc<Promise<CommandResult>>,
+        now: Now,
+    ) -> bool {
+        let mut todo = Todo::default();
+        if let Err(error) = state.append(outcome, promise, now, &mut todo) {
+            state.backoff_until = now.monotonic.plus(WRITE_BACKOFF);
+            drop(state);
+            promise.complete(Err(self.on_write_error(&error)));
+            return false;
+        }
+        state.needs_activation = false;
+        if !state.raft.is_alone() {
+            state.delayed_fetches.take_into(&mut todo.wakes);
+        }
+        drop(state);
+        todo.wakes.deliver();
+        if todo.flush {
+            self.runtime.submit(QuorumJob::FlushMetadata);
+        }
+        true
     }
 
     /// Returns the quorum's state for DescribeQuorum.

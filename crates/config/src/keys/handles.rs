@@ -272,4 +272,10 @@ handles! {
     OTTLA_LOG_FORMAT: String = "ottla.log.format";
     OTTLA_LOG_LEVEL: String = "ottla.log.level";
     OTTLA_AUDIT_LOG_FILE: String = "ottla.audit.log.file";
+    OTTLA_SELF_HEALING_ENABLE: bool = "ottla.self.healing.enable";
+    OTTLA_SELF_HEALING_DELAY_MS: i64 = "ottla.self.healing.delay.ms";
+    OTTLA_SELF_HEALING_DEAD_BROKERS_MAX: i32 = "ottla.self.healing.dead.brokers.max";
+    OTTLA_SELF_HEALING_BYTES_PER_SECOND: i64 = "ottla.self.healing.bytes.per.second";
+    OTTLA_SELF_HEALING_MOVES_MAX: i32 = "ottla.self.healing.moves.max";
+    OTTLA_SELF_HEALING_STATE: Option<String> = "ottla.self.healing.state";
 }

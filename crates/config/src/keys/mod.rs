@@ -11,6 +11,7 @@ mod observe;
 mod quorum;
 mod replication;
 mod security;
+mod self_healing;
 mod share;
 mod tiered;
 mod topic;
@@ -40,6 +41,7 @@ pub(crate) static BROKER: &[&[KeyDef]] = &[
     network::KEYS,
     log::KEYS,
     replication::KEYS,
+    self_healing::KEYS,
     group::KEYS,
     share::KEYS,
     transaction::KEYS,
@@ -48,12 +50,13 @@ pub(crate) static BROKER: &[&[KeyDef]] = &[
     tiered::KEYS,
 ];
 /// The same with the titles of the reference page.
-pub(crate) const AREAS: [(&str, &[KeyDef]); 11] = [
+pub(crate) const AREAS: [(&str, &[KeyDef]); 12] = [
     ("Node", node::KEYS),
     ("Metadata quorum", quorum::KEYS),
     ("Listeners, connections, requests and quotas", network::KEYS),
     ("Log", log::KEYS),
     ("Replication", replication::KEYS),
+    ("Self-healing", self_healing::KEYS),
     ("Groups and offsets", group::KEYS),
     ("Share groups", share::KEYS),
     ("Transactions and producers", transaction::KEYS),

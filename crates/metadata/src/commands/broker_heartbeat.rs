@@ -43,13 +43,14 @@ impl Run for BrokerHeartbeatRequest {
         if next == State::Leaving {
             env.beats.leaves(id, env.ctx.next_offset);
         }
-        let response = BrokerHeartbeatResponse {
+        let mut response = BrokerHeartbeatResponse {
             // The registration record is at the offset that is the epoch.
             is_caught_up: self.current_metadata_offset >= broker.epoch,
             is_fenced: matches!(next, State::Fenced | State::Gone),
             should_shut_down: next == State::Gone,
             ..Default::default()
         };
+        env.healer.on_heartbeat(self, &mut response);
         (records, response)
     }
 }

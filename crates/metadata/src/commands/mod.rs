@@ -29,6 +29,7 @@ use ottla_protocol::ids::BrokerId;
 
 use crate::command::{ApiError, CommandContext};
 use crate::controller::ControllerConfig;
+use crate::healing::Healer;
 use crate::heartbeats::Heartbeats;
 use crate::image::{BrokerRegistration, Image};
 use crate::outages::Outages;
@@ -38,6 +39,7 @@ use crate::recovery::Recovery;
 
 pub use alter_partition::fence_duplicates;
 pub(crate) use own::own_command;
+pub(crate) use reassignments::reassign;
 pub use scram::credential_record;
 
 /// Most partitions that one request may add.
@@ -52,6 +54,7 @@ pub(crate) struct Env<'a, 'c> {
     pub(crate) config: &'a ControllerConfig,
     pub(crate) beats: &'a mut Heartbeats,
     pub(crate) recovery: &'a mut Recovery,
+    pub(crate) healer: &'a mut Healer,
     pub(crate) outages: &'a Outages,
     pub(crate) ctx: &'a mut CommandContext<'c>,
 }

@@ -11,9 +11,10 @@ use ottla_protocol::messages::{
 
 use super::{Env, Run, append_item, check_assignment, check_room};
 use crate::command::ApiError;
+use crate::controller::ControllerConfig;
 use crate::election::{self, PartitionChange};
 use crate::image::convert::raw_ids;
-use crate::image::{PartitionImage, TopicImage};
+use crate::image::{Image, PartitionImage, TopicImage};
 use crate::record::VersionedRecord;
 
 impl Run for AlterPartitionReassignmentsRequest {
@@ -30,13 +31,11 @@ impl Run for AlterPartitionReassignmentsRequest {
             let mut partitions = Vec::new();
             for partition in &wish.partitions {
                 let target = partition.replicas.as_deref();
-                let altered = alter(
-                    env,
-                    topic,
-                    partition.partition_index,
-                    target,
-                    self.allow_replication_factor_change,
-                );
+                let index = PartitionIndex(partition.partition_index);
+                let may_change = self.allow_replication_factor_change;
+                let altered = topic.ok_or_else(unknown_partition).and_then(|topic| {
+                    reassign(env.image, env.config, topic, index, target, may_change)
+                });
                 let (error_code, error_message) = append_item(&mut records, altered);
                 partitions.push(alter_response::ReassignablePartitionResponse {
                     partition_index: partition.partition_index,
@@ -62,26 +61,27 @@ impl Run for AlterPartitionReassignmentsRequest {
     }
 }
 
-fn alter(
-    env: &Env<'_, '_>,
-    topic: Option<&TopicImage>,
-    index: i32,
+fn unknown_partition() -> ApiError {
+    ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic or partition does not exist")
+}
+
+/// Builds the record that reassigns a partition to `target`, or cancels its reassignment if there is no target.
+pub(crate) fn reassign(
+    image: &Image,
+    config: &ControllerConfig,
+    topic: &TopicImage,
+    index: PartitionIndex,
     target: Option<&[i32]>,
     factor_may_change: bool,
 ) -> Result<Option<VersionedRecord>, ApiError> {
-    let index = PartitionIndex(index);
-    let unknown = || {
-        ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic or partition does not exist")
-    };
-    let topic = topic.ok_or_else(unknown)?;
-    let partition = topic.partition(index).ok_or_else(unknown)?;
-    let min_isr = election::min_isr(env.image, &topic.name, env.config.min_insync_replicas);
-    let mut change = PartitionChange::new(env.image, topic, index, partition, min_isr);
+    let partition = topic.partition(index).ok_or_else(unknown_partition)?;
+    let min_isr = election::min_isr(image, &topic.name, config.min_insync_replicas);
+    let mut change = PartitionChange::new(image, topic, index, partition, min_isr);
     match target {
         None => cancel(partition, &mut change)?,
         Some(target) => {
             let at = usize::try_from(index.0).unwrap_or(0);
-            let target = check_assignment(env.image, at, target, None)?;
+            let target = check_assignment(image, at, target, None)?;
             let original = original(partition);
             if !factor_may_change && target.len() != original.len() {
                 let message = format!(
@@ -95,7 +95,7 @@ fn alter(
                 of.iter().copied().filter(|id| !from.contains(id)).collect()
             };
             change.adding = missing(&original, &target);
-            check_room(env.image, at, &missing(&partition.replicas, &target))?;
+            check_room(image, at, &missing(&partition.replicas, &target))?;
             change.removing = missing(&target, &partition.replicas);
             change.replicas = target.iter().chain(&change.removing).copied().collect();
         }

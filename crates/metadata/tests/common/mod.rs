@@ -143,22 +143,26 @@ impl Cluster {
             mutations: None,
         };
         let outcome = self.controller.handle(command, &mut ctx).unwrap();
-        if !outcome.records.is_empty() {
-            self.next = self.next.plus(outcome.records.len() as i64);
-            let at = Provenance {
-                offset: self.next.plus(-1),
-                epoch: LeaderEpoch(1),
-                timestamp: now.wall,
-            };
-            self.controller
-                .replay(at, outcome.records.iter().map(|record| &record.record))
-                .unwrap();
-            self.controller.commit(self.next);
-            for record in &outcome.records {
-                record.record.encode(record.version).expect("its version can carry the record");
-            }
-        }
+        self.append(&outcome.records);
         (outcome.records, outcome.response)
+    }
+
+    /// Appends and commits records.
+    pub(crate) fn append(&mut self, records: &[VersionedRecord]) {
+        if records.is_empty() {
+            return;
+        }
+        self.next = self.next.plus(records.len() as i64);
+        let at = Provenance {
+            offset: self.next.plus(-1),
+            epoch: LeaderEpoch(1),
+            timestamp: self.now().wall,
+        };
+        self.controller.replay(at, records.iter().map(|record| &record.record)).unwrap();
+        self.controller.commit(self.next);
+        for record in records {
+            record.record.encode(record.version).expect("its version can carry the record");
+        }
     }
 
     /// The answer to a request.

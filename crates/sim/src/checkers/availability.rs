@@ -34,6 +34,8 @@ pub(crate) struct AvailabilityChecker {
     /// For each node, the time until which a fault may explain its fencing.
     may_be_fenced_until: Vec<u64>,
     has_quorum: bool,
+    /// When a node's condition or the quorum's health last changed.
+    changed_at: u64,
     has_seen_fault: bool,
     /// For each partition, its acknowledgement count and the time from which a lack of progress is measured.
     progress: BTreeMap<PartitionId, Progress>,
@@ -50,6 +52,7 @@ impl AvailabilityChecker {
             conditions: vec![Condition::Stopped; topology.nodes()],
             may_be_fenced_until: vec![0; topology.nodes()],
             has_quorum: false,
+            changed_at: 0,
             has_seen_fault: false,
             progress: BTreeMap::new(),
         }
@@ -57,6 +60,15 @@ impl AvailabilityChecker {
 
     pub(crate) const fn has_seen_fault(&self) -> bool {
         self.has_seen_fault
+    }
+
+    /// The only node that is not healthy and since when that has been so, if the quorum works without it.
+    pub(crate) fn sole_outage(&self) -> Option<(BrokerId, u64)> {
+        let mut unhealthy =
+            (1..).zip(&self.conditions).filter(|(_, is)| **is != Condition::Healthy);
+        let (id, condition) = unhealthy.next()?;
+        let is_sole = unhealthy.next().is_none() && *condition != Condition::Degraded;
+        (is_sole && self.has_quorum).then_some((BrokerId(id), self.changed_at))
     }
 
     fn of(&self, id: BrokerId) -> Condition {
@@ -125,6 +137,7 @@ impl Simulation {
             (has_controller(Condition::Degraded), has_controller(Condition::Failed));
         if conditions != self.availability.conditions {
             self.availability.progress.clear();
+            self.availability.changed_at = self.now;
             let healthy =
                 (1..=self.topology.brokers).filter(|id| conditions[id - 1] == Condition::Healthy);
             self.model.leaders.healthy = healthy.map(|id| id as i32).collect();
@@ -137,7 +150,9 @@ impl Simulation {
             || self.network.flakiness.is_some()
             || (has_failed && !(has_quorum && self.topology.has_default_timeouts));
         let availability = &mut self.availability;
-        availability.has_quorum = has_quorum;
+        if std::mem::replace(&mut availability.has_quorum, has_quorum) != has_quorum {
+            availability.changed_at = self.now;
+        }
         availability.has_seen_fault = !self.faults.injected.is_empty();
         for (until, condition) in
             availability.may_be_fenced_until.iter_mut().zip(&availability.conditions)

@@ -139,6 +139,7 @@ impl Simulation {
         let before = std::mem::replace(&mut self.invariants.image, Arc::clone(&image));
         self.excuse_removed_replicas(&before, &image);
         self.check_fencing(&before, &image)?;
+        self.check_healing(&before, &image)?;
         self.check_elections(&before, &image)
     }
 

@@ -147,6 +147,9 @@ impl Simulation {
         if let Some(broker) = image.brokers().find(|broker| !broker.is_active()) {
             return Some(format!("broker {} is fenced or shutting down", broker.id));
         }
+        if let Some(throttle) = self.remaining_throttle() {
+            return Some(throttle);
+        }
         image.topics().find_map(|topic| {
             topic.partitions().find_map(|(index, partition)| {
                 let pending = self.partition_pending((topic.id, index.0), partition)?;

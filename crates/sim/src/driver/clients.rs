@@ -28,7 +28,7 @@ const SLOWDOWN_MAX: u64 = 3 * SECOND / 2;
 #[derive(Default)]
 pub(crate) struct Clients {
     all: Vec<Entry>,
-    has_workload: bool,
+    pub(crate) has_workload: bool,
     has_verifier: bool,
     /// The time until which `SLOWDOWN` does not apply.
     full_speed_until: u64,

@@ -232,6 +232,10 @@ impl Simulation {
             return self.at(at, Event::Start(id));
         }
         self.trace.note(self.now, format_args!("node {id} starts"));
+        if self.topology.deletes_quorum_state {
+            self.delete_quorum_state(id);
+        }
+        let machine = &mut self.machines[id];
         machine.has_power = true;
         let is_single_node = self.profile.is_single_node();
         self.model.counts.starts += u64::from(is_single_node);

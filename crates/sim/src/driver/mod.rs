@@ -112,7 +112,8 @@ impl Simulation {
     ) -> Self {
         let is_single_node = profile.is_single_node();
         let mut rng = Rng::new(seed ^ 0x636c_7573_7465_7273);
-        let topology = Topology::new(profile, &mut rng);
+        let topology =
+            Topology::new(profile, &mut rng).with_operations(profile, &mut Rng::new(seed));
         let workload = Workload::new(profile, topology, &mut rng);
         let machine = |id| {
             let storage = Storage::new(id, topology, mutation.common(), &mut rng);
@@ -251,6 +252,7 @@ impl Simulation {
             self.stop();
             return Ok(());
         }
+        self.check_repair()?;
         self.check_progress()
     }
 

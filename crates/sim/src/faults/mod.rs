@@ -3,6 +3,9 @@
 pub(crate) mod schedule;
 
 use std::collections::BTreeMap;
+use std::path::Path;
+
+use ottla_storage::Disk;
 
 use self::schedule::{Fault, FaultKind, Trigger, Variant};
 use crate::clients::admin::voters::VoterAdmin;
@@ -30,6 +33,9 @@ pub(crate) struct Faults {
     /// The faults that start when one of their trigger messages passes between two nodes.
     armed: Vec<Fault>,
     has_wiped_voter: bool,
+    has_deleted_state_backup: bool,
+    /// The number of replicas that self-healing began to copy.
+    pub(crate) healing_moves: u64,
 }
 
 /// The action that runs when a fault ends.
@@ -236,6 +242,24 @@ impl Simulation {
                 1 => self.crash(id, CrashKind::Kill, 0),
                 _ => self.schedule(self.now, id, Task::BeginShutdown),
             },
+        }
+    }
+
+    /// Deletes a stopped node's `quorum-state`. At most once per run its backup goes too, as if Kafka had run on
+    /// the node until now; the skipped epochs protect the votes against one such loss.
+    pub(crate) fn delete_quorum_state(&mut self, id: NodeId) {
+        let dir = Path::new(self.topology.metadata_dir()).join("__cluster_metadata-0");
+        let machine = &self.machines[id];
+        // Leave a pending disk fault to the process that it was meant for.
+        if machine.incarnation == 0 || machine.pending_crash.is_some() {
+            return;
+        }
+        let _deleted = machine.storage.disk.remove_file(&dir.join("quorum-state"));
+        let has_elected = self.quorum.elections() > 0 && self.clients.has_workload;
+        if has_elected && !self.faults.has_deleted_state_backup && self.rng.chance(1, 4) {
+            self.trace.note(self.now, format_args!("node {id} loses the backup of quorum-state"));
+            self.faults.has_deleted_state_backup = true;
+            let _deleted = machine.storage.disk.remove_file(&dir.join("quorum-state.backup"));
         }
     }
 

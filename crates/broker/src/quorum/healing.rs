@@ -1,0 +1,31 @@
+//! Runs the active controller's self-healing steps, and logs what they do.
+
+use ottla_metadata::{Outcome, Response};
+use ottla_protocol::ids::Now;
+use ottla_runtime::wait::Promise;
+
+use super::MetadataQuorum;
+
+impl MetadataQuorum {
+    /// Runs a self-healing step if one is due and the controller accepts commands.
+    pub(super) fn maybe_heal(&self, now: Now) {
+        let mut state = self.state.lock();
+        let is_writable = !state.needs_activation && now.monotonic >= state.backoff_until;
+        if !is_writable || state.raft.active_epoch().is_none() {
+            return;
+        }
+        let Some(step) = state.controller.heal(now) else { return };
+        if step.records.is_empty() {
+            drop(state);
+        } else {
+            let outcome = Outcome { records: step.records, atomic: true, response: Response::Done };
+            self.append_outcome(state, outcome, &Promise::new(), now);
+        }
+        for event in step.events {
+            tracing::info!("{event}");
+        }
+        if let Some(warning) = step.warning {
+            tracing::warn!("{warning}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Collects the brokers' storage reports, and builds the planner's layout from them.
+
+use std::collections::BTreeMap;
+
+use ottla_planner::{Broker, BrokerState, Goal, Layout, Partition};
+use ottla_protocol::ids::{BrokerId, Monotonic};
+use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+
+use crate::controller::ControllerConfig;
+use crate::election::min_isr;
+use crate::image::convert::raw_ids;
+use crate::image::{BrokerRegistration, Image};
+use crate::placement::is_cordoned;
+use crate::storage_report::StorageReport;
+
+/// One round of storage reports. Bounded by the registered brokers.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    /// When the round began; `None` between rounds.
+    since: Option<Monotonic>,
+    received: BTreeMap<BrokerId, StorageReport>,
+}
+
+impl Reports {
+    pub(super) fn is_collecting(&self) -> bool {
+        self.since.is_some()
+    }
+
+    pub(super) fn on_heartbeat(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+        response: &mut BrokerHeartbeatResponse,
+    ) {
+        let broker = BrokerId(request.broker_id);
+        if !self.is_collecting() || self.received.contains_key(&broker) {
+            return;
+        }
+        match StorageReport::read(request) {
+            Some(report) => self.received.extend([(broker, report)]),
+            None => StorageReport::request(response),
+        }
+    }
+
+    /// Begins a round, or ends it and returns the layout. A round ends when every active broker has reported, or
+    /// after two session timeouts: Kafka brokers and brokers with a hung disk never report.
+    pub(super) fn collect(
+        &mut self,
+        image: &Image,
+        config: &ControllerConfig,
+        goal: &Goal,
+        now: Monotonic,
+    ) -> Option<Layout> {
+        let since = *self.since.get_or_insert(now);
+        let mut active = image.brokers().filter(|broker| broker.is_active());
+        let is_complete = active.all(|broker| self.received.contains_key(&broker.id));
+        if !is_complete && now.since(since) < config.session_timeout * 2 {
+            return None;
+        }
+        Some(std::mem::take(self).layout(image, config, matches!(goal, Goal::Fill { .. })))
+    }
+
+    /// With `needs_full_isr`, the planner leaves under-replicated partitions alone.
+    fn layout(&self, image: &Image, config: &ControllerConfig, needs_full_isr: bool) -> Layout {
+        let mut sizes = BTreeMap::new();
+        for (topic, index, bytes) in self.received.values().flat_map(|report| &report.replicas) {
+            let size = sizes.entry((*topic, *index)).or_insert(0);
+            *size = (*bytes).max(*size);
+        }
+        let brokers = image.brokers().map(|broker| (broker.id.0, self.broker(broker))).collect();
+        let mut layout = Layout { brokers, partitions: Vec::new() };
+        for topic in image.topics() {
+            let min_isr = min_isr(image, &topic.name, config.min_insync_replicas);
+            layout.partitions.extend(topic.partitions().map(|(index, partition)| {
+                let mut replicas = partition.replicas.clone();
+                replicas.retain(|id| !partition.removing.contains(id));
+                let is_degraded = partition.isr.len() < replicas.len();
+                Partition {
+                    topic: topic.name.clone(),
+                    index: index.0,
+                    replicas: raw_ids(&replicas),
+                    isr: partition.leader().map_or_else(Vec::new, |_| raw_ids(&partition.isr)),
+                    min_isr,
+                    bytes: sizes.get(&(topic.id, index)).copied().unwrap_or(0),
+                    is_reassigning: partition.is_reassigning() || (needs_full_isr && is_degraded),
+                }
+            }));
+        }
+        layout
+    }
+
+    /// A broker whose disk space is unknown receives no replicas.
+    fn broker(&self, broker: &BrokerRegistration) -> Broker {
+        let disks =
+            self.received.get(&broker.id).map_or_else(Vec::new, |report| report.disks.clone());
+        let state = if !broker.is_active() {
+            BrokerState::Down
+        } else if is_cordoned(broker) || disks.is_empty() {
+            BrokerState::Cordoned
+        } else {
+            BrokerState::Available
+        };
+        Broker { rack: broker.rack.clone(), state, disks }
+    }
+}

@@ -1,0 +1,179 @@
+//! Builds the records of one self-healing step: reassignments, their throttles (KIP-73) and the ledger.
+//!
+//! Only the follower side is throttled. An operator's rates and list entries are never changed or removed.
+
+use std::collections::BTreeSet;
+
+use ottla_planner::Change;
+use ottla_protocol::ids::{BrokerId, PartitionIndex};
+
+use super::Settings;
+use super::ledger::{Ledger, Move};
+use crate::commands::reassign;
+use crate::controller::ControllerConfig;
+use crate::image::convert::raw_ids;
+use crate::image::{ConfigResource, Image};
+use crate::placement::is_cordoned;
+use crate::record::VersionedRecord;
+
+const RATE: &str = "follower.replication.throttled.rate";
+const THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
+
+pub(super) struct Step<'a> {
+    /// The metadata with the records of this step applied.
+    pub(super) image: Image,
+    pub(super) config: &'a ControllerConfig,
+    pub(super) ledger: Ledger,
+    stored: Option<Ledger>,
+    records: Vec<VersionedRecord>,
+}
+
+impl<'a> Step<'a> {
+    /// `holders` are the brokers with replicas. When self-healing is first enabled, the others count as new.
+    pub(super) fn new(
+        image: &Image,
+        config: &'a ControllerConfig,
+        holders: &BTreeSet<BrokerId>,
+    ) -> Self {
+        let stored = Ledger::read(image);
+        let first =
+            || Ledger { filled: holders.iter().map(|id| id.0).collect(), ..Ledger::default() };
+        let mut ledger = stored.clone().unwrap_or_else(first);
+        // A decommissioned broker is new again when it returns or is uncordoned.
+        ledger.filled.retain(|id| {
+            let is_open = image.broker(BrokerId(*id)).is_some_and(|broker| !is_cordoned(broker));
+            is_open || holders.contains(&BrokerId(*id))
+        });
+        Self { image: image.clone(), config, ledger, stored, records: Vec::new() }
+    }
+
+    /// The number of replicas that self-healing is copying.
+    pub(super) fn moves(&self) -> usize {
+        self.ledger.moves.len()
+    }
+
+    /// Whether a reassignment that self-healing did not start is in progress.
+    pub(super) fn has_foreign_reassignments(&self) -> bool {
+        self.image.topics().any(|topic| {
+            let is_own = |index| {
+                self.ledger.moves.iter().any(|one| (one.topic, one.partition) == (topic.id, index))
+            };
+            topic
+                .partitions()
+                .any(|(index, partition)| partition.is_reassigning() && !is_own(index))
+        })
+    }
+
+    /// Cancels the moves whose destination `is_abandoned` or has lost the replica's directory, and releases the
+    /// throttles of all moves that have ended. Returns whether any has.
+    pub(super) fn settle_moves(&mut self, is_abandoned: impl Fn(BrokerId) -> bool) -> bool {
+        let before = self.moves();
+        for one in std::mem::take(&mut self.ledger.moves) {
+            let state = self.image.partition(one.topic, one.partition);
+            let state = state.filter(|state| state.adding.contains(&one.destination));
+            let must_cancel = state.is_some_and(|state| {
+                is_abandoned(one.destination) || self.image.has_lost(state, one.destination)
+            });
+            let has_ended = state.is_none() || (must_cancel && self.cancel(one));
+            if !has_ended {
+                self.ledger.moves.push(one);
+            } else if one.owns_throttle {
+                self.set_throttled(one, false);
+            }
+        }
+        self.moves() < before
+    }
+
+    /// Starts a planned reassignment, unless the partition or its destinations have changed since the plan.
+    /// Returns whether it did.
+    pub(super) fn start(&mut self, change: &Change) -> bool {
+        let index = PartitionIndex(change.index);
+        let Some(topic) = self.image.topic(&change.topic) else { return false };
+        let is_unchanged = topic.partition(index).is_some_and(|state| {
+            raw_ids(&state.replicas) == change.from
+                && !state.is_reassigning()
+                && state.leader().is_some()
+        });
+        let is_active =
+            |id| self.image.broker(BrokerId(id)).is_some_and(|broker| broker.is_active());
+        if !is_unchanged || !change.adding().all(is_active) {
+            return false;
+        }
+        let topic_id = topic.id;
+        let Ok(record) = reassign(&self.image, self.config, topic, index, Some(&change.to), false)
+        else {
+            return false;
+        };
+        // The throttle comes first, so that no broker sees the new replica without it.
+        for destination in change.adding().map(BrokerId) {
+            let one = Move { topic: topic_id, partition: index, destination, owns_throttle: false };
+            let owns_throttle = self.set_throttled(one, true);
+            self.ledger.moves.push(Move { owns_throttle, ..one });
+        }
+        // A broker that loses replicas while it is down is filled again when it returns.
+        for id in change.removing().filter(|id| !self.image.is_alive(BrokerId(*id))) {
+            self.ledger.filled.remove(&id);
+        }
+        self.push(record);
+        true
+    }
+
+    /// Sets and removes the throttle rates, stores the ledger, and returns all records.
+    pub(super) fn finish(mut self, settings: Settings) -> Vec<VersionedRecord> {
+        let moved = std::mem::take(&mut self.records);
+        let destinations: BTreeSet<_> =
+            self.ledger.moves.iter().map(|one| one.destination).collect();
+        let owned = std::mem::take(&mut self.ledger.rates);
+        for id in destinations.iter().chain(owned.keys()).copied().collect::<BTreeSet<_>>() {
+            let resource = ConfigResource::broker(id);
+            let current = self.image.config_value(&resource, RATE).map(str::to_owned);
+            let is_own = current.is_some() && current == owned.get(&id).map(i64::to_string);
+            let has_default =
+                self.image.config_value(&ConfigResource::default_broker(), RATE).is_some();
+            if !is_own && (current.is_some() || has_default) {
+                continue;
+            }
+            let wanted = destinations.contains(&id).then_some(settings.rate);
+            self.ledger.rates.extend(wanted.map(|rate| (id, rate)));
+            let wanted = wanted.map(|rate| rate.to_string());
+            if wanted != current {
+                self.records.push(resource.to_record(RATE, wanted.as_deref()));
+            }
+        }
+        self.records.extend(moved);
+        let ledger = (settings.is_enabled || self.moves() > 0).then_some(&self.ledger);
+        if ledger != self.stored.as_ref() {
+            self.records.push(Ledger::record(ledger));
+        }
+        self.records
+    }
+
+    /// Cancels a move. That fails while only the new replicas are in sync.
+    fn cancel(&mut self, one: Move) -> bool {
+        let Some(topic) = self.image.topic_by_id(one.topic) else { return true };
+        let canceled = reassign(&self.image, self.config, topic, one.partition, None, false);
+        canceled.map(|record| self.push(record)).is_ok()
+    }
+
+    /// Adds the replica to its topic's throttle list, or removes it. Returns whether the list changed.
+    fn set_throttled(&mut self, one: Move, is_throttled: bool) -> bool {
+        let Some(topic) = self.image.topic_by_id(one.topic) else { return false };
+        let resource = ConfigResource::topic(&topic.name);
+        let list = self.image.config_value(&resource, THROTTLED_REPLICAS).unwrap_or_default();
+        let mut entries: Vec<&str> =
+            list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).collect();
+        let entry = format!("{}:{}", one.partition.0, one.destination);
+        if entries.contains(&"*") || entries.contains(&entry.as_str()) == is_throttled {
+            return false;
+        }
+        entries.retain(|other| *other != entry);
+        entries.extend(is_throttled.then_some(entry.as_str()));
+        let value = (!entries.is_empty()).then(|| entries.join(","));
+        self.push(Some(resource.to_record(THROTTLED_REPLICAS, value.as_deref())));
+        true
+    }
+
+    fn push(&mut self, record: Option<VersionedRecord>) {
+        self.records.extend(record.filter(|record| self.image.apply(&record.record).is_ok()));
+    }
+}

@@ -1,0 +1,109 @@
+//! The disk space and replica sizes that a broker reports for self-healing.
+//!
+//! The controller requests a report with an empty private tagged field in a BrokerHeartbeat response. The report
+//! travels in the same tag of a later request; Kafka ignores both. It is big-endian: a `u16` count of disks, their
+//! total and free bytes, then each replica's topic id, partition and size. Another layout needs another tag.
+
+use bytes::{Buf, BufMut, Bytes};
+use ottla_planner::Disk;
+use ottla_protocol::Uuid;
+use ottla_protocol::codec::UnknownTaggedField;
+use ottla_protocol::ids::PartitionIndex;
+use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+
+const TAG: u32 = 20_301;
+const DISK_BYTES: usize = 16;
+const REPLICA_BYTES: usize = 28;
+
+/// The most replicas in one report. The smallest ones are left out, and count as empty.
+const REPLICAS_MAX: usize = 20_000;
+
+/// One broker's disk space and replica sizes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StorageReport {
+    pub(crate) disks: Vec<Disk>,
+    pub(crate) replicas: Vec<(Uuid, PartitionIndex, u64)>,
+}
+
+impl StorageReport {
+    /// Adds a log directory that accepts new replicas.
+    pub fn add_disk(&mut self, total_bytes: u64, free_bytes: u64) {
+        if self.disks.len() < usize::from(u16::MAX) {
+            self.disks.push(Disk { total_bytes, free_bytes });
+        }
+    }
+
+    /// Adds a local replica with its size in bytes.
+    pub fn add_replica(&mut self, topic: Uuid, partition: PartitionIndex, bytes: u64) {
+        self.replicas.push((topic, partition, bytes));
+    }
+
+    /// Whether the controller requests a report in this response.
+    #[must_use]
+    pub fn is_requested(response: &BrokerHeartbeatResponse) -> bool {
+        response.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == TAG)
+    }
+
+    /// Adds the report to a heartbeat.
+    pub fn attach(mut self, request: &mut BrokerHeartbeatRequest) {
+        self.replicas.sort_by_key(|(.., bytes)| std::cmp::Reverse(*bytes));
+        let mut data = Vec::new();
+        data.put_u16(u16::try_from(self.disks.len()).unwrap_or(u16::MAX));
+        for disk in &self.disks {
+            data.put_u64(disk.total_bytes);
+            data.put_u64(disk.free_bytes);
+        }
+        for (topic, partition, bytes) in self.replicas.iter().take(REPLICAS_MAX) {
+            data.put_slice(&topic.0);
+            data.put_i32(partition.0);
+            data.put_u64(*bytes);
+        }
+        request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.into() });
+    }
+
+    pub(crate) fn request(response: &mut BrokerHeartbeatResponse) {
+        response.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: Bytes::new() });
+    }
+
+    /// The report of a heartbeat; `None` if it has none or a malformed one.
+    pub(crate) fn read(request: &BrokerHeartbeatRequest) -> Option<Self> {
+        let fields = request.unknown_tagged_fields.as_slice();
+        let (count, rest) =
+            fields.iter().find(|field| field.tag == TAG)?.data.split_first_chunk()?;
+        let disks_end = usize::from(u16::from_be_bytes(*count)) * DISK_BYTES;
+        let (disks, replicas) = rest.split_at_checked(disks_end)?;
+        let (replicas, []) = replicas.as_chunks::<REPLICA_BYTES>() else { return None };
+        let mut report = Self::default();
+        for mut disk in disks.chunks_exact(DISK_BYTES) {
+            report.add_disk(disk.get_u64(), disk.get_u64());
+        }
+        for mut entry in replicas.iter().take(REPLICAS_MAX).map(<[u8; REPLICA_BYTES]>::as_slice) {
+            let topic = Uuid::from_u128(entry.get_u128());
+            report.add_replica(topic, PartitionIndex(entry.get_i32()), entry.get_u64());
+        }
+        Some(report)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_read_back_and_a_truncated_one_never_panics() {
+        let mut report = StorageReport::default();
+        report.add_disk(100, 40);
+        report.add_replica(Uuid::from_u128(7), PartitionIndex(3), 9);
+        let mut request = BrokerHeartbeatRequest::default();
+        report.clone().attach(&mut request);
+        assert_eq!(StorageReport::read(&request), Some(report));
+        let whole = request.unknown_tagged_fields.as_slice()[0].data.clone();
+        let readable = (0..whole.len()).filter(|len| {
+            let mut request = BrokerHeartbeatRequest::default();
+            let data = whole.slice(..*len);
+            request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data });
+            StorageReport::read(&request).is_some()
+        });
+        assert_eq!(readable.collect::<Vec<_>>(), [2 + DISK_BYTES]);
+    }
+}
