@@ -7,7 +7,7 @@ TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 .PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
 	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster upgrade-test sim-mutations sim-coverage txn-chaos \
-	streams connect docs image dist
+	manual streams connect docs image dist
 
 run:            ## build, then start a broker on localhost:9092
 	$(CARGO) run --profile optimized --bin ottla -- start $(ARGS)
@@ -98,6 +98,9 @@ soak-compaction: ## 10 GB of updates over a million keys while others produce an
 
 txn-chaos:      ## ten minutes of SIGKILL under consume-transform-produce, each input exactly once
 	integration-tests/txn-chaos --seconds 600
+
+manual:         ## the manual's command blocks under load on eight nodes, also with a node dead; needs root
+	integration-tests/run --only manual
 
 streams:        ## Kafka Streams with exactly_once_v2, killed in the middle
 	integration-tests/run --only streams

@@ -21,7 +21,7 @@ class Load:
     between two bursts of records. With `keys` every record updates one of so many keys of its own.
     """
 
-    def __init__(self, number, address, topic, partitions, pause=0.0, keys=0):
+    def __init__(self, number, address, topic, partitions, pause=0.0, keys=0, security=None):
         self.number = number
         self.topic = topic
         self.partition = number % partitions
@@ -37,7 +37,7 @@ class Load:
         self.producer = Producer({
             "bootstrap.servers": address, "enable.idempotence": True, "acks": "all", "linger.ms": 1,
             "compression.type": self.codec, "message.timeout.ms": 300_000, "reconnect.backoff.max.ms": 200,
-            "log_level": 0,
+            "log_level": 0, **(security or {}),
         })
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
@@ -84,9 +84,9 @@ class Load:
             self.producer.poll(0.05)
 
 
-def read_all(address, topic, partitions):
+def read_all(address, topic, partitions, security=None):
     """Every record of every partition, as (offset, key, producer, sequence), in order."""
-    consumer = Consumer({"bootstrap.servers": address, "group.id": "check", "enable.partition.eof": True})
+    consumer = Consumer({"bootstrap.servers": address, "group.id": "check", "enable.partition.eof": True, **(security or {})})
     found = {}
     for partition in range(partitions):
         consumer.assign([TopicPartition(topic, partition, 0)])

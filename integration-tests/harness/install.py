@@ -67,6 +67,7 @@ NEEDS = {
     "quickstart": ["venv", "java", "go", "node"],
     "examples": ["venv"],
     "readme": ["venv", "kcat"],
+    "manual": ["venv"],
     "first-use": ["venv", "java", "node"],
     "cross": ["venv", "kcat", "java", "go", "node"],
     "restart": ["venv", "kcat", "java", "go", "node"],

@@ -1,0 +1,113 @@
+"""Runs the manual's command blocks on imitated machines, inside a network namespace.
+
+Machine N has the address 10.0.0.N, and directories of its own in place of /etc/ottla and /var/lib/ottla.
+`sudo`, `ssh`, `systemctl` and `apt` are small scripts that act on those machines.
+"""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from harness import systemctl
+from harness.install import HOME
+
+DOCS = HOME.parent / "docs"
+INSIDE = "inside-the-namespace"
+SHIMS = {
+    "ottla": 'exec "$OTTLA_BIN" "$@"',
+    "sudo": '[ "$1" = -u ] && shift 2\nexec "$@"',
+    "ssh": 'export MACHINE=${1#node-}\nshift\nexec "$@"',
+    "systemctl": f'exec {sys.executable} -B {systemctl.__file__} "$@"',
+    "apt": "exec systemctl restart ottla",
+}
+
+
+def run_in_namespace(suite, main):
+    """Calls `main` in a new network namespace, by running the file `suite` again."""
+    if sys.argv[1:] == [INSIDE]:
+        assert os.readlink("/proc/self/ns/net") != os.readlink(f"/proc/{os.getppid()}/ns/net"), "not in a namespace of its own"
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        subprocess.run(["ip", "address", "add", "10.0.0.1/24", "dev", "lo"], check=True)
+        main()
+    elif os.geteuid() != 0:
+        print(f"SKIP {Path(suite).stem}: a network namespace needs root")
+    else:
+        inside = subprocess.Popen(["unshare", "--net", sys.executable, suite, INSIDE])
+        signal.signal(signal.SIGTERM, lambda *_: inside.terminate())
+        sys.exit(inside.wait())
+
+
+def blocks(page, kinds="sh|console|properties"):
+    """A page's code blocks by (page, heading, number under that heading)."""
+    found, heading = {}, ""
+    for title, kind, text in re.findall(r"^#+ ([^\n]*)$|^```(\w*)\n(.*?)^```", (DOCS / f"{page}.md").read_text(), re.DOTALL | re.MULTILINE):
+        heading = title or heading
+        if kind:
+            found[page, heading, sum(key[1] == heading for key in found)] = kind, text
+    return {key: text for key, (kind, text) in found.items() if re.fullmatch(kinds, kind)}
+
+
+class Machines:
+    """A workstation directory and the machines. `used` collects the blocks that were taken from the manual."""
+
+    def __init__(self, directory, used):
+        self.directory, self.used = Path(directory), used
+        self.workstation, self.preamble = self.directory / "workstation", ""
+        for name in ("bin", "workstation"):
+            (self.directory / name).mkdir()
+        for name, text in SHIMS.items():
+            (self.directory / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
+            (self.directory / "bin" / name).chmod(0o755)
+
+    def home(self, machine):
+        for name in ("etc", "data"):
+            (self.directory / str(machine) / name).mkdir(parents=True, exist_ok=True)
+        return self.directory / str(machine)
+
+    def block(self, page, heading, number=0, **replaced):
+        """A block of the manual. `replaced` holds (old, new) pairs under names that give the reason."""
+        text = blocks(page)[page, heading, number]
+        self.used.add((page, heading, number))
+        for old, new in replaced.values():
+            text, count = re.subn(old, new, text, flags=re.MULTILINE)
+            assert count, f"{page}, {heading}: no {old!r} in\n{text}"
+        return text
+
+    def localize(self, text, machine):
+        home = self.home(machine)
+        return text.replace("/etc/ottla", f"{home}/etc").replace("/var/lib/ottla", f"{home}/data").replace(" -g ottla", "")
+
+    def start(self, text, on=0, cwd=None):
+        """Starts commands on a machine; 0 is the workstation. A line with the comment `# on node N` runs there."""
+        def place(line):
+            remote = re.search(r"\s# on node (\d+)", line)
+            return f"(export MACHINE={remote[1]}; {self.localize(line[:remote.start()], remote[1])})" if remote else self.localize(line, on)
+        script = "\n".join(map(place, (self.preamble + text).splitlines()))
+        env = {**os.environ, "MACHINES": str(self.directory), "MACHINE": str(on), "PATH": f"{self.directory / 'bin'}:{os.environ['PATH']}"}
+        print(f"--- on {on}:\n{text}", file=sys.stderr, flush=True)
+        return subprocess.Popen(["bash", "-e", "-c", script], cwd=cwd or self.workstation, env=env, text=True,
+                                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+    def run(self, text, on=0, cwd=None, status=0):
+        """Runs commands until one fails, and returns their output. `status` is the expected exit status, or None for any."""
+        shell = self.start(text, on, cwd)
+        try:
+            output, _ = shell.communicate(timeout=240)
+        finally:
+            shell.kill()
+        print(output, file=sys.stderr, flush=True)
+        assert status in (None, shell.returncode), f"exit status {shell.returncode} of {text[:150]!r}: {output[-240:]}"
+        return output
+
+    def pid(self, machine):
+        return systemctl.pid_of(self.home(machine))
+
+    def kill(self, machine):
+        systemctl.stop(self.home(machine), signal.SIGKILL)
+
+    def kill_all(self):
+        for home in self.directory.glob("[0-9]*"):
+            self.kill(home.name)
