@@ -4,8 +4,14 @@
 mod avro;
 #[path = "../../crates/console/src/schemas/json.rs"]
 mod json;
+#[path = "../../crates/console/src/schemas/numbers.rs"]
+mod numbers;
 #[path = "../../crates/console/src/schemas/protobuf.rs"]
 mod protobuf;
+#[path = "../../crates/console/src/schemas/protobuf_imports.rs"]
+mod protobuf_imports;
+#[path = "../../crates/console/src/schemas/protobuf_json.rs"]
+mod protobuf_json;
 #[path = "../../crates/console/src/schemas/protobuf_limits.rs"]
 mod protobuf_limits;
 #[path = "../../crates/console/src/schemas/samples.rs"]

@@ -7,7 +7,7 @@ use ottla_protocol::records::{BatchView, ControlType, WalkLimits, records};
 
 /// Tracks the aborted transactions of one fetched partition, as a `read_committed` consumer does.
 #[derive(Debug, Default)]
-pub(super) struct Aborted {
+pub struct Aborted {
     /// The first offset and producer id of each aborted transaction still ahead, by descending offset.
     ahead: Vec<(i64, i64)>,
     /// The producers with an aborted transaction whose first offset has been reached, but not its abort
@@ -16,7 +16,8 @@ pub(super) struct Aborted {
 }
 
 impl Aborted {
-    pub(super) fn new(list: Option<&[AbortedTransaction]>) -> Self {
+    /// Takes the `aborted_transactions` of one partition in a fetch response.
+    pub fn new(list: Option<&[AbortedTransaction]>) -> Self {
         let list = list.unwrap_or_default().iter();
         let mut ahead: Vec<_> = list.map(|txn| (txn.first_offset, txn.producer_id)).collect();
         ahead.sort_unstable_by(|a, b| b.cmp(a));
@@ -24,7 +25,7 @@ impl Aborted {
     }
 
     /// Whether the batch is aborted or a control batch. Batches must be passed in offset order.
-    pub(super) fn skips(&mut self, batch: &BatchView<'_>, limits: &WalkLimits) -> bool {
+    pub fn skips(&mut self, batch: &BatchView<'_>, limits: &WalkLimits) -> bool {
         let header = batch.header();
         let producer = header.producer_id.0;
         while let Some((_, id)) = self.ahead.pop_if(|(first, _)| *first <= header.last_offset().0) {

@@ -8,7 +8,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a client reads clocks and files")]
 
-mod aborted;
+pub mod aborted;
 pub mod admin;
 pub mod auth;
 pub mod backoff;

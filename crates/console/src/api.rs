@@ -265,7 +265,7 @@ pub(crate) struct Setting {
 }
 
 /// `GET topics/{topic}/messages`.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(crate) struct Records {
     pub(crate) records: Vec<Record>,
     /// The value to pass as the `at` parameter to continue the scan.
@@ -274,6 +274,28 @@ pub(crate) struct Records {
     /// The number of offsets between `next` and the end offsets.
     #[serde(rename = "left")]
     pub(crate) remaining: i64,
+    /// The value to pass as the `before` parameter to continue a backward scan; `None` once that has reached
+    /// the start of every partition, and for a forward scan.
+    pub(crate) older: Option<String>,
+    /// For a backward scan, the number of offsets before `older` in the available partitions.
+    #[serde(rename = "older_left")]
+    pub(crate) older_remaining: Option<i64>,
+    /// The partitions that the scan had to leave out. The counts of offsets do not include them.
+    pub(crate) unavailable: Vec<UnavailablePartition>,
+    /// The number of scanned records that did not match, but had a key or value that failed to decode.
+    pub(crate) undecoded: usize,
+    /// For an export, the records as lines of the file; `records` then has only placeholders.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lines: Vec<String>,
+    /// The first line of an exported file, if its format has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) heading: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct UnavailablePartition {
+    pub(crate) partition: i32,
+    pub(crate) error: String,
 }
 
 #[derive(Default, Serialize)]
@@ -281,6 +303,9 @@ pub(crate) struct Record {
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) timestamp: i64,
+    /// The timestamp as text, if JavaScript would round the number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) timestamp_text: Option<String>,
     #[serde(rename = "by_broker")]
     pub(crate) is_log_append_time: bool,
     pub(crate) key: Option<Payload>,
@@ -301,13 +326,20 @@ pub(crate) struct Header {
 /// A key or value of a record or header. `text` and `base64` may be truncated; `size` is the full size.
 #[derive(Default, Serialize)]
 pub(crate) struct Payload {
-    /// With a `schema`, the data decoded to JSON; without one, the data as UTF-8 text. `None` if that
-    /// decoding fails.
+    /// The data as the selected decoder shows it. By default, that is JSON with a `schema`, and UTF-8 text
+    /// without one. `None` if decoding fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) text: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) base64: Option<String>,
     pub(crate) size: usize,
+    /// The decoder or schema type that produced `text`, or `binary`.
+    pub(crate) encoding: &'static str,
+    #[serde(rename = "truncated", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_truncated: bool,
+    /// The schema's GUID in the registry, if the record has that instead of an id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) schema_guid: Option<String>,
     /// The schema's id in the registry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) schema: Option<u32>,

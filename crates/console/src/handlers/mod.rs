@@ -205,6 +205,9 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
         ("GET", ["topics"]) => topics::list(ctx).await.map(respond),
         ("GET", ["topics", topic]) => topic::get(ctx, topic).await.map(respond),
         ("GET", ["topics", topic, "messages"]) => messages::read(ctx, topic).await.map(respond),
+        ("POST", ["topics", topic, "messages", "search"]) => {
+            messages::search(ctx, topic).await.map(respond)
+        }
         ("POST", ["topics", topic, "messages"]) => produce::write(ctx, topic).await.map(respond),
         ("GET", ["groups"]) => groups::list(ctx).await.map(respond),
         ("GET", ["groups", group]) => group::get(ctx, group).await.map(respond),

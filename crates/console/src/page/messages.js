@@ -1,154 +1,285 @@
-// The view of a topic's records: the newest, from an offset or time, filtered, or as a live tail.
+// The view of a topic's records: searched backward from the newest or forward from a position, as a live tail,
+// or as a file.
 
-import { get, part } from "./api.js";
-import { add, fill, h, plain } from "./dom.js";
-import { bytes, count, link, moment, notice, table } from "./show.js";
+import { ApiError, part, post } from "./api.js";
+import { fill, h } from "./dom.js";
+import { ENCODINGS, headings, row } from "./record.js";
+import { bytes, count, link, notice } from "./show.js";
 
-/** The most records on the page. */
+/** The records that one click adds to the page, and the most on the page. */
+const PAGE_RECORDS = 50;
 const RECORDS_MAX = 1000;
+/** The limits of a download, which the browser holds in memory. The last request may exceed the size. */
+const DOWNLOAD_RECORDS_MAX = 100_000;
+const DOWNLOAD_BYTES_MAX = 100 << 20;
+const DECODERS = ["auto", "string", "json", "hex", "base64", "short", "int", "long", "float", "double", "uuid", "registry"];
 
-/** @param {Uint8Array} data */
-function hex(data) {
-  const lines = [];
-  for (let at = 0; at < data.length; at += 16) {
-    const row = [...data.slice(at, at + 16)];
-    const digits = row.map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
-    const letters = row.map((byte) => (byte > 31 && byte < 127 ? String.fromCharCode(byte) : ".")).join("");
-    lines.push(`${at.toString(16).padStart(6, "0")}  ${digits.padEnd(47)}  ${letters}`);
+/** A search of one topic, which takes as many requests as it needs. */
+class Scan {
+  /** @param {string} topic @param {Record<string, any>} query */
+  constructor(topic, query) {
+    this.topic = topic;
+    this.query = query;
+    this.isBackward = query.from === "newest";
+    /** The parameter that continues the scan. @type {Record<string, string>} */
+    this.cursor = {};
+    this.scanned = 0;
+    this.undecoded = 0;
+    /** The offsets that are left in the available partitions, now and at most. */
+    this.left = Infinity;
+    this.total = 0;
+    /** @type {{partition: number, error: string}[]} */
+    this.unavailable = [];
   }
-  return lines.join("\n");
+
+  /** @param {Record<string, any>} query */
+  send(query) {
+    return post(`topics/${part(this.topic)}/messages/search`, { ...this.query, ...query });
+  }
+
+  /** Requests the next records, without advancing. @param {number} limit */
+  peek(limit) {
+    return this.send({ ...this.cursor, limit });
+  }
+
+  /** Advances past a response of `peek`. @param {any} page */
+  advance(page) {
+    this.cursor = this.isBackward ? { before: page.older } : { at: page.next };
+    this.left = this.isBackward ? page.older_left : page.left;
+    this.total = Math.max(this.total, this.left + page.scanned);
+    this.scanned += page.scanned;
+    this.undecoded += page.undecoded;
+    this.unavailable = page.unavailable;
+  }
+
+  /** Whether the scan has covered all records of all partitions. */
+  get isComplete() {
+    return this.left === 0 && this.unavailable.length === 0;
+  }
+
+  /** Loads one record with less truncation. @param {any} record */
+  async whole({ partition, offset }) {
+    const page = await this.send({ partition, from: `offset:${offset}`, at: null, search: null, limit: 1, whole: true });
+    if (page.records[0]?.offset !== offset) throw new ApiError(404, page.unavailable[0]?.error ?? "The record has been deleted.");
+    return page.records[0];
+  }
+
+  /** The warnings about records that the scan did not search, or did not search fully. */
+  warnings() {
+    /** @type {Map<string, number[]>} */
+    const byError = new Map();
+    for (const { partition, error } of this.unavailable) byError.set(error, [...byError.get(error) ?? [], partition]);
+    return [[...byError].map(([error, all]) => notice(`Not searched: ${all.length > 1 ? "partitions" : "partition"} `
+      + `${all.slice(0, 50).join(", ")}${all.length > 50 ? ` and ${count(all.length - 50)} more` : ""} (${error}).`, true)),
+    this.undecoded > 0 && notice("Some keys or values failed to decode, so the filter saw only their bytes. "
+      + "Search without a filter to see the reason.")];
+  }
+
+  /** What an empty list means. @param {boolean} isRunning */
+  emptyText(isRunning) {
+    if (this.query.from === "end") return "Waiting for new records…";
+    if (isRunning) return "Searching…";
+    if (this.left > 0) return "Nothing found so far. The search is not finished.";
+    if (!this.isComplete) return "Nothing found in the available partitions.";
+    if (!this.query.search) return "No records.";
+    return `No match. The search reached the ${this.isBackward ? "oldest" : "newest"} record.`;
+  }
 }
 
-/** Indents JSON without parsing it, so that long numbers keep their precision. @param {string} text */
-function indented(text) {
-  let [depth, last, lines] = [0, "", ""];
-  for (const [token] of text.matchAll(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g)) {
-    const [opened, closes] = ["{[".includes(last), "}]".includes(token)];
-    if (closes) depth -= 1;
-    if (last !== "" && (closes ? !opened : opened || last === ",")) lines += `\n${"  ".repeat(depth)}`;
-    lines += token === ":" ? ": " : token;
-    if ("{[".includes(token)) depth += 1;
-    last = token;
+/** Collects the lines of a download, and saves them oldest first, so that producing them keeps their order. */
+class Download {
+  /** @param {Scan} scan */
+  constructor(scan) {
+    this.scan = scan;
+    /** @type {Blob[]} */
+    this.parts = [];
+    this.heading = "";
+    this.records = 0;
+    this.bytes = 0;
+    /** The batches that were too large to read, as `PARTITION:OFFSET`. @type {string[]} */
+    this.skipped = [];
   }
-  return lines;
+
+  /** @param {any} page */
+  add(page) {
+    const lines = (page.lines ?? []).map((/** @type {string} */ line) => `${line}\n`);
+    const blob = new Blob(this.scan.isBackward ? lines.reverse() : lines);
+    if (this.scan.isBackward) this.parts.unshift(blob);
+    else this.parts.push(blob);
+    this.heading = page.heading ? `${page.heading}\n` : "";
+    this.records += lines.length;
+    this.bytes += blob.size;
+    this.skipped.push(...page.records.map((/** @type {any} */ record) => `${record.partition}:${record.offset}`));
+  }
+
+  /** The number of records that the file can still take. */
+  get space() {
+    return this.bytes >= DOWNLOAD_BYTES_MAX ? 0 : DOWNLOAD_RECORDS_MAX - this.records;
+  }
+
+  /** Saves the file, and returns the notices about it. */
+  save() {
+    const { scan, skipped } = this;
+    const isPartial = !scan.isComplete || skipped.length > 0;
+    const stamp = new Date().toISOString().replace(/[-:]|\.\d+/g, "");
+    const name = `${scan.topic.replace(/[^\w.-]|^[.-]/g, "_").slice(0, 100)}-${stamp}${isPartial ? "-partial" : ""}.${scan.query.export}`;
+    const href = URL.createObjectURL(new Blob([this.heading, ...this.parts], { type: "application/octet-stream" }));
+    h("a", { href, download: name }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+    const limit = `${count(DOWNLOAD_RECORDS_MAX)} records or ${bytes(DOWNLOAD_BYTES_MAX)}`;
+    return [notice(`Saved ${count(this.records)} ${this.records === 1 ? "record" : "records"} as ${name}.`),
+      scan.left > 0 && notice(`The download reached its limit of ${limit}, with ${count(scan.left)} offsets left. `
+        + "Narrow the search, or use ottla topic consume.", true),
+      skipped.length > 0 && notice(`The file lacks ${count(skipped.length)} batch(es) that decompress to more than 32 MiB, `
+        + `at ${skipped.slice(0, 10).join(", ")}. Read them with ottla topic consume.`, true),
+      scan.warnings()];
+  }
 }
 
-/** Formats a key or value as JSON, text or hex. @param {any} data @param {string} form */
-function shown(data, form) {
-  if (data == null) return "null";
-  const raw = () => Uint8Array.from(atob(data.base64), (letter) => letter.charCodeAt(0));
-  if (form === "hex") return hex(data.base64 == null ? new TextEncoder().encode(data.text) : raw());
-  if (data.text == null) {
-    const all = raw();
-    // The schema registry's wire format starts with a zero byte and the schema id.
-    const schema = all.length > 5 && all[0] === 0 ? new DataView(all.buffer).getUint32(1) : null;
-    const why = data.problem == null ? "" : `: ${data.problem}`;
-    return `${schema == null ? "" : `schema ${schema}${why}\n`}${hex(all)}`;
-  }
-  if (form === "text") return data.text;
-  try {
-    JSON.parse(data.text);
-    return indented(data.text);
-  } catch {
-    return data.text;
-  }
+/** @param {() => void} search */
+function searchForm(search) {
+  /** @param {string} name @param {string[][]} options @param {boolean} [isImmediate] */
+  const choose = (name, options, isImmediate) =>
+    h("select", { name, change: isImmediate && search }, options.map(([value, text]) => h("option", { value }, text)));
+  const decoders = DECODERS.map((name) => [name, ENCODINGS[name]]);
+  return h("form", { class: "record-search", submit: (/** @type {Event} */ event) => { event.preventDefault(); search(); } },
+    h("div", { class: "bar" },
+      h("label", null, "Start from", choose("from", [["newest", "Newest"], ["start", "Oldest"], ["offset", "Offset"],
+        ["time", "Timestamp"], ["end", "Live tail"]], true)),
+      h("label", null, "Offset or time (UTC)", h("input", { name: "at", placeholder: "42 or 2026-01-31 12:00", size: 20 })),
+      h("label", null, "Partition", h("input", { name: "partition", type: "number", min: 0, placeholder: "all" })),
+      h("label", null, "Isolation", choose("isolation", [["", "Uncommitted"], ["committed", "Committed"]], true)),
+      h("label", null, "Key decoder", choose("key_decoder", decoders, true)),
+      h("label", null, "Value decoder", choose("value_decoder", decoders, true))),
+    h("div", { class: "bar" },
+      h("label", { class: "filter" }, "Filter", h("input", { name: "search", type: "search", autocomplete: "off" })),
+      h("label", null, "Filter in", choose("in", [["everywhere", "All fields"], ["key", "Key"], ["value", "Value"],
+        ["headers", "Headers"]])),
+      h("button", { class: "main" }, "Search")));
 }
 
-/** The start of a key or value, on one line. @param {any} data */
-const line = (data) => (data == null ? "null" : plain((data.text ?? `${data.base64}`).slice(0, 300).replace(/\s+/g, " ")));
+/** The API's parameters for the form's fields. @param {HTMLFormElement} form */
+function queryOf(form) {
+  const { at, ...query } = Object.fromEntries(new FormData(form));
+  const isPosition = query.from === "offset" || query.from === "time";
+  return { ...query, from: isPosition ? `${query.from}:${String(at).trim() || 0}` : query.from };
+}
 
-/** @param {any} record @param {string} form @param {string} topic */
-function one(record, form, topic) {
-  const size = record.value?.size ?? 0;
-  const isCut = size > (record.value?.text?.length ?? Infinity);
-  const copy = `ottla topic consume ${topic} --partition ${record.partition} --from ${record.offset} --count 1`;
-  const tooLarge = record.too_large_until != null && `Too large to display, up to offset ${record.too_large_until}`;
-  const details = h("details", { class: "record" }, h("summary", null,
-    h("span", { class: "soft" }, `${record.partition}:${record.offset}`),
-    h("span", { class: "soft time" }, moment(record.timestamp)),
-    h("code", { class: "key" }, line(record.key)), h("code", { class: "one" }, tooLarge || line(record.value))));
-  // Render the details on demand: most records are never expanded.
-  details.addEventListener("toggle", () => add(details,
-    h("pre", null, tooLarge || plain(shown(record.value, form))),
-    record.headers.length > 0 && table([
-      { name: "Header", show: (row) => h("code", null, shown(row.key, "text")) },
-      { name: "Value", show: (row) => h("code", null, shown(row.value, "text")) },
-    ], record.headers),
-    record.headers_omitted > 0 && h("p", { class: "soft" }, `${record.headers_omitted} more headers are not shown.`),
-    h("p", { class: "soft" }, `${record.value?.schema == null ? "" : `Schema ${record.value.schema}, `}${bytes(size)}${isCut ? " (truncated)" : ""}. `,
-      h("button", { title: copy, click: () => navigator.clipboard?.writeText(copy) }, "Copy consume command"))),
-  { once: true });
-  return details;
+/** The page's elements, and the search or download that is running. */
+class View {
+  /** @param {string} topic */
+  constructor(topic) {
+    this.topic = topic;
+    this.hash = location.hash;
+    this.form = searchForm(() => void this.search());
+    this.scan = new Scan(topic, {});
+    /** Identifies the running job, which ends when this changes; `null` if none runs. @type {object | null} */
+    this.job = null;
+    this.found = 0;
+    const button = (/** @type {string} */ text, /** @type {() => unknown} */ click) => h("button", { type: "button", click }, text);
+    this.stop = button("Stop", () => { this.job = null; this.draw(); });
+    this.more = button("", () => this.load());
+    this.downloads = [button("Download JSON lines", () => this.download("jsonl")), button("Download CSV", () => this.download("csv"))];
+    for (const element of this.downloads) {
+      element.title = `All results of this search, up to ${count(DOWNLOAD_RECORDS_MAX)} records or ${bytes(DOWNLOAD_BYTES_MAX)}`;
+    }
+    this.status = h("span", { class: "soft", role: "status" });
+    this.progress = h("progress", { max: 1, "aria-label": "Progress" });
+    this.notices = h("div");
+    this.rows = h("div");
+    this.empty = h("p", { class: "empty" });
+  }
+
+  get isLive() {
+    return this.scan.query.from === "end";
+  }
+
+  /** @param {Download} [download] the download that is running */
+  draw(download) {
+    const scan = download?.scan ?? this.scan;
+    const [shown, isBusy] = [this.rows.childElementCount, this.job != null && (!this.isLive || download != null)];
+    const results = download ? `Downloading: ${count(download.records)} records`
+      : `${count(shown)} shown${this.found > shown ? ` of ${count(this.found)} found` : ""}`;
+    const left = scan.left > 0 && scan.left < Infinity ? `, ${count(scan.left)} offsets left` : "";
+    fill(this.status, `${results}, ${count(scan.scanned)} scanned${left}`);
+    this.progress.value = scan.total > 0 ? 1 - scan.left / scan.total : 0;
+    this.progress.classList.toggle("idle", !isBusy);
+    this.stop.hidden = !isBusy;
+    this.more.hidden = isBusy || this.isLive || scan.isComplete;
+    fill(this.more, scan.left === 0 ? "Retry unavailable partitions" : scan.isBackward ? "Search older" : "Search newer");
+    for (const element of this.downloads) element.disabled = isBusy || shown === 0;
+    this.empty.hidden = shown > 0;
+    fill(this.empty, this.scan.emptyText(isBusy && !download));
+  }
+
+  /**
+   * Advances a scan until it ends, `space` is 0, or the user stops it. Returns whether it was not interrupted.
+   * @param {Scan} scan @param {() => number} space @param {(page: any) => void} take @param {Download} [download]
+   */
+  async run(scan, space, take, download) {
+    const job = this.job = {};
+    const isCurrent = () => this.job === job && location.hash === this.hash;
+    try {
+      do {
+        this.draw(download);
+        const page = await scan.peek(space());
+        if (!isCurrent()) return false;
+        scan.advance(page);
+        take(page);
+      } while (scan.left > 0 && space() > 0);
+      return true;
+    } catch (error) {
+      if (isCurrent()) fill(this.notices, notice(/** @type {Error} */ (error).message, true));
+      return false;
+    } finally {
+      if (this.job === job) {
+        this.job = null;
+        this.draw();
+      }
+    }
+  }
+
+  search() {
+    this.scan = new Scan(this.topic, queryOf(this.form));
+    this.found = 0;
+    fill(this.rows);
+    fill(this.notices);
+    return this.load();
+  }
+
+  /** Adds the next page of results. */
+  load() {
+    const [scan, wanted] = [this.scan, this.found + PAGE_RECORDS];
+    return this.run(scan, () => wanted - this.found, (page) => {
+      // A download of a live tail starts where the tail did.
+      if (this.isLive) scan.query.at ??= page.next;
+      const rows = page.records.map((/** @type {any} */ record) => row(record, scan));
+      if (this.isLive) this.rows.prepend(...rows.reverse());
+      else this.rows.append(...rows);
+      this.found += rows.length;
+      while (this.rows.childElementCount > RECORDS_MAX) (this.isLive ? this.rows.lastChild : this.rows.firstChild).remove();
+      fill(this.notices, scan.warnings());
+    });
+  }
+
+  /** Repeats the search from its start, and saves all results. @param {string} format */
+  async download(format) {
+    const download = new Download(new Scan(this.topic, { ...this.scan.query, export: format }));
+    const isDone = await this.run(download.scan, () => download.space, (page) => download.add(page), download);
+    if (isDone) fill(this.notices, download.save());
+  }
 }
 
 /** @type {import("./main.js").View} */
 export async function messages(place, _session, topic) {
-  const [list, status, bar] = [h("div", { class: "scroll" }), h("div"), h("progress", { max: 1, value: 0, hidden: true })];
-  const more = h("button", { type: "button", hidden: true }, "Load more");
-  /** @type {any[]} */
-  let records = [];
-  let [next, turn, total] = ["", 0, 0];
-  const choose = (/** @type {string} */ name, /** @type {[string, string][]} */ options) =>
-    h("select", { name }, options.map(([value, text]) => h("option", { value }, text)));
-  const form = h("form", { class: "bar", submit: (/** @type {Event} */ event) => { event.preventDefault(); void begin(); } },
-    h("label", null, "Start from", choose("from", [["newest", "Newest"], ["start", "Oldest"],
-      ["offset", "Offset"], ["time", "Timestamp"], ["end", "Live tail"]])),
-    h("label", null, "Offset or timestamp", h("input", { name: "at", placeholder: "42 or 2026-01-31 12:00", size: 20 })),
-    h("label", null, "Partition", h("input", { name: "partition", type: "number", min: 0, placeholder: "all" })),
-    h("label", null, "Filter", h("input", { name: "search", type: "search", autocomplete: "off" })),
-    h("label", null, "Filter in", choose("in", [["everywhere", "All fields"], ["key", "Key"], ["value", "Value"],
-      ["headers", "Headers"]])),
-    h("label", null, "Format", choose("form", [["json", "JSON"], ["text", "Text"], ["hex", "Hex"]])),
-    h("button", { class: "main" }, "Search"));
-
-  const field = (/** @type {string} */ name) => String(new FormData(form).get(name) ?? "");
-  const draw = () => fill(list, records.length === 0 ? h("p", { class: "empty" }, "No records found.")
-    : records.map((record) => one(record, field("form"), topic)));
-
-  function place_() {
-    const [from, at] = [field("from"), field("at")];
-    if (from === "offset") return `offset:${at || 0}`;
-    if (from === "time") return `time:${Date.parse(at) || 0}`;
-    return from;
-  }
-
-  /** Scans until a page is full or no records remain. @param {boolean} isFirst */
-  async function go(isFirst) {
-    const mine = ++turn;
-    const want = records.length + 50;
-    const isLive = field("from") === "end";
-    do {
-      const query = { partition: field("partition"), search: field("search"), in: field("in"), limit: 50,
-        ...(isFirst ? { from: place_() } : { at: next }) };
-      const page = await get(`topics/${part(topic)}/messages`, query);
-      if (mine !== turn) return;
-      records = isLive ? [...page.records.reverse(), ...records] : [...records, ...page.records];
-      records = records.slice(0, RECORDS_MAX);
-      next = page.next;
-      total += page.scanned;
-      isFirst = false;
-      bar.hidden = page.left === 0;
-      bar.value = total / Math.max(1, total + page.left);
-      more.hidden = isLive || page.left === 0 || field("from") === "newest";
-      fill(status, h("p", { class: "soft" }, `${count(records.length)} shown, ${count(total)} scanned`
-        + (page.left > 0 ? `, ${count(page.left)} remaining` : "")));
-      draw();
-      if (page.left === 0) return;
-    } while (!isLive && field("from") !== "newest" && records.length < want);
-  }
-
-  async function begin() {
-    [records, next, total] = [[], "", 0];
-    await go(true).catch((error) => fill(status, notice(error.message, true)));
-  }
-
-  more.addEventListener("click", () => void go(false));
-  form.elements.form.addEventListener("change", draw);
-  form.elements.from.addEventListener("change", () => void begin());
-  place.append(h("h1", null, link(`topics/${part(topic)}`, topic), " ", h("small", null, "messages")), form, bar, status,
-    list, h("div", { class: "pager" }, more));
-  await begin();
+  const view = new View(topic);
+  place.append(h("h1", null, link(`topics/${part(topic)}`, topic), " ", h("small", null, "messages")), view.form,
+    h("div", { class: "record-status" }, view.status, view.stop, h("span", { class: "downloads" }, view.downloads)),
+    view.progress, view.notices, h("div", { class: "scroll" }, headings(), view.rows, view.empty),
+    h("div", { class: "pager" }, view.more));
+  // The page appears when this function returns, so a slow first search must not delay its Stop button.
+  await Promise.race([view.search(), new Promise((resolve) => setTimeout(resolve, 1500))]);
   return async () => {
-    if (field("from") === "end") await go(false);
+    if (view.isLive && view.job == null) await view.load();
   };
 }

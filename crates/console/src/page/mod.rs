@@ -5,7 +5,7 @@ use axum::http::header;
 use axum::routing::get;
 
 /// The path, content type and content of each file.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 12] = [
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     ("/console/style.css", "text/css; charset=utf-8", include_str!("style.css")),
     ("/console/main.js", "text/javascript; charset=utf-8", include_str!("main.js")),
@@ -15,6 +15,7 @@ const FILES: [(&str, &str, &str); 11] = [
     ("/console/overview.js", "text/javascript; charset=utf-8", include_str!("overview.js")),
     ("/console/topics.js", "text/javascript; charset=utf-8", include_str!("topics.js")),
     ("/console/messages.js", "text/javascript; charset=utf-8", include_str!("messages.js")),
+    ("/console/record.js", "text/javascript; charset=utf-8", include_str!("record.js")),
     ("/console/groups.js", "text/javascript; charset=utf-8", include_str!("groups.js")),
     ("/console/nodes.js", "text/javascript; charset=utf-8", include_str!("nodes.js")),
 ];

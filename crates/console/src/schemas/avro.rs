@@ -3,17 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use apache_avro::schema::{InnerDecimalSchema, ResolvedSchema, Schema as Avro, UuidSchema};
+use apache_avro::schema::{InnerDecimalSchema, Schema as Avro, UuidSchema};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Buf;
 use chrono::{DateTime, NaiveDate, TimeDelta};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::json::{DEPTH_MAX, Text, too_deep};
-
-/// The largest scale of a decimal that is formatted. The schema sets the scale, so it needs a bound.
-const SCALE_MAX: usize = 1000;
+use super::numbers;
 
 /// A parsed schema, with the named types that it can reference.
 pub(super) struct Schema {
@@ -28,25 +26,36 @@ struct Reader<'a> {
     /// value that takes no bytes in the record.
     out: Text,
     is_too_deep: bool,
+    /// Whether the whole record is one `bytes` value, which Confluent's serializers write without a length.
+    is_bare_bytes: bool,
 }
 
 impl Schema {
+    /// Parses a schema. `parts` are the schemas that it references, each after those that it references itself.
     pub(super) fn new(schema: &str, parts: &[(String, String)]) -> Result<Self, String> {
-        let failed = |error: apache_avro::Error| error.to_string();
-        let parts = parts.iter().map(|(_, part)| part);
-        let (schema, parts) = Avro::parse_str_with_list(schema, parts).map_err(failed)?;
-        let all = parts.iter().chain([&schema]).collect();
-        let resolved = ResolvedSchema::new_with_schemata(all).map_err(failed)?;
-        let names = resolved.get_names().iter();
-        let names = names.map(|(name, schema)| (name.fullname(None), (*schema).clone())).collect();
-        drop(resolved);
-        Ok(Self { schema, names })
+        // As the fields of one record, the schemas are parsed in order and see each other's nested types.
+        let mut fields = Vec::new();
+        for text in parts.iter().map(|(_, part)| part.as_str()).chain([schema]) {
+            let mut part = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            remove_unused_attributes(&mut part);
+            fields.push(json!({"name": format!("part{}", fields.len()), "type": part}));
+        }
+        let all = json!({"type": "record", "name": "OttlaSchemaParts", "fields": fields});
+        let all = Avro::parse_str(&all.to_string()).map_err(|error| error.to_string())?;
+        let Avro::Record(mut all) = all else { return Err("invalid Avro schema".to_owned()) };
+        let mut names = BTreeMap::new();
+        all.fields.iter().try_for_each(|field| collect_names(&field.schema, &mut names))?;
+        Ok(Self { schema: all.fields.pop().ok_or("invalid Avro schema")?.schema, names })
     }
 
     /// Decodes a record to JSON text.
     pub(super) fn read(&self, record: &[u8]) -> Result<String, String> {
-        let mut reader =
-            Reader { names: &self.names, rest: record, out: Text::default(), is_too_deep: false };
+        let is_bare_bytes = match &self.schema {
+            Avro::Bytes | Avro::BigDecimal | Avro::Uuid(UuidSchema::Bytes) => true,
+            Avro::Decimal(decimal) => matches!(decimal.inner, InnerDecimalSchema::Bytes),
+            _ => false,
+        };
+        let mut reader = Reader { is_bare_bytes, ..Reader::new(&self.names, record) };
         let decoded = match (reader.value(&self.schema, 0), reader.rest.len()) {
             (None, _) if reader.is_too_deep => Err(too_deep()),
             (None, _) => Err("the record does not match its Avro schema".to_owned()),
@@ -59,7 +68,11 @@ impl Schema {
     }
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    fn new(names: &'a BTreeMap<String, Avro>, rest: &'a [u8]) -> Self {
+        Self { names, rest, out: Text::default(), is_too_deep: false, is_bare_bytes: false }
+    }
+
     fn value(&mut self, schema: &Avro, depth: usize) -> Option<()> {
         if depth > DEPTH_MAX {
             self.is_too_deep = true;
@@ -109,11 +122,15 @@ impl Reader<'_> {
     fn scalar(&mut self, schema: &Avro) -> Option<Value> {
         Some(match schema {
             Avro::Null => Value::Null,
-            Avro::Boolean => Value::Bool(self.rest.try_get_u8().ok()? != 0),
+            Avro::Boolean => (self.rest.try_get_u8().ok().filter(|byte| *byte <= 1)? == 1).into(),
             Avro::Int | Avro::Long => self.long()?.into(),
-            Avro::Float => shortest(self.rest.try_get_f32_le().ok()?),
-            Avro::Double => self.rest.try_get_f64_le().ok()?.into(),
-            Avro::Bytes | Avro::BigDecimal => STANDARD.encode(self.bytes()?).into(),
+            Avro::Float => numbers::float(self.rest.try_get_f32_le().ok()?),
+            Avro::Double => numbers::double(self.rest.try_get_f64_le().ok()?),
+            Avro::Bytes => STANDARD.encode(self.bytes()?).into(),
+            Avro::BigDecimal => {
+                let mut parts = Reader::new(self.names, self.bytes()?);
+                numbers::decimal(parts.bytes()?, parts.long()?)
+            }
             Avro::String | Avro::Uuid(UuidSchema::String) => self.text()?.into(),
             Avro::Uuid(UuidSchema::Bytes) => uuid(self.bytes()?).into(),
             Avro::Uuid(UuidSchema::Fixed(_)) => uuid(self.take(16)?).into(),
@@ -125,13 +142,17 @@ impl Reader<'_> {
                     InnerDecimalSchema::Bytes => self.bytes()?,
                     InnerDecimalSchema::Fixed(fixed) => self.take(fixed.size)?,
                 };
-                format_decimal(digits, decimal.scale).into()
+                numbers::decimal(digits, i64::try_from(decimal.scale).ok()?)
             }
             Avro::Enum(symbols) => {
                 let at = usize::try_from(self.long()?).ok()?;
                 symbols.symbols.get(at)?.clone().into()
             }
-            _ => iso_8601(schema, self.long()?)?.into(),
+            // The remaining types are dates and times. One that is out of range shows its number.
+            _ => {
+                let count = self.long()?;
+                iso_8601(schema, count).map_or(count.into(), Value::from)
+            }
         })
     }
 
@@ -148,11 +169,14 @@ impl Reader<'_> {
         None
     }
 
-    fn take(&mut self, len: usize) -> Option<&[u8]> {
+    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         self.rest.split_off(..len)
     }
 
-    fn bytes(&mut self) -> Option<&[u8]> {
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        if self.is_bare_bytes {
+            return self.take(self.rest.len());
+        }
         let len = usize::try_from(self.long()?).ok()?;
         self.take(len)
     }
@@ -180,13 +204,50 @@ impl Reader<'_> {
     }
 }
 
-/// Converts an `f32` to a JSON number by way of its shortest decimal form. A plain cast to `f64` would show
-/// 0.1 as 0.10000000149011612.
-fn shortest(number: f32) -> Value {
-    number.to_string().parse::<f64>().map_or(Value::Null, Value::from)
+/// Removes the attributes that decoding does not need. The library rejects invalid ones, such as a default of
+/// the wrong type, which registries accept.
+fn remove_unused_attributes(schema: &mut Value) {
+    match schema {
+        Value::Object(members) => {
+            members.retain(|name, _| !["default", "doc", "aliases", "order"].contains(&&**name));
+            members.values_mut().for_each(remove_unused_attributes);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_unused_attributes),
+        _ => {}
+    }
 }
 
-fn uuid(bytes: &[u8]) -> String {
+/// Adds the named types that a schema defines to `names`.
+fn collect_names(schema: &Avro, names: &mut BTreeMap<String, Avro>) -> Result<(), String> {
+    let name = match schema {
+        Avro::Array(array) => return collect_names(&array.items, names),
+        Avro::Map(map) => return collect_names(&map.types, names),
+        Avro::Union(union) => {
+            return union.variants().iter().try_for_each(|variant| collect_names(variant, names));
+        }
+        Avro::Record(record) => {
+            record.fields.iter().try_for_each(|field| collect_names(&field.schema, names))?;
+            &record.name
+        }
+        Avro::Enum(symbols) => &symbols.name,
+        Avro::Fixed(fixed) | Avro::Duration(fixed) | Avro::Uuid(UuidSchema::Fixed(fixed)) => {
+            &fixed.name
+        }
+        Avro::Decimal(decimal) => match &decimal.inner {
+            InnerDecimalSchema::Fixed(fixed) => &fixed.name,
+            InnerDecimalSchema::Bytes => return Ok(()),
+        },
+        _ => return Ok(()),
+    };
+    let name = name.fullname(None);
+    match names.insert(name.clone(), schema.clone()) {
+        Some(other) if other != *schema => Err(format!("the type {name} has two definitions")),
+        _ => Ok(()),
+    }
+}
+
+/// Formats bytes as a UUID.
+pub(crate) fn uuid(bytes: &[u8]) -> String {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let lengths = [4, 2, 2, 2].into_iter().scan(bytes, |rest, len| {
         let (part, after) = rest.split_at_checked(len)?;
@@ -196,21 +257,6 @@ fn uuid(bytes: &[u8]) -> String {
     let mut parts: Vec<_> = lengths.collect();
     parts.push(hex(bytes.get(10..).unwrap_or_default()));
     parts.join("-")
-}
-
-/// Formats a big-endian two's-complement decimal. Uses base64 beyond 16 bytes or [`SCALE_MAX`].
-fn format_decimal(digits: &[u8], scale: usize) -> String {
-    if digits.len() > 16 || scale > SCALE_MAX {
-        return STANDARD.encode(digits);
-    }
-    let is_negative = digits.first().is_some_and(|byte| byte & 0x80 != 0);
-    let start: i128 = if is_negative { -1 } else { 0 };
-    let number = digits.iter().fold(start, |all, byte| all << 8 | i128::from(*byte));
-    let mut text = format!("{:0>width$}", number.unsigned_abs(), width = scale + 1);
-    if scale > 0 {
-        text.insert(text.len() - scale, '.');
-    }
-    if is_negative { format!("-{text}") } else { text }
 }
 
 /// Formats a date, time or timestamp; `None` for another type or a value out of range.
@@ -232,6 +278,9 @@ fn iso_8601(schema: &Avro, count: i64) -> Option<String> {
     let nanos = u32::try_from(nanos).ok()?;
     let time = DateTime::from_timestamp(count.div_euclid(per_second), nanos)?;
     let is_time = matches!(schema, Avro::TimeMillis | Avro::TimeMicros);
+    if is_time && !(0..86_400 * per_second).contains(&count) {
+        return None;
+    }
     let format = if is_time { "%H:%M:%S%.f" } else { "%Y-%m-%dT%H:%M:%S%.f" };
     Some(format!("{}{zone}", time.format(format)))
 }
@@ -320,17 +369,39 @@ mod tests {
     }
 
     #[test]
-    fn decimals_are_formatted_with_their_scale() {
-        for (digits, scale, want) in [
-            (&[0x05][..], 0, "5"),
-            (&[0x05], 2, "0.05"),
-            (&[0xff], 1, "-0.1"),
-            (&[0x04, 0xd2], 2, "12.34"),
-            (&[], 2, "0.00"),
-            (&[1], usize::MAX, "AQ=="),
+    fn unusual_schemas_and_values_are_shown() {
+        let largest = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1];
+        let wrong_default = r#"{"type": "record", "name": "A", "fields": [
+            {"name": "default", "type": "string", "default": null}]}"#;
+        for (schema, record, want) in [
+            (r#""bytes""#, &b"word"[..], r#""d29yZA==""#),
+            (r#"["null", "bytes"]"#, b"\x02\x08word", r#""d29yZA==""#),
+            (wrong_default, b"\x02x", r#"{"default":"x"}"#),
+            (
+                r#"{"type": "long", "logicalType": "timestamp-millis"}"#,
+                &largest,
+                "9223372036854775807",
+            ),
+            (r#"{"type": "int", "logicalType": "time-millis"}"#, &[1], "-1"),
+            (r#"{"type": "bytes", "logicalType": "big-decimal"}"#, &[4, 4, 0xd2, 4], r#""12.34""#),
+            (r#""double""#, &f64::NAN.to_le_bytes(), r#""NaN""#),
         ] {
-            assert_eq!(format_decimal(digits, scale), want);
+            assert_eq!(Schema::new(schema, &[]).unwrap().read(record).unwrap(), want, "{schema}");
         }
         assert_eq!(uuid(&[0x12; 16]), "12121212-1212-1212-1212-121212121212");
+    }
+
+    #[test]
+    fn references_see_the_types_of_earlier_references() {
+        let record = |name: &str, kind: Value| json!({"type": "record", "name": name, "fields": [{"name": "f", "type": kind}]});
+        let part = |schema: Value| (String::new(), schema.to_string());
+        let nested = part(record("x.C", record("Inner", json!("string"))));
+        let parts = [nested.clone(), part(record("x.B", json!("Inner")))];
+        let schema = Schema::new(&record("A", json!("x.B")).to_string(), &parts).unwrap();
+        assert_eq!(schema.read(b"\x02x").unwrap(), r#"{"f":{"f":{"f":"x"}}}"#);
+        assert!(Schema::new(r#""x.C""#, &[nested.clone(), nested.clone()]).is_ok());
+        let conflict = [nested, part(record("x.Inner", json!("long")))];
+        let error = Schema::new(r#""x.Inner""#, &conflict).err().unwrap();
+        assert!(error.contains("x.Inner"), "{error}");
     }
 }

@@ -1,46 +1,58 @@
-//! Decodes keys and values in the schema registry's wire format: a zero byte, a four-byte schema id, the
-//! data.
+//! Decodes keys and values that Confluent's serializers wrote with a schema registry.
+//!
+//! The serializers name the schema either before the data or in a record header: a zero byte and a four-byte
+//! id, or a one and a 16-byte GUID. For Protobuf, the message indexes follow.
 
 mod avro;
+mod client;
 mod json;
+mod numbers;
 mod protobuf;
+mod protobuf_imports;
+mod protobuf_json;
 mod protobuf_limits;
+mod registry;
 #[cfg(test)]
 mod samples;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
-use ottla_client::http;
 use ottla_protocol::ids::Monotonic;
-use parking_lot::Mutex;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
 
-/// The timeout of a registry request. The API request that reads the records waits for it.
-const TIMEOUT: Duration = Duration::from_secs(2);
-const SCHEMA_BYTES_MAX: u64 = 4 << 20;
-/// The maximum number of cached schemas. The cache is cleared when it is full.
-const SCHEMAS_MAX: usize = 1000;
-/// The maximum number of schemas that one schema may reference, directly or indirectly.
-const REFERENCES_MAX: usize = 100;
-/// How long a failure to fetch a schema is cached.
-const RETRY_BACKOFF_MS: i64 = 10_000;
+pub(crate) use avro::uuid;
+use client::LookupError;
+pub(crate) use registry::Registry;
 
-/// A client of a Confluent-compatible schema registry, with a cache of its schemas.
-pub(crate) struct Registry {
-    url: String,
-    /// `USER:PASSWORD`.
-    login: Option<String>,
-    agent: ureq::Agent,
-    cache: Mutex<BTreeMap<u32, Cached>>,
+/// The number of unknown ids after which a [`Reader`] that guesses stops sending requests.
+const UNKNOWN_IDS_MAX: usize = 10;
+/// The same for data that has the size of a long, a double or a UUID.
+const UNKNOWN_NUMBERS_MAX: usize = 3;
+
+pub(crate) type Clock<'a> = &'a dyn Fn() -> Monotonic;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SchemaId {
+    Id(u32),
+    Guid([u8; 16]),
 }
 
-#[derive(Clone)]
-enum Cached {
-    Schema(Arc<Schema>),
-    Failed(String, Monotonic),
+/// A key or value that names a schema.
+pub(crate) struct Described {
+    /// `None` if the header that names the schema is malformed.
+    pub(crate) schema: Option<SchemaId>,
+    /// The name of the format and the data as JSON text, or the reason why decoding failed.
+    pub(crate) value: Result<(&'static str, String), String>,
+}
+
+/// Decodes either the keys or the values of one request.
+pub(crate) struct Reader<'a> {
+    registry: &'a Registry,
+    clock: Clock<'a>,
+    /// Whether the data may be in any other format. A leading zero byte is then only a hint.
+    is_guessing: bool,
+    unknown_ids: BTreeSet<SchemaId>,
 }
 
 enum Schema {
@@ -50,130 +62,96 @@ enum Schema {
     Json,
 }
 
-/// The registry's response to a lookup by id, or by subject and version.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct SchemaResponse {
-    schema: String,
-    schema_type: Option<String>,
-    #[serde(default)]
-    references: Vec<Reference>,
+impl SchemaId {
+    /// Splits an id or GUID from the start of `bytes`. A registry assigns only positive ids.
+    fn split(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        match bytes.split_first()? {
+            (0, rest) => {
+                let (id, rest) = rest.split_first_chunk()?;
+                (i32::from_be_bytes(*id) > 0).then_some((Self::Id(u32::from_be_bytes(*id)), rest))
+            }
+            (1, rest) => rest.split_first_chunk().map(|(guid, rest)| (Self::Guid(*guid), rest)),
+            _ => None,
+        }
+    }
 }
 
-#[derive(Deserialize)]
-struct Reference {
-    name: String,
-    subject: String,
-    version: u32,
+impl fmt::Display for SchemaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Id(id) => id.fmt(f),
+            Self::Guid(guid) => f.write_str(&uuid(guid)),
+        }
+    }
 }
 
-/// A key or value in the registry's wire format, with its schema id.
-pub(crate) struct Described {
-    pub(crate) schema: u32,
-    /// The data as JSON text, or the reason why decoding failed.
-    pub(crate) value: Result<String, String>,
-}
-
-impl Registry {
-    pub(crate) fn new(url: &str, login: Option<&str>) -> Self {
-        let (url, own) = split_credentials(url.trim().trim_end_matches('/'));
-        let login = login.map(str::to_owned).or(own);
-        Self { url, login, agent: http::agent(TIMEOUT), cache: Mutex::default() }
+impl<'a> Reader<'a> {
+    pub(crate) fn new(registry: &'a Registry, clock: Clock<'a>, is_guessing: bool) -> Self {
+        Self { registry, clock, is_guessing, unknown_ids: BTreeSet::new() }
     }
 
-    /// Decodes a key or value; `None` if it is not in the registry's wire format.
-    pub(crate) fn describe(&self, data: &[u8], now: Monotonic) -> Option<Described> {
-        let [0, a, b, c, d, rest @ ..] = data else { return None };
-        let schema = u32::from_be_bytes([*a, *b, *c, *d]);
-        let read = |found: Arc<Schema>| match &*found {
-            Schema::Avro(schema) => schema.read(rest),
-            Schema::Protobuf(schema) => schema.read(rest),
-            Schema::Json => json::read(rest),
+    /// Decodes a key or value; `None` if it names no schema. `header` is the value of the record's
+    /// `__key_schema_id` or `__value_schema_id` header.
+    pub(crate) fn describe(&mut self, data: &[u8], header: Option<&[u8]>) -> Option<Described> {
+        if let Some(header) = header {
+            return Some(self.describe_by_header(data, header));
+        }
+        let (id, rest) = SchemaId::split(data)?;
+        if self.is_guessing && matches!(id, SchemaId::Guid(_)) {
+            return None;
+        }
+        let may_be_number = self.is_guessing && matches!(data.len(), 8 | 16);
+        let unknown_max = match (self.is_guessing, may_be_number) {
+            (false, _) => usize::MAX,
+            (true, false) => UNKNOWN_IDS_MAX,
+            (true, true) => UNKNOWN_NUMBERS_MAX,
         };
-        Some(Described { schema, value: self.schema(schema, now).and_then(read) })
+        let value = match self.schema(id, unknown_max) {
+            Ok(schema) => schema.read(rest),
+            Err(LookupError::Unknown(_)) if may_be_number => return None,
+            Err(error) => Err(error.into_message()),
+        };
+        Some(Described { schema: Some(id), value })
     }
 
-    fn schema(&self, id: u32, now: Monotonic) -> Result<Arc<Schema>, String> {
-        match self.cache.lock().get(&id).cloned() {
-            Some(Cached::Schema(schema)) => return Ok(schema),
-            Some(Cached::Failed(error, until)) if now < until => return Err(error),
-            _ => {}
-        }
-        let found = self.fetch(id).map(Arc::new);
-        let entry = match &found {
-            Ok(schema) => Cached::Schema(Arc::clone(schema)),
-            Err(error) => Cached::Failed(error.clone(), now.plus_millis(RETRY_BACKOFF_MS)),
+    fn describe_by_header(&mut self, data: &[u8], header: &[u8]) -> Described {
+        let Some((id, indexes)) = SchemaId::split(header) else {
+            let error = "the record's schema id header has neither an id nor a GUID";
+            return Described { schema: None, value: Err(error.to_owned()) };
         };
-        let mut cache = self.cache.lock();
-        if cache.len() >= SCHEMAS_MAX {
-            cache.clear();
+        let read = |schema: Arc<Schema>| match (&*schema, indexes) {
+            (Schema::Protobuf(_), []) => schema.read(&[&[0], data].concat()),
+            (Schema::Protobuf(_), _) => schema.read(&[indexes, data].concat()),
+            _ => schema.read(data),
+        };
+        let schema = self.schema(id, usize::MAX).map_err(LookupError::into_message);
+        Described { schema: Some(id), value: schema.and_then(read) }
+    }
+
+    /// Looks up a schema. After `unknown_max` unknown ids, uses only the cache.
+    fn schema(&mut self, id: SchemaId, unknown_max: usize) -> Result<Arc<Schema>, LookupError> {
+        let found = match self.registry.cached(id, (self.clock)()) {
+            Some(found) => found,
+            None if self.unknown_ids.len() < unknown_max => self.registry.fetch(id, self.clock),
+            None => Err(LookupError::Unknown(format!(
+                "the schema was not requested, because the registry does not have the ids of \
+                 {unknown_max} other records; select the schema registry decoder to request it"
+            ))),
+        };
+        if matches!(found, Err(LookupError::Unknown(_))) && self.unknown_ids.len() < UNKNOWN_IDS_MAX
+        {
+            self.unknown_ids.insert(id);
         }
-        cache.insert(id, entry);
         found
     }
-
-    fn fetch(&self, id: u32) -> Result<Schema, String> {
-        let response = self.get(&format!("schemas/ids/{id}"))?;
-        // Parsing needs all referenced schemas, including indirect ones.
-        let mut parts: Vec<(String, String)> = Vec::new();
-        let mut pending = vec![response.references];
-        while let Some(references) = pending.pop() {
-            for Reference { name, subject, version } in references {
-                if parts.iter().any(|(known, _)| *known == name) {
-                    continue;
-                }
-                if parts.len() >= REFERENCES_MAX {
-                    return Err(format!(
-                        "schema {id} references more than {REFERENCES_MAX} other schemas"
-                    ));
-                }
-                let subject = utf8_percent_encode(&subject, NON_ALPHANUMERIC);
-                let part = self.get(&format!("subjects/{subject}/versions/{version}"))?;
-                parts.push((name, part.schema));
-                pending.push(part.references);
-            }
-        }
-        let failed = |error: String| format!("failed to parse schema {id}: {error}");
-        match response.schema_type.as_deref().unwrap_or("AVRO") {
-            "AVRO" => avro::Schema::new(&response.schema, &parts).map(Schema::Avro).map_err(failed),
-            "PROTOBUF" => {
-                protobuf::Schema::new(response.schema, parts).map(Schema::Protobuf).map_err(failed)
-            }
-            "JSON" => Ok(Schema::Json),
-            other => Err(format!("schema {id} has the unsupported type {other}")),
-        }
-    }
-
-    fn get(&self, path: &str) -> Result<SchemaResponse, String> {
-        let url = format!("{}/{path}", self.url);
-        let body = http::get(&self.agent, &url, self.login.as_deref(), SCHEMA_BYTES_MAX)?;
-        serde_json::from_slice(&body).map_err(|error| format!("{url}: {error}"))
-    }
 }
 
-/// Splits `USER:PASSWORD` from a URL, because console users see the URL in error messages.
-fn split_credentials(url: &str) -> (String, Option<String>) {
-    let Some((scheme, rest)) = url.split_once("://") else { return (url.to_owned(), None) };
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    match authority.rsplit_once('@') {
-        Some((login, host)) => (format!("{scheme}://{host}{path}"), Some(login.to_owned())),
-        None => (url.to_owned(), None),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn credentials_are_removed_from_the_url() {
-        for (url, want, login) in [
-            ("http://me:p@ss@host:81/a@b", "http://host:81/a@b", Some("me:p@ss")),
-            ("https://host/a@b", "https://host/a@b", None),
-            ("host", "host", None),
-        ] {
-            let (url, found) = split_credentials(url);
-            assert_eq!((url.as_str(), found.as_deref()), (want, login));
-        }
+impl Schema {
+    fn read(&self, data: &[u8]) -> Result<(&'static str, String), String> {
+        Ok(match self {
+            Self::Avro(schema) => ("avro", schema.read(data)?),
+            Self::Protobuf(schema) => ("protobuf", schema.read(data)?),
+            Self::Json => ("json-schema", json::read(data)?),
+        })
     }
 }

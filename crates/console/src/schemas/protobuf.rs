@@ -1,21 +1,24 @@
 //! Decodes Protobuf records to JSON.
 
-use prost_reflect::{DescriptorPool, MessageDescriptor, SerializeOptions};
+use std::collections::BTreeSet;
+
+use prost_reflect::{DescriptorPool, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 
-use super::json::Text;
-use super::protobuf_limits::decode;
+use super::{protobuf_imports, protobuf_json};
 
 /// The file name under which the schema is compiled, next to the files that it imports.
-const ROOT_FILE: &str = "schema.proto";
+const ROOT_FILE: &str = "ottla/record-schema.proto";
 
 /// A compiled schema file, which may define several message types.
 pub(super) struct Schema {
     pool: DescriptorPool,
+    /// The names of the messages that the file's text declares. The compiler adds one for each map field.
+    declared: BTreeSet<String>,
 }
 
-/// The names and sources of the files from the registry.
+/// The names and sources of files. The first file with a name hides the others.
 struct Files(Vec<(String, String)>);
 
 impl FileResolver for Files {
@@ -28,14 +31,19 @@ impl FileResolver for Files {
 
 impl Schema {
     pub(super) fn new(schema: String, mut parts: Vec<(String, String)>) -> Result<Self, String> {
-        parts.push((ROOT_FILE.to_owned(), schema));
+        let words = schema.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let words = words.filter(|word| !word.is_empty());
+        let declared = words.clone().zip(words.skip(1)).filter(|(word, _)| *word == "message");
+        let declared = declared.map(|(_, name)| name.to_owned()).collect();
+        parts.insert(0, (ROOT_FILE.to_owned(), schema));
+        parts.extend(protobuf_imports::files());
         let mut files = ChainFileResolver::new();
         files.add(Files(parts));
         files.add(GoogleFileResolver::new());
         let mut compiler = Compiler::with_file_resolver(files);
         compiler.include_imports(true);
         compiler.open_file(ROOT_FILE).map_err(|error| error.to_string())?;
-        Ok(Self { pool: compiler.descriptor_pool() })
+        Ok(Self { pool: compiler.descriptor_pool(), declared })
     }
 
     /// Decodes a record to JSON text.
@@ -43,16 +51,11 @@ impl Schema {
         let message = self.message(&mut record);
         let message = message
             .ok_or("the record refers to a message type that is not in its Protobuf schema")?;
-        let read = decode(message, record)?;
-        let options = SerializeOptions::new().skip_default_fields(false).use_proto_field_name(true);
-        let mut text = Text::default();
-        let written =
-            read.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options);
-        text.finish(written.map_err(|error| error.to_string()))
+        protobuf_json::read(message, record)
     }
 
     /// Reads the message indexes that precede the data: the index of a message in the file, then those of
-    /// nested messages.
+    /// nested messages. As in Confluent's Java serializer, they count only the messages in the text.
     fn message(&self, record: &mut &[u8]) -> Option<MessageDescriptor> {
         let count = varint(record)?;
         let indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
@@ -60,7 +63,12 @@ impl Schema {
         let (first, inner) = indexes.split_first().unwrap_or((&0, &[]));
         let file = self.pool.get_file_by_name(ROOT_FILE)?;
         let outer = file.messages().nth(*first)?;
-        inner.iter().try_fold(outer, |message, index| message.child_messages().nth(*index))
+        let is_declared = |message: &MessageDescriptor| {
+            !message.is_map_entry() || self.declared.contains(message.name())
+        };
+        inner.iter().try_fold(outer, |message, index| {
+            message.child_messages().filter(is_declared).nth(*index)
+        })
     }
 }
 
@@ -108,5 +116,75 @@ mod tests {
             assert!(schema.read(record).is_err(), "{record:?}");
         }
         assert!(Schema::new("message".to_owned(), Vec::new()).is_err());
+    }
+
+    fn read(body: &str, record: &[u8]) -> String {
+        let schema = Schema::new(format!("syntax = 'proto3'; {body}"), Vec::new());
+        schema.and_then(|schema| schema.read(record)).unwrap_or_else(|error| error)
+    }
+
+    #[test]
+    fn message_indexes_count_only_the_messages_in_the_text() {
+        let rest = "message B { string b = 1; } message C { string c = 1; } }";
+        let implicit = format!("message A {{ map<string, string> m = 1; {rest}");
+        assert_eq!(read(&implicit, b"\x04\0\0\n\x01x"), r#"{"b":"x"}"#);
+        assert_eq!(read(&implicit, b"\x04\0\x02\n\x01x"), r#"{"c":"x"}"#);
+        assert!(read(&implicit, b"\x04\0\x04").contains("not in its Protobuf schema"));
+        let explicit = format!(
+            "message A {{ repeated MEntry m = 1; message MEntry {{ option map_entry = true;
+                string key = 1; string value = 2; }} {rest}"
+        );
+        assert_eq!(read(&explicit, b"\x04\0\x02\n\x01x"), r#"{"b":"x"}"#);
+    }
+
+    #[test]
+    fn an_import_named_like_a_common_file_does_not_replace_the_schema() {
+        let root = "syntax = 'proto3'; import 'schema.proto'; message A { string a = 1; }";
+        let parts = vec![("schema.proto".to_owned(), PERSON.to_owned())];
+        let schema = Schema::new(root.to_owned(), parts).unwrap();
+        assert_eq!(schema.read(b"\0\n\x01x").unwrap(), r#"{"a":"x"}"#);
+    }
+
+    #[test]
+    fn the_built_in_files_need_no_references() {
+        let imports: String =
+            protobuf_imports::files().map(|(name, _)| format!("import '{name}';")).collect();
+        let body = format!(
+            r#"{imports} message A {{
+                option (confluent.message_meta).doc = "a";
+                google.type.Date day = 1 [(confluent.field_meta) = {{ tags: ["PII"],
+                    params: [{{ key: "k", value: "v" }}] }}];
+                confluent.type.Decimal price = 2; }}"#
+        );
+        assert_eq!(
+            read(&body, b"\0\n\x02\x10\x07\x12\x06\n\x02\x04\xd2\x18\x02"),
+            r#"{"day":{"year":0,"month":7,"day":0},"price":"12.34"}"#
+        );
+    }
+
+    #[test]
+    fn values_without_a_standard_form_are_shown_and_labelled() {
+        let body = "import 'google/protobuf/any.proto'; import 'google/protobuf/timestamp.proto';
+            import 'google/protobuf/wrappers.proto';
+            message A { google.protobuf.Any any = 1; google.protobuf.Timestamp at = 2;
+                google.protobuf.Int64Value count = 3; }
+            message B { map<int32, E> m = 1; enum E { NO = 0; YES = 1; } }";
+        for (record, want) in [
+            (
+                &b"\0\n\x08\n\x03x/Y\x12\x01\xff"[..],
+                r#"{"any":{"@type":"x/Y","@value_base64":"/w=="}}"#,
+            ),
+            (b"\0\n\x05\n\x03x/B", r#"{"any":{"@type":"x/B","m":{}}}"#),
+            (b"\0\x12\x02\x08\x01", r#"{"at":"1970-01-01T00:00:01Z"}"#),
+            (
+                b"\0\x12\x0a\x08\xff\xff\xff\xff\xff\xff\xff\xff\x7f",
+                r#"{"at":{"seconds":"9223372036854775807","nanos":0}}"#,
+            ),
+            (b"\0\x1a\0", r#"{"count":"0"}"#),
+            (b"\0\x20\x01", r#"{"@unknown_fields_base64":"IAE="}"#),
+            (b"\x02\x02\n\x04\x08\x02\x10\x01\n\x04\x08\x01\x10\x09", r#"{"m":{"1":9,"2":"YES"}}"#),
+        ] {
+            assert_eq!(read(body, record), want);
+        }
     }
 }

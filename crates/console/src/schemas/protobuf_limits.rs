@@ -1,11 +1,10 @@
 //! Protobuf decoding with bounded depth and memory.
 //!
-//! The library limits the depth of a single decode only, and decodes the payload of each `Any` separately
-//! when it writes JSON. It can also turn two bytes of a record into a message of several hundred bytes.
+//! The library limits the depth of a single decode only, while the payload of each `Any` is decoded separately.
+//! It can also turn two bytes of a record into a message of several hundred bytes.
 
 use prost_reflect::prost::encoding::{WireType, decode_key, decode_varint};
-use prost_reflect::prost_types::Any;
-use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
 
 use super::json::{DEPTH_MAX, too_deep};
 
@@ -18,20 +17,18 @@ const MESSAGE_BYTES: usize = 768;
 
 const MALFORMED: &str = "the record does not match its Protobuf schema";
 
-/// Decodes a message, and checks that writing it as JSON stays within the depth and memory limits.
-pub(super) fn decode(
-    descriptor: MessageDescriptor,
-    bytes: &[u8],
-) -> Result<DynamicMessage, String> {
-    Budget { bytes_left: MEMORY_BYTES_MAX }.decode(descriptor, bytes, 0)
-}
-
-struct Budget {
+/// The memory that is left for one record, including the payloads of its `Any` fields.
+pub(super) struct Budget {
     bytes_left: usize,
 }
 
 impl Budget {
-    fn decode(
+    pub(super) fn new() -> Self {
+        Self { bytes_left: MEMORY_BYTES_MAX }
+    }
+
+    /// Decodes a message that is `depth` levels deep in the record, if it is within the limits.
+    pub(super) fn decode(
         &mut self,
         descriptor: MessageDescriptor,
         bytes: &[u8],
@@ -39,10 +36,7 @@ impl Budget {
     ) -> Result<DynamicMessage, String> {
         self.spend(bytes.len())?;
         self.measure(Some(&descriptor), &mut { bytes }, depth)?;
-        let message =
-            DynamicMessage::decode(descriptor, bytes).map_err(|error| error.to_string())?;
-        self.check_payloads(&message, depth)?;
-        Ok(message)
+        DynamicMessage::decode(descriptor, bytes).map_err(|error| error.to_string())
     }
 
     fn spend(&mut self, bytes: usize) -> Result<(), String> {
@@ -87,37 +81,6 @@ impl Budget {
             }
         }
         Ok(())
-    }
-
-    /// Checks the payload of every `Any` against the limits by decoding it as the library will. This needs
-    /// the decoded message: a field that occurs twice is merged, so the type and the payload may come from
-    /// different parts of the record.
-    fn check_payloads(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), String> {
-        let descriptor = message.descriptor();
-        if descriptor.full_name() == "google.protobuf.Any" {
-            let any: Any = message.transcode_to().map_err(|error| error.to_string())?;
-            let name = any.type_url.rsplit('/').next().unwrap_or_default();
-            let payload = descriptor.parent_pool().get_message_by_name(name);
-            let payload = payload.ok_or_else(|| {
-                format!(
-                    "an Any field contains the message type {name:.200}, which is not in the \
-                     Protobuf schema"
-                )
-            })?;
-            return self.decode(payload, &any.value, depth + 1).map(drop);
-        }
-        let fields = message.fields().map(|(_, value)| value);
-        let mut values = fields.chain(message.extensions().map(|(_, value)| value));
-        values.try_for_each(|value| self.check_value(value, depth))
-    }
-
-    fn check_value(&mut self, value: &Value, depth: usize) -> Result<(), String> {
-        match value {
-            Value::Message(message) => self.check_payloads(message, depth + 1),
-            Value::List(items) => items.iter().try_for_each(|item| self.check_value(item, depth)),
-            Value::Map(map) => map.values().try_for_each(|item| self.check_value(item, depth)),
-            _ => Ok(()),
-        }
     }
 }
 

@@ -1,0 +1,93 @@
+//! `GET topics/{topic}/messages`: reads, searches and exports records, forward from a position or backward
+//! from the newest.
+//!
+//! A search may have to scan a whole topic. Each request scans a bounded part and returns a cursor and how
+//! much remains, so that the page can show progress and stop at any time. The node keeps no state in between.
+//!
+//! - `query` parses the parameters, and `source` sends the Kafka requests.
+//! - `forward` and `backward` choose the offsets to read. `scan` holds their limits, and `batches` iterates
+//!   over a fetch response.
+//! - `rows` filters and formats the records, with `decoders` and `export`.
+
+mod backward;
+mod batches;
+mod decoders;
+mod export;
+mod forward;
+mod query;
+mod rows;
+mod scan;
+mod source;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_security::{Operation, Resource};
+use serde_json::Value;
+
+use super::{Context, Handled, Request};
+use crate::api::{Records, UnavailablePartition};
+use query::{Query, Start};
+use rows::{Content, RowBuilder};
+use scan::{Limits, Scan};
+use source::Topic;
+
+pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
+    ctx.console.authenticator.check_may_read_records(ctx.caller, ctx.request.peer)?;
+    // The brokers check this too, but a scan of an empty range sends them no Fetch.
+    ctx.check(Operation::Read, Resource::Topic(topic))?;
+    let query = Query::parse(ctx.request)?;
+    let mut source = Topic::open(ctx.kafka().await?, topic, &query).await?;
+    let mut positions = source.resolve(&query.start).await;
+    let (bounds, unavailable) = (source.bounds.clone(), source.unavailable());
+    let clock = || ctx.console.cluster.broker.env().monotonic();
+    let builder = RowBuilder::new(&query, ctx.console.registry.as_ref(), &clock);
+    let limits = Limits::new(query.limit);
+    let mut scan = Scan::new(source, builder, query.isolation, limits, &clock);
+    scan.unavailable = unavailable;
+    let mut response = Records::default();
+    if let Start::Newest | Start::Before(_) = &query.start {
+        let cursor = match &query.start {
+            Start::Before(cursor) => cursor.clone(),
+            _ => backward::Cursor::newest(bounds.keys().chain(scan.unavailable.keys())),
+        };
+        let cursor = backward::run(&mut scan, &bounds, cursor).await?;
+        response.older_remaining = Some(cursor.remaining(&bounds, &scan.unavailable));
+        response.older = (!cursor.is_finished()).then(|| cursor.to_string());
+    } else {
+        forward::run(&mut scan, &bounds, &mut positions).await?;
+        response.remaining = positions.remaining(&bounds, &scan.unavailable);
+    }
+    response.next = positions.to_string();
+    response.scanned = scan.scanned;
+    response.undecoded = scan.builder.undecoded;
+    response.heading = query.export.and_then(export::Format::heading);
+    let describe = |(partition, error)| UnavailablePartition { partition, error };
+    response.unavailable = scan.unavailable.into_iter().map(describe).collect();
+    for row in scan.rows {
+        match row.content {
+            Content::Record(record) => response.records.push(*record),
+            Content::Line(line) => response.lines.push(line),
+        }
+    }
+    Ok(response)
+}
+
+/// `POST topics/{topic}/messages/search`: [`read`] with the parameters in a JSON object, because the cursor of
+/// a topic with thousands of partitions does not fit in a URL.
+pub(super) async fn search(ctx: Context<'_>, topic: &str) -> Handled<Records> {
+    let Request { peer, head, path, query, .. } = ctx.request;
+    let mut query = query.clone();
+    for (name, value) in ctx.request.json::<BTreeMap<String, Value>>()? {
+        match value {
+            Value::Null => None,
+            Value::String(text) => query.insert(name, text),
+            other => query.insert(name, other.to_string()),
+        };
+    }
+    let request =
+        Request { peer: *peer, head: head.clone(), path: path.clone(), query, body: Bytes::new() };
+    read(Context { request: &request, ..ctx }, topic).await
+}

@@ -1,0 +1,105 @@
+//! The parameters of a request for records.
+
+use ottla_client::admin::offsets::IsolationLevel;
+use ottla_client::time::parse_time;
+
+use super::backward::Cursor;
+use super::decoders::Decoder;
+use super::export::Format;
+use super::forward::{Position, Positions};
+use crate::error::ApiError;
+use crate::handlers::{Handled, Request};
+
+/// The default number of records in a response.
+const RECORDS: usize = 50;
+const RECORDS_MAX: usize = 1000;
+
+#[derive(Default)]
+pub(super) struct Query {
+    pub(super) start: Start,
+    pub(super) partition: Option<i32>,
+    pub(super) isolation: IsolationLevel,
+    pub(super) limit: usize,
+    pub(super) search: Option<String>,
+    /// `key`, `value` or `headers`; any other text means all three.
+    pub(super) within: String,
+    pub(super) key_decoder: Decoder,
+    pub(super) value_decoder: Decoder,
+    pub(super) is_whole: bool,
+    pub(super) export: Option<Format>,
+}
+
+/// Where a scan starts, and in which direction it runs.
+#[derive(Default)]
+pub(super) enum Start {
+    /// Backward from the end offsets.
+    #[default]
+    Newest,
+    /// Backward from the `older` value of a response.
+    Before(Cursor),
+    /// Forward from the same position in every partition.
+    From(Position),
+    /// Forward from the `next` value of a response; from the end in a partition that it does not list.
+    At(Positions),
+}
+
+impl Query {
+    pub(super) fn parse(request: &Request) -> Handled<Self> {
+        let isolation = match request.param("isolation") {
+            Some("committed") => IsolationLevel::ReadCommitted,
+            _ => IsolationLevel::ReadUncommitted,
+        };
+        Ok(Self {
+            start: start(request)?,
+            partition: request.number("partition")?,
+            isolation,
+            limit: request.number("limit")?.unwrap_or(RECORDS).min(RECORDS_MAX),
+            search: request.param("search").map(str::to_owned),
+            within: request.param("in").unwrap_or_default().to_owned(),
+            key_decoder: choice(request, "key_decoder", &Decoder::NAMES)?.unwrap_or_default(),
+            value_decoder: choice(request, "value_decoder", &Decoder::NAMES)?.unwrap_or_default(),
+            is_whole: request.param("whole") == Some("true"),
+            export: choice(request, "export", &Format::NAMES)?,
+        })
+    }
+}
+
+fn invalid(name: &str, value: &str, expected: &str) -> ApiError {
+    ApiError::bad_request(format!("invalid {name}={value:.100}: expected {expected}"))
+}
+
+fn choice<T: Copy>(request: &Request, name: &str, options: &[(&str, T)]) -> Handled<Option<T>> {
+    let Some(value) = request.param(name) else { return Ok(None) };
+    let found = options.iter().find(|(known, _)| *known == value);
+    found.map(|(_, option)| Some(*option)).ok_or_else(|| {
+        let names: Vec<_> = options.iter().map(|(name, _)| *name).collect();
+        invalid(name, value, &format!("one of {}", names.join(", ")))
+    })
+}
+
+fn start(request: &Request) -> Handled<Start> {
+    match (request.param("at"), request.param("before"), request.param("from")) {
+        (Some(_), Some(_), _) => Err(ApiError::bad_request("pass either at or before, not both")),
+        (Some(text), None, _) => Positions::parse(text)
+            .map(Start::At)
+            .ok_or_else(|| invalid("at", text, "the `next` value of a response")),
+        (None, Some(text), _) => Cursor::parse(text)
+            .map(Start::Before)
+            .ok_or_else(|| invalid("before", text, "the `older` value of a response")),
+        (None, None, None | Some("newest")) => Ok(Start::Newest),
+        (None, None, Some(from)) => position(from).map(Start::From),
+    }
+}
+
+fn position(from: &str) -> Handled<Position> {
+    let (kind, value) = from.split_once(':').unwrap_or((from, ""));
+    match kind {
+        "start" => Ok(Position::Offset(0)),
+        "end" => Ok(Position::End),
+        "offset" => (value.parse().map(Position::Offset))
+            .map_err(|_| invalid("from", from, "offset:N, where N is a number")),
+        "time" => (value.parse().or_else(|_| parse_time(value)).map(Position::Time))
+            .map_err(ApiError::bad_request),
+        _ => Err(invalid("from", from, "newest, start, end, offset:N or time:MS")),
+    }
+}

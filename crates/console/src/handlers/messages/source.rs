@@ -1,0 +1,279 @@
+//! The Kafka requests of a scan. None is retried: a partition that fails is reported, and the others are read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use ottla_client::admin::offsets::{IsolationLevel, OffsetSpec};
+use ottla_client::failure::{Failure, Outcome, check};
+use ottla_client::{Cluster as Kafka, TopicPartition};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::messages::{FetchRequest, FetchResponse};
+
+use super::forward::{Position, Positions};
+use super::query::{Query, Start};
+use crate::error::ApiError;
+use crate::handlers::Handled;
+
+/// The last version of Fetch that names topics instead of using ids.
+const FETCH_VERSION_MAX: i16 = 12;
+/// The size limit of a fetch response, which its partitions share. The first batch may exceed every limit.
+const FETCH_BYTES: usize = 8 << 20;
+const PARTITION_BYTES_MAX: usize = 1 << 20;
+/// How long a leader may take before its partitions are reported as unavailable.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A partition at the start of a request. Later records are left for the next request.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Bounds {
+    pub(super) leader: i32,
+    pub(super) start: i64,
+    pub(super) end: i64,
+}
+
+/// The result of a fetch for one partition.
+pub(super) enum Fetched {
+    Data(Box<PartitionData>),
+    /// The offset was deleted during the request. Holds the new log start offset.
+    Deleted(i64),
+    Failed(String),
+}
+
+/// The leaders of one topic.
+pub(super) trait Source {
+    /// Sends one Fetch, with the offset of each partition in `wanted`. The result may omit partitions.
+    async fn fetch(
+        &mut self,
+        leader: i32,
+        wanted: &[(i32, i64)],
+    ) -> Handled<BTreeMap<i32, Fetched>>;
+}
+
+/// The partitions of a topic that a request selects.
+pub(super) struct Topic {
+    kafka: Kafka,
+    name: String,
+    isolation: IsolationLevel,
+    /// The available partitions.
+    pub(super) bounds: BTreeMap<i32, Bounds>,
+    errors: BTreeMap<i32, ApiError>,
+}
+
+impl Topic {
+    /// Looks up the leaders and offsets. Fails if no selected partition is available.
+    pub(super) async fn open(mut kafka: Kafka, name: &str, query: &Query) -> Handled<Self> {
+        // Without a timeout, the client neither waits for a leader nor retries.
+        kafka.target.timeout = Duration::ZERO;
+        let mut partitions = kafka.topic(name).await?.partitions;
+        if let Some(only) = query.partition {
+            partitions.retain(|partition| partition.partition_index == only);
+            if partitions.is_empty() {
+                return Err(ApiError::not_found(&format!("partition {only} of topic {name}")));
+            }
+        }
+        if let Start::Before(cursor) = &query.start {
+            partitions.retain(|partition| cursor.contains(partition.partition_index));
+        }
+        let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
+        for partition in partitions {
+            by_leader.entry(partition.leader_id).or_default().push(partition.partition_index);
+        }
+        let (bounds, errors) = Default::default();
+        let mut topic =
+            Self { kafka, name: name.to_owned(), isolation: query.isolation, bounds, errors };
+        for (leader, partitions) in by_leader {
+            let all = partitions.iter().map(|partition| (*partition, OffsetSpec::Earliest));
+            let starts = topic.list_offsets(leader, all.collect()).await;
+            let all = starts.keys().map(|partition| (*partition, OffsetSpec::Latest));
+            for (partition, end) in topic.list_offsets(leader, all.collect()).await {
+                let start = starts.get(&partition).copied().flatten().unwrap_or(0);
+                topic.bounds.insert(partition, Bounds { leader, start, end: end.unwrap_or(start) });
+            }
+        }
+        match topic.errors.first_key_value() {
+            Some((partition, error)) if topic.bounds.is_empty() => {
+                let others = match topic.errors.len() - 1 {
+                    0 => String::new(),
+                    count => format!(" and {count} more"),
+                };
+                let cause = &error.message;
+                let message = format!("failed to read partition {partition}{others}: {cause}");
+                Err(ApiError::new(error.status, message))
+            }
+            _ => Ok(topic),
+        }
+    }
+
+    /// Why each unavailable partition cannot be read.
+    pub(super) fn unavailable(&self) -> BTreeMap<i32, String> {
+        self.errors.iter().map(|(partition, error)| (*partition, error.message.clone())).collect()
+    }
+
+    /// The positions from which to read forward: an offset for each available partition.
+    pub(super) async fn resolve(&mut self, start: &Start) -> Positions {
+        let position = |partition: &i32| match start {
+            Start::From(position) => *position,
+            Start::At(positions) => positions.0.get(partition).copied().unwrap_or(Position::End),
+            Start::Newest | Start::Before(_) => Position::End,
+        };
+        let partitions = self.bounds.keys().chain(self.errors.keys());
+        let mut positions: BTreeMap<_, _> = partitions.map(|p| (*p, position(p))).collect();
+        let mut times: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        for (partition, bounds) in &self.bounds {
+            match positions.get(partition) {
+                Some(Position::End) => {
+                    _ = positions.insert(*partition, Position::Offset(bounds.end))
+                }
+                Some(Position::Time(time)) => {
+                    times
+                        .entry(bounds.leader)
+                        .or_default()
+                        .push((*partition, OffsetSpec::Time(*time)));
+                }
+                _ => {}
+            }
+        }
+        for (leader, wanted) in times {
+            for (partition, offset) in self.list_offsets(leader, wanted).await {
+                let offset = offset.or(self.bounds.get(&partition).map(|bounds| bounds.end));
+                positions.extend(offset.map(|offset| (partition, Position::Offset(offset))));
+            }
+        }
+        self.bounds.retain(|partition, _| !self.errors.contains_key(partition));
+        Positions(positions)
+    }
+
+    /// Looks up offsets on one leader. A partition that fails is added to `errors` instead of the result.
+    async fn list_offsets(
+        &mut self,
+        leader: i32,
+        wanted: Vec<(i32, OffsetSpec)>,
+    ) -> BTreeMap<i32, Option<i64>> {
+        let named =
+            |(partition, at): &(i32, _)| (TopicPartition::new(&*self.name, *partition), *at);
+        let wanted: Vec<_> = wanted.iter().map(named).collect();
+        let result = match leader {
+            _ if wanted.is_empty() => return BTreeMap::new(),
+            ..0 => Err(Failure::Unreachable("the partition is offline".to_owned())),
+            _ => in_time(leader, self.kafka.list_offsets_partial(&wanted, self.isolation)).await,
+        };
+        let (found, codes, error) = match result {
+            Ok((found, codes)) => (found, codes, None),
+            Err(failure) => {
+                self.kafka.disconnect_broker(leader);
+                (BTreeMap::new(), BTreeMap::new(), Some(ApiError::from(failure)))
+            }
+        };
+        for (partition, _) in wanted.iter().filter(|(partition, _)| !found.contains_key(partition))
+        {
+            let code =
+                codes.get(partition).copied().unwrap_or(ErrorCode::UnknownServerError as i16);
+            let rejected = check(format_args!("node {leader} failed to list offsets"), code, None);
+            let error = error.clone().or(rejected.err().map(ApiError::from));
+            self.errors.extend(error.map(|error| (partition.partition, error)));
+        }
+        found.into_iter().map(|(partition, offset)| (partition.partition, offset)).collect()
+    }
+
+    async fn send_fetch(&mut self, leader: i32, wanted: &[(i32, i64)]) -> Outcome<FetchResponse> {
+        let partition_bytes = (FETCH_BYTES / wanted.len().max(1)).min(PARTITION_BYTES_MAX);
+        let partition = |&(partition, fetch_offset): &(i32, i64)| FetchPartition {
+            partition,
+            fetch_offset,
+            partition_max_bytes: partition_bytes as i32,
+            ..Default::default()
+        };
+        let partitions = wanted.iter().map(partition).collect();
+        let topic =
+            FetchTopic { topic: self.name.as_str().into(), partitions, ..Default::default() };
+        let request = FetchRequest {
+            replica_id: -1,
+            max_wait_ms: 0,
+            min_bytes: 1,
+            max_bytes: FETCH_BYTES as i32,
+            isolation_level: self.isolation as i8,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        let response = self.kafka.call_broker(leader, &request, FETCH_VERSION_MAX).await?;
+        check("Fetch", response.error_code, None)?;
+        Ok(response)
+    }
+
+    async fn classify(
+        &mut self,
+        leader: i32,
+        offset: i64,
+        data: PartitionData,
+    ) -> Handled<Fetched> {
+        let what = format!("node {leader} failed to fetch offset {offset}");
+        let Err(failure) = check(what, data.error_code, None) else {
+            return Ok(Fetched::Data(Box::new(data)));
+        };
+        if failure.code() == Some(ErrorCode::OffsetOutOfRange) {
+            let wanted = vec![(data.partition_index, OffsetSpec::Earliest)];
+            let start = self.list_offsets(leader, wanted).await.into_values().flatten().next();
+            if let Some(start) = start.filter(|start| *start > offset) {
+                return Ok(Fetched::Deleted(start));
+            }
+        }
+        match ApiError::from(failure) {
+            error if error.status == StatusCode::FORBIDDEN => Err(error),
+            error => Ok(Fetched::Failed(error.message)),
+        }
+    }
+}
+
+impl Source for Topic {
+    async fn fetch(
+        &mut self,
+        leader: i32,
+        wanted: &[(i32, i64)],
+    ) -> Handled<BTreeMap<i32, Fetched>> {
+        let mut throttle_ms = 0;
+        let send = async {
+            loop {
+                // A broker responds without partitions while a quota throttles the user.
+                let response = self.send_fetch(leader, wanted).await?;
+                if !response.responses.is_empty() || response.throttle_time_ms <= 0 {
+                    return Ok(response);
+                }
+                throttle_ms = response.throttle_time_ms.unsigned_abs();
+                tokio::time::sleep(Duration::from_millis(throttle_ms.into())).await;
+            }
+        };
+        let response = match in_time(leader, send).await {
+            Ok(response) => response,
+            Err(failure) => {
+                self.kafka.disconnect_broker(leader);
+                let error = match throttle_ms {
+                    0 => failure.to_string(),
+                    _ => format!("a quota on node {leader} throttles reads for {throttle_ms} ms"),
+                };
+                return Ok(wanted
+                    .iter()
+                    .map(|(p, _)| (*p, Fetched::Failed(error.clone())))
+                    .collect());
+            }
+        };
+        let mut results = BTreeMap::new();
+        for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+            if let Some(&(partition, offset)) =
+                wanted.iter().find(|(p, _)| *p == data.partition_index)
+            {
+                results.insert(partition, self.classify(leader, offset, data).await?);
+            }
+        }
+        Ok(results)
+    }
+}
+
+/// Limits a call to [`LEADER_TIMEOUT`]. After a failure, the caller must close the leader's connection.
+async fn in_time<T>(leader: i32, call: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    tokio::time::timeout(LEADER_TIMEOUT, call).await.unwrap_or_else(|_| {
+        let seconds = LEADER_TIMEOUT.as_secs();
+        Err(Failure::Unreachable(format!("node {leader} did not respond within {seconds} s")))
+    })
+}
