@@ -81,6 +81,7 @@ NEEDS = {
     "kerberos": ["venv", "kcat", "java", "go", "kafka", "kdc"],
     "telemetry": ["venv", "tools"],
     "console": ["venv", "tools", "browser"],
+    "console-messages": ["venv", "tools", "browser"],
     "groups": ["venv", "java", "go", "node"],
     "transactions": ["venv", "java", "go"],
     "streams": ["venv", "streams", "kafka"],
