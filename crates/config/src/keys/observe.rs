@@ -88,14 +88,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "ottla.schema.registry.url",
         Is(""),
-        "URL of a schema registry, such as Confluent's, that the console uses to decode Avro and \
-         Protobuf records; empty for none.",
+        "Comma-separated URLs of a schema registry, such as Confluent's, that the console uses to \
+         decode Avro, Protobuf and JSON Schema records; empty for none.",
     )
     .read(),
     KeyDef::password(
         "ottla.schema.registry.login",
         Null,
-        "Credentials for the schema registry, as `USER:PASSWORD`.",
+        "Credentials for the schema registry, as `USER:PASSWORD` or `Bearer TOKEN`.",
     )
     .read(),
     KeyDef::long(
