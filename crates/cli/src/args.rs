@@ -11,7 +11,7 @@ use clap_complete::Shell;
 use ottla_config::BrokerConfig;
 use ottla_server::Options;
 
-use crate::commands::storage::backup;
+use crate::commands::storage::{backup, restore};
 use crate::commands::{
     Servers, acl, cluster, config, debug, doctor, group, log, migrate, quota, secure, top, topic,
     txn, user,
@@ -241,8 +241,8 @@ pub(crate) enum StorageCommand {
     #[command(after_help = backup::EXAMPLES)]
     Backup(backup::BackupArgs),
     /// Restore log directories from a backup
-    #[command(after_help = backup::RESTORE_EXAMPLES)]
-    Restore(backup::RestoreArgs),
+    #[command(after_help = restore::EXAMPLES)]
+    Restore(restore::RestoreArgs),
     /// Print a random ID for use with --cluster-id
     RandomUuid,
 }

@@ -317,12 +317,23 @@ impl Cluster {
     /// Returns the metadata of topics in the order of `names`. Waits up to the deadline for leaderless
     /// partitions to get a leader.
     pub async fn topics(&mut self, names: &[String]) -> Outcome<Vec<MetadataResponseTopic>> {
+        self.topics_awaiting(names, |_, _| true).await
+    }
+
+    /// Like [`Self::topics`], but waits only for the partitions that `is_needed` selects by topic and index.
+    async fn topics_awaiting(
+        &mut self,
+        names: &[String],
+        is_needed: impl Fn(&str, i32) -> bool,
+    ) -> Outcome<Vec<MetadataResponseTopic>> {
         let deadline = self.deadline();
         loop {
             let mut found = self.metadata(Some(names)).await?.topics;
             let is_leaderless = found.iter().any(|topic| {
+                let name = topic.name.as_deref().unwrap_or_default();
+                let mut offline = topic.partitions.iter().filter(|part| part.leader_id < 0);
                 topic.error_code == ErrorCode::LeaderNotAvailable as i16
-                    || topic.partitions.iter().any(|part| part.leader_id < 0)
+                    || offline.any(|part| is_needed(name, part.partition_index))
             });
             if is_leaderless && Instant::now() < deadline {
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -375,7 +386,10 @@ impl Cluster {
         partitions: &[TopicPartition],
     ) -> Outcome<BTreeMap<i32, Vec<TopicPartition>>> {
         let names: BTreeSet<_> = partitions.iter().map(|p| p.topic.clone()).collect();
-        let topics = self.topics(&Vec::from_iter(names)).await?;
+        let is_needed = |topic: &str, index: i32| {
+            partitions.iter().any(|p| p.partition == index && p.topic == topic)
+        };
+        let topics = self.topics_awaiting(&Vec::from_iter(names), is_needed).await?;
         let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         for wanted in partitions {
             let topic = topics.iter().find(|t| t.name.as_deref() == Some(&wanted.topic));

@@ -1,6 +1,7 @@
 //! Fetches records of partitions from their leaders.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::ErrorCode;
@@ -56,6 +57,22 @@ pub trait Sink {
 
     /// Announces the approximate number of records to come, for progress reports.
     fn expect(&mut self, _records: u64) {}
+
+    /// Called before the records of each fetched batch, also for control batches and aborted batches.
+    fn on_batch(&mut self, _: &TopicPartition, _: &BatchView<'_>) {}
+
+    /// Called when the position `jump.start` is out of range, before the fetcher continues at the log start
+    /// offset `jump.end`. The range is empty if the log was truncated.
+    ///
+    /// # Errors
+    /// The sink does not accept the jump.
+    fn on_out_of_range(&mut self, partition: &TopicPartition, jump: Range<i64>) -> Outcome {
+        let Range { start: position, end: start } = jump;
+        eprintln!(
+            "ottla: {partition}: offset {position} is out of range; resetting to offset {start}"
+        );
+        Ok(())
+    }
 
     /// The most bytes that a compressed batch may decompress to.
     fn inflated_bytes_max(&self) -> u64 {
@@ -214,10 +231,7 @@ impl Fetcher {
                 let starts =
                     cluster.list_offsets_at(std::slice::from_ref(partition), OffsetSpec::Earliest);
                 let start = starts.await?.get(partition).copied().unwrap_or(0);
-                eprintln!(
-                    "ottla: {partition}: offset {position} is out of range; resetting to offset \
-                     {start}"
-                );
+                sink.on_out_of_range(partition, position..start)?;
                 self.positions.insert(partition.clone(), start);
                 Ok(Next::More)
             }
@@ -249,6 +263,7 @@ impl Fetcher {
             // A partial batch at the end of a response is not an error: the iterator just stops before it.
             let batch = batch.map_err(|error| corrupt(&error))?;
             batch.verify_crc().map_err(|error| corrupt(&error))?;
+            sink.on_batch(partition, &batch);
             let skips = match self.isolation {
                 IsolationLevel::ReadCommitted => aborted.skips(&batch, &LIMITS),
                 IsolationLevel::ReadUncommitted => batch.header().is_control(),

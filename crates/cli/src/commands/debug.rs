@@ -13,12 +13,13 @@ use serde_json::Value;
 
 use super::Servers;
 use super::admin_listener::Admin;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{Format, Out, array};
 
 pub(crate) const EXAMPLES: &str = "\
 The bundle contains the names of topics, groups, users and hosts. It contains no passwords or keys,
-because brokers do not return them. An item that cannot be collected is replaced by the error.
+because brokers do not return them. An item that cannot be collected is named in a warning and
+replaced by the error.
 
 Examples:
   ottla debug bundle
@@ -94,7 +95,10 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     };
     let run = |words: &str| {
         let output = run_self(&args.servers, &bundle.admin, words);
-        output.unwrap_or_else(|error| format!("{words}: {error}\n").into_bytes())
+        output.unwrap_or_else(|error| {
+            warn_incomplete(words, &error);
+            format!("{words}: {error}\n").into_bytes()
+        })
     };
     let mut brokers = Vec::new();
     for (name, words) in PARTS {
@@ -108,6 +112,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
         put(&format!("broker-{id}.json"), &run(&format!("config list broker {id} -o json")))?;
     }
     for (name, page) in pages(&bundle.admin, &args.servers) {
+        let page = page.inspect_err(|failure| warn_incomplete(name, failure));
         put(name, page.unwrap_or_else(|failure| format!("{failure}\n")).as_bytes())?;
     }
     for (index, (log, bytes)) in bundle.logs.iter().zip(&logs).enumerate() {
@@ -134,7 +139,16 @@ fn run_self(servers: &Servers, admin: &str, words: &str) -> io::Result<Vec<u8>> 
         command.env("OTTLA_CLIENT_CONFIG", config);
     }
     let done = command.output()?;
+    // `doctor` and `cluster health` also fail when their report is complete.
+    if done.stdout.is_empty() || (!done.status.success() && words.contains(" list ")) {
+        warn_incomplete(words, &String::from_utf8_lossy(&done.stderr).trim_end());
+    }
     Ok(if done.stdout.is_empty() { done.stderr } else { done.stdout })
+}
+
+/// Names an item that is missing or partial. The command still succeeds: a bundle is for broken clusters.
+fn warn_incomplete(item: &str, why: &dyn std::fmt::Display) {
+    print_error(format_args!("ottla: warning: the bundle is incomplete: {item}: {why}"));
 }
 
 fn ids(output: &[u8]) -> Vec<i64> {
@@ -146,6 +160,7 @@ fn ids(output: &[u8]) -> Vec<i64> {
 fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>)> {
     // Continue without the client configuration if it is unreadable; the bundle's other files show the error.
     let admin = Admin::new(address, servers.settings_path()).or_else(|_| Admin::new(address, None));
+    let admin = admin.inspect_err(|failure| warn_incomplete(address, failure));
     let Ok(mut admin) = admin else { return Vec::new() };
     let troubles = admin.page("troubles").unwrap_or_default();
     admin.log_in_for_details(&serde_json::from_str(&troubles).unwrap_or_default());

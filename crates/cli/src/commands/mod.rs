@@ -125,3 +125,17 @@ pub(crate) fn first_failure(failures: Vec<Failure>) -> Outcome {
     failures.for_each(|failure| crate::failure::print_error(format_args!("ottla: {failure}")));
     Err(first)
 }
+
+/// Checks, before a listing, that it will include every group or transaction. Only warns if the user may not
+/// find that out.
+async fn check_listing(cluster: &mut Cluster, kind: crate::client::Coordinator) -> Outcome {
+    match cluster.check_coordinators(kind).await {
+        Err(failure)
+            if failure.code() == Some(ottla_protocol::ErrorCode::TopicAuthorizationFailed) =>
+        {
+            crate::failure::print_error(format_args!("ottla: warning: {failure}"));
+            Ok(())
+        }
+        checked => checked,
+    }
+}

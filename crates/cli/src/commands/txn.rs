@@ -3,10 +3,10 @@
 use ottla_protocol::messages::describe_transactions_response::TransactionState;
 use serde_json::{Value, json};
 
-use super::{Common, with_cluster};
-use crate::client::Cluster;
+use super::{Common, check_listing, with_cluster};
 use crate::client::admin::reset::TopicScope;
 use crate::client::admin::transactions::ActiveProducer;
+use crate::client::{Cluster, Coordinator};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::time::{now_millis, show_duration, show_millis};
@@ -83,6 +83,7 @@ pub(crate) fn run(args: TxnArgs) -> Outcome {
 }
 
 async fn list(state: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let complete = check_listing(cluster, Coordinator::Transaction).await;
     let listed = cluster.list_transactions(state, Vec::new()).await?;
     let rows = listed.into_iter().map(|(broker, found)| {
         json!({
@@ -92,7 +93,8 @@ async fn list(state: Option<String>, cluster: &mut Cluster, out: &mut Out) -> Ou
             "state": &*found.transaction_state,
         })
     });
-    out.rows(&["transactional_id", "coordinator", "producer_id", "state"], rows.collect())
+    let columns = ["transactional_id", "coordinator", "producer_id", "state"];
+    complete.and(out.rows(&columns, rows.collect()))
 }
 
 async fn describe(ids: &[String], cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -152,7 +154,20 @@ async fn producers(scopes: &[TopicScope], cluster: &mut Cluster, out: &mut Out) 
         "since",
         "until",
     ];
-    out.rows(&columns, rows.iter().map(row).collect())
+    let complete = check_resolved(&rows, cluster).await;
+    complete.and(out.rows(&columns, rows.iter().map(row).collect()))
+}
+
+/// Fails if an open transaction may be unknown only because its coordinator is down. It would look hanging,
+/// although the coordinator may have decided to commit it.
+async fn check_resolved(found: &[ActiveProducer], cluster: &mut Cluster) -> Outcome {
+    let is_unknown = |one: &ActiveProducer| {
+        one.producer.current_txn_start_offset >= 0 && one.transaction.is_none()
+    };
+    match found.iter().any(is_unknown) {
+        true => cluster.check_coordinators(Coordinator::Transaction).await,
+        false => Ok(()),
+    }
 }
 
 fn row(found: &ActiveProducer) -> Value {
@@ -179,6 +194,7 @@ async fn hanging(topics: &[String], cluster: &mut Cluster, out: &mut Out) -> Out
     };
     let partitions = cluster.partitions_of(&topics).await?;
     let open = cluster.describe_producers(&partitions, None, true).await?;
+    check_resolved(&open, cluster).await?;
     let rows = open.iter().filter(|found| found.is_hanging()).map(row).collect();
     let columns = [
         "topic",
@@ -210,6 +226,7 @@ async fn abort(
             partition.topic, partition.partition
         ))
     })?;
+    check_resolved(std::slice::from_ref(found), cluster).await?;
     if !found.is_hanging() {
         let id = found.transaction.as_ref().map(|txn| txn.transactional_id.to_string());
         return Err(Failure::Failed(format!(

@@ -4,8 +4,6 @@
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
-use serde_json::Value;
-
 use crate::failure::{Failure, Outcome, file_error};
 
 /// The size limit of a text input file.
@@ -52,21 +50,6 @@ impl Encoding {
             }
         }
     }
-}
-
-/// Reads a backup's manifest, which is the last file that a backup writes.
-pub(crate) fn read_manifest(dir: &Path, name: &str) -> Outcome<Value> {
-    let path = dir.join(name);
-    let text = read_text(&path).map_err(|failure| match failure {
-        Failure::NotFound(_) => Failure::NotFound(format!(
-            "{} does not exist: the directory contains no backup of this type, or the backup is \
-             incomplete",
-            path.display()
-        )),
-        other => other,
-    })?;
-    serde_json::from_str(&text)
-        .map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))
 }
 
 pub(crate) fn read_text(path: &Path) -> Outcome<String> {

@@ -233,13 +233,27 @@ impl Cluster {
         member: ByteString,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Outcome {
+        let bare = |offset| CommittedOffset { offset, leader_epoch: None, metadata: String::new() };
+        let offsets = offsets.iter().map(|(partition, offset)| (partition.clone(), bare(*offset)));
+        self.commit_offsets_with_metadata(group, generation, member, &offsets.collect()).await
+    }
+
+    /// Like [`Self::commit_offsets`], with each offset's leader epoch and metadata.
+    pub async fn commit_offsets_with_metadata(
+        &mut self,
+        group: &str,
+        generation: i32,
+        member: ByteString,
+        offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+    ) -> Outcome {
         if offsets.is_empty() {
             return Ok(());
         }
-        let partition = |partition_index, offset: &i64| OffsetCommitRequestPartition {
+        let partition = |partition_index, one: &CommittedOffset| OffsetCommitRequestPartition {
             partition_index,
-            committed_offset: *offset,
-            committed_metadata: Some(ByteString::new()),
+            committed_offset: one.offset,
+            committed_leader_epoch: one.leader_epoch.unwrap_or(-1),
+            committed_metadata: Some(one.metadata.as_str().into()),
             ..Default::default()
         };
         let topic =

@@ -25,3 +25,4 @@ pub mod throttles;
 pub mod topics;
 pub mod transactions;
 pub mod users;
+mod visibility;

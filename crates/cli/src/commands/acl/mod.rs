@@ -123,6 +123,10 @@ pub(crate) fn run(args: &AclArgs) -> Outcome {
                 let acls = syntax::acls(&rule.user, operations, &subject, host, permission)?;
                 remove(&acls, cluster, out).await
             }
+            _ if rule.how.deny || rule.how.host != "*" => Err(Failure::Usage(
+                "--deny and --host select one ACL; also give its operations and resource"
+                    .to_owned(),
+            )),
             _ => remove_all(&rule.user, *execute, cluster, out).await,
         },
         Command::Why(args) => explain::run(args, cluster, out).await,

@@ -37,10 +37,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             Err(failure) => failures.push(failure),
         }
     }
-    if !rows.is_empty() {
-        out.rows(&["group", "state"], rows)?;
-    }
-    first_failure(failures)
+    let printed = if rows.is_empty() { Ok(()) } else { out.rows(&["group", "state"], rows) };
+    first_failure(failures).and(printed)
 }
 
 async fn delete_offsets(cluster: &mut Cluster, group: &str, scopes: &[TopicScope]) -> Outcome {

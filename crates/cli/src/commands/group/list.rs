@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::client::Cluster;
+use crate::client::{Cluster, Coordinator};
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::pattern::Pattern;
@@ -21,6 +21,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let matches = args.pattern.as_deref().map(Pattern::new).transpose()?;
+    let complete = crate::commands::check_listing(cluster, Coordinator::Group).await;
     let groups = cluster.list_groups().await?;
     let mut rows = Vec::new();
     for group in &groups {
@@ -39,5 +40,5 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             }));
         }
     }
-    out.rows(&["group", "type", "protocol", "state"], rows)
+    complete.and(out.rows(&["group", "type", "protocol", "state"], rows))
 }

@@ -1,21 +1,24 @@
-//! `ottla storage backup` and `ottla storage restore`: copy a node's log directories to and from a backup.
+//! `ottla storage backup`: copies a node's log directories to a backup directory.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use ottla_server::{RealDisk, all_dirs};
-use ottla_storage::dirs::{META_PROPERTIES, MetaProperties, parse_dir_name};
-use ottla_storage::{Disk, checkpoint};
-use serde_json::{Value, json};
+use ottla_storage::checkpoint;
+use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG, MetaProperties, parse_dir_name};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::capture::{self, Log};
+use super::files::{Checksum, Checksums, Listing, check_empty, check_space, create_dir, discard};
+use super::manifest::{self, check_skipped, incomplete_note, warn_incomplete};
+use super::{replicas, segments};
 use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome, failed, file_error};
-use crate::io::input::read_manifest;
-use crate::io::output::{Out, array, show_bytes};
+use crate::io::output::{Out, show_bytes};
 use crate::io::progress::Progress;
 use crate::time::{now_millis, show_millis};
 
@@ -24,20 +27,14 @@ The node can be running, and can be an Apache Kafka node. The backup is crash-co
 all logs as of one point in time, and its transactions are consistent with their coordinators. Run
 the command as the user that owns the files. For a multi-node cluster, use `ottla topic backup`.
 
+The command fails, and leaves no backup, if a log directory is offline or unreadable, if one of the
+node's replicas is in none of the directories, or if a record batch is corrupt.
+
 Examples:
   ottla storage backup --to /backup/monday
-  ottla storage backup --to /backup/monday --config /etc/kafka/server.properties
-  ottla start --port 19092 --data-dir /backup/monday/1    # inspect the backup; this modifies it";
+  ottla storage backup --to /backup/monday --config /etc/kafka/server.properties";
 
-pub(crate) const RESTORE_EXAMPLES: &str =
-    "The log directories must be empty or absent. Existing data is never overwritten.
-
-Examples:
-  ottla storage restore --from /backup/monday
-  ottla storage restore --from /backup/monday --config /etc/kafka/server.properties";
-
-/// The manifest is written last, so a backup without it is incomplete.
-const MANIFEST: &str = "backup.json";
+pub(super) const MANIFEST: &str = "backup.json";
 /// The files to back up from the top level of a data directory, because a node cannot rebuild them.
 const OF_DIRECTORY: [&str; 2] = [META_PROPERTIES, "log-start-offset-checkpoint"];
 
@@ -46,145 +43,200 @@ pub(crate) struct BackupArgs {
     /// Backup directory; must be new or empty
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
+    /// Succeed despite offline log directories and corrupt batches; the manifest names them
+    #[arg(long)]
+    allow_incomplete: bool,
     #[command(flatten)]
     config: ConfigArgs,
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct RestoreArgs {
-    /// Backup directory written by `ottla storage backup`
-    #[arg(long, value_name = "DIR")]
-    from: PathBuf,
-    #[command(flatten)]
-    config: ConfigArgs,
+/// The contents of [`MANIFEST`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub(super) made: String,
+    cluster: String,
+    pub(super) node: i32,
+    /// The node's data directories. The backup has each in a subdirectory, numbered from 1.
+    pub(super) directories: Vec<String>,
+    pub(super) logs: usize,
+    /// The total size of the segments and snapshots.
+    pub(super) bytes: u64,
+    #[serde(default)]
+    pub(super) skipped: Vec<String>,
+    /// The number of records in each log.
+    #[serde(default)]
+    records: BTreeMap<String, u64>,
+    /// `None` in a backup of an older release.
+    pub(super) files: Option<Checksums>,
+}
+
+/// A data directory that can be backed up.
+struct Source {
+    path: PathBuf,
+    identity: MetaProperties,
+    /// Its subdirectory in the backup.
+    target: PathBuf,
 }
 
 pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     let dirs = all_dirs(&args.config.load()?);
-    let first = dirs.first().map_or(Path::new(""), PathBuf::as_path);
-    let identity = MetaProperties::read(&RealDisk::default(), first).map_err(failed)?;
-    let identity = identity.ok_or_else(|| {
-        let dir = first.display();
-        Failure::NotFound(format!("{dir} is not a log directory: {META_PROPERTIES} is missing"))
-    })?;
-    make_empty(&args.to)?;
-    // Raise the open file limit, because every segment stays open until it is copied.
-    ottla_server::raise_open_files();
+    let mut skipped = Vec::new();
+    let (identity, sources) = find_sources(&dirs, &args.to, &mut skipped)?;
+    check_skipped(&skipped, args.allow_incomplete)?;
+    check_empty(&args.to)?;
+    create_dir(&args.to)?;
     // Owner-only permissions: the backup contains all records and credentials.
     let only_owner = Permissions::from_mode(0o700);
     fs::set_permissions(&args.to, only_owner).map_err(|error| file_error(&args.to, &error))?;
-    let disk = RealDisk::new(std::slice::from_ref(&args.to));
-    let mut files = Vec::new();
-    for (index, dir) in dirs.iter().enumerate() {
-        for name in OF_DIRECTORY {
-            match fs::read(dir.join(name)) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                read => {
-                    let bytes = read.map_err(|error| file_error(&dir.join(name), &error))?;
-                    files.push((backup_dir(&args.to, index).join(name), bytes));
-                }
-            }
-        }
+    for Source { target, .. } in &sources {
+        // This fails if another backup writes here, so the cleanup below removes only this one's files.
+        fs::create_dir(target).map_err(|error| file_error(target, &error))?;
     }
-    let logs = capture::capture(&dirs)?;
-    let made = now_millis();
-    let bytes = logs.iter().flat_map(|log| &log.files).map(|segment| segment.len).sum();
-    check_space(&args.to, bytes)?;
-    let mut progress = Progress::of_bytes(bytes);
-    for index in 0..dirs.len() {
-        make(&backup_dir(&args.to, index))?;
-    }
-    for (path, bytes) in files {
-        write(&path, &bytes)?;
-    }
-    for log in &logs {
-        copy(log, &backup_dir(&args.to, log.dir), &mut progress)?;
-    }
-    for index in 0..dirs.len() {
-        let points = logs.iter().filter(|log| log.dir == index).filter_map(|log| {
-            let found = parse_dir_name(&log.name)?;
-            Some((found.topic, found.partition, log.recovery_point()?))
-        });
-        let points: Vec<_> = points.collect();
-        let points = points.iter().map(|(topic, index, at)| (topic.as_str(), *index, *at));
-        let path = backup_dir(&args.to, index).join(checkpoint::RECOVERY_POINT);
-        write(&path, checkpoint::render(points).as_bytes())?;
-    }
-    progress.finish();
-    sync(&disk, &args.to)?;
-    let manifest = json!({
-        "made": show_millis(made),
-        "cluster": identity.cluster_id,
-        "node": identity.node_id.0,
-        "directories": dirs.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>(),
-        "logs": logs.len(),
+    let mut manifest = Manifest {
+        made: String::new(),
+        cluster: identity.cluster_id.clone(),
+        node: identity.node_id.0,
+        directories: dirs.iter().map(|dir| dir.display().to_string()).collect(),
+        logs: 0,
+        bytes: 0,
+        skipped,
+        records: BTreeMap::new(),
+        files: None,
+    };
+    write_backup(args, &sources, &mut manifest)
+        .inspect_err(|_| sources.iter().for_each(|source| discard(&source.target)))?;
+    let Manifest { made, cluster, node, directories, logs, bytes, skipped, .. } = manifest;
+    warn_incomplete(&skipped);
+    let summary = json!({
+        "made": made,
+        "cluster": cluster,
+        "node": node,
+        "directories": directories,
+        "logs": logs,
         "bytes": bytes,
+        "skipped": skipped,
     });
-    write(&args.to.join(MANIFEST), format!("{manifest:#}\n").as_bytes())?;
-    sync(&disk, &args.to)?;
-    out.report(&manifest, || {
-        let (logs, bytes, to) = (logs.len(), show_bytes(bytes), args.to.display());
+    out.report(&summary, || {
+        let (bytes, to, note) = (show_bytes(bytes), args.to.display(), incomplete_note(&skipped));
         let from = crate::client::text::shell_word(&to.to_string()).into_owned();
         format!(
             "Backed up {logs} logs ({bytes}) to {to}. To restore them, run `ottla storage \
-             restore --from {from}`.\n"
+             restore --from {from}`.{note}\n"
         )
     })
 }
 
-pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
-    let manifest = read_manifest(&args.from, MANIFEST)?;
-    let count = array(&manifest, "directories").len();
-    if count == 0 {
-        let path = args.from.join(MANIFEST).display().to_string();
-        return Err(Failure::Failed(format!("{path} lists no log directories")));
+/// Returns the node's identity and its usable directories, and describes the others in `skipped`.
+fn find_sources(
+    dirs: &[PathBuf],
+    to: &Path,
+    skipped: &mut Vec<String>,
+) -> Outcome<(MetaProperties, Vec<Source>)> {
+    let (mut sources, mut failures) = (Vec::new(), Vec::new());
+    for (path, number) in dirs.iter().zip(1_usize..) {
+        let target = to.join(number.to_string());
+        match read_identity(path) {
+            Ok(identity) => sources.push(Source { path: path.clone(), identity, target }),
+            Err(failure) => failures.push(failure),
+        }
     }
-    let dirs = all_dirs(&args.config.load()?);
-    if dirs.len() != count {
+    let Some(first) = sources.first() else {
+        crate::commands::first_failure(failures)?;
+        return Err(Failure::Failed("the configuration lists no log directories".to_owned()));
+    };
+    let node = |source: &Source| {
+        format!("node {} of cluster {}", source.identity.node_id, source.identity.cluster_id)
+    };
+    if let Some(other) = sources.iter().find(|source| node(source) != node(first)) {
         return Err(Failure::Failed(format!(
-            "the backup has {count} log directories, but the configuration has {}; list the same \
-             number in log.dirs, in the same order",
-            dirs.len()
+            "{} belongs to {}, but {} belongs to {}; correct log.dirs",
+            other.path.display(),
+            node(other),
+            first.path.display(),
+            node(first)
         )));
     }
-    let sources: Vec<_> = (0..count).map(|index| backup_dir(&args.from, index)).collect();
-    let bytes = manifest.get("bytes").and_then(Value::as_u64).unwrap_or(0);
-    let mut progress = Progress::of_bytes(bytes);
-    dirs.iter().try_for_each(|dir| make_empty(dir))?;
-    let mut needed: BTreeMap<u64, (&Path, u64)> = BTreeMap::new();
-    for (backup_dir, dir) in sources.iter().zip(&dirs) {
-        let of = fs::metadata(dir).map_err(|error| file_error(dir, &error))?.dev();
-        needed.entry(of).or_insert((dir, 0)).1 += size(backup_dir)?;
-    }
-    needed.values().try_for_each(|(dir, bytes)| check_space(dir, *bytes))?;
-    let disk = RealDisk::new(&dirs);
-    for (backup_dir, dir) in sources.iter().zip(&dirs) {
-        // Restore `meta.properties` last, so that no node can start from a partial restore.
-        copy_tree(backup_dir, dir, &mut progress)?;
-        sync(&disk, dir)?;
-        let path = backup_dir.join(META_PROPERTIES);
-        let identity = fs::read(&path).map_err(|error| file_error(&path, &error))?;
-        write(&dir.join(META_PROPERTIES), &identity)?;
-        sync(&disk, dir)?;
-    }
-    progress.finish();
-    let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-    let node = manifest.get("node").and_then(Value::as_i64).unwrap_or(0);
-    let made = manifest.get("made").and_then(Value::as_str).unwrap_or_default();
-    out.report(&json!({"node": node, "made": made, "directories": names}), || {
-        format!("Restored node {node} as of {made} to {}. Start the node.\n", names.join(", "))
-    })
+    skipped.extend(failures.iter().map(|failure| format!("a log directory is offline: {failure}")));
+    Ok((first.identity.clone(), sources))
 }
 
-/// The backup's subdirectory for the data directory at `index` in the configuration.
-fn backup_dir(backup: &Path, index: usize) -> PathBuf {
-    backup.join((index + 1).to_string())
+fn read_identity(dir: &Path) -> Outcome<MetaProperties> {
+    let identity = MetaProperties::read(&RealDisk::default(), dir).map_err(failed)?;
+    let identity = identity.ok_or_else(|| {
+        let dir = dir.display();
+        Failure::NotFound(format!("{dir} is not a log directory: {META_PROPERTIES} is missing"))
+    })?;
+    fs::read_dir(dir).map_err(|error| file_error(dir, &error))?;
+    Ok(identity)
+}
+
+/// Copies the sources, checks the copies, and completes and writes the manifest.
+fn write_backup(args: &BackupArgs, sources: &[Source], manifest: &mut Manifest) -> Outcome {
+    // Raise the open file limit, because every segment stays open until it is copied.
+    ottla_server::raise_open_files();
+    let disk = RealDisk::new(std::slice::from_ref(&args.to));
+    for source in sources {
+        for name in OF_DIRECTORY {
+            let path = source.path.join(name);
+            match fs::read(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(file_error(&path, &error)),
+                Ok(bytes) => write(&source.target.join(name), &bytes)?,
+            }
+        }
+    }
+    let paths: Vec<_> = sources.iter().map(|source| source.path.clone()).collect();
+    let logs = capture::capture(&paths)?;
+    manifest.made = show_millis(now_millis());
+    manifest.logs = logs.len();
+    manifest.bytes = logs.iter().flat_map(|log| &log.files).map(|segment| segment.len).sum();
+    check_space(&args.to, manifest.bytes)?;
+    let mut progress = Progress::of_bytes(manifest.bytes);
+    for (index, source) in sources.iter().enumerate() {
+        let logs: Vec<_> = logs.iter().filter(|log| log.dir == index).collect();
+        logs.iter().try_for_each(|log| copy(log, &source.target, &mut progress))?;
+        write_recovery_points(&logs, &source.target)?;
+    }
+    progress.finish();
+    manifest.skipped.extend(missing_logs(sources, &logs)?);
+    let listing = Listing::read(&args.to, MANIFEST)?;
+    let scan = segments::scan(&listing);
+    for (path, why) in scan.corrupt {
+        let segment = path.split_once('/').map_or("", |(_, segment)| segment);
+        manifest.skipped.push(format!("the node's {segment} is corrupt {why}"));
+    }
+    check_skipped(&manifest.skipped, args.allow_incomplete)?;
+    manifest.records = scan.records;
+    let checksum = |path: String| Checksum::of_file(&args.to.join(&path)).map(|sum| (path, sum));
+    manifest.files = Some(listing.files.into_keys().map(checksum).collect::<Outcome<_>>()?);
+    manifest::write(&disk, &args.to, MANIFEST, &*manifest)
+}
+
+/// Describes the logs that the node should have, but that are in none of the sources.
+fn missing_logs(sources: &[Source], logs: &[Log]) -> Outcome<Option<String>> {
+    let metadata = logs.iter().find(|log| log.name == METADATA_LOG);
+    let Some((log, source)) = metadata.and_then(|log| Some((log, sources.get(log.dir)?))) else {
+        // A formatted broker has no logs at all until its first start.
+        let what =
+            "the metadata log is in none of the backed-up directories (see metadata.log.dir)";
+        return Ok((!logs.is_empty()).then(|| what.to_owned()));
+    };
+    let image = replicas::replay(&source.target.join(METADATA_LOG), log)?;
+    let ids: Vec<_> = sources.iter().filter_map(|source| source.identity.directory_id).collect();
+    let missing = replicas::missing(&image, source.identity.node_id, &ids, logs);
+    Ok((!missing.is_empty()).then(|| {
+        format!(
+            "{} of the node's replicas are in none of the backed-up directories (see log.dirs): {}",
+            missing.len(),
+            missing.join(", ")
+        )
+    }))
 }
 
 /// Copies a log's files, each up to the length that it had when the log was captured.
 fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
     let dir = to.join(&log.name);
-    make(&dir)?;
+    create_dir(&dir)?;
     for (name, bytes) in &log.small {
         write(&dir.join(name), bytes)?;
     }
@@ -205,84 +257,16 @@ fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
     Ok(())
 }
 
-/// Copies a directory recursively, except for `meta.properties`.
-fn copy_tree(from: &Path, to: &Path, progress: &mut Progress) -> Outcome {
-    for entry in fs::read_dir(from).map_err(|error| file_error(from, &error))? {
-        let entry = entry.map_err(|error| file_error(from, &error))?;
-        let (path, target) = (entry.path(), to.join(entry.file_name()));
-        let kind = entry.file_type().map_err(|error| file_error(&path, &error))?;
-        if kind.is_dir() {
-            make(&target)?;
-            copy_tree(&path, &target, progress)?;
-        } else if entry.file_name() != META_PROPERTIES {
-            progress.add(fs::copy(&path, &target).map_err(|error| file_error(&target, &error))?);
-        }
-    }
-    Ok(())
-}
-
-/// The total size of the files under a directory, in bytes.
-fn size(path: &Path) -> Outcome<u64> {
-    let failed = |error: io::Error| file_error(path, &error);
-    let mut bytes = 0;
-    for entry in fs::read_dir(path).map_err(failed)? {
-        let entry = entry.map_err(failed)?;
-        let meta = entry.metadata().map_err(failed)?;
-        bytes += if meta.is_dir() { size(&entry.path())? } else { meta.len() };
-    }
-    Ok(bytes)
-}
-
-fn make(dir: &Path) -> Outcome {
-    fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))
-}
-
-/// Creates a directory. An existing one must be empty, apart from `lost+found`.
-fn make_empty(dir: &Path) -> Outcome {
-    make(dir)?;
-    let mut entries = fs::read_dir(dir).map_err(|error| file_error(dir, &error))?;
-    match entries.find(|entry| entry.as_ref().map_or(true, |one| one.file_name() != "lost+found")) {
-        None => Ok(()),
-        Some(_) => Err(Failure::Failed(format!(
-            "{} is not empty; existing data is never overwritten",
-            dir.display()
-        ))),
-    }
+fn write_recovery_points(logs: &[&Log], to: &Path) -> Outcome {
+    let points = logs.iter().filter_map(|log| {
+        let found = parse_dir_name(&log.name)?;
+        Some((found.topic, found.partition, log.recovery_point()?))
+    });
+    let points: Vec<_> = points.collect();
+    let points = points.iter().map(|(topic, index, at)| (topic.as_str(), *index, *at));
+    write(&to.join(checkpoint::RECOVERY_POINT), checkpoint::render(points).as_bytes())
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Outcome {
     fs::write(path, bytes).map_err(|error| file_error(path, &error))
-}
-
-fn check_space(dir: &Path, bytes: u64) -> Outcome {
-    let space = RealDisk::default().space(dir).map_err(|error| file_error(dir, &error))?;
-    if space.available < bytes {
-        return Err(Failure::Failed(format!(
-            "not enough disk space: {} required, {} free at {}",
-            show_bytes(bytes),
-            show_bytes(space.available),
-            dir.display()
-        )));
-    }
-    Ok(())
-}
-
-/// Flushes everything under a directory to disk.
-pub(crate) fn sync(disk: &RealDisk, dir: &Path) -> Outcome {
-    match disk.sync_tree(dir, usize::MAX) {
-        Ok(true) => Ok(()),
-        Ok(false) => sync_each(dir),
-        Err(error) => Err(file_error(dir, &error)),
-    }
-}
-
-fn sync_each(path: &Path) -> Outcome {
-    let failed = |error: io::Error| file_error(path, &error);
-    let file = File::open(path).map_err(failed)?;
-    if file.metadata().map_err(failed)?.is_dir() {
-        for entry in fs::read_dir(path).map_err(failed)? {
-            sync_each(&entry.map_err(failed)?.path())?;
-        }
-    }
-    file.sync_all().map_err(failed)
 }

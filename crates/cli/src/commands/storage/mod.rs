@@ -2,6 +2,11 @@
 
 pub(crate) mod backup;
 mod capture;
+pub(crate) mod files;
+pub(crate) mod manifest;
+mod replicas;
+pub(crate) mod restore;
+mod segments;
 
 use std::path::{Path, PathBuf};
 
@@ -22,13 +27,14 @@ pub(crate) fn run(args: StorageArgs) -> Outcome {
         StorageCommand::Info(args) => info(&args, &mut out),
         StorageCommand::Standalone(args) => standalone(&args, &mut out),
         StorageCommand::Backup(args) => backup::backup(&args, &mut out),
-        StorageCommand::Restore(args) => backup::restore(&args, &mut out),
+        StorageCommand::Restore(args) => restore::restore(&args, &mut out),
         StorageCommand::RandomUuid => {
             let id = ottla_server::random_uuid().to_string();
             out.report(&json!({"id": id}), || id.clone())
         }
     };
-    out.flush().and(done)
+    // A closed output means exit code 0, so it must not hide a failure.
+    done.and(out.flush())
 }
 
 fn format(args: &FormatArgs, out: &mut Out) -> Outcome {

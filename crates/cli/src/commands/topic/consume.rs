@@ -44,7 +44,7 @@ pub(crate) struct Args {
     /// Consume as a member of this consumer group
     #[arg(short, long, conflicts_with = "partitions")]
     group: Option<String>,
-    /// Skip records of open and aborted transactions
+    /// Skip aborted records, and read each partition only up to its first open transaction
     #[arg(long)]
     read_committed: bool,
 }
@@ -59,7 +59,7 @@ pub(crate) struct TailArgs {
     /// Partition to read; may be repeated; all by default
     #[arg(short, long = "partition", value_name = "NUMBER")]
     partitions: Vec<i32>,
-    /// Skip records of open and aborted transactions
+    /// Skip aborted records, and read each partition only up to its first open transaction
     #[arg(long)]
     read_committed: bool,
 }
@@ -76,8 +76,15 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
         },
         group: args.group,
     };
-    let mut printer = Printer { out, left: args.count, progress: Progress::of_count(0) };
-    read_topics(cluster, &reading, &mut printer).await
+    let mut printer = Printer { out, left: args.count, progress: Progress::of_count(0), jumps: 0 };
+    read_topics(cluster, &reading, &mut printer).await?;
+    // A group's committed offset may have been out of range from the start, which is not a failure.
+    if printer.jumps > 0 && reading.stop == Stop::AtEnds && reading.group.is_none() {
+        let why =
+            "records were deleted or truncated before they were read; the output is incomplete";
+        return Err(crate::failed(why));
+    }
+    Ok(())
 }
 
 pub(crate) async fn tail(args: TailArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -112,6 +119,8 @@ struct Printer<'a> {
     out: &'a mut Out,
     left: Option<u64>,
     progress: Progress,
+    /// How often a position was out of range.
+    jumps: u64,
 }
 
 impl Sink for Printer<'_> {
@@ -135,6 +144,19 @@ impl Sink for Printer<'_> {
 
     fn flush(&mut self) -> Outcome {
         self.out.flush()
+    }
+
+    fn on_out_of_range(
+        &mut self,
+        partition: &TopicPartition,
+        jump: std::ops::Range<i64>,
+    ) -> Outcome {
+        self.jumps += 1;
+        crate::failure::print_error(format_args!(
+            "ottla: {partition}: offset {} is out of range; resetting to offset {}",
+            jump.start, jump.end
+        ));
+        Ok(())
     }
 
     fn expect(&mut self, records: u64) {

@@ -58,10 +58,8 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             Err(failure) => failures.push(failure),
         }
     }
-    if !rows.is_empty() {
-        out.rows(&["topic", "state"], rows)?;
-    }
-    first_failure(failures)
+    let printed = if rows.is_empty() { Ok(()) } else { out.rows(&["topic", "state"], rows) };
+    first_failure(failures).and(printed)
 }
 
 /// Lists the topics that would be deleted, and how much data they hold.

@@ -13,6 +13,7 @@ mod restore;
 
 use super::{Common, with_cluster};
 use crate::failure::Outcome;
+use crate::io::output::Out;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopicArgs {
@@ -57,6 +58,11 @@ enum Command {
 }
 
 pub(crate) fn run(args: TopicArgs) -> Outcome {
+    if let Command::Restore(restore) = &args.command
+        && restore.verify_only
+    {
+        return restore::verify(restore, &mut Out::new(args.common.output));
+    }
     with_cluster(&args.common, async |cluster, out| match args.command {
         Command::List(args) => list::run(&args, cluster, out).await,
         Command::Create(args) => create::run(&args, cluster, out).await,

@@ -1,0 +1,289 @@
+//! `ottla storage restore`: verifies a storage backup, and copies it to a node's log directories.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use ottla_config::BrokerConfig;
+use ottla_server::{RealDisk, all_dirs};
+use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG, MetaProperties};
+use serde_json::json;
+
+use super::backup::{MANIFEST, Manifest};
+use super::files::{Checksum, Listing, check_empty, check_space, create_dir, discard, sync};
+use super::manifest::{self, check_defects, incomplete_note, warn, warn_incomplete};
+use super::segments;
+use crate::args::ConfigArgs;
+use crate::failure::{Failure, Outcome, failed, file_error, print_error};
+use crate::io::output::{Out, show_bytes};
+use crate::io::progress::Progress;
+
+pub(crate) const EXAMPLES: &str = "\
+The command verifies the whole backup before it writes anything. The log directories must be empty
+or absent. Existing data is never overwritten.
+
+Examples:
+  ottla storage restore --from /backup/monday
+  ottla storage restore --from /backup/monday --config /etc/kafka/server.properties
+  ottla storage restore --from /backup/monday --verify-only";
+
+/// The `meta.properties` of a directory while it is restored. Ottla and Kafka reject its version, so they
+/// neither start from a partial restore nor format over it.
+const PLACEHOLDER: &str = "version=incomplete-restore\n";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreArgs {
+    /// Backup directory written by `ottla storage backup`
+    #[arg(long, value_name = "DIR")]
+    from: PathBuf,
+    /// Verify the backup without restoring it
+    #[arg(long)]
+    verify_only: bool,
+    /// Restore a backup that fails verification, with its files as they are
+    #[arg(long, conflicts_with = "verify_only")]
+    allow_incomplete: bool,
+    #[command(flatten)]
+    config: ConfigArgs,
+}
+
+/// A log directory and what to restore to it.
+struct Target<'a> {
+    dir: &'a Path,
+    /// The prefix of its files' paths in the backup.
+    prefix: String,
+    /// The sizes of its files, by their paths after the prefix.
+    files: BTreeMap<&'a str, u64>,
+}
+
+pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
+    let mut defects = Vec::new();
+    let manifest: Manifest = manifest::read(&args.from, MANIFEST, &mut defects)?;
+    if manifest.directories.is_empty() {
+        let path = args.from.join(MANIFEST).display().to_string();
+        return Err(Failure::Failed(format!("{path} lists no log directories")));
+    }
+    let mut listing = Listing::read(&args.from, MANIFEST)?;
+    defects.extend(match &manifest.files {
+        Some(files) => listing.compare(files),
+        None => verify_counts(&manifest, &listing),
+    });
+    check_defects(&defects, args.allow_incomplete)?;
+    warn_incomplete(&manifest.skipped);
+    warn(&defects);
+    let Manifest { node, made, logs, bytes, .. } = &manifest;
+    let skipped = [manifest.skipped.as_slice(), &defects].concat();
+    let note = incomplete_note(&skipped);
+    if args.verify_only {
+        let has_checksums = manifest.files.is_some();
+        let summary = json!({
+            "node": node,
+            "made": made,
+            "logs": logs,
+            "bytes": bytes,
+            "checksums": has_checksums,
+            "skipped": skipped,
+        });
+        return out.report(&summary, || {
+            let (bytes, limit) = (show_bytes(*bytes), manifest::checksum_note(has_checksums));
+            format!("Verified {logs} logs ({bytes}) of node {node} as of {made}.{limit}{note}\n")
+        });
+    }
+    listing.retain(|path| manifest.files.as_ref().is_none_or(|files| files.contains_key(path)));
+    let config = args.config.load()?;
+    let dirs = all_dirs(&config);
+    let targets = targets(&manifest, &listing, &dirs)?;
+    targets.iter().try_for_each(|target| target.check(&config))?;
+    let disk = prepare(&targets, &dirs)?;
+    let expected = Some(&manifest).filter(|_| defects.is_empty());
+    write(&disk, &listing, &targets, expected)?;
+    let names: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
+    out.report(
+        &json!({"node": node, "made": made, "directories": names, "skipped": skipped}),
+        || {
+            let unformatted =
+                targets.iter().any(|target| !target.files.contains_key(META_PROPERTIES));
+            let next = match unformatted {
+                true => "Run `ottla storage format --ignore-formatted`, and start the node.",
+                false => "Start the node.",
+            };
+            format!("Restored node {node} as of {made} to {}. {next}{note}\n", names.join(", "))
+        },
+    )
+}
+
+/// Verifies a backup of an older release, whose manifest has counts but no checksums.
+fn verify_counts(manifest: &Manifest, listing: &Listing) -> Vec<String> {
+    let prefixes: Vec<_> = (1..=manifest.directories.len()).map(|at| format!("{at}/")).collect();
+    let mut defects = listing.unexpected(|path| prefixes.iter().any(|at| path.starts_with(at)));
+    for prefix in &prefixes {
+        let path = format!("{prefix}{META_PROPERTIES}");
+        if !listing.files.contains_key(&path) {
+            defects.push(listing.defect(&path, "is missing"));
+        } else if let Err(error) =
+            MetaProperties::read(&RealDisk::default(), &listing.root.join(prefix))
+        {
+            defects.push(error.to_string());
+        }
+    }
+    let root = listing.root.display();
+    let logs = listing.directories.iter().filter(|path| path.contains('/')).count();
+    if logs != manifest.logs {
+        defects.push(format!("{root} has {logs} logs, expected {}", manifest.logs));
+    }
+    let segments = listing.files.iter().filter(|(path, _)| segments::has_batches(path));
+    let bytes: u64 = segments.map(|(_, bytes)| bytes).sum();
+    if bytes != manifest.bytes {
+        defects.push(format!("{root} has {bytes} bytes of segments, expected {}", manifest.bytes));
+    }
+    for (path, why) in segments::scan(listing).corrupt {
+        defects.push(listing.defect(&path, format_args!("is corrupt {why}")));
+    }
+    defects
+}
+
+/// Assigns the backup's files to the configured directories.
+fn targets<'a>(
+    manifest: &Manifest,
+    listing: &'a Listing,
+    dirs: &'a [PathBuf],
+) -> Outcome<Vec<Target<'a>>> {
+    if dirs.len() != manifest.directories.len() {
+        return Err(Failure::Failed(format!(
+            "the backup has {} log directories ({}), but the configuration has {}; list the same \
+             number in log.dirs and metadata.log.dir, in the same order",
+            manifest.directories.len(),
+            manifest.directories.join(", "),
+            dirs.len()
+        )));
+    }
+    let target = |(dir, number): (&'a PathBuf, usize)| {
+        let prefix = format!("{number}/");
+        let files = listing.files.iter();
+        let files = files.filter_map(|(path, bytes)| Some((path.strip_prefix(&prefix)?, *bytes)));
+        Target { dir, files: files.collect(), prefix }
+    };
+    Ok(dirs.iter().zip(1..).map(target).collect())
+}
+
+/// Creates the directories, and checks that each file system has enough space for its directories.
+fn prepare(targets: &[Target<'_>], dirs: &[PathBuf]) -> Outcome<RealDisk> {
+    let mut needed: BTreeMap<u64, (&Path, u64)> = BTreeMap::new();
+    for Target { dir, files, .. } in targets {
+        create_dir(dir)?;
+        let device = fs::metadata(dir).map_err(|error| file_error(dir, &error))?.dev();
+        needed.entry(device).or_insert((dir, 0)).1 += files.values().sum::<u64>();
+    }
+    needed.values().try_for_each(|(dir, bytes)| check_space(dir, *bytes))?;
+    Ok(RealDisk::new(dirs))
+}
+
+/// Restores all directories, and compares the new files with `expected`. A failure empties them again.
+fn write(
+    disk: &RealDisk,
+    listing: &Listing,
+    targets: &[Target<'_>],
+    expected: Option<&Manifest>,
+) -> Outcome {
+    let mut progress = Progress::of_bytes(listing.files.values().sum());
+    let mut claimed = Vec::new();
+    let mut steps = || {
+        for target in targets {
+            let path = target.dir.join(META_PROPERTIES);
+            // This fails if another process has begun to use the directory.
+            let mut file = File::create_new(&path).map_err(|error| file_error(&path, &error))?;
+            claimed.push(target);
+            file.write_all(PLACEHOLDER.as_bytes()).map_err(|error| file_error(&path, &error))?;
+            sync(disk, target.dir)?;
+        }
+        for target in targets {
+            target.copy(&listing.root, expected, &mut progress)?;
+            sync(disk, target.dir)?;
+        }
+        targets.iter().try_for_each(|target| target.finish(disk, &listing.root))
+    };
+    let done = steps();
+    progress.finish();
+    if done.is_err() {
+        claimed.iter().for_each(|target| target.discard());
+        print_error("ottla: nothing was restored; fix the cause, and run the command again");
+    }
+    done
+}
+
+impl Target<'_> {
+    /// The names of the logs and top-level files.
+    fn entries(&self) -> BTreeSet<&str> {
+        self.files.keys().filter_map(|path| path.split('/').next()).collect()
+    }
+
+    /// Fails unless the directory is empty, and the node will look for these logs in it.
+    fn check(&self, config: &BrokerConfig) -> Outcome {
+        let dir = self.dir.display();
+        if fs::read(self.dir.join(META_PROPERTIES)).is_ok_and(|text| text == PLACEHOLDER.as_bytes())
+        {
+            return Err(Failure::Failed(format!(
+                "{dir} is not empty: it holds an interrupted restore; empty all of the node's log \
+                 directories, and run the command again"
+            )));
+        }
+        check_empty(self.dir)?;
+        let logs = self.files.keys().filter_map(|path| Some(path.split_once('/')?.0));
+        for log in logs {
+            let (key, is_configured) = match log {
+                METADATA_LOG => {
+                    ("metadata.log.dir", Path::new(config.metadata_log_dir()) == self.dir)
+                }
+                _ => ("log.dirs", config.log_dirs().iter().any(|one| Path::new(one) == self.dir)),
+            };
+            if !is_configured {
+                return Err(Failure::Failed(format!(
+                    "{log} would be restored to {dir}, which {key} does not name; arrange \
+                     log.dirs and metadata.log.dir as on the backed-up node"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies every file except `meta.properties`.
+    fn copy(&self, from: &Path, expected: Option<&Manifest>, progress: &mut Progress) -> Outcome {
+        let checksums = expected.and_then(|manifest| manifest.files.as_ref());
+        for name in self.files.keys().filter(|name| **name != META_PROPERTIES) {
+            let (path, to) = (format!("{}{name}", self.prefix), self.dir.join(name));
+            create_dir(to.parent().unwrap_or(self.dir))?;
+            let failed = |why: &dyn std::fmt::Display| {
+                let (from, to) = (from.display(), to.display());
+                Failure::Failed(format!("failed to copy {from}/{path} to {to}: {why}"))
+            };
+            progress.add(fs::copy(from.join(&path), &to).map_err(|error| failed(&error))?);
+            if let Some(checksum) = checksums.and_then(|checksums| checksums.get(&path))
+                && Checksum::of_file(&to)? != *checksum
+            {
+                return Err(failed(&"the checksum of the new file differs from the manifest"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the placeholder with the directory's identity. A directory that the backup skipped stays
+    /// unformatted.
+    fn finish(&self, disk: &RealDisk, from: &Path) -> Outcome {
+        let to = self.dir.join(META_PROPERTIES);
+        if !self.files.contains_key(META_PROPERTIES) {
+            return fs::remove_file(&to).map_err(|error| file_error(&to, &error));
+        }
+        let path = from.join(&self.prefix).join(META_PROPERTIES);
+        let identity = fs::read(&path).map_err(|error| file_error(&path, &error))?;
+        ottla_storage::dirs::files::replace(disk, &to, &identity).map_err(failed)
+    }
+
+    /// Removes what was restored, the placeholder last.
+    fn discard(&self) {
+        let entries = self.entries().into_iter().filter(|name| *name != META_PROPERTIES);
+        for name in entries.chain(["meta.properties.tmp", META_PROPERTIES]) {
+            discard(&self.dir.join(name));
+        }
+    }
+}

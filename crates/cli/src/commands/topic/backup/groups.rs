@@ -1,0 +1,106 @@
+//! Fetches the offsets of all groups for a backup.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ottla_protocol::ErrorCode;
+
+use super::manifest::{Group, GroupOffset, Manifest};
+use super::topics::Source;
+use crate::client::admin::configs::{ConfigResource, ConfigType};
+use crate::client::{Cluster, Coordinator, TopicPartition, retry_until};
+use crate::failure::Outcome;
+
+/// Adds the groups that have offsets in the topics to the manifest.
+pub(super) async fn fetch(
+    cluster: &mut Cluster,
+    topics: &BTreeMap<String, Source>,
+    manifest: &mut Manifest,
+) -> Outcome {
+    let listed = list(cluster, &mut manifest.skipped).await?;
+    // One deadline for all groups, so that a share coordinator that stays down delays the backup only once.
+    let deadline = cluster.deadline();
+    for (id, is_share) in listed {
+        let mut offsets = match offsets(cluster, &id, is_share, deadline).await {
+            Ok(offsets) => offsets,
+            // The group was deleted after it was listed.
+            Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => continue,
+            Err(failure) => {
+                manifest.skipped.push(format!("group {id}: {failure}"));
+                continue;
+            }
+        };
+        offsets.retain(|offset| topics.contains_key(&offset.topic));
+        if offsets.is_empty() {
+            continue;
+        }
+        let mut group = Group { group: id, offsets, settings: BTreeMap::new() };
+        if !is_share {
+            manifest.groups.push(group);
+            continue;
+        }
+        match settings(cluster, &group.group).await {
+            Ok(settings) => group.settings = settings,
+            Err(failure) => manifest.skipped.push(format!("the settings of share {failure}")),
+        }
+        manifest.share_groups.push(group);
+    }
+    Ok(())
+}
+
+/// Lists the group ids, each with whether it names a share group.
+async fn list(cluster: &mut Cluster, skipped: &mut Vec<String>) -> Outcome<BTreeMap<String, bool>> {
+    if !cluster.may_describe_cluster().await? {
+        skipped.push(
+            "groups may be missing: without Describe on the cluster, the user sees only the groups \
+             that ACLs allow"
+                .to_owned(),
+        );
+    }
+    // List twice: a group can move to a broker that has already responded, and a broker that has just died
+    // fails the listing until the metadata drops it.
+    let (mut groups, mut failures) = (BTreeMap::new(), Vec::new());
+    for _ in 0..2 {
+        failures.clear();
+        failures.extend(cluster.check_coordinators(Coordinator::Group).await.err());
+        match cluster.list_groups().await {
+            Ok(listed) => groups.extend(
+                listed.iter().map(|one| (one.group_id.to_string(), &*one.group_type == "share")),
+            ),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    skipped.extend(failures.iter().map(|failure| format!("group offsets: {failure}")));
+    Ok(groups)
+}
+
+async fn offsets(
+    cluster: &mut Cluster,
+    id: &str,
+    is_share: bool,
+    deadline: Instant,
+) -> Outcome<Vec<GroupOffset>> {
+    let row = |TopicPartition { topic, partition }, offset, metadata| GroupOffset {
+        topic,
+        partition,
+        offset,
+        metadata,
+    };
+    if is_share {
+        let found = retry_until(deadline, async || cluster.list_share_group_offsets(id).await);
+        let found = found.await?.into_iter();
+        return Ok(found
+            .map(|(partition, one)| row(partition, one.start, String::new()))
+            .collect());
+    }
+    let found = cluster.list_consumer_group_offsets(id).await?.into_iter();
+    Ok(found.map(|(partition, one)| row(partition, one.offset, one.metadata)).collect())
+}
+
+/// The settings that are set on a group.
+pub(crate) async fn settings(cluster: &mut Cluster, id: &str) -> Outcome<BTreeMap<String, String>> {
+    let resource = ConfigResource { kind: ConfigType::Group, name: id.to_owned() };
+    let entries = cluster.describe_config(&resource, false).await?;
+    let set = entries.into_iter().filter(|entry| entry.is_set(ConfigType::Group));
+    Ok(set.filter_map(|entry| Some((entry.name, entry.value?))).collect())
+}

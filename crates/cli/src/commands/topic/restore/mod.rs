@@ -1,0 +1,312 @@
+//! `ottla topic restore`: recreates topics and group offsets from the output of `ottla topic backup`.
+//!
+//! The command verifies the backup, validates the topics and groups against the cluster, and only then
+//! changes something. It finishes one topic at a time, so a failure leaves at most one topic incomplete.
+
+mod groups;
+mod target;
+mod verify;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use ottla_protocol::ErrorCode;
+use serde_json::json;
+
+use self::groups::GroupTarget;
+use self::target::Target;
+use self::verify::Backup;
+use crate::client::text::shell_word;
+use crate::client::{Cluster, topic_names};
+use crate::commands::storage::manifest::{
+    check_defects, checksum_note, incomplete_note, require_none, warn, warn_incomplete,
+};
+use crate::failure::{Failure, Outcome, print_error};
+use crate::io::output::Out;
+use crate::io::progress::Progress;
+use crate::runtime::until_signal;
+
+pub(super) const EXAMPLES: &str = "\
+The command verifies the backup before it changes anything, and checks the record counts afterwards.
+The topics must not exist, and their groups must have no active members. The topics are created with
+their original settings. Records keep their partition, order, timestamp, key and headers, and get new
+offsets starting at 0. Groups resume at the same records. Records older than the topic's retention
+are deleted soon after the restore; raise the retention with -c to keep them.
+
+Examples:
+  ottla topic restore --from /backup/monday
+  ottla topic restore orders --from /backup/monday --as orders-of-monday -c retention.ms=-1
+  ottla topic restore --from /backup/monday --verify-only
+  ottla topic restore --from /backup/monday --only-group billing";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Topics to restore; all by default
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Backup directory written by `ottla topic backup`
+    #[arg(long, value_name = "DIR")]
+    from: PathBuf,
+    /// Restore a single topic under this name; group offsets are not restored
+    #[arg(long = "as", value_name = "NAME")]
+    name: Option<String>,
+    /// Replication factor; the original one by default
+    #[arg(short, long, value_name = "COUNT")]
+    replicas: Option<i16>,
+    /// Override a topic setting from the backup; may be repeated
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = crate::io::input::key_value)]
+    configs: Vec<(String, String)>,
+    /// Verify the backup without restoring it; needs no cluster
+    #[arg(long, conflicts_with_all = ["name", "replicas", "configs", "only_groups", "allow_incomplete"])]
+    pub(super) verify_only: bool,
+    /// Restore only this group's offsets, to topics that were restored from the same backup; may be
+    /// repeated
+    #[arg(long = "only-group", value_name = "GROUP", conflicts_with_all = ["name", "replicas", "configs"])]
+    only_groups: Vec<String>,
+    /// Succeed despite corrupt files, rejected settings and active groups, and restore the rest
+    #[arg(long)]
+    allow_incomplete: bool,
+}
+
+/// A restore and how far it has come.
+struct Restore<'a> {
+    args: &'a Args,
+    backup: &'a Backup,
+    topics: Vec<Target<'a>>,
+    groups: Vec<GroupTarget<'a>>,
+    /// The number of `topics` that are finished.
+    finished: usize,
+    /// Whether the next topic may exist.
+    has_begun: bool,
+    /// What could not be restored, apart from `failed_groups`.
+    problems: Vec<String>,
+    /// Why groups were not restored, by group id.
+    failed_groups: BTreeMap<&'a str, Failure>,
+}
+
+/// Runs the command with `--verify-only`.
+pub(super) fn verify(args: &Args, out: &mut Out) -> Outcome {
+    let Backup { manifest, .. } = &read(args)?;
+    let topics = manifest.topics.len();
+    let records: u64 = manifest.topics.iter().flat_map(|topic| topic.records.values()).sum();
+    let (groups, has_checksums) = (manifest.all_groups().count(), manifest.files.is_some());
+    let summary = json!({
+        "made": manifest.made,
+        "topics": topics,
+        "records": records,
+        "groups": groups,
+        "checksums": has_checksums,
+        "skipped": manifest.skipped,
+    });
+    out.report(&summary, || {
+        format!(
+            "Verified {topics} topic(s) with {records} record(s) and the offsets of {groups} \
+             group(s).{}{}\n",
+            checksum_note(has_checksums),
+            incomplete_note(&manifest.skipped)
+        )
+    })?;
+    out.flush()
+}
+
+pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let backup = read(args)?;
+    let mut restore = Restore::new(args, &backup)?;
+    let expiring = restore.validate(cluster).await?;
+    if !args.allow_incomplete {
+        let what = "nothing was restored, because the result would be incomplete";
+        let advice = "fix the cause, or add --allow-incomplete to restore everything else";
+        require_none(&restore.all_problems(), what, advice)?;
+    }
+    warn(&expiring);
+    if let Err(failure) = until_signal(restore.execute(cluster)).await {
+        warn(&restore.all_problems());
+        restore.describe_state().iter().for_each(|line| print_error(format_args!("ottla: {line}")));
+        return Err(failure);
+    }
+    let problems = restore.all_problems();
+    let retry = restore.retry_groups();
+    if !args.allow_incomplete {
+        let advice =
+            retry.as_deref().unwrap_or("stop the producers, delete the topic and restore it again");
+        require_none(&problems, "the records were restored, but the result is incomplete", advice)?;
+    }
+    warn(&problems);
+    retry.iter().for_each(|retry| print_error(format_args!("ottla: {retry}")));
+    let skipped = [backup.manifest.skipped.as_slice(), &backup.defects, &problems].concat();
+    let (topics, records) = match args.only_groups.is_empty() {
+        true => (restore.topics.len(), backup.total_records()),
+        false => (0, 0),
+    };
+    let groups = restore.groups.len() - restore.failed_groups.len();
+    let summary = json!({
+        "topics": topics,
+        "records": records,
+        "groups": groups,
+        "skipped": skipped,
+        "expiring": expiring,
+    });
+    out.report(&summary, || {
+        format!(
+            "Restored {topics} topic(s) with {records} record(s) and the offsets of {groups} \
+             group(s).{}\n",
+            incomplete_note(&skipped)
+        )
+    })
+}
+
+/// Reads and verifies the backup, and repeats what it lacks.
+fn read(args: &Args) -> Outcome<Backup> {
+    let backup = Backup::verify(&args.from, &args.topics)?;
+    check_defects(&backup.defects, args.allow_incomplete)?;
+    warn_incomplete(&backup.manifest.skipped);
+    warn(&backup.defects);
+    Ok(backup)
+}
+
+impl<'a> Restore<'a> {
+    fn new(args: &'a Args, backup: &'a Backup) -> Outcome<Self> {
+        let manifest = &backup.manifest;
+        let mut topics: Vec<_> = manifest.topics.iter().map(|one| Target::new(one, args)).collect();
+        let mut groups = GroupTarget::all(manifest);
+        if args.name.is_some() {
+            if topics.len() != 1 {
+                let count = topics.len();
+                return Err(Failure::Usage(format!(
+                    "--as requires exactly one topic, but {count} are selected"
+                )));
+            }
+            groups.clear();
+        }
+        if !args.only_groups.is_empty() {
+            let is_unknown = |id: &&String| !groups.iter().any(|group| group.id == *id);
+            if let Some(id) = args.only_groups.iter().find(is_unknown) {
+                return Err(Failure::NotFound(format!("the backup has no offsets of group {id}")));
+            }
+            let is_wanted = |id: &str| args.only_groups.iter().any(|wanted| wanted == id);
+            groups.retain(|group| is_wanted(group.id));
+            let wanted = manifest.all_groups().filter(|group| is_wanted(&group.group));
+            let used: BTreeSet<_> = wanted.flat_map(|g| &g.offsets).map(|one| &one.topic).collect();
+            topics.retain(|topic| used.contains(&topic.source.topic));
+        }
+        let (problems, failed_groups) = (Vec::new(), BTreeMap::new());
+        Ok(Self {
+            args,
+            backup,
+            topics,
+            groups,
+            finished: 0,
+            has_begun: false,
+            problems,
+            failed_groups,
+        })
+    }
+
+    /// Finds what the cluster would reject, without changing it. Returns warnings about retention.
+    async fn validate(&mut self, cluster: &mut Cluster) -> Outcome<Vec<String>> {
+        let existing = BTreeSet::from_iter(topic_names(&cluster.all_topics().await?));
+        let mut expiring = Vec::new();
+        for topic in &mut self.topics {
+            let name = topic.name;
+            match (self.args.only_groups.is_empty(), existing.contains(name)) {
+                (true, true) => {
+                    return Err(Failure::Failed(format!(
+                        "topic {name} already exists; delete it, or restore under another name \
+                         with --as"
+                    )));
+                }
+                (true, false) => {
+                    let effective = topic.validate(cluster, self.args, &mut self.problems).await?;
+                    expiring.extend(topic.expiry(self.backup, &effective));
+                }
+                // Records that were produced since the restore do not affect the offsets.
+                (false, true) => drop(topic.check_counts(cluster, self.backup).await?),
+                (false, false) => return Err(crate::client::topic_not_found(name)),
+            }
+        }
+        for group in &self.groups {
+            if let Err(failure) = group.validate(cluster).await {
+                // Each further group of an unavailable coordinator would take the whole timeout.
+                let stops = crate::client::is_retriable(&failure) && !self.args.allow_incomplete;
+                self.failed_groups.insert(group.id, failure);
+                if stops {
+                    break;
+                }
+            }
+        }
+        Ok(expiring)
+    }
+
+    async fn execute(&mut self, cluster: &mut Cluster) -> Outcome {
+        let mut progress = Progress::of_count(self.backup.total_records());
+        for topic in &self.topics {
+            if self.args.only_groups.is_empty() {
+                self.has_begun = true;
+                topic.create(cluster).await.inspect_err(|failure| {
+                    // After a rejection, an existing topic of this name is someone else's.
+                    let code = failure.code();
+                    self.has_begun = code.is_none_or(|code| code == ErrorCode::RequestTimedOut);
+                })?;
+                topic.fill(cluster, &self.args.from, self.backup, &mut progress).await?;
+                self.problems.extend(topic.check_counts(cluster, self.backup).await?);
+                topic.apply_settings(cluster).await?;
+            }
+            for group in &self.groups {
+                if !self.failed_groups.contains_key(group.id)
+                    && let Err(failure) = group.restore(cluster, self.backup, topic.name).await
+                {
+                    self.failed_groups.insert(group.id, failure);
+                }
+            }
+            (self.finished, self.has_begun) = (self.finished + 1, false);
+        }
+        progress.finish();
+        Ok(())
+    }
+
+    fn all_problems(&self) -> Vec<String> {
+        let groups = self.failed_groups.iter();
+        let groups = groups.map(|(id, failure)| format!("the offsets of group {id}: {failure}"));
+        self.problems.iter().cloned().chain(groups).collect()
+    }
+
+    /// How to restore the groups that failed.
+    fn retry_groups(&self) -> Option<String> {
+        let flag = |id: &&str| format!(" --only-group={}", shell_word(id));
+        let flags: String = self.failed_groups.keys().map(flag).collect();
+        let topics: String = self.args.topics.iter().map(|topic| format!(" {topic}")).collect();
+        let from = self.args.from.display().to_string();
+        (!flags.is_empty()).then(|| {
+            format!(
+                "to restore the remaining groups, fix the cause and run `ottla topic \
+                 restore{topics} --from {}{flags}`",
+                shell_word(&from)
+            )
+        })
+    }
+
+    /// What an unfinished restore has left in the cluster, and how to continue.
+    fn describe_state(&self) -> Vec<String> {
+        if !self.args.only_groups.is_empty() {
+            return vec!["some offsets may not be restored; run the command again".to_owned()];
+        }
+        let (finished, left) = self.topics.split_at(self.finished);
+        let names = |topics: &[Target<'_>]| {
+            topics.iter().map(|topic| topic.source.topic.as_str()).collect::<Vec<_>>().join(" ")
+        };
+        let mut lines = vec![match finished {
+            [] => "the restore stopped before it finished a topic".to_owned(),
+            _ => format!("the restore stopped after it finished these topics: {}", names(finished)),
+        }];
+        if let Some(Target { name, .. }) = left.first().filter(|_| self.has_begun) {
+            lines.push(format!(
+                "topic {name} is incomplete and may have temporary settings; delete it with \
+                 `ottla topic delete --if-exists {name}`"
+            ));
+        }
+        lines
+            .push(format!("to continue, run the command again with these topics: {}", names(left)));
+        lines.extend(self.retry_groups());
+        lines
+    }
+}

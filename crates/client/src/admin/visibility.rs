@@ -1,0 +1,86 @@
+//! Checks whether listings are complete. Brokers omit, without an error, what has no running coordinator and
+//! what the user may not describe.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
+use ottla_protocol::messages::{DescribeClusterRequest, MetadataRequest};
+use ottla_security::Operation;
+
+use crate::failure::{Outcome, check};
+use crate::{Cluster, Coordinator};
+
+impl Cluster {
+    /// Checks that every group, or every transactional id, has a coordinator that can list it.
+    ///
+    /// # Errors
+    /// `COORDINATOR_NOT_AVAILABLE` if a partition of the coordinators' topic has no leader.
+    /// `TOPIC_AUTHORIZATION_FAILED` if that is unknown: a broker is down, and the user may not describe the
+    /// topic.
+    pub async fn check_coordinators(&mut self, kind: Coordinator) -> Outcome {
+        let (name, items) = match kind {
+            Coordinator::Group => ("__consumer_offsets", "groups"),
+            Coordinator::Transaction => ("__transaction_state", "transactions"),
+        };
+        let Some(topic) = self.metadata(Some(&[name.to_owned()])).await?.topics.pop() else {
+            return Ok(());
+        };
+        let list = |mut ids: Vec<i32>| {
+            ids.sort_unstable();
+            ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        };
+        if topic.error_code == ErrorCode::TopicAuthorizationFailed.code() {
+            let fenced = self.list_fenced_brokers().await?;
+            if fenced.is_empty() {
+                return Ok(());
+            }
+            let message = format!(
+                "broker(s) {} are down, and the user may not describe {name} to check its leaders",
+                list(fenced)
+            );
+            return check(format_args!("{items} may be missing"), topic.error_code, Some(&message));
+        }
+        let offline = topic.partitions.iter().filter(|part| part.leader_id < 0);
+        let offline: Vec<_> = offline.map(|part| part.partition_index).collect();
+        if offline.is_empty() {
+            return Ok(());
+        }
+        let message = format!("partition(s) {} of {name} have no leader", list(offline));
+        let what = format_args!("failed to list the {items} whose coordinator is down");
+        check(what, ErrorCode::CoordinatorNotAvailable.code(), Some(&message))
+    }
+
+    /// Whether the user may describe the cluster. Only then do brokers list every group and every log.
+    pub async fn may_describe_cluster(&mut self) -> Outcome<bool> {
+        let request = DescribeClusterRequest {
+            include_cluster_authorized_operations: true,
+            ..Default::default()
+        };
+        let response = self.call_any(&request).await?;
+        check("DescribeCluster", response.error_code, response.error_message.as_deref())?;
+        Ok(allows(response.cluster_authorized_operations, Operation::Describe))
+    }
+
+    /// Returns those of the topics that the user may describe but not read.
+    pub async fn unreadable_topics(&mut self, topics: &[String]) -> Outcome<Vec<String>> {
+        let named = |name: &String| MetadataRequestTopic {
+            name: Some(name.as_str().into()),
+            ..Default::default()
+        };
+        let request = MetadataRequest {
+            topics: Some(topics.iter().map(named).collect()),
+            allow_auto_topic_creation: false,
+            include_topic_authorized_operations: true,
+            ..Default::default()
+        };
+        let mut found = self.call_any(&request).await?.topics;
+        found.retain(|topic| {
+            topic.error_code == 0 && !allows(topic.topic_authorized_operations, Operation::Read)
+        });
+        Ok(crate::topic_names(&found))
+    }
+}
+
+/// Whether an `authorized_operations` bit set (KIP-430) contains the operation.
+fn allows(operations: i32, operation: Operation) -> bool {
+    operations & (1 << operation.code()) != 0
+}
