@@ -21,6 +21,7 @@ pub mod quotas;
 pub mod reassignments;
 pub mod reset;
 pub mod share_and_streams;
+pub mod share_state;
 pub mod throttles;
 pub mod topics;
 pub mod transactions;

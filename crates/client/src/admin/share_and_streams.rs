@@ -177,15 +177,6 @@ impl Cluster {
         for group in &response.groups {
             check(format_args!("offsets of group {}", group.group_id), group.error_code, None)?;
             for topic in &group.topics {
-                // A deleted topic has no offsets. Any other error means that an offset is unknown.
-                let deleted = ErrorCode::UnknownTopicOrPartition.code();
-                for part in topic.partitions.iter().filter(|part| part.error_code != deleted) {
-                    let what = format_args!(
-                        "offset of share group {} in {}-{}",
-                        group.group_id, topic.topic_name, part.partition_index
-                    );
-                    check(what, part.error_code, None)?;
-                }
                 for part in topic.partitions.iter().filter(|part| part.start_offset >= 0) {
                     let lag = Some(part.lag).filter(|lag| *lag >= 0);
                     let partition = TopicPartition::new(&*topic.topic_name, part.partition_index);

@@ -31,7 +31,7 @@ Examples:
 
 /// The `meta.properties` of a directory while it is restored. Ottla and Kafka reject its version, so they
 /// neither start from a partial restore nor format over it.
-const PLACEHOLDER: &str = "version=incomplete-restore\n";
+const PLACEHOLDER: &str = "version=incomplete restore: empty this directory and restore again\n";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {

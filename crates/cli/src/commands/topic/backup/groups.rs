@@ -9,6 +9,7 @@ use super::manifest::{Group, GroupOffset, Manifest};
 use super::topics::Source;
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::{Cluster, Coordinator, TopicPartition, retry_until};
+use crate::commands::storage::manifest::warn;
 use crate::failure::Outcome;
 
 /// Adds the groups that have offsets in the topics to the manifest.
@@ -21,7 +22,11 @@ pub(super) async fn fetch(
     // One deadline for all groups, so that a share coordinator that stays down delays the backup only once.
     let deadline = cluster.deadline();
     for (id, is_share) in listed {
-        let mut offsets = match offsets(cluster, &id, is_share, deadline).await {
+        let found = match is_share {
+            true => start_offsets(cluster, &id, topics, deadline).await,
+            false => committed_offsets(cluster, &id, topics).await,
+        };
+        let offsets = match found {
             Ok(offsets) => offsets,
             // The group was deleted after it was listed.
             Err(failure) if failure.code() == Some(ErrorCode::GroupIdNotFound) => continue,
@@ -30,7 +35,6 @@ pub(super) async fn fetch(
                 continue;
             }
         };
-        offsets.retain(|offset| topics.contains_key(&offset.topic));
         if offsets.is_empty() {
             continue;
         }
@@ -74,27 +78,44 @@ async fn list(cluster: &mut Cluster, skipped: &mut Vec<String>) -> Outcome<BTree
     Ok(groups)
 }
 
-async fn offsets(
+async fn committed_offsets(
     cluster: &mut Cluster,
     id: &str,
-    is_share: bool,
+    topics: &BTreeMap<String, Source>,
+) -> Outcome<Vec<GroupOffset>> {
+    let mut found = cluster.list_consumer_group_offsets(id).await?;
+    found.retain(|partition, _| topics.contains_key(&partition.topic));
+    Ok(found.into_iter().map(|(partition, one)| row(partition, one.offset, one.metadata)).collect())
+}
+
+/// Returns a share group's start offsets. Warns if it will receive acknowledged records again after a restore:
+/// a start offset is all that a restore can set.
+async fn start_offsets(
+    cluster: &mut Cluster,
+    id: &str,
+    topics: &BTreeMap<String, Source>,
     deadline: Instant,
 ) -> Outcome<Vec<GroupOffset>> {
-    let row = |TopicPartition { topic, partition }, offset, metadata| GroupOffset {
-        topic,
-        partition,
-        offset,
-        metadata,
-    };
-    if is_share {
-        let found = retry_until(deadline, async || cluster.list_share_group_offsets(id).await);
-        let found = found.await?.into_iter();
-        return Ok(found
-            .map(|(partition, one)| row(partition, one.start, String::new()))
-            .collect());
+    let is_wanted = |topic: &str| topics.contains_key(topic);
+    let found = retry_until(deadline, async || cluster.share_group_positions(id, is_wanted).await);
+    let found = found.await?;
+    let repeated: Option<Vec<_>> = found.values().map(|one| one.complete_after_start).collect();
+    match repeated.map(|counts| counts.into_iter().fold(0, i64::saturating_add)) {
+        Some(0) => {}
+        Some(count) => warn(&[format!(
+            "after a restore, share group {id} will again receive up to {count} record(s) that it \
+             acknowledged out of order"
+        )]),
+        None => warn(&[format!(
+            "after a restore, share group {id} may again receive the records that it acknowledged \
+             last: failed to read its state, which needs ClusterAction on the cluster"
+        )]),
     }
-    let found = cluster.list_consumer_group_offsets(id).await?.into_iter();
-    Ok(found.map(|(partition, one)| row(partition, one.offset, one.metadata)).collect())
+    Ok(found.into_iter().map(|(partition, one)| row(partition, one.start, String::new())).collect())
+}
+
+fn row(partition: TopicPartition, offset: i64, metadata: String) -> GroupOffset {
+    GroupOffset { topic: partition.topic, partition: partition.partition, offset, metadata }
 }
 
 /// The settings that are set on a group.
