@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     /// Sets the start offsets of a share group, which must be empty.
-    pub(crate) async fn alter_share_group_offsets(
+    pub async fn alter_share_group_offsets(
         &mut self,
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
