@@ -9,9 +9,11 @@ use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredent
 use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
 
+use crate::client::admin::users;
+
 /// The minimum (also the default) and maximum SCRAM iterations, as in Kafka. Fewer are too easy to
 /// brute-force, and more overload brokers.
-pub(crate) const ITERATIONS: i32 = 4096;
+pub(crate) const ITERATIONS: i32 = users::ITERATIONS;
 pub(crate) const ITERATIONS_MAX: i32 = 16_384;
 
 /// Parses a SCRAM mechanism name into its hash function.
@@ -29,17 +31,7 @@ pub(crate) fn credential(
     password: &Secret,
     iterations: i32,
 ) -> ScramCredentialUpsertion {
-    let salt = ottla_server::random_uuid().0;
-    let rounds = iterations.unsigned_abs();
-    let salted = hash.salted_password(password.reveal(), &salt, rounds);
-    ScramCredentialUpsertion {
-        name: user.into(),
-        mechanism: hash.code(),
-        iterations,
-        salt: salt.to_vec().into(),
-        salted_password: salted.into(),
-        ..Default::default()
-    }
+    users::upsertion(user, hash, password, &ottla_server::random_uuid().0, iterations)
 }
 
 /// Parses `SCRAM-SHA-256=[name=alice,password=secret]`, with optional `iterations=` and `salt=`. A base64

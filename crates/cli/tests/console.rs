@@ -6,6 +6,10 @@
     reason = "a test fails by panicking, and has files of its own"
 )]
 
+#[path = "console/administration.rs"]
+mod administration;
+#[path = "console/cluster.rs"]
+mod cluster;
 mod support;
 
 use std::fs::File;

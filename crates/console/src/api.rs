@@ -195,10 +195,18 @@ pub struct Connection {
 #[derive(Serialize)]
 pub(crate) struct Clients {
     #[serde(flatten)]
-    pub(crate) page: Page<Client>,
+    pub(crate) page: Page<ClientRow>,
     /// The nodes that sent no report, and whose connections are therefore missing.
     #[serde(rename = "silent")]
     pub(crate) missing_nodes: Vec<i32>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct ClientRow {
+    #[serde(flatten)]
+    pub(crate) client: Client,
+    /// The node that opened the connection; `None` for an application.
+    pub(crate) peer: Option<i32>,
 }
 
 /// A row of `GET topics`.

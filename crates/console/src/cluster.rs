@@ -173,6 +173,16 @@ impl Cluster {
         self.query_all(&Query::Clients).await
     }
 
+    /// The last hour of each broker. It is not cached.
+    pub(crate) async fn histories(&self) -> ByNode<Option<crate::history::HistoryReport>> {
+        self.query_all(&Query::History).await
+    }
+
+    /// Drops the cached groups, so that the next request sees a change and their memory is freed.
+    pub(crate) fn forget_groups(&self) {
+        self.groups.reports.lock().clear();
+    }
+
     async fn cached<T: DeserializeOwned + Send + Sync + 'static>(
         self: &Arc<Self>,
         cache: fn(&Self) -> &ReportCache<T>,

@@ -6,11 +6,13 @@
 //!   changes.
 //! - `transport` sends Kafka requests as the authenticated user.
 //! - `reports` collects the data that only one node has; `cluster` gathers and caches it from all brokers.
+//! - `history` records the last hour of throughput and lag.
 //! - `schemas` decodes records with a schema registry.
 //!
 //! The console has no permissions of its own. Every read and change is either a Kafka request in the user's
 //! name or checked against the brokers' ACLs.
 
+mod admin_api;
 pub mod api;
 mod audit;
 mod auth;
@@ -18,6 +20,7 @@ mod cluster;
 mod compat;
 mod error;
 mod handlers;
+mod history;
 mod page;
 mod reports;
 mod schemas;
@@ -49,6 +52,7 @@ use crate::schemas::Registry;
 
 #[allow(deprecated, reason = "a released path")]
 pub use compat::answer;
+pub use history::{History, Sampler};
 pub use reports::{Host, Process, handle_query};
 
 /// The maximum size of a request body. A record to produce is the largest body.
@@ -157,6 +161,7 @@ async fn serve(
 ) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     let (body, body_permit) = read_body(&console, body).await?;
+    let is_read = head.method == "GET";
     let request = Request::new(peer, head, body);
     let queue = if request.is_login() { &console.logins } else { &console.requests };
     let permit = Arc::clone(queue).acquire_owned().await;
@@ -167,8 +172,11 @@ async fn serve(
         runtime.block_on(tokio::time::timeout(REQUEST_TIMEOUT, handlers::route(&console, &request)))
     });
     let failed = |_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error");
-    let late =
-        |_| ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the cluster did not respond in time");
+    let late = |_| {
+        let risk = if is_read { "" } else { "; the change may still take effect" };
+        let message = format!("the cluster did not respond in time{risk}");
+        ApiError::new(StatusCode::GATEWAY_TIMEOUT, message)
+    };
     let response = work.await.map_err(failed)?.map_err(late)??;
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -33,6 +33,12 @@ pub(crate) const PEER_TIMEOUT: Duration = Duration::from_secs(15);
 /// which no real listener has.
 pub(crate) const LOCAL_HOST: &str = "this-node";
 
+/// The placeholder address for requests that must reach the active controller without passing through the broker
+/// that they name.
+pub(crate) fn controller_address() -> Address {
+    Address { host: "active-controller".to_owned(), port: 0 }
+}
+
 /// Opens the Kafka client's connections for one user.
 #[derive(Clone)]
 pub(crate) struct Dialer {
@@ -47,10 +53,9 @@ pub(crate) struct Dialer {
 impl Dialer {
     /// Connects to this node. Metadata responses on the connection have the inter-broker listener's
     /// addresses.
-    fn local(&self) -> LocalConnection {
+    fn local(&self, kind: ListenerKind) -> LocalConnection {
         let name = self.broker.config().inter_broker_listener().to_owned();
         let advertised = Some(Endpoint { host: LOCAL_HOST.to_owned(), port: 0 });
-        let kind = ListenerKind::Broker;
         let listener = Listener { name, kind, advertised, port: 0, gateway: None, sasl: None };
         LocalConnection::new(&self.broker, &self.identity, listener)
     }
@@ -78,7 +83,11 @@ impl Connector for Dialer {
             Some(node) if node != self.broker.node_id() => {
                 Box::new(PeerConnection { dialer: self.clone(), node })
             }
-            _ => Box::new(self.local()),
+            // A broker listener forwards to the active controller, unless this node is the only voter.
+            _ if *address == controller_address() && self.broker.quorum.is_alone() => {
+                Box::new(self.local(ListenerKind::Controller))
+            }
+            _ => Box::new(self.local(ListenerKind::Broker)),
         }
     }
 }

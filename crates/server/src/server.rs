@@ -27,6 +27,7 @@ use crate::env::disk::RealDisk;
 use crate::env::job_queues::fatal_exit;
 use crate::error::StartError;
 use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
+use crate::history::{self, HistoryThread};
 use crate::logging;
 use crate::logging::audit::AuditLog;
 use crate::metrics::latency::QuantileWindow;
@@ -52,6 +53,7 @@ pub struct Node {
     controller: ControllerNet,
     addresses: Vec<(String, SocketAddr)>,
     admin: Option<AdminListener>,
+    _history: Option<HistoryThread>,
 }
 
 /// The controller listeners. They have their own connection limit and thread, so client load on this node
@@ -72,6 +74,7 @@ pub(crate) struct NodeStatus {
     pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) log_loading: LoadProgress,
     pub(crate) audit: Arc<AuditLog>,
+    pub(crate) history: Arc<ottla_console::History>,
     /// The node's start time, in milliseconds since the Unix epoch.
     started: i64,
 }
@@ -93,6 +96,10 @@ impl ottla_console::Host for NodeStatus {
     fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
         admin::socket_owner::is_own_user(peer, port)
     }
+
+    fn history(&self) -> Option<&ottla_console::History> {
+        Some(&self.history)
+    }
 }
 
 impl NodeStatus {
@@ -112,6 +119,7 @@ impl NodeStatus {
             quantile_window: Mutex::default(),
             is_ready: Arc::clone(is_ready),
             log_loading: LoadProgress::default(),
+            history: Arc::default(),
             started: broker.env().now().wall.0,
         })
     }
@@ -273,7 +281,8 @@ impl Node {
         served.extend(controllers.map(serve_controllers).transpose()?.unwrap_or_default());
         status.listeners.lock().append(&mut served);
         runtime.spawn(watch_keys(keys, Arc::downgrade(&broker)));
-        Ok(Self { broker, env, net, controller, addresses, admin })
+        let _history = history::start(&status)?;
+        Ok(Self { broker, env, net, controller, addresses, admin, _history })
     }
 
     /// The name and bound address of each Kafka listener.

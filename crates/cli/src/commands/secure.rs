@@ -46,7 +46,8 @@ fn print_client_settings(dir: &Path) -> Outcome {
          Java          the properties in {java}\n  \
          librdkafka    kcat -F {librdkafka} -L\n  \
          Python        confluent_kafka.Producer(json.load(open(\"{}\")))\n                \
-         kafka.KafkaProducer(**json.load(open(\"{}\")))\n",
+         kafka.KafkaProducer(**json.load(open(\"{}\")))\n  \
+         console       user {USER}; the password is sasl.password in {librdkafka}\n",
         dir.display(),
         at("confluent-kafka.json"),
         at("kafka-python.json")

@@ -123,10 +123,6 @@ impl Cluster {
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Outcome<BTreeMap<TopicPartition, Outcome<i64>>> {
         let mut results = BTreeMap::new();
-        let mut record = |partition: TopicPartition, code, low_watermark| {
-            let result = check(&partition, code, None).map(|()| low_watermark);
-            results.insert(partition, result);
-        };
         let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
         for (partition, offset) in offsets {
             match self.leaders(std::slice::from_ref(partition)).await {
@@ -135,29 +131,42 @@ impl Cluster {
                 }),
                 // Report an unknown partition at once; Kafka's client would retry for a minute.
                 Err(Failure::NotFound(_)) => {
-                    record(partition.clone(), ErrorCode::UnknownTopicOrPartition.code(), 0);
+                    let unknown = check(partition, ErrorCode::UnknownTopicOrPartition.code(), None);
+                    results.insert(partition.clone(), unknown.map(|()| 0));
                 }
                 Err(failure) => return Err(failure),
             }
         }
         for (leader, offsets) in by_leader {
-            let partition = |partition_index, offset| DeleteRecordsPartition {
-                partition_index,
-                offset,
-                ..Default::default()
-            };
-            let topic =
-                |name, partitions| DeleteRecordsTopic { name, partitions, ..Default::default() };
-            let request = DeleteRecordsRequest {
-                topics: topic_entries(offsets, partition, topic),
-                timeout_ms: self.timeout_ms(),
-                ..Default::default()
-            };
-            for topic in self.call_broker(leader, &request, i16::MAX).await?.topics {
-                for part in &topic.partitions {
-                    let partition = TopicPartition::new(&*topic.name, part.partition_index);
-                    record(partition, part.error_code, part.low_watermark);
-                }
+            results.extend(self.delete_records_at(leader, offsets).await?);
+        }
+        Ok(results)
+    }
+
+    /// Like [`Self::delete_records`], for partitions whose leader is known. It does not wait for other leaders.
+    pub async fn delete_records_at(
+        &mut self,
+        leader: i32,
+        offsets: Vec<(&TopicPartition, i64)>,
+    ) -> Outcome<BTreeMap<TopicPartition, Outcome<i64>>> {
+        let partition = |partition_index, offset| DeleteRecordsPartition {
+            partition_index,
+            offset,
+            ..Default::default()
+        };
+        let topic =
+            |name, partitions| DeleteRecordsTopic { name, partitions, ..Default::default() };
+        let request = DeleteRecordsRequest {
+            topics: topic_entries(offsets, partition, topic),
+            timeout_ms: self.timeout_ms(),
+            ..Default::default()
+        };
+        let mut results = BTreeMap::new();
+        for topic in self.call_broker(leader, &request, i16::MAX).await?.topics {
+            for part in &topic.partitions {
+                let partition = TopicPartition::new(&*topic.name, part.partition_index);
+                let result = check(&partition, part.error_code, None).map(|()| part.low_watermark);
+                results.insert(partition, result);
             }
         }
         Ok(results)

@@ -8,10 +8,33 @@ use ottla_protocol::messages::describe_user_scram_credentials_request::UserName;
 use ottla_protocol::messages::{
     AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
 };
+use ottla_security::Secret;
 use ottla_security::sasl::{Hash, Mechanism};
 
 use crate::Cluster;
 use crate::failure::{Outcome, check};
+
+/// The minimum and default iteration count of a SCRAM credential, as in Kafka.
+pub const ITERATIONS: i32 = 4096;
+
+/// Derives a SCRAM credential from a password and a random salt.
+pub fn upsertion(
+    user: &str,
+    hash: Hash,
+    password: &Secret,
+    salt: &[u8],
+    iterations: i32,
+) -> ScramCredentialUpsertion {
+    let salted = hash.salted_password(password.reveal(), salt, iterations.unsigned_abs());
+    ScramCredentialUpsertion {
+        name: user.into(),
+        mechanism: hash.code(),
+        iterations,
+        salt: salt.to_vec().into(),
+        salted_password: salted.into(),
+        ..Default::default()
+    }
+}
 
 /// The public part of a SCRAM credential.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

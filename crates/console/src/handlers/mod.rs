@@ -1,6 +1,7 @@
 //! The API's router and handlers, and the helpers that the handlers share.
 
 mod access;
+mod admin;
 mod clients;
 mod group;
 mod groups;
@@ -198,7 +199,12 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
     if path == ["session"] {
         return session::handle(console, request).await;
     }
-    let caller = console.authenticator.authenticate(request.peer, &request.head)?;
+    let caller = console.authenticator.authenticate(request.peer, &request.head);
+    let caller = caller.inspect_err(|error| {
+        if matches!(method, "POST" | "DELETE") {
+            audit::rejected_change(&console.cluster.broker, request.peer, &request.head, error);
+        }
+    })?;
     let ctx = Context { console, caller: &caller, request };
     let response = match (method, &path[..]) {
         ("GET", ["overview"]) => overview::get(ctx).await.map(respond),
@@ -212,7 +218,7 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
         ("GET", ["nodes"]) => nodes::list(ctx).await.map(respond),
         ("GET", ["clients"]) => clients::list(ctx).await.map(respond),
         ("GET", ["access"]) => access::get(ctx).await.map(respond),
-        _ => Err(ApiError::not_found(&format!("{method} /api/v1/{}", path.join("/")))),
+        _ => admin::route(ctx, method, &path).await,
     };
     response.map_err(|error| caller.explain(error))
 }

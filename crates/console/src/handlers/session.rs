@@ -19,27 +19,23 @@ struct LogIn {
 
 pub(super) async fn handle(console: &Console, request: &Request) -> Handled<Response> {
     let (broker, authenticator) = (&console.cluster.broker, &console.authenticator);
-    // `GET` and `POST` need no session, but must pass the Host and origin checks.
+    // No method needs a session, but each must pass the Host and origin checks.
     let caller = match authenticator.authenticate(request.peer, &request.head) {
-        Err(error) if error.status != StatusCode::UNAUTHORIZED => Err(error),
-        caller => Ok(caller.ok()),
+        Err(error) if error.status != StatusCode::UNAUTHORIZED => return Err(error),
+        caller => caller.ok(),
     };
     let set_cookie = |cookie| Ok(Response { body: "{}".to_owned(), cookie: Some(cookie) });
     match request.head.method.as_str() {
-        "GET" => {
-            let caller = caller?;
-            Ok(respond(Session {
-                node: caller.as_ref().map(|_| broker.node_id().0),
-                cluster: caller.as_ref().map(|_| broker.cluster_id().to_owned()),
-                user: caller.as_ref().map(|caller| caller.identity.principal.to_string()),
-                may_view: caller.is_some(),
-                may_change: caller.is_some_and(|caller| caller.is_logged_in),
-                has_users: authenticator.has_users(),
-                login_hint: authenticator.login_hint(),
-            }))
-        }
+        "GET" => Ok(respond(Session {
+            node: caller.as_ref().map(|_| broker.node_id().0),
+            cluster: caller.as_ref().map(|_| broker.cluster_id().to_owned()),
+            user: caller.as_ref().map(|caller| caller.identity.principal.to_string()),
+            may_view: caller.is_some(),
+            may_change: caller.is_some_and(|caller| caller.is_logged_in),
+            has_users: authenticator.has_users(),
+            login_hint: authenticator.login_hint(),
+        })),
         "POST" => {
-            caller?;
             let LogIn { user, password, token } = request.json()?;
             let address = request.peer.ip().to_canonical();
             let cookie = match token.is_empty() {

@@ -9,6 +9,9 @@ export class ApiError extends Error {
   }
 }
 
+/** The message to show for a caught error. @param {unknown} error */
+export const errorMessage = (error) => (error instanceof ApiError ? error.message : `Internal error in the console: ${error}`);
+
 /**
  * @param {string} method
  * @param {string} path
@@ -42,8 +45,8 @@ export function get(path, query = {}) {
 /** Sends a POST request. @param {string} path @param {any} body */
 export const post = (path, body) => send("POST", path, body);
 
-/** Sends a DELETE request. @param {string} path */
-export const remove = (path) => send("DELETE", path);
+/** Sends a DELETE request. @param {string} path @param {any} [body] */
+export const remove = (path, body) => send("DELETE", path, body);
 
 /** Encodes a name as a path segment. @param {string} name */
 export const part = (name) => encodeURIComponent(name);

@@ -22,7 +22,22 @@ export function plain(text) {
  * @returns {any}
  */
 export function h(name, attributes, ...children) {
-  const element = document.createElement(name);
+  return build(document.createElement(name), attributes, children);
+}
+
+/**
+ * Like `h`, for an SVG element.
+ * @param {string} name
+ * @param {Record<string, any> | null} [attributes]
+ * @param {...Child} children
+ * @returns {any}
+ */
+export function svg(name, attributes, ...children) {
+  return build(document.createElementNS("http://www.w3.org/2000/svg", name), attributes, children);
+}
+
+/** @param {Element} element @param {Record<string, any> | null | undefined} attributes @param {Child[]} children */
+function build(element, attributes, children) {
   for (const [key, value] of Object.entries(attributes ?? {})) {
     if (typeof value === "function") element.addEventListener(key, value);
     else if (value === true) element.setAttribute(key, "");

@@ -1,6 +1,7 @@
 // The views of consumer groups and of one group, with the causes of its lag.
 
-import { get, part, post } from "./api.js";
+import { get, part, post, remove } from "./api.js";
+import { openForm } from "./dialog.js";
 import { fill, h } from "./dom.js";
 import { count, figures, link, listing, notice, sign, span, table } from "./show.js";
 
@@ -56,6 +57,17 @@ function reset(group, mayChange) {
   return [h("button", { click: () => { dialog.showModal(); void ask(false); } }, "Reset offsets…"), dialog];
 }
 
+/** @param {string} id */
+const deleteGroup = (id) => openForm({
+  title: `Delete group ${id}`,
+  content: h("p", null, "This permanently deletes the group and its offsets. It must have no members. "
+    + "Consumers that join later start as their offset reset policy says."),
+  action: "Delete group",
+  isDestructive: true,
+  send: () => remove(`groups/${part(id)}`, { confirm: id }),
+  next: () => "groups",
+});
+
 /** @type {import("./main.js").View} */
 export async function oneGroup(place, session, id) {
   const [top, rest] = [h("div"), h("div")];
@@ -83,6 +95,7 @@ export async function oneGroup(place, session, id) {
     return data;
   };
   const data = await refresh();
-  place.append(top, h("div", { class: "bar" }, data.may_reset && reset(id, session.may_change)), rest);
+  place.append(top, h("div", { class: "bar" }, data.may_reset && reset(id, session.may_change),
+    h("button", { class: "danger last", click: () => deleteGroup(id) }, "Delete…")), rest);
   return async () => void (await refresh());
 }

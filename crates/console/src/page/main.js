@@ -1,11 +1,14 @@
 // The page's entry point: routes the URL to a view, and refreshes the view while the tab is visible.
 
-import { get, part, post, ApiError, remove } from "./api.js";
+import { access } from "./access.js";
+import { ApiError, errorMessage, get, part, post, remove } from "./api.js";
+import { brokerConfig, topicConfig } from "./config.js";
 import { fill, h } from "./dom.js";
 import { groups, oneGroup } from "./groups.js";
 import { messages } from "./messages.js";
-import { access, clients, nodes } from "./nodes.js";
+import { clients, nodes } from "./nodes.js";
 import { overview } from "./overview.js";
+import { quorum, reassignments } from "./quorum.js";
 import { notice } from "./show.js";
 import { oneTopic, topics } from "./topics.js";
 
@@ -15,6 +18,9 @@ const REFRESH_MS = 4000;
 /** The views in the navigation bar. Their positions are their keyboard shortcuts. */
 const VIEWS = [["", "Overview"], ["topics", "Topics"], ["groups", "Consumer groups"], ["nodes", "Nodes"],
   ["clients", "Clients"], ["access", "Access control"]];
+
+/** The views under "Nodes". */
+const TABS = [["nodes", "Nodes"], ["quorum", "Quorum"], ["reassignments", "Reassignments"], ["config", "Configuration"]];
 
 const main = /** @type {HTMLElement} */ (document.querySelector("main"));
 const nav = document.querySelector("nav");
@@ -28,11 +34,22 @@ const who = document.querySelector(".who");
 /** @param {string[]} path @returns {[View, string[]]} */
 function find([first, name, more]) {
   if (first === "topics" && name && more === "messages") return [messages, [name]];
+  if (first === "topics" && name && more === "config") return [topicConfig, [name]];
+  if (first === "config") return [brokerConfig, [name || "default"]];
   if (first === "topics" && name) return [oneTopic, [name]];
   if (first === "groups" && name) return [oneGroup, [name]];
   /** @type {Record<string, View>} */
-  const views = { topics, groups, nodes, clients, access };
-  return [views[first] ?? overview, []];
+  const views = { topics, groups, nodes, clients, access, quorum, reassignments };
+  return [Object.hasOwn(views, first) ? views[first] : overview, []];
+}
+
+/** Decodes a segment of the URL, unless its encoding is invalid. @param {string} segment */
+function decode(segment) {
+  try {
+    return decodeURIComponent(segment);
+  } catch {
+    return segment;
+  }
 }
 
 let turn = 0;
@@ -42,9 +59,10 @@ let refresh;
 async function draw() {
   const mine = ++turn;
   refresh = undefined;
-  const path = location.hash.replace(/^#\/?/, "").split("?")[0].split("/").map(decodeURIComponent);
+  const path = location.hash.replace(/^#\/?/, "").split("?")[0].split("/").map(decode);
+  const hasTabs = TABS.some(([view]) => view === path[0]);
   fill(nav, VIEWS.map(([view, name], index) => h("a", {
-    href: `#/${view}`, "aria-current": view === path[0] && "page", title: `Shortcut: ${index + 1}`,
+    href: `#/${view}`, "aria-current": view === (hasTabs ? "nodes" : path[0]) && "page", title: `Shortcut: ${index + 1}`,
   }, name)));
   const place = h("div");
   try {
@@ -57,11 +75,27 @@ async function draw() {
   } catch (error) {
     fill(place, notice(errorMessage(error), true));
   }
-  if (mine === turn) fill(main, place);
+  const tabs = hasTabs && h("nav", { class: "tabs", "aria-label": "Cluster views" },
+    TABS.map(([view, name]) => h("a", { href: `#/${view}`, "aria-current": view === path[0] && "page" }, name)));
+  if (mine === turn) fill(main, tabs, place);
 }
 
-/** @param {unknown} error */
-const errorMessage = (error) => (error instanceof ApiError ? error.message : `Internal error in the console: ${error}`);
+/** Refreshes the view. If that replaces the focused button or link, focuses its replacement. */
+async function update() {
+  const focused = document.activeElement;
+  const label = (/** @type {Element} */ element) => element.getAttribute("aria-label") ?? element.textContent;
+  const footer = document.querySelector("footer");
+  try {
+    await refresh?.();
+    fill(footer);
+  } catch (error) {
+    const hasSessionEnded = error instanceof ApiError && error.status === 401;
+    return hasSessionEnded ? draw() : fill(footer, errorMessage(error));
+  }
+  if (!focused || focused.isConnected || document.activeElement !== document.body) return;
+  const replacement = [...main.querySelectorAll(focused.tagName)].find((element) => label(element) === label(focused));
+  if (replacement instanceof HTMLElement) replacement.focus({ preventScroll: true });
+}
 
 async function logOut() {
   await remove("session");
@@ -87,7 +121,10 @@ function logIn(session) {
       h("label", null, "Password",
         h("input", { name: "password", type: "password", autocomplete: "current-password", required: true })),
       h("button", { class: "main" }, "Log in"))
-    : notice(`To log in, ${session.advice}.`), status);
+    : notice(`To log in, ${session.advice}.`), status,
+  session.has_users && h("p", { class: "soft" }, "Use the SASL username and password of a Kafka client. After ",
+    h("code", null, "ottla start --secure DIR"), ", the user is ", h("code", null, "admin"), " and the password is ",
+    h("code", null, "sasl.password"), " in ", h("code", null, "DIR/librdkafka.conf"), "."));
 }
 
 /** Logs in with the token of the node's link. It is in the fragment, which reaches no server's access log. */
@@ -99,6 +136,7 @@ async function useToken() {
 }
 
 addEventListener("hashchange", async () => {
+  document.querySelector("body > dialog")?.remove();
   await draw();
   main.focus({ preventScroll: true });
   scrollTo(0, 0);
@@ -107,6 +145,7 @@ addEventListener("hashchange", async () => {
 addEventListener("keydown", (event) => {
   const target = /** @type {HTMLElement} */ (event.target);
   if (event.ctrlKey || event.metaKey || event.altKey || /^(INPUT|TEXTAREA|SELECT)$/.test(target.tagName)) return;
+  if (document.querySelector("dialog[open]")) return;
   const view = VIEWS[Number(event.key) - 1];
   if (view) location.hash = `#/${part(view[0])}`;
   const search = /** @type {HTMLElement | null} */ (main.querySelector("input[type=search]"));
@@ -116,14 +155,16 @@ addEventListener("keydown", (event) => {
   }
 });
 
-setInterval(() => {
-  // A refresh would discard the user's text selection.
-  if (document.visibilityState === "visible" && getSelection()?.isCollapsed !== false) {
-    refresh?.().catch((error) => {
-      const hasSessionEnded = error instanceof ApiError && error.status === 401;
-      return hasSessionEnded ? draw() : fill(document.querySelector("footer"), errorMessage(error));
-    });
-  }
+addEventListener("clusterchange", update);
+
+let isUpdating = false;
+setInterval(async () => {
+  // A refresh would discard the user's text selection, or the button that gets the focus when a form closes.
+  const isInUse = getSelection()?.isCollapsed === false || document.querySelector("body > dialog");
+  if (isUpdating || isInUse || document.visibilityState !== "visible") return;
+  isUpdating = true;
+  await update();
+  isUpdating = false;
 }, REFRESH_MS);
 
 await useToken();

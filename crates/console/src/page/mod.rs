@@ -5,9 +5,15 @@ use axum::http::header;
 use axum::routing::get;
 
 /// The path, content type and content of each file.
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
     ("/console/style.css", "text/css; charset=utf-8", include_str!("style.css")),
+    ("/console/admin.css", "text/css; charset=utf-8", include_str!("admin.css")),
+    ("/console/access.js", "text/javascript; charset=utf-8", include_str!("access.js")),
+    ("/console/charts.js", "text/javascript; charset=utf-8", include_str!("charts.js")),
+    ("/console/config.js", "text/javascript; charset=utf-8", include_str!("config.js")),
+    ("/console/dialog.js", "text/javascript; charset=utf-8", include_str!("dialog.js")),
+    ("/console/quorum.js", "text/javascript; charset=utf-8", include_str!("quorum.js")),
     ("/console/main.js", "text/javascript; charset=utf-8", include_str!("main.js")),
     ("/console/dom.js", "text/javascript; charset=utf-8", include_str!("dom.js")),
     ("/console/api.js", "text/javascript; charset=utf-8", include_str!("api.js")),
@@ -25,7 +31,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 
 pub(crate) fn routes() -> Router {
     let mut router = Router::new();
-    for (path, kind, text) in FILES {
+    for (path, kind, text) in FILES.iter().copied() {
         let headers = [
             (header::CONTENT_TYPE, kind),
             (header::CONTENT_SECURITY_POLICY, POLICY),

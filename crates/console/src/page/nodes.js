@@ -1,4 +1,4 @@
-// The views of nodes and their disks, client connections, and access control.
+// The views of nodes and their disks, and of client connections.
 
 import { get } from "./api.js";
 import { fill, h } from "./dom.js";
@@ -54,16 +54,19 @@ export async function nodes(place) {
 
 /** @type {import("./main.js").View} */
 export async function clients(place) {
+  const peers = h("input", { type: "checkbox", name: "peers" });
   place.append(h("h1", null, "Clients"));
   const refresh = listing(place, {
-    load: (query) => get("clients", query),
+    load: (query) => get("clients", { ...query, peers: String(peers.checked) }),
+    more: h("label", { class: "check" }, peers, "Show replica fetchers and other connections between nodes"),
     search: "Search by client ID, user, address or library",
     sorted: "traffic",
     empty: "No clients are connected.",
     above: (page) => page.silent.length > 0
       && notice(`No client data from node ${page.silent.join(", ")}: it is down or does not run Ottla.`),
     columns: [
-      { name: "Client ID", sort: "client_id", show: (row) => [row.client_id || "–", h("div", { class: "soft" }, row.software)] },
+      { name: "Client ID", sort: "client_id", show: (row) => [row.client_id || "–",
+        h("div", { class: "soft" }, row.peer == null ? row.software : `node ${row.peer} of this cluster`)] },
       { name: "Address", show: (row) => [row.address, h("div", { class: "soft" }, `node ${row.node}, ${row.listener}`)] },
       { name: "User", wide: true, show: (row) => row.user.replace(/^User:/, "") },
       { name: "Sent / received", sort: "traffic", number: true, show: (row) => [bytes(row.received), h("div", null, bytes(row.sent))] },
@@ -76,21 +79,4 @@ export async function clients(place) {
   });
   await refresh();
   return refresh;
-}
-
-/** @type {import("./main.js").View} */
-export async function access(place) {
-  const data = await get("access");
-  fill(place, h("h1", null, "Access control"), h("h2", null, "SCRAM users"), table([
-    { name: "User", show: (row) => row.name },
-    { name: "SASL mechanisms", show: (row) => row.mechanisms.join(", ") },
-  ], data.users, { empty: "No SCRAM users. Create one with “ottla user add NAME”." }),
-  h("h2", null, "ACLs"), data.has_rules
-    ? table([{ name: "ACL", show: (row) => h("code", null, row) }], data.rules,
-      { empty: "No ACLs: only super users have access. Create one with “ottla acl add”." })
-    : notice("Authorization is disabled: all operations are allowed."),
-  h("h2", null, "Quotas"), table([
-    { name: "Entity", show: (row) => row.of.map((/** @type {any} */ one) => `${one.kind} ${one.name ?? "(default)"}`).join(", ") },
-    { name: "Quota", show: (row) => row.values.map((/** @type {any} */ one) => h("div", null, `${one.key} = ${count(one.value)}`)) },
-  ], data.quotas, { empty: "No quotas. Set one with “ottla quota set”." }));
 }

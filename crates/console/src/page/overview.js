@@ -1,6 +1,7 @@
 // The overview: cluster health, traffic and consumer lag.
 
 import { get, part } from "./api.js";
+import { charts } from "./charts.js";
 import { fill, h } from "./dom.js";
 import { nodeColumns } from "./nodes.js";
 import { ago, bytes, count, figures, link, rate, sign, table } from "./show.js";
@@ -25,6 +26,7 @@ const share = (data, most) => {
 
 /** @type {import("./main.js").View} */
 export async function overview(place) {
+  const lastHour = charts();
   const refresh = async () => {
     const data = await get("overview");
     const { traffic, busiest, behind } = data;
@@ -35,6 +37,7 @@ export async function overview(place) {
       figures([["Brokers", count(data.brokers)], ["Topics", count(data.topics)], ["Partitions", count(data.partitions)],
         ["Consumer groups", count(data.groups)], ["Records in", rate(traffic.records_in)],
         ["Bytes in", rate(traffic.bytes_in, bytes)], ["Bytes out", rate(traffic.bytes_out, bytes)]]),
+      data.may_see_nodes && lastHour(),
       h("div", { class: "columns" },
         h("section", null, h("h2", null, "Busiest topics"), table([
           { name: "Topic", show: (row) => [link(`topics/${part(row.name)}`, row.name), share(row, most)] },

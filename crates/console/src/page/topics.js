@@ -1,6 +1,8 @@
 // The views of the topic list and of one topic.
 
-import { get, part, post } from "./api.js";
+import { ApiError, get, part, post, remove } from "./api.js";
+import { readable } from "./config.js";
+import { field, numberOf, openForm, textOf } from "./dialog.js";
 import { fill, h } from "./dom.js";
 import { bytes, count, figures, link, listing, notice, rate, sign, span, table } from "./show.js";
 
@@ -21,6 +23,58 @@ const retention = (row) => {
   return [span(row.retention_ms), size].filter(Boolean).join(", ");
 };
 
+/** Parses one `name=value` per line. @param {string} text */
+const parseSettings = (text) => Object.fromEntries(text.split("\n").filter((line) => line.trim()).map((line) => {
+  const at = line.indexOf("=");
+  if (at < 1) throw new ApiError(0, `Expected name=value, but found “${line}”.`);
+  return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+}));
+
+const createTopic = () => openForm({
+  title: "Create a topic",
+  content: [field("Name", { name: "name", required: true, maxlength: 249 }, "ASCII letters, digits, “.”, “_” and “-”."),
+    h("div", { class: "pair" },
+      field("Partitions", { name: "partitions", type: "number", min: 1, max: 2 ** 31 - 1, placeholder: "broker default" }),
+      field("Replication factor", { name: "replication_factor", type: "number", min: 1, max: 2 ** 15 - 1, placeholder: "broker default" })),
+    h("label", null, "Configuration (one name=value per line)",
+      h("textarea", { name: "configs", spellcheck: "false", placeholder: "cleanup.policy=compact" }))],
+  action: "Create topic",
+  send: (form) => post("topics", { name: textOf(form, "name"), partitions: numberOf(form, "partitions"),
+    replication_factor: numberOf(form, "replication_factor"), configs: parseSettings(textOf(form, "configs")) }),
+  next: (form) => `topics/${part(textOf(form, "name"))}`,
+});
+
+/** @param {any} topic */
+const addPartitions = ({ name, partitions }) => openForm({
+  title: `Add partitions to ${name}`,
+  content: [field("New partition count", { name: "count", type: "number", required: true, min: partitions + 1, max: 2 ** 31 - 1,
+    value: partitions + 1 }, `The current count is ${count(partitions)}.`),
+  notice("Partitions cannot be removed. Keys will map to other partitions, so new records lose their order relative to existing ones.")],
+  action: "Add partitions",
+  send: (form) => post(`topics/${part(name)}/partitions`, { count: numberOf(form, "count") }),
+});
+
+/** @param {any} topic */
+const purgeTopic = ({ name }) => openForm({
+  title: `Purge topic ${name}`,
+  content: h("p", null, "This permanently deletes all records. The topic and its configuration remain, and offsets continue from their current values."),
+  action: "Purge topic",
+  isDestructive: true,
+  typeToConfirm: name,
+  send: (form) => post(`topics/${part(name)}/purge`, { confirm: textOf(form, "confirm") }),
+});
+
+/** @param {any} topic */
+const deleteTopic = ({ name }) => openForm({
+  title: `Delete topic ${name}`,
+  content: h("p", null, "This permanently deletes the topic, its records and configuration, and the offsets that groups committed for it."),
+  action: "Delete topic",
+  isDestructive: true,
+  typeToConfirm: name,
+  send: (form) => remove(`topics/${part(name)}`, { confirm: textOf(form, "confirm") }),
+  next: () => "topics",
+});
+
 /** @type {import("./main.js").View} */
 export async function topics(place) {
   const internal = h("input", { type: "checkbox", name: "internal" });
@@ -29,8 +83,9 @@ export async function topics(place) {
     load: (query) => get("topics", query),
     search: "Search",
     sorted: "name",
-    empty: "No topics. Create one with “ottla topic create NAME”.",
-    more: h("label", { class: "check" }, internal, "Show internal topics"),
+    empty: "No topics.",
+    more: [h("label", { class: "check" }, internal, "Show internal topics"),
+      h("button", { type: "button", class: "last", click: createTopic }, "Create a topic…")],
     extra: () => ({ internal: internal.checked }),
     columns: [
       { name: "Topic", sort: "name", show: (row) => link(`topics/${part(row.name)}`, row.name) },
@@ -52,14 +107,10 @@ export async function topics(place) {
 /** @param {any[]} settings */
 function settingsOf(settings) {
   if (!settings) return null;
-  const own = settings.filter((setting) => setting.source === "topic").length;
-  return [h("h2", null, "Configuration ", h("small", null, own === 0 ? "no overrides" : `${own} overridden`)),
-    h("details", null, h("summary", null, `${settings.length} settings`), table([
-      { name: "Setting", show: (row) => h("code", null, row.name) },
-      { name: "Value", show: (row) => h("code", null, row.value ?? "") },
-      { name: "Source", show: (row) => row.source },
-      { name: "Description", wide: true, show: (row) => h("span", { class: "soft" }, row.meaning) },
-    ], [...settings].sort((a, b) => Number(b.source === "topic") - Number(a.source === "topic"))))];
+  return [h("h2", null, "Configuration overrides"), table([
+    { name: "Setting", show: (row) => h("code", null, row.name) },
+    { name: "Value", show: readable },
+  ], settings.filter((setting) => setting.source === "topic"), { empty: "The topic uses the brokers’ defaults." })];
 }
 
 /** @param {string} topic */
@@ -96,11 +147,14 @@ export async function oneTopic(place, session, name) {
     const data = await get(`topics/${part(name)}`);
     const { topic, partitions, readers } = data;
     fill(top, h("h1", null, name), h("div", { class: "bar" },
-      data.may_read && h("a", { class: "button", href: `#/topics/${part(name)}/messages` }, "Messages")),
+      data.may_read && h("a", { class: "button", href: `#/topics/${part(name)}/messages` }, "Messages"),
+      h("a", { class: "button", href: `#/topics/${part(name)}/config` }, "Configuration"),
+      !topic.internal && [h("button", { class: "last", click: () => addPartitions(topic) }, "Add partitions…"),
+        h("button", { class: "danger", click: () => purgeTopic(topic) }, "Purge…"),
+        h("button", { class: "danger", click: () => deleteTopic(topic) }, "Delete…")]),
     figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
       ["Status", health(topic)], ["Size", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
-    const isOpen = rest.querySelector("details")?.open;
     fill(rest, h("h2", null, "Consumer groups"), table([
       { name: "Group", show: (row) => link(`groups/${part(row.id)}`, row.id) },
       { name: "State", show: (row) => row.state },
@@ -120,8 +174,6 @@ export async function oneTopic(place, session, name) {
     partitions.total > partitions.rows.length
       && h("p", { class: "soft" }, `Showing the first ${partitions.rows.length} of ${count(partitions.total)} partitions.`),
     settingsOf(data.settings));
-    const details = rest.querySelector("details");
-    if (details && isOpen) details.open = true;
     return data;
   };
   const data = await refresh();

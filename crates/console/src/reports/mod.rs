@@ -33,6 +33,11 @@ pub trait Host: Send + Sync + 'static {
     fn is_own_user(&self, _peer: SocketAddr, _port: u16) -> bool {
         false
     }
+
+    /// The node's samples of the last hour, if it records them.
+    fn history(&self) -> Option<&crate::History> {
+        None
+    }
 }
 
 /// A request for one of a node's reports. The variant names are part of the wire format.
@@ -48,6 +53,8 @@ pub(crate) enum Query {
     Commits(String),
     /// The node's open connections.
     Clients,
+    /// The node's samples of the last hour.
+    History,
     /// The offsets of partitions that the node leads.
     Positions(Vec<positions::PartitionOffset>),
 }
@@ -61,6 +68,9 @@ pub fn handle_query(broker: &Broker, host: &dyn Host, query: &[u8]) -> Option<By
         Query::Groups => serde_json::to_vec(&groups::collect(broker)),
         Query::Commits(group) => serde_json::to_vec(&groups::commits(broker, &group)),
         Query::Clients => serde_json::to_vec(&clients::collect(broker)),
+        Query::History => {
+            serde_json::to_vec(&host.history().map(|ring| ring.report(broker.env().now().wall.0)))
+        }
         Query::Positions(targets) => serde_json::to_vec(&positions::collect(broker, &targets)),
     };
     report.ok().map(Bytes::from)

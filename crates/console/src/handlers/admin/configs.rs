@@ -1,0 +1,279 @@
+//! `GET` and `POST` of `topics/{topic}/config` and `brokers/{id}/config`: dynamic configuration.
+
+use std::collections::BTreeMap;
+
+use ottla_client::admin::configs::{AlterConfigOp, ConfigEntry, ConfigResource, ConfigType};
+use ottla_config::{KeyDef, Kind, Support, Type, UpdateMode};
+use ottla_metadata::Image;
+use ottla_protocol::ids::BrokerId;
+use ottla_security::{Operation, Resource};
+use serde::Deserialize;
+
+use super::{Context, Handled, check_length, check_required, rejection, topics};
+use crate::admin_api::{Changed, Config, ConfigSetting};
+use crate::audit::Change;
+use crate::error::ApiError;
+use crate::transport;
+
+/// The maximum number of settings in one change.
+const SETTINGS_MAX: usize = 200;
+
+/// What a configuration belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope<'a> {
+    Topic(&'a str),
+    Broker(i32),
+    /// The default of all brokers.
+    Cluster,
+}
+
+/// The body of a change, which is applied atomically.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Alteration {
+    set: BTreeMap<String, String>,
+    /// The overrides to remove.
+    reset: Vec<String>,
+}
+
+impl<'a> Scope<'a> {
+    /// Parses the first two segments of the path.
+    pub(super) fn parse(kind: &str, name: &'a str) -> Handled<Self> {
+        match (kind, name, name.parse()) {
+            ("topics", ..) => Ok(Self::Topic(name)),
+            (_, "default", _) => Ok(Self::Cluster),
+            (_, _, Ok(id @ 0..)) => Ok(Self::Broker(id)),
+            _ => Err(ApiError::bad_request(format!(
+                "invalid broker {name:?}: expected a broker id or \"default\""
+            ))),
+        }
+    }
+
+    fn resource(self) -> ConfigResource {
+        match self {
+            Self::Topic(name) => ConfigResource::topic(name),
+            Self::Broker(id) => ConfigResource::broker(id),
+            Self::Cluster => ConfigResource { kind: ConfigType::Broker, name: String::new() },
+        }
+    }
+
+    fn acl_resource(self) -> Resource<'a> {
+        match self {
+            Self::Topic(name) => Resource::Topic(name),
+            Self::Broker(_) | Self::Cluster => Resource::Cluster,
+        }
+    }
+
+    fn kind(self) -> Kind {
+        if matches!(self, Self::Topic(_)) { Kind::Topic } else { Kind::Broker }
+    }
+
+    /// The `source` of the settings that are set in this scope.
+    fn source(self) -> &'static str {
+        match self {
+            Self::Topic(_) => "topic",
+            Self::Broker(_) => "broker",
+            Self::Cluster => "cluster",
+        }
+    }
+
+    /// The settings that are set in this scope, including secrets.
+    fn overrides(self, image: &Image) -> Option<&BTreeMap<String, String>> {
+        let ConfigResource { kind, name } = self.resource();
+        image.config(&ottla_metadata::ConfigResource::new(kind as i8, &name))
+    }
+}
+
+pub(super) async fn get(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Config> {
+    ctx.check(Operation::DescribeConfigs, scope.acl_resource())?;
+    let image = ctx.console.cluster.broker.image();
+    check_registered(&image, scope)?;
+    let brokers = image.brokers().map(|broker| broker.id.0);
+    let brokers = brokers.filter(|_| scope.kind() == Kind::Broker).collect();
+    if matches!(scope, Scope::Broker(id) if !image.is_alive(BrokerId(id))) {
+        return Ok(Config { settings: stored_settings(&image, scope), brokers, is_down: true });
+    }
+    let entries = ctx.kafka().await?.describe_config(&scope.resource(), true).await;
+    let entries = entries.map_err(rejection)?.into_iter();
+    let mut settings: Vec<_> = entries.map(|entry| described_setting(scope, entry)).collect();
+    if scope == Scope::Cluster {
+        add_unset_defaults(&mut settings);
+    }
+    Ok(Config { settings, brokers, is_down: false })
+}
+
+pub(super) async fn alter(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Changed> {
+    let (body, parsed) = ctx.body::<Alteration>();
+    let resource = scope.resource();
+    let change = Change {
+        api: "IncrementalAlterConfigs",
+        resource: (if scope.kind() == Kind::Topic { "TOPIC" } else { "BROKER" }, &resource.name),
+        verb: ("alter", "altered"),
+        object: format!("the configuration of {resource} ({})", summary(scope.kind(), &body)),
+        has_secret: body.set.keys().any(|key| !is_public(scope.kind(), key)),
+    };
+    let work = async {
+        parsed?;
+        if let Scope::Topic(name) = scope {
+            topics::check_changeable(name)?;
+        }
+        let ops = operations(&body)?;
+        let mut kafka = ctx.kafka().await?;
+        // Brokers accept no forwarded change from another console, and the broker may be down.
+        if let Scope::Broker(id) = scope
+            && id != ctx.console.cluster.broker.node_id().0
+        {
+            kafka.nodes.insert(id, transport::controller_address());
+        }
+        kafka.incremental_alter_configs(&resource, &ops).await.map_err(rejection)?;
+        ctx.await_metadata(|image| {
+            let stored = |key: &String| scope.overrides(image)?.get(key);
+            body.set.iter().all(|(key, value)| stored(key) == Some(value))
+                && body.reset.iter().all(|key| stored(key).is_none())
+        })
+        .await;
+        Ok(format!("Updated the configuration of {resource}."))
+    };
+    ctx.administer(change, (Operation::AlterConfigs, scope.acl_resource()), work).await
+}
+
+/// Whether the values of a setting can be shown and logged without a broker's verdict. A broker's text settings
+/// and unknown keys may hold secrets.
+pub(super) fn is_public(kind: Kind, key: &str) -> bool {
+    use Type::{Boolean, Double, Int, Long, Short};
+    let is_plain = |row: &KeyDef| matches!(row.ty, Boolean | Short | Int | Long | Double);
+    kind.find(key).is_some_and(|row| kind == Kind::Topic || is_plain(row))
+}
+
+/// Fails if there are too many settings, or one does not fit a Kafka request.
+pub(super) fn check_settings(settings: &BTreeMap<String, String>) -> Handled<()> {
+    check_count(settings.len())?;
+    settings.iter().try_for_each(|(key, value)| {
+        check_required("the name of a setting", key)?;
+        check_length(key, value)
+    })
+}
+
+fn check_count(count: usize) -> Handled<()> {
+    if count <= SETTINGS_MAX {
+        return Ok(());
+    }
+    let message = format!("the request has {count} settings; the limit is {SETTINGS_MAX}");
+    Err(ApiError::bad_request(message))
+}
+
+fn check_registered(image: &Image, scope: Scope<'_>) -> Handled<()> {
+    match scope {
+        Scope::Broker(id) if image.broker(BrokerId(id)).is_none() => {
+            Err(ApiError::not_found(&format!("broker {id}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn operations(body: &Alteration) -> Handled<Vec<AlterConfigOp>> {
+    if body.set.is_empty() && body.reset.is_empty() {
+        return Err(ApiError::bad_request("nothing to change: \"set\" and \"reset\" are empty"));
+    }
+    check_count(body.set.len() + body.reset.len())?;
+    check_settings(&body.set)?;
+    body.reset.iter().try_for_each(|key| check_required("the name of a setting", key))?;
+    let set = body.set.iter().map(|(key, value)| AlterConfigOp::Set(key.clone(), value.clone()));
+    Ok(set.chain(body.reset.iter().cloned().map(AlterConfigOp::Delete)).collect())
+}
+
+/// Describes a change for the audit log, without values that may be secret.
+fn summary(kind: Kind, body: &Alteration) -> String {
+    let set = body.set.iter().map(|(key, value)| {
+        format!("{key}={}", if is_public(kind, key) { value } else { "[hidden]" })
+    });
+    let reset = body.reset.iter().map(|key| format!("reset {key}"));
+    set.chain(reset).take(SETTINGS_MAX).collect::<Vec<_>>().join(", ")
+}
+
+/// A setting with what Ottla's own definition says about it, and without a value.
+fn defined_setting(kind: Kind, name: &str) -> ConfigSetting {
+    let row = kind.find(name);
+    ConfigSetting {
+        name: name.to_owned(),
+        has_no_effect: row.is_some_and(|r| matches!(r.support, Support::NotYet | Support::Unused)),
+        valid: row.map(|row| match row.ty {
+            Type::Boolean => "[true, false]".to_owned(),
+            _ => row.valid.to_string(),
+        }),
+        documentation: row.map(|row| row.doc.to_owned()),
+        ..ConfigSetting::default()
+    }
+}
+
+fn described_setting(scope: Scope<'_>, entry: ConfigEntry) -> ConfigSetting {
+    let source = match entry.source {
+        1 => "topic",
+        2 => "broker",
+        3 => "cluster",
+        4 => "file",
+        5 => "default",
+        _ => "unknown",
+    };
+    let defined = defined_setting(scope.kind(), &entry.name);
+    let is_protected = matches!(scope, Scope::Topic(name) if topics::is_protected(name));
+    ConfigSetting {
+        value: entry.value.filter(|_| !entry.sensitive),
+        source,
+        is_override: source == scope.source() && !is_protected,
+        read_only: entry.read_only || is_protected,
+        sensitive: entry.sensitive,
+        documentation: entry.documentation,
+        ..defined
+    }
+}
+
+/// The overrides of a broker that cannot describe its configuration, from the cluster metadata.
+fn stored_settings(image: &Image, scope: Scope<'_>) -> Vec<ConfigSetting> {
+    let setting = |(name, value): (&String, &String)| {
+        let is_shown = is_public(scope.kind(), name);
+        ConfigSetting {
+            value: is_shown.then(|| value.clone()),
+            source: scope.source(),
+            is_override: true,
+            sensitive: !is_shown,
+            ..defined_setting(scope.kind(), name)
+        }
+    };
+    scope.overrides(image).into_iter().flatten().map(setting).collect()
+}
+
+/// Adds the settings that can have a cluster default but have none; DescribeConfigs omits them.
+fn add_unset_defaults(settings: &mut Vec<ConfigSetting>) {
+    for row in Kind::Broker.keys().filter(|r| r.update == UpdateMode::ClusterWide && !r.internal) {
+        if settings.iter().all(|setting| setting.name != row.name) {
+            let defined = defined_setting(Kind::Broker, row.name);
+            settings.push(ConfigSetting { source: "unset", sensitive: row.sensitive(), ..defined });
+        }
+    }
+    settings.sort_by(|a, b| a.name.cmp(&b.name));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_summary_hides_every_value_that_may_be_secret() {
+        for (kind, key, want) in [
+            (Kind::Topic, "cleanup.policy", "cleanup.policy=v"),
+            (Kind::Topic, "mistyped.password", "mistyped.password=[hidden]"),
+            (Kind::Broker, "log.retention.ms", "log.retention.ms=v"),
+            (Kind::Broker, "ssl.key.password", "ssl.key.password=[hidden]"),
+            (
+                Kind::Broker,
+                "listener.name.a.ssl.keystore.key",
+                "listener.name.a.ssl.keystore.key=[hidden]",
+            ),
+            (Kind::Broker, "ottla.schema.registry.url", "ottla.schema.registry.url=[hidden]"),
+        ] {
+            let set = BTreeMap::from([(key.to_owned(), "v".to_owned())]);
+            assert_eq!(summary(kind, &Alteration { set, reset: Vec::new() }), want);
+        }
+    }
+}
