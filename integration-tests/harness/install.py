@@ -81,6 +81,7 @@ NEEDS = {
     "kerberos": ["venv", "kcat", "java", "go", "kafka", "kdc"],
     "telemetry": ["venv", "tools"],
     "console": ["venv", "tools", "browser"],
+    "console-admin": ["venv", "browser"],
     "groups": ["venv", "java", "go", "node"],
     "transactions": ["venv", "java", "go"],
     "streams": ["venv", "streams", "kafka"],

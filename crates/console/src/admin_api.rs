@@ -27,7 +27,7 @@ pub(crate) struct ConfigSetting {
     pub(crate) name: String,
     /// `None` if the setting is not set or is sensitive.
     pub(crate) value: Option<String>,
-    /// `topic`, `broker`, `cluster`, `file`, `default`, `unset` or `unknown`.
+    /// `topic`, `broker`, `cluster`, `file`, `inherited`, `default`, `unset` or `unknown`.
     pub(crate) source: &'static str,
     /// Whether the value is set on this resource, so that it can be reset.
     pub(crate) is_override: bool,

@@ -1,8 +1,12 @@
 //! The administration API on one node with ACLs: what it allows, denies, rejects and audits.
 
+use ottla_protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
+use ottla_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
+};
 use serde_json::{Value, json};
 
-use super::support::{scratch, until};
+use super::support::{call_at, scratch, until};
 use super::{AUTHORIZER, Node, SASL, status};
 
 const SECRET: &str = "correct-horse-battery";
@@ -355,4 +359,92 @@ fn a_local_reader_cannot_change_anything_and_another_origin_cannot_log_out() {
     assert_eq!(session.get("session")["may_change"], true);
     session.ok("DELETE session", &Value::Null);
     assert_eq!(session.get("session")["may_change"], false);
+}
+
+/// Joins (epoch 0) or leaves (epoch -1) a group whose id is its type. Returns the error code.
+fn heartbeat(node: &Node, kind: &str, member_epoch: i32) -> i16 {
+    let (group_id, member_id, topics) = (kind.into(), "member".into(), vec!["orders".into()]);
+    match kind {
+        "consumer" => {
+            let request = ConsumerGroupHeartbeatRequest {
+                group_id,
+                member_id,
+                member_epoch,
+                rebalance_timeout_ms: 60_000,
+                subscribed_topic_names: Some(topics),
+                topic_partitions: Some(Vec::new()),
+                ..Default::default()
+            };
+            call_at(&node.broker, 1, &request).error_code
+        }
+        "share" => {
+            let request = ShareGroupHeartbeatRequest {
+                group_id,
+                member_id,
+                member_epoch,
+                subscribed_topic_names: Some(topics),
+                ..Default::default()
+            };
+            call_at(&node.broker, 1, &request).error_code
+        }
+        _ => {
+            let subtopology = Subtopology {
+                subtopology_id: "0".into(),
+                source_topics: topics,
+                ..Default::default()
+            };
+            let topology = Topology { subtopologies: vec![subtopology], ..Default::default() };
+            let request = StreamsGroupHeartbeatRequest {
+                group_id,
+                member_id,
+                member_epoch,
+                rebalance_timeout_ms: 60_000,
+                process_id: Some("process".into()),
+                topology: (member_epoch == 0).then_some(topology),
+                active_tasks: Some(Vec::new()),
+                standby_tasks: Some(Vec::new()),
+                warmup_tasks: Some(Vec::new()),
+                ..Default::default()
+            };
+            call_at(&node.broker, 0, &request).error_code
+        }
+    }
+}
+
+#[test]
+fn a_group_of_any_type_is_deleted_once_it_is_empty() {
+    let node = secured("admin-groups", &["share.coordinator.state.topic.num.partitions=1"]);
+    let root = log_in(&node, "root");
+    for kind in ["consumer", "share", "streams"] {
+        let (request, body) = (format!("DELETE groups/{kind}"), json!({"confirm": kind}));
+        assert_eq!(heartbeat(&node, kind, 0), 0, "{kind}");
+        assert_eq!(root.get(&format!("groups/{kind}"))["kind"], kind);
+        root.fails(&request, &body, 409, "NON_EMPTY_GROUP");
+        assert_eq!(heartbeat(&node, kind, -1), 0, "{kind}");
+        root.ok(&request, &body);
+        assert_eq!(root.get(&format!("groups?search={kind}"))["total"], 0, "{kind}");
+    }
+}
+
+#[test]
+fn a_setting_names_its_source_and_a_throttle_is_not_a_secret() {
+    const THROTTLE: &str = "leader.replication.throttled.rate";
+    let node =
+        Node::start("admin-sources", &["log.retention.hours=1", "log.segment.bytes=2000000"]);
+    let session = Session { node: &node, headers: node.log_in(&node.token()) };
+    session.ok("POST brokers/1/config", &json!({"set": {THROTTLE: "5000"}}));
+    session.ok("POST brokers/default/config", &json!({"set": {"log.retention.bytes": "7"}}));
+    for (path, name, want) in [
+        ("topics/orders", "retention.ms", json!(["3600000", "inherited", false])),
+        ("topics/orders", "segment.ms", json!(["604800000", "default", false])),
+        ("topics/orders", "flush.ms", json!(["9223372036854775807", "default", false])),
+        ("topics/orders", "segment.bytes", json!(["2000000", "file", false])),
+        ("topics/orders", "retention.bytes", json!(["7", "cluster", false])),
+        ("brokers/1", THROTTLE, json!(["5000", "broker", false])),
+        ("brokers/1", "log.retention.hours", json!(["1", "file", true])),
+        ("brokers/default", "log.retention.ms", json!([null, "unset", false])),
+    ] {
+        let found = session.setting(&format!("{path}/config"), name);
+        assert_eq!(json!([found["value"], found["source"], found["read_only"]]), want, "{name}");
+    }
 }

@@ -4,12 +4,16 @@ use std::fs::File;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use ottla_protocol::messages::AlterPartitionReassignmentsRequest;
+use ottla_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use serde_json::{Value, json};
 
 use super::Node;
 use super::administration::Session;
 use super::support::trio::free_ports;
-use super::support::{run_command, scratch, until};
+use super::support::{call_at, run_command, scratch, until};
 
 /// Starts the only voter, node 1, with these roles, and the brokers 2 and 3.
 fn start(name: &str, roles: &str) -> [Node; 3] {
@@ -63,6 +67,15 @@ fn produce(broker: &Node, topic: &str, partition: &str) {
     broker.ok(&["topic", "produce", topic, "--partition", partition, &"x".repeat(1000)]);
 }
 
+/// Starts to move partition 0. Unlike the tools, the API accepts a target that is down.
+fn reassign(broker: &Node, topic: &str, target: i32) {
+    let partitions =
+        vec![ReassignablePartition { replicas: Some(vec![target]), ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: topic.into(), partitions, ..Default::default() }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    assert_eq!(call_at(&broker.broker, 0, &request).responses[0].partitions[0].error_code, 0);
+}
+
 /// Administers the cluster through each node, then kills broker 3 and does it again.
 fn administer([first, second, third]: [Node; 3]) -> [Node; 2] {
     const CONFIG: &str = "brokers/3/config";
@@ -97,11 +110,7 @@ fn administer([first, second, third]: [Node; 3]) -> [Node; 2] {
     let purged = &session.get("topics/split")["partitions"]["rows"][2];
     assert_eq!((&purged["start"], &purged["end"]), (&json!(1), &json!(1)));
 
-    let plan =
-        json!({"version": 1, "partitions": [{"topic": "moving", "partition": 0, "replicas": [3]}]});
-    std::fs::write(second.home.join("plan"), plan.to_string()).unwrap();
-    let tool = ["kafka-reassign-partitions", "--bootstrap-server", &second.broker, "--execute"];
-    second.ok(&[&tool[..], &["--reassignment-json-file", "plan"]].concat());
+    reassign(&second, "moving", 3);
     let stuck = session.get("reassignments");
     let row = &stuck["rows"][0];
     assert_eq!((&row["unreachable"], &row["copied_bytes"]), (&json!([3]), &Value::Null), "{stuck}");

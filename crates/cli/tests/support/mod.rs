@@ -168,7 +168,12 @@ pub(crate) fn fails(line: &str) -> (i32, String) {
 
 /// Asks the node without the binary.
 pub(crate) fn call<R: Request>(version: i16, request: &R) -> R::Response {
-    let mut stream = TcpStream::connect(&node().address).unwrap();
+    call_at(&node().address, version, request)
+}
+
+/// Like [`call`], for the node at `address`.
+pub(crate) fn call_at<R: Request>(address: &str, version: i16, request: &R) -> R::Response {
+    let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(&encode_request(version, 1, None, request).unwrap().bytes).unwrap();
     let mut size = [0; 4];
     stream.read_exact(&mut size).unwrap();

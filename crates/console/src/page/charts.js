@@ -10,6 +10,9 @@ const HEIGHT = 100;
 /** The shortest time between two requests for the history, in milliseconds. */
 const RELOAD_MS = 7000;
 
+/** The periods that the charts can show, in minutes. They use the shortest that holds all data. */
+const PERIODS = [10, 30, 60];
+
 /** @typedef {{title: string, series: [string, string][], format: (value: number | null) => string, base: number}} Chart */
 
 /** @type {Chart[]} */
@@ -47,6 +50,7 @@ const clock = (time) => `${new Date(time).toISOString().slice(11, 19)} UTC`;
 
 /** @param {Chart} chart @param {{points: any[], interval_ms: number}} history */
 function draw({ title, series, format, base }, { points, interval_ms: interval }) {
+  const minutes = (points.length * interval) / 60_000;
   const lines = series.map(([key]) => points.map((point) => point[key]));
   const bounds = series.map(([key]) => points.map((point) => point.at_least?.[key] ?? null));
   const peak = (/** @type {(number | null)[]} */ values) => Math.max(0, ...values.map((value) => value ?? 0));
@@ -72,7 +76,7 @@ function draw({ title, series, format, base }, { points, interval_ms: interval }
     select(Math.max(0, Math.min(points.length - 1, Math.floor((points.length * (event.clientX - box.left)) / box.width))));
   };
   const plot = svg("svg", { viewBox: `0 -2 ${points.length} ${HEIGHT + 4}`, preserveAspectRatio: "none", role: "img",
-    "aria-label": `${title} in the last hour: ${summary}`, pointermove, pointerleave: () => select(null) },
+    "aria-label": `${title} in the last ${minutes} minutes: ${summary}`, pointermove, pointerleave: () => select(null) },
   gaps.map((run) => svg("rect", { class: "gap", x: run[0], y: 0, width: run.length, height: HEIGHT })),
   svg("path", { class: "grid", d: [0, HEIGHT / 2, HEIGHT].map((y) => `M0 ${y}H${points.length}`).join("") }),
   bounds.map((values, line) => svg("path", { class: `line bound series-${line}`, d: path(values, top) })),
@@ -80,22 +84,26 @@ function draw({ title, series, format, base }, { points, interval_ms: interval }
   select(null);
   return h("figure", { class: "chart" }, h("figcaption", null, h("span", { class: "soft" }, title), legend),
     h("div", { class: "axis", "aria-hidden": "true" }, h("span", null, format(top)), time), plot,
-    h("div", { class: "axis", "aria-hidden": "true" }, h("span", null, "1 h ago"), h("span", null, "30 min"), h("span", null, "now")));
+    h("div", { class: "axis", "aria-hidden": "true" }, [`${minutes} min ago`, `${minutes / 2} min ago`, "now"].map((text) => h("span", null, text))));
 }
 
 /** Returns a function that gives the charts' element, and updates it in the background when that is due. */
 export function charts() {
   const content = h("div");
-  const section = h("section", { id: "history" }, h("h2", null, "Last hour"), content);
+  const section = h("section", { id: "history" }, h("h2", null, "History"), content);
   let due = 0;
   const load = async () => {
     due = Infinity;
     try {
       const history = await get("history");
+      const hasData = (/** @type {any} */ point) => point.bytes_in != null || point.lag != null || point.at_least;
+      const length = PERIODS.map((minutes) => (minutes * 60_000) / history.interval_ms)
+        .find((length) => !history.points.slice(0, -length).some(hasData));
+      history.points = history.points.slice(-(length ?? 0));
       const hasGaps = history.points.some((/** @type {any} */ point) => point.bytes_in == null || point.lag == null);
       const hasBounds = history.points.some((/** @type {any} */ point) => point.at_least);
       fill(content, h("div", { class: "charts" }, CHARTS.map((chart) => draw(chart, history))),
-        hasGaps && h("p", { class: "soft footnote" }, "Shaded: no complete data, because a broker was down or has restarted since.",
+        hasGaps && h("p", { class: "soft footnote" }, "Shaded: no complete data, because a broker or partition was down, or a broker started later.",
           hasBounds && " Dotted: the sum of the other brokers.",
           history.missing_nodes.length > 0 && ` No history from node ${history.missing_nodes.join(", ")}.`));
     } catch (error) {

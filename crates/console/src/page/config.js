@@ -7,7 +7,7 @@ import { bytes, count, link, notice, table } from "./show.js";
 
 /** @type {Record<string, string>} */
 const SOURCES = { topic: "topic override", broker: "broker override", cluster: "cluster default", file: "configuration file",
-  default: "built-in default", unset: "not set" };
+  inherited: "broker setting", default: "built-in default", unset: "not set" };
 
 /** The largest 64-bit and 32-bit integers, which settings use to mean no limit. */
 const [LONG_MAX, INT_MAX] = ["9223372036854775807", "2147483647"];
@@ -32,6 +32,7 @@ function meaning(name, value) {
   if (!/^\d+$/.test(value)) return null;
   const millis = { ms: 1, seconds: 1000, minutes: 60_000, hours: 3_600_000 }[name.slice(name.lastIndexOf(".") + 1)];
   if (millis) return duration(Number(value) * millis);
+  if (/\.throttled\.rate$|\.bytes\.per\.second$/.test(name)) return `${bytes(Number(value))}/s`;
   return /\.bytes(\.|$)/.test(name) && Number(value) >= 1024 ? bytes(Number(value)) : null;
 }
 
@@ -41,7 +42,8 @@ export function readable({ name, value, sensitive, source }) {
   if (value === "") return h("span", { class: "soft" }, "empty");
   const text = meaning(name, value);
   if (!text) return h("code", null, value);
-  return h("span", { title: value }, text, value !== LONG_MAX && [" ", h("code", { class: "soft raw" }, value)]);
+  return h("span", { title: value }, text, value !== LONG_MAX && !text.startsWith(`${value} `)
+    && [" ", h("code", { class: "soft raw" }, `(${value})`)]);
 }
 
 /** Documentation, with its `quoted` words as code. @param {string | null} text */
@@ -58,7 +60,7 @@ function edit(path, setting) {
   const input = /ssl\..*(\.key|certificates|\.chain)$/.test(name)
     ? h("label", null, "Value", h("textarea", { name: "value", spellcheck: "false", autocomplete: "off" }), h("small", null, hint))
     : field("Value", { name: "value", value, type: sensitive ? "password" : "text", list: !sensitive && "setting-options",
-      autocomplete: sensitive ? "new-password" : "off", required: sensitive,
+      autocomplete: sensitive ? "new-password" : "off", required: sensitive, focus: (/** @type {any} */ event) => event.target.select(),
       input: (/** @type {any} */ event) => explain(event.target.value) }, hint);
   openForm({
     title: `Edit ${name}`,

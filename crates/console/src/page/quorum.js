@@ -51,9 +51,8 @@ export async function reassignments(place) {
   place.append(h("h1", null, "Reassignments"), totals);
   const load = async (/** @type {any} */ query) => {
     const page = await get("reassignments", query);
-    fill(totals, (page.total_bytes > 0 || page.unknown > 0) && figures([
-      ["Copied", page.total_bytes > 0 ? progress(page, "all reassignments") : "–"],
-      ["Partitions with unknown progress", page.unknown > 0 ? sign("warn", count(page.unknown)) : "0"]]));
+    fill(totals, page.total_bytes > 0 && figures([["Copied", progress(page, "all reassignments")]]),
+      page.unknown > 0 && notice(`The progress of ${count(page.unknown)} of the partitions is unknown, and is not part of the total.`, true));
     return page;
   };
   const refresh = listing(place, {

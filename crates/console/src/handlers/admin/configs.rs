@@ -18,6 +18,13 @@ use crate::transport;
 /// The maximum number of settings in one change.
 const SETTINGS_MAX: usize = 200;
 
+/// The throttles of reassignments. As in Kafka, they are not declared settings, so DescribeConfigs hides them.
+const THROTTLES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
 /// What a configuration belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope<'a> {
@@ -96,6 +103,10 @@ pub(super) async fn get(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Config> {
     let entries = ctx.kafka().await?.describe_config(&scope.resource(), true).await;
     let entries = entries.map_err(rejection)?.into_iter();
     let mut settings: Vec<_> = entries.map(|entry| described_setting(scope, entry)).collect();
+    for setting in settings.iter_mut().filter(|s| s.is_override && THROTTLES.contains(&&*s.name)) {
+        setting.value = scope.overrides(&image).and_then(|all| all.get(&setting.name)).cloned();
+        setting.sensitive = false;
+    }
     if scope == Scope::Cluster {
         add_unset_defaults(&mut settings);
     }
@@ -142,7 +153,8 @@ pub(super) async fn alter(ctx: Context<'_>, scope: Scope<'_>) -> Handled<Changed
 pub(super) fn is_public(kind: Kind, key: &str) -> bool {
     use Type::{Boolean, Double, Int, Long, Short};
     let is_plain = |row: &KeyDef| matches!(row.ty, Boolean | Short | Int | Long | Double);
-    kind.find(key).is_some_and(|row| kind == Kind::Topic || is_plain(row))
+    THROTTLES.contains(&key)
+        || kind.find(key).is_some_and(|row| kind == Kind::Topic || is_plain(row))
 }
 
 /// Fails if there are too many settings, or one does not fit a Kafka request.
@@ -212,20 +224,29 @@ fn described_setting(scope: Scope<'_>, entry: ConfigEntry) -> ConfigSetting {
         2 => "broker",
         3 => "cluster",
         4 => "file",
+        5 if is_inherited(scope, &entry) => "inherited",
         5 => "default",
         _ => "unknown",
     };
     let defined = defined_setting(scope.kind(), &entry.name);
     let is_protected = matches!(scope, Scope::Topic(name) if topics::is_protected(name));
+    let is_override = source == scope.source() && !is_protected;
     ConfigSetting {
         value: entry.value.filter(|_| !entry.sensitive),
         source,
-        is_override: source == scope.source() && !is_protected,
-        read_only: entry.read_only || is_protected,
+        is_override,
+        read_only: (entry.read_only && !is_override) || is_protected,
         sensitive: entry.sensitive,
         documentation: entry.documentation,
         ..defined
     }
+}
+
+/// Whether a topic's value comes from a broker setting in another unit, such as `log.retention.hours`.
+/// DescribeConfigs reports such a value as a default.
+fn is_inherited(scope: Scope<'_>, entry: &ConfigEntry) -> bool {
+    let row = Kind::Topic.find(&entry.name).filter(|_| scope.kind() == Kind::Topic);
+    row.is_some_and(|row| row.synonyms.len() > 1 && row.default.text() != entry.value.as_deref())
 }
 
 /// The overrides of a broker that cannot describe its configuration, from the cluster metadata.

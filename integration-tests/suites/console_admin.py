@@ -1,0 +1,328 @@
+"""Each administrative action of the console in a real browser, on a node with SASL and ACLs: first denied to a user who
+may only describe, then allowed to a super user. The CLI verifies each result.
+
+Screenshots of the views and forms are left in .build/console.
+"""
+
+import json
+import os
+import subprocess
+from contextlib import suppress
+
+from selenium.common.exceptions import StaleElementReferenceException
+from selenium.webdriver import ActionChains, Keys
+from selenium.webdriver.support.select import Select
+
+from harness import install
+from harness.broker import Broker, free_ports
+from harness.browser import Browser
+from harness.report import expect, expect_in, run_scenarios, scenario, until
+
+PICTURES = install.HOME.parent / ".build" / "console"
+PASSWORD = "s3cret-value"
+HOSTILE = "<img src=x onerror=document.title='caught'>"
+
+
+class Node(Broker):
+    """A node with a SCRAM listener for the console's users. The CLI uses the plain listener as a super user."""
+
+    def __init__(self):
+        super().__init__()
+        self.sasl_port, self.audit = free_ports(1)[0], self.directory / "audit.log"
+
+    def properties(self):
+        found = super().properties()
+        for key in ("listeners", "advertised.listeners"):
+            found[key] += f",LOGIN://127.0.0.1:{self.sasl_port}"
+        found["listener.security.protocol.map"] += ",LOGIN:SASL_PLAINTEXT"
+        return {
+            **found,
+            "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+            "listener.name.login.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+            "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users": "User:admin;User:ANONYMOUS",
+            "offsets.topic.num.partitions": "1",
+            "ottla.audit.log.file": self.audit,
+        }
+
+    def cli(self, *words, stdin=""):
+        command = [os.environ["OTTLA_BIN"], *words, "-b", self.address]
+        return subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=60, check=True).stdout
+
+
+class Console(Browser):
+    """The browser, with a session for each user."""
+
+    def __init__(self, node):
+        super().__init__()
+        self.address, self.cookies = f"127.0.0.1:{node.admin_port}", {}
+        self.open(self.address)
+
+    def log_in(self, user, password=PASSWORD):
+        self.visit(None, "").wait_for("Username")
+        self.type("user", user)
+        self.type("password", password + Keys.ENTER)
+        self.wait_for("Busiest topics")
+        [self.cookies[user]] = self.driver.get_cookies()
+
+    def visit(self, user, view):
+        """Opens a view as a user. It does not reload the page, which would take most of the suite's time."""
+        if user:
+            self.driver.add_cookie(self.cookies[user])
+        else:
+            self.driver.delete_all_cookies()
+        self.driver.execute_script("""history.replaceState(null, "", `#/${arguments[0]}`);
+            document.querySelectorAll("main, #report").forEach((element) => element.replaceChildren());
+            dispatchEvent(new Event("hashchange"))""", view)
+        self.first("main h1, main .notice")
+        return self
+
+    def press(self, label):
+        """Clicks the button with this text or accessible name; a refresh may replace it meanwhile."""
+        script = """return [...(document.querySelector("dialog[open]") ?? document).querySelectorAll("button")]
+            .find((button) => (button.ariaLabel ?? button.textContent) === arguments[0])"""
+
+        def click():
+            with suppress(StaleElementReferenceException):
+                button = self.driver.execute_script(script, label)
+                return button and button.click() is None
+
+        until(f"a button {label!r}", click)
+
+    def submit(self, button, fields):
+        """Opens a form, fills it in and submits it."""
+        self.press(button)
+        for name, value in fields.items():
+            field = self.first(f"dialog[open] [name='{name}']")
+            if field.tag_name == "select":
+                Select(field).select_by_value(value)
+            elif field.get_attribute("type") == "checkbox":
+                self.first(f"dialog[open] [name='{name}'][value='{value}']").click()
+            else:
+                field.clear()
+                field.send_keys(value)
+        self.first("dialog[open] button.main").click()
+
+    def keys(self, *keys):
+        ActionChains(self.driver).send_keys(*keys).perform()
+
+    def shows_row(self, first, *cells):
+        """Waits for a table row that starts with `first` and has the texts `cells`."""
+        def is_shown():
+            with suppress(AssertionError):
+                return all(cell in "\t".join(self.row(first)) for cell in cells)
+
+        until(f"a row {first!r} with {cells}", is_shown)
+
+
+node = browser = None
+
+
+def act(view, button, fields, needs, state):
+    """Runs an action as the viewer, which must be denied and leave `state()` as it is, and then as the administrator."""
+    before = state()
+    browser.visit("viewer", view).submit(button, fields)
+    expect_in(f"User:viewer is not authorized to {needs}", browser.first("dialog[open] .notice.bad").text)
+    expect(state(), before, "after the denial:")
+    browser.visit("admin", view).submit(button, fields)
+    browser.first("#report .notice")
+    expect(browser.find("dialog[open]"), [], "open forms")
+    after = state()
+    expect(after != before, True, f"{button} changed {before!r}:")
+    return after
+
+
+def topics():
+    return {row["topic"]: row["partitions"] for row in json.loads(node.cli("topic", "list", "-o", "json"))}
+
+
+def overrides(*entity):
+    command = [os.environ["OTTLA_BIN"], "kafka-configs", "--bootstrap-server", node.address, "--describe", *entity]
+    return lambda: subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout
+
+
+@scenario
+def the_login_page_says_where_the_password_is():
+    browser.wait_for("sasl.password in DIR/librdkafka.conf")
+    for user in ("admin", "viewer", "nobody"):
+        browser.log_in(user)
+    browser.keys("2")
+    until("the page has the focus", lambda: browser.driver.switch_to.active_element.tag_name == "main")
+    expect(browser.first("main").value_of_css_property("outline-width"), "0px", "the outline of the page")
+
+
+@scenario
+def a_topic_is_created_extended_purged_and_deleted():
+    fields = {"name": "events", "partitions": "2", "configs": "retention.ms=3600000"}
+    expect(act("topics", "Create a topic…", fields, "CREATE the TOPIC events", topics)["events"], 2)
+    browser.shows_row("retention.ms", "1 hour")
+    expect(act("topics/events", "Add partitions…", {"count": "5"}, "ALTER the TOPIC events", topics)["events"], 5)
+    browser.shows_row("4")
+    node.cli("topic", "produce", "events", "one", "two")
+
+    def records():
+        return node.cli("topic", "consume", "events", "--from", "earliest")
+
+    expect(act("topics/events", "Purge…", {"confirm": "events"}, "DELETE the TOPIC events", records), "")
+    expect("events" in act("topics/events", "Delete…", {"confirm": "events"}, "DELETE the TOPIC events", topics), False)
+    browser.wait_for("Show internal topics")
+    browser.visit("admin", "topics/__consumer_offsets").wait_for("Configuration")
+    expect(browser.find("main button.danger"), [], "destructive buttons of an internal topic")
+
+
+@scenario
+def a_deletion_needs_the_name_and_works_with_the_keyboard():
+    node.cli("topic", "create", "scratch")
+    browser.visit("admin", "topics/scratch").press("Delete…")
+    browser.keys("scratc", Keys.ENTER)
+    expect(browser.first("dialog[open] button.main").is_enabled(), False, "the button without the whole name")
+    browser.keys(Keys.TAB, "2", Keys.ESCAPE)
+    expect((browser.find("dialog[open]"), browser.driver.current_url.endswith("/scratch")), ([], True))
+    expect_in("scratch", topics())
+    expect(browser.driver.switch_to.active_element.text, "Delete…", "the focus")
+    browser.keys(Keys.ENTER)
+    browser.first("dialog[open]")
+    browser.keys("scratch", Keys.ENTER)
+    browser.wait_for("Deleted topic scratch.")
+
+
+@scenario
+def settings_are_edited_and_reset():
+    for view, key, entity, needs, source in (
+            ("topics/orders/config", "retention.ms", ("--topic", "orders"), "TOPIC orders", "topic override"),
+            ("config/default", "log.retention.ms", ("--broker-defaults",), "CLUSTER", "cluster default"),
+            ("config/1", "log.retention.ms", ("--broker", "1"), "CLUSTER", "broker override")):
+        needs, state = f"ALTER_CONFIGS the {needs}", overrides(*entity)
+        expect_in(f"{key}=172800000", act(view, f"Edit {key}", {"value": "172800000"}, needs, state))
+        browser.shows_row(key, "2 days", source)
+        expect([text for text in ("`", "9223372036854775807") if text in browser.text()], [], f"raw text in {view}")
+        browser.type("filter", key)
+        expect({key in name.text for name in browser.find("tbody td:first-child > code")}, {True}, "the filter matches")
+        expect(key in act(view, f"Reset {key}", {}, needs, state), False, "the override is left:")
+    browser.visit("admin", "topics/orders/config").submit("Edit segment.ms", {"value": "soon"})
+    expect_in("INVALID_CONFIG", browser.first("dialog[open] .notice.bad").text)
+
+
+@scenario
+def a_secret_setting_is_never_shown():
+    fields = {"name": "custom.password", "value": PASSWORD}
+    act("config/1", "Add a setting…", fields, "ALTER_CONFIGS the CLUSTER", overrides("--broker", "1"))
+    browser.shows_row("custom.password", "hidden")
+    expect(PASSWORD in browser.driver.page_source, False, "the secret is in the page:")
+
+
+@scenario
+def a_group_is_deleted():
+    node.cli("group", "reset", HOSTILE, "--topic", "orders", "--to", "earliest", "--execute")
+    left = act(f"groups/{HOSTILE}", "Delete…", {}, "DELETE the GROUP", lambda: node.cli("group", "list"))
+    expect(HOSTILE in left, False)
+    browser.shows_row("billing")
+    expect((len(browser.find("tbody tr")), browser.find("img")), (1, []))
+
+
+@scenario
+def acls_are_added_and_deleted():
+    def acls():
+        return node.cli("acl", "list")
+
+    fields = {"principal": HOSTILE, "resource_type": "GROUP", "pattern_type": "PREFIXED", "resource_name": "app-",
+              "permission": "DENY", "operations": "READ"}
+    expect_in("app-", act("access", "Add ACLs…", fields, "ALTER the CLUSTER", acls))
+    browser.shows_row(f"User:{HOSTILE}", "Deny\tRead\tGroup\tapp-\tPrefixed\tany")
+    button = f"Delete ACL DENY READ to User:{HOSTILE} from * on PREFIXED GROUP app-"
+    expect("app-" in act("access", button, {}, "ALTER the CLUSTER", acls), False)
+
+
+@scenario
+def a_user_is_added_changed_and_deleted():
+    def users():
+        return node.cli("user", "list")
+
+    def password(text):
+        return {"password": text, "repeated": text}
+
+    browser.visit("admin", "access").submit("Add a user…", {"name": "carol", "password": "one", "repeated": "two"})
+    browser.wait_for("The passwords do not match.")
+    act("access", "Add a user…", {"name": "carol", **password(PASSWORD)}, "ALTER the CLUSTER", users)
+    browser.log_in("carol")
+    act("access", "Edit user carol", {**password(PASSWORD + "-2"), "mechanisms": "SCRAM-SHA-256"}, "ALTER the CLUSTER", users)
+    browser.visit("carol", "").wait_for("Username")
+    browser.log_in("carol", PASSWORD + "-2")
+    expect("carol" in act("access", "Delete user carol", {}, "ALTER the CLUSTER", users), False)
+
+
+@scenario
+def a_quota_is_added_edited_and_deleted():
+    def quotas():
+        return node.cli("quota", "list")
+
+    needs, entity = "ALTER_CONFIGS the CLUSTER", "user etl, default client-id"
+    act("access", "Add a quota…", {"types": "user,client-id", "user": "etl", "producer_byte_rate": "1048576"}, needs, quotas)
+    browser.shows_row(entity, "producer_byte_rate 1 MiB/s")
+    edited = act("access", f"Edit quotas of {entity}", {"producer_byte_rate": "", "consumer_byte_rate": "2048"}, needs, quotas)
+    expect(("consumer_byte_rate" in edited, "producer_byte_rate" in edited), (True, False))
+    expect("etl" in act("access", f"Delete quotas of {entity}", {}, needs, quotas), False)
+
+
+@scenario
+def the_quorum_reassignments_and_charts_need_describe_on_the_cluster():
+    browser.visit("viewer", "quorum").shows_row("1", "leader")
+    browser.visit("viewer", "reassignments").wait_for("No reassignments are in progress.")
+    browser.visit("viewer", "")
+    labels = "return [...document.querySelectorAll('.chart svg')].map((chart) => chart.ariaLabel).join()"
+    until("the lag in its chart", lambda: "minutes: latest 3, peak 3" in browser.driver.execute_script(labels), 60)
+    expect_in("no complete data for", browser.driver.execute_script(labels))
+    for view in ("quorum", "reassignments", "config", "access"):
+        browser.visit("nobody", view).wait_for("User:nobody is not authorized to")
+    expect(browser.visit("nobody", "").find("#history"), [], "charts")
+
+
+@scenario
+def views_and_forms_fit_a_wide_and_a_narrow_window():
+    PICTURES.mkdir(parents=True, exist_ok=True)
+    node.cli("quota", "set", "--user", "viewer", "producer_byte_rate=1048576")
+    overflow = """const form = document.querySelector("dialog[open]");
+        return document.documentElement.scrollWidth > innerWidth || form?.scrollWidth > form?.clientWidth"""
+    for view, buttons in {
+        "quorum": [], "reassignments": [], "config/1": [], "topics": ["Create a topic…"],
+        "topics/orders": ["Add partitions…", "Delete…"], "topics/orders/config": ["Edit retention.ms"],
+        "access": ["Add a user…", "Add ACLs…", "Add a quota…"],
+    }.items():
+        browser.visit("admin", view)
+        for index, button in enumerate([None, *buttons]):
+            if button:
+                browser.press(button)
+            for scheme, width in (("light", 1280), ("dark", 390)):
+                browser.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": scheme}]})
+                browser.resize(width, 900)
+                expect(browser.driver.execute_script(overflow), False, f"{view} {button} overflows at {width}:")
+                browser.driver.save_screenshot(str(PICTURES / f"admin-{scheme}-{width}-{view.replace('/', '-')}-{index}.png"))
+            browser.keys(Keys.ESCAPE)
+
+
+@scenario
+def nothing_leaked_and_no_script_failed():
+    # The browser also logs each denial as a failed request.
+    expect([line for line in browser.complaints() if "the server responded with a status of 4" not in line], [])
+    expect(PASSWORD in node.log.read_text() + node.audit.read_text(), False, "a password is in a log:")
+
+
+def main():
+    global node, browser
+    node = Node().start()
+    for user in ("admin", "viewer", "nobody"):
+        node.cli("user", "add", user, stdin=PASSWORD)
+    for resource in (["cluster"], ["topic", "*"], ["group", "*"]):
+        node.cli("acl", "add", "viewer", "describe,describe-configs", *resource)
+    node.cli("topic", "create", "orders")
+    node.cli("topic", "produce", "orders", "a", "b", "c")
+    node.cli("group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--execute")
+    browser = Console(node)
+    try:
+        run_scenarios()
+    finally:
+        browser.close()
+
+
+if __name__ == "__main__":
+    main()
