@@ -58,6 +58,10 @@ class Console(Browser):
         self.address, self.cookies = f"127.0.0.1:{node.admin_port}", {}
         self.open(self.address)
 
+    def text(self):
+        # Selenium's own visibility checks take seconds on a table with hundreds of settings.
+        return self.driver.execute_script("return document.body.innerText")
+
     def log_in(self, user, password=PASSWORD):
         self.visit(None, "").wait_for("Username")
         self.type("user", user)
@@ -143,10 +147,13 @@ def overrides(*entity):
 
 @scenario
 def the_login_page_says_where_the_password_is():
-    browser.wait_for("sasl.password in DIR/librdkafka.conf")
-    for user in ("admin", "viewer", "nobody"):
-        browser.log_in(user)
-    browser.keys("2")
+    browser.visit(None, "").wait_for("sasl.password in DIR/librdkafka.conf")
+
+
+@scenario
+def navigation_draws_no_outline_around_the_page():
+    browser.visit("viewer", "").keys("2")
+    browser.wait_for("Show internal topics")
     until("the page has the focus", lambda: browser.driver.switch_to.active_element.tag_name == "main")
     expect(browser.first("main").value_of_css_property("outline-width"), "0px", "the outline of the page")
 
@@ -293,7 +300,8 @@ def views_and_forms_fit_a_wide_and_a_narrow_window():
             if button:
                 browser.press(button)
             for scheme, width in (("light", 1280), ("dark", 390)):
-                browser.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [{"name": "prefers-color-scheme", "value": scheme}]})
+                media = {"features": [{"name": "prefers-color-scheme", "value": scheme}]}
+                browser.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", media)
                 browser.resize(width, 900)
                 expect(browser.driver.execute_script(overflow), False, f"{view} {button} overflows at {width}:")
                 browser.driver.save_screenshot(str(PICTURES / f"admin-{scheme}-{width}-{view.replace('/', '-')}-{index}.png"))
@@ -319,6 +327,8 @@ def main():
     node.cli("group", "reset", "billing", "--topic", "orders", "--to", "earliest", "--execute")
     browser = Console(node)
     try:
+        for user in ("admin", "viewer", "nobody"):
+            browser.log_in(user)
         run_scenarios()
     finally:
         browser.close()
