@@ -181,49 +181,20 @@ fn each_change_needs_a_session_and_its_acl_and_is_audited_without_secrets() {
     assert!(logs.contains("User:alice at 127.0.0.1 purged topic \"orders\" from the console"));
 }
 
-#[test]
-fn unconfirmed_invalid_and_internal_changes_change_nothing() {
-    let node = secured("admin-rejected", &[]);
-    let root = log_in(&node, "root");
-    let bobs = || acl("User:bob", "READ", "TOPIC", "orders");
-    root.ok("POST acls", &bobs());
-    root.ok(
-        "POST topics",
-        &json!({"name": "compacted", "partitions": 2, "configs": {"cleanup.policy": "compact"}}),
-    );
-    let views = [
-        "acls",
-        "users",
-        "quotas",
-        "topics/orders/config",
-        "brokers/default/config",
-        "topics/orders/messages",
-    ];
-    let state = || {
-        (views.map(|view| root.get(view)), node.ok(&["topic", "list"]), node.ok(&["group", "list"]))
-    };
-    let before = state();
-    let (offsets, long) = (json!({"confirm": "__consumer_offsets"}), "x".repeat(40_000));
-    let quota =
-        |entity: Value, key: &str, value: i64| json!({"entity": entity, "values": {key: value}});
-    for (request, body, want, reason) in [
+/// A request, its body, and the status and the reason of its rejection.
+type Rejection = (&'static str, Value, u16, &'static str);
+
+fn topic_and_group_rejections() -> Vec<Rejection> {
+    let offsets = json!({"confirm": "__consumer_offsets"});
+    vec![
         ("DELETE topics/orders", Value::Null, 400, "not confirmed"),
         ("DELETE topics/orders", json!({"confirm": "Orders"}), 400, "not confirmed"),
         ("DELETE topics/orders", json!({"confirm": true}), 400, "invalid request body"),
         ("POST topics/orders/purge", json!({}), 400, "not confirmed"),
         ("DELETE groups/readers", json!({"confirm": ""}), 400, "not confirmed"),
-        ("DELETE acls", bobs(), 400, "not confirmed"),
-        ("DELETE users", json!({"name": "alice"}), 400, "not confirmed"),
-        ("POST users", json!({"name": "alice", "password": "x"}), 409, "user alice exists"),
         ("DELETE topics/__consumer_offsets", offsets.clone(), 403, "internal topic"),
         ("POST topics/__consumer_offsets/purge", offsets, 403, "internal topic"),
         ("POST topics/__consumer_offsets/partitions", json!({"count": 9}), 403, "internal topic"),
-        (
-            "POST topics/__consumer_offsets/config",
-            json!({"set": {"cleanup.policy": "delete"}}),
-            403,
-            "internal topic",
-        ),
         ("POST topics", json!({"name": "__transaction_state"}), 403, "internal topic"),
         ("POST topics", json!({"name": HOSTILE}), 400, "contains characters"),
         ("POST topics", json!({"name": "orders"}), 409, "TOPIC_ALREADY_EXISTS"),
@@ -245,6 +216,18 @@ fn unconfirmed_invalid_and_internal_changes_change_nothing() {
         ("POST topics/none/purge", json!({"confirm": "none"}), 404, "does not exist"),
         ("DELETE topics/none", json!({"confirm": "none"}), 404, "topic none"),
         ("DELETE groups/none", json!({"confirm": "none"}), 404, "group none"),
+    ]
+}
+
+fn config_rejections() -> Vec<Rejection> {
+    let long = "x".repeat(40_000);
+    vec![
+        (
+            "POST topics/__consumer_offsets/config",
+            json!({"set": {"cleanup.policy": "delete"}}),
+            403,
+            "internal topic",
+        ),
         ("POST topics/orders/config", json!({}), 400, "nothing to change"),
         (
             "POST topics/orders/config",
@@ -257,6 +240,16 @@ fn unconfirmed_invalid_and_internal_changes_change_nothing() {
         ("POST brokers/9/config", json!({"set": {"log.retention.ms": "1"}}), 400, "not registered"),
         ("GET brokers/9/config", Value::Null, 404, "broker 9"),
         ("GET brokers/x/config", Value::Null, 400, "invalid broker"),
+    ]
+}
+
+fn access_rejections() -> Vec<Rejection> {
+    let quota =
+        |entity: Value, key: &str, value: i64| json!({"entity": entity, "values": {key: value}});
+    vec![
+        ("DELETE acls", acl("User:bob", "READ", "TOPIC", "orders"), 400, "not confirmed"),
+        ("DELETE users", json!({"name": "alice"}), 400, "not confirmed"),
+        ("POST users", json!({"name": "alice", "password": "x"}), 409, "user alice exists"),
         ("POST acls", acl("bob", "READ", "TOPIC", "t"), 400, "INVALID_REQUEST"),
         ("POST acls", acl("User:bob", "WRITE", "GROUP", "g"), 400, "not an operation on a GROUP"),
         (
@@ -297,7 +290,32 @@ fn unconfirmed_invalid_and_internal_changes_change_nothing() {
             400,
             "INVALID_REQUEST",
         ),
-    ] {
+    ]
+}
+
+#[test]
+fn unconfirmed_invalid_and_internal_changes_change_nothing() {
+    let node = secured("admin-rejected", &[]);
+    let root = log_in(&node, "root");
+    root.ok("POST acls", &acl("User:bob", "READ", "TOPIC", "orders"));
+    root.ok(
+        "POST topics",
+        &json!({"name": "compacted", "partitions": 2, "configs": {"cleanup.policy": "compact"}}),
+    );
+    let views = [
+        "acls",
+        "users",
+        "quotas",
+        "topics/orders/config",
+        "brokers/default/config",
+        "topics/orders/messages",
+    ];
+    let state = || {
+        (views.map(|view| root.get(view)), node.ok(&["topic", "list"]), node.ok(&["group", "list"]))
+    };
+    let before = state();
+    let rejections = [topic_and_group_rejections(), config_rejections(), access_rejections()];
+    for (request, body, want, reason) in rejections.concat() {
         root.fails(request, &body, want, reason);
     }
     assert_eq!(state(), before);

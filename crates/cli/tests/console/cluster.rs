@@ -81,11 +81,11 @@ fn administer([first, second, third]: [Node; 3]) -> [Node; 2] {
     const CONFIG: &str = "brokers/3/config";
     const KEY: &str = "log.retention.ms";
     create(&second, "split", "2,3,2,3");
-    for (session, value) in [&first, &second, &third].map(log_in).iter().zip(1_000_000..) {
-        session.ok(&format!("POST {CONFIG}"), &json!({"set": {KEY: value.to_string()}}));
-        until("broker 3 has the value", || {
-            session.setting(CONFIG, KEY)["value"] == value.to_string()
-        });
+    for (session, value) in
+        [&first, &second, &third].map(log_in).iter().zip(["1000000", "1000001", "1000002"])
+    {
+        session.ok(&format!("POST {CONFIG}"), &json!({"set": {KEY: value}}));
+        until("broker 3 has the value", || session.setting(CONFIG, KEY)["value"] == value);
         assert_eq!(session.setting(CONFIG, KEY)["source"], "broker");
         session.ok("POST topics", &json!({"name": "short-lived", "replication_factor": 2}));
         session.ok("DELETE topics/short-lived", &json!({"confirm": "short-lived"}));
