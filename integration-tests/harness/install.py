@@ -83,6 +83,7 @@ NEEDS = {
     "telemetry": ["venv", "tools"],
     "console": ["venv", "tools", "browser"],
     "console-messages": ["venv", "tools", "browser"],
+    "console-admin": ["venv", "browser"],
     "groups": ["venv", "java", "go", "node"],
     "transactions": ["venv", "java", "go"],
     "streams": ["venv", "streams", "kafka"],
