@@ -10,7 +10,7 @@ spec:
     - name: kafka
       port: 9092
 ---
-# Gives each node a name. The controllers find each other by it before they are ready.
+# Gives each node a name. Nodes find each other by it before they are ready, which they must to catch up.
 apiVersion: v1
 kind: Service
 metadata:
@@ -62,8 +62,9 @@ metadata:
 spec:
   serviceName: ottla-nodes
   replicas: 3
+  # No node gets ready without a majority, so they must start together.
   podManagementPolicy: Parallel
-  # An update goes on to the next node when this one has caught up, and name servers have its new address.
+  # Time for name servers to learn a pod's new address. The readiness probe waits for its replicas.
   minReadySeconds: 40
   selector:
     matchLabels:
@@ -130,7 +131,8 @@ spec:
               value: "2"
             - name: KAFKA_OTTLA_ADMIN_LISTENER
               value: 0.0.0.0:9644
-          # A node is alive while it waits for others, and ready when it serves clients.
+          # A node is alive while it waits for others, and ready once its replicas are in sync.
+          # An update or an eviction stops the next node only then.
           startupProbe:
             httpGet:
               path: /livez
@@ -145,7 +147,7 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet:
-              path: /readyz
+              path: /syncz
               port: admin
             periodSeconds: 5
             timeoutSeconds: 5

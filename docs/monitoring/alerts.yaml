@@ -1,46 +1,121 @@
 # Prometheus alert rules. Each `for` outlasts the restart of one node.
+# The label `cause` is the name that `ottla cluster health`, `ottla doctor` and the console use; see docs/TROUBLESHOOTING.md.
 groups:
   - name: ottla
     rules:
+      # A node that is merely cut off from the active controller raises OttlaMetadataStale.
+      - alert: OttlaNoActiveController
+        expr: max(ottla_health_issues{cause="no-active-controller"}) > 0 unless max(kafka_controller_kafkacontroller_activecontrollercount) > 0
+        for: 1m
+        labels: {severity: critical, cause: no-active-controller}
+        annotations:
+          summary: "The cluster has no active controller; see docs/DISASTER-RECOVERY.md#quorum-loss"
+      - alert: OttlaMetadataStale
+        expr: ottla_health_issues{cause="metadata-stale"} > 0
+        for: 5m
+        labels: {severity: warning, cause: metadata-stale}
+        annotations:
+          summary: "The metadata of {{ $labels.instance }} may be out of date; see its /readyz"
       - alert: OttlaNodeDown
         expr: up{job="ottla"} == 0
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: critical, cause: node-unresponsive}
         annotations:
           summary: "{{ $labels.instance }} is down"
+      - alert: OttlaBrokerDown
+        expr: max(ottla_health_issues{cause="broker-down"}) > 0
+        for: 2m
+        labels: {severity: critical, cause: broker-down}
+        annotations:
+          summary: "{{ $value }} brokers are fenced or not registered"
+      - alert: OttlaVoterDown
+        expr: max(ottla_health_issues{cause="voter-down"}) > 0
+        for: 2m
+        labels: {severity: critical, cause: voter-down}
+        annotations:
+          summary: "{{ $value }} controllers do not fetch the metadata log"
+      - alert: OttlaVoterLagging
+        expr: max(ottla_health_issues{cause="voter-lagging"}) > 0
+        for: 5m
+        labels: {severity: warning, cause: voter-lagging}
+        annotations:
+          summary: "{{ $value }} controllers lag behind the metadata log"
+      - alert: OttlaDirectoryOffline
+        expr: ottla_health_issues{cause="directory-offline"} > 0
+        for: 1m
+        labels: {severity: critical, cause: directory-offline}
+        annotations:
+          summary: "A log directory of {{ $labels.instance }} has failed or hangs"
+      - alert: OttlaDiskFull
+        expr: ottla_health_issues{cause="disk-full"} > 0
+        for: 1m
+        labels: {severity: critical, cause: disk-full}
+        annotations:
+          summary: "A disk of {{ $labels.instance }} is full"
+      - alert: OttlaCorruptBatch
+        expr: ottla_health_issues{cause="corrupt-batch"} > 0
+        labels: {severity: critical, cause: corrupt-batch}
+        annotations:
+          summary: "{{ $labels.instance }} has a corrupt replica; see its /readyz"
       - alert: OttlaPartitionsOffline
         expr: max(kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: critical, cause: partition-offline}
         annotations:
           summary: "{{ $value }} partitions are offline (no leader)"
       - alert: OttlaTooFewReplicas
         expr: sum(kafka_server_replicamanager_underminisrpartitioncount) > 0
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: critical, cause: under-min-isr}
         annotations:
           summary: "{{ $value }} partitions are below min.insync.replicas and reject acks=all"
       - alert: OttlaUnderReplicated
-        expr: sum(kafka_server_replicamanager_underreplicatedpartitions) > 0
+        expr: max(ottla_health_issues{cause="under-replicated"}) > 0
         for: 10m
-        labels: {severity: warning}
+        labels: {severity: warning, cause: under-replicated}
         annotations:
           summary: "{{ $value }} partitions are under-replicated"
+      - alert: OttlaReassignmentSlow
+        expr: max(ottla_health_issues{cause="reassignment"}) > 0
+        for: 12h
+        labels: {severity: warning, cause: reassignment}
+        annotations:
+          summary: "{{ $value }} partitions are still being reassigned"
+      - alert: OttlaStateUnknown
+        expr: ottla_health_issues{cause="state-unknown"} > 0
+        for: 5m
+        labels: {severity: warning, cause: state-unknown}
+        annotations:
+          summary: "{{ $labels.instance }} cannot determine the health of the cluster; see its /readyz"
+      - alert: OttlaInternalTopicReplicas
+        expr: max(ottla_health_issues{cause="internal-topic-replicas"}) > 0
+        for: 1h
+        labels: {severity: warning, cause: internal-topic-replicas}
+        annotations:
+          summary: "{{ $value }} partitions of internal topics have too few replicas"
+      # The remaining node-local causes. The series has the label `cause`.
       - alert: OttlaTrouble
-        expr: sum by (instance, cause) (ottla_troubles{cause!~"old-client|denied|log-in|quota"}) > 0
+        expr: sum by (instance, cause) (ottla_troubles{cause!~"old-client|denied|log-in|quota|directory-offline|disk-full|corrupt-batch"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has the health issue {{ $labels.cause }}; see its /readyz"
       - alert: OttlaDiskLow
-        expr: ottla_log_directory_free_bytes / ottla_log_directory_size_bytes < 0.1
+        expr: ottla_log_directory_free_bytes / ottla_log_directory_size_bytes < 0.1 and on (instance) ottla_health_issues{cause="disk-low"} > 0
+        for: 10m
+        labels: {severity: warning, cause: disk-low}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space in {{ $labels.directory }}"
+      # An earlier notice than `disk-low`, for capacity planning.
+      - alert: OttlaDiskFilling
+        expr: ottla_log_directory_free_bytes / ottla_log_directory_size_bytes < 0.1 unless on (instance) ottla_health_issues{cause="disk-low"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space in {{ $labels.directory }}"
       - alert: OttlaCertificateEnds
         expr: ottla_certificate_days < 14 and on (instance) ottla_troubles{cause="certificate"} > 0
-        labels: {severity: warning}
+        labels: {severity: warning, cause: certificate}
         annotations:
           summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} expires in {{ $value }} days"
       - alert: OttlaGroupBehind

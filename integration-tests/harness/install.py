@@ -76,6 +76,7 @@ NEEDS = {
     "audit": ["venv"],
     "quotas": ["venv", "tools"],
     "silence": [],
+    "health": ["venv", "prometheus"],
     "certificates": [],
     "tls": ["venv", "kcat", "java", "go", "node", "tools", "kafka"],
     "kerberos": ["venv", "kcat", "java", "go", "kafka", "kdc"],
@@ -320,6 +321,10 @@ def install_browser():
     need("chromium", "chromedriver", "prometheus", "promtool")
 
 
+def install_prometheus():
+    need("prometheus")
+
+
 def install_node():
     need("node", "npm")
     source = CLIENTS / "node"
@@ -352,6 +357,7 @@ PARTS = {
     "go": install_go,
     "node": install_node,
     "browser": install_browser,
+    "prometheus": install_prometheus,
     "javascript": install_javascript,
     "testcontainers": install_testcontainers,
 }

@@ -36,8 +36,14 @@ pub struct Overview {
     pub may_see_nodes: bool,
     #[serde(rename = "marks")]
     pub health_issues: Vec<HealthIssue>,
+    /// `healthy`, or the highest severity in `health_issues`; `unknown` without `may_see_nodes`.
+    pub status: String,
     pub nodes: Vec<Node>,
+    /// The voters; empty without `may_see_nodes`, or if the quorum's state is unknown.
+    pub controllers: Vec<Controller>,
     pub brokers: usize,
+    /// The brokers that are unfenced and respond.
+    pub brokers_up: Option<usize>,
     pub topics: usize,
     pub partitions: usize,
     pub groups: usize,
@@ -60,6 +66,22 @@ pub struct HealthIssue {
     /// The node that reports the issue; `None` if the console found it.
     pub node: Option<i32>,
     pub since: Option<i64>,
+    /// The name that the CLI, the metrics and the alert rules also use.
+    pub cause: String,
+    /// `warning`, `unknown`, `degraded` or `critical`.
+    pub severity: String,
+    /// The affected nodes.
+    pub nodes: Vec<i32>,
+    pub remedy: String,
+}
+
+/// A voter of the controller quorum.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Controller {
+    pub id: i32,
+    /// `active`, `following`, `lagging`, `down`, or `leaderless` (running, but without an active controller).
+    pub state: String,
 }
 
 /// The produce and fetch rates of a topic or of the cluster.

@@ -3,17 +3,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::request::api::envelope::QUESTION;
-use ottla_broker::{ANONYMOUS, Broker, CallError, ForwardedClient};
+use ottla_broker::{Broker, CallError};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tokio::sync::oneshot;
 
 use crate::api::GroupSummary;
 use crate::reports::clients::ClientReport;
@@ -23,7 +22,7 @@ use crate::reports::positions::{PartitionOffset, PartitionState};
 use crate::reports::topics::Topics;
 use crate::reports::{Host, Query, handle_query};
 use crate::transport::{PEER_TIMEOUT, open_envelope};
-use crate::unsupported_peers::UnsupportedPeers;
+use crate::unsupported_peers::{LIVENESS_TIMEOUT, UnsupportedPeers, ping, send_query};
 
 /// How long cached reports are served without a refresh.
 const FRESH_MS: i64 = 2000;
@@ -96,7 +95,7 @@ impl<T> ReportCache<T> {
 /// Queries the brokers for their reports, and caches them.
 pub(crate) struct Cluster {
     pub(crate) broker: Arc<Broker>,
-    host: Arc<dyn Host>,
+    pub(crate) host: Arc<dyn Host>,
     pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
     nodes: ReportCache<NodeReport>,
     topics: ReportCache<Topics>,
@@ -238,46 +237,57 @@ impl Cluster {
         node: BrokerId,
         query: &Query,
     ) -> impl Future<Output = Result<T, ReportError>> + use<'_, T> {
-        let pending = self.send(node, query);
+        let (pending, query) = (self.send(node, query), query.clone());
         let failed = |error: &dyn Display| ReportError::Failed(error.to_string());
         async move {
             let json = match pending? {
                 PendingReport::Local(json) => json,
-                PendingReport::Sent(response) => match response.await {
-                    Ok(Ok(response)) => open_envelope(response).map_err(|error| failed(&error))?,
-                    Ok(Err(CallError::Disconnected(_))) => {
-                        self.unsupported_peers.insert(&self.broker, node);
-                        return Err(ReportError::Unsupported);
+                PendingReport::Unsupported(alive) => {
+                    return Err(alive
+                        .await
+                        .map_or_else(|e| failed(&e), |()| ReportError::Unsupported));
+                }
+                PendingReport::Sent(response) => {
+                    let mut response = response.await;
+                    if let Err(CallError::Disconnected(_)) = response {
+                        let probed = self.unsupported_peers.probe(&self.broker, node).await;
+                        if probed.map_err(|error| failed(&error))? {
+                            return Err(ReportError::Unsupported);
+                        }
+                        response = send_query(&self.broker, node, &query, timeout(&query)).await;
                     }
-                    Ok(Err(error)) => return Err(failed(&error)),
-                    Err(_) => return Err(failed(&"this node is shutting down")),
-                },
+                    let response = response.map_err(|error| failed(&error))?;
+                    open_envelope(response).map_err(|error| failed(&error))?
+                }
             };
             serde_json::from_slice(&json).map_err(|error| failed(&error))
         }
     }
 
     fn send(&self, node: BrokerId, query: &Query) -> Result<PendingReport, ReportError> {
-        let query = serde_json::to_vec(query).unwrap_or_default();
         if node == self.broker.node_id() {
+            let query = serde_json::to_vec(query).unwrap_or_default();
             let report = handle_query(&self.broker, &*self.host, &query).unwrap_or_default();
             return Ok(PendingReport::Local(report));
         }
         if !self.broker.image().is_alive(node) {
             return Err(ReportError::Fenced);
         }
+        let is_liveness_check = matches!(query, Query::Node);
         if self.unsupported_peers.contains(&self.broker, node) {
-            return Err(ReportError::Unsupported);
+            return match is_liveness_check {
+                true => Ok(PendingReport::Unsupported(Box::pin(ping(&self.broker, node)))),
+                false => Err(ReportError::Unsupported),
+            };
         }
-        let frame = Bytes::from([&QUESTION[..], &query].concat());
-        let localhost = std::net::Ipv4Addr::LOCALHOST.into();
-        let anonymous =
-            ForwardedClient { principal: ANONYMOUS.into(), is_by_token: false, address: localhost };
-        let (sender, response) = oneshot::channel();
-        self.broker.forward_to_broker(node, &anonymous, frame, PEER_TIMEOUT, |response| {
-            let _ = sender.send(response);
-        });
-        Ok(PendingReport::Sent(response))
+        // Without an active controller a frozen broker stays unfenced. Wait for it once, not for each query.
+        if !is_liveness_check
+            && let Some(samples) = self.nodes.latest(self.broker.env().monotonic(), STALE_MS_MAX)
+            && let Some(Err(error @ ReportError::Failed(_))) = samples.latest.get(&node.0)
+        {
+            return Err(error.clone());
+        }
+        Ok(PendingReport::Sent(Box::pin(send_query(&self.broker, node, query, timeout(query)))))
     }
 
     /// Queries the partitions' leaders. The results are in the order of `targets`, with `None` for a
@@ -317,7 +327,16 @@ impl Cluster {
 
 enum PendingReport {
     Local(Bytes),
-    Sent(oneshot::Receiver<Result<Bytes, CallError>>),
+    Sent(PendingCall<Bytes>),
+    /// The broker has no reports, and is only checked for being alive.
+    Unsupported(PendingCall<()>),
+}
+
+type PendingCall<T> = Pin<Box<dyn Future<Output = Result<T, CallError>> + Send>>;
+
+/// How long a broker may take to respond to a query.
+const fn timeout(query: &Query) -> Duration {
+    if matches!(query, Query::Node) { LIVENESS_TIMEOUT } else { PEER_TIMEOUT }
 }
 
 /// The increase of a counter per second. `None` without an earlier value, or if a restart has lowered the

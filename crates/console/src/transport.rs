@@ -18,10 +18,10 @@ use ottla_broker::{
 use ottla_client::Address;
 use ottla_client::failure::{Failure, Outcome};
 use ottla_client::transport::{Connector, ResponseFuture, Transport};
-use ottla_protocol::ErrorCode;
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::EnvelopeRequest;
+use ottla_protocol::{ApiKey, ErrorCode};
 use tokio::sync::{Notify, oneshot};
 
 use crate::unsupported_peers::UnsupportedPeers;
@@ -199,13 +199,23 @@ impl PeerConnection {
             |error| Failure::Unreachable(format!("failed to query node {node}: {error}"));
         let no_response = |_| Err(CallError::NoAnswer(format!("node {node} did not respond")));
         if !unsupported_peers.contains(broker, node) {
-            let (sender, response) = oneshot::channel();
-            broker.forward_to_broker(node, identity, frame.clone(), PEER_TIMEOUT, |response| {
-                let _ = sender.send(response);
-            });
-            match response.await.unwrap_or_else(no_response) {
+            let forward = || async {
+                let (sender, response) = oneshot::channel();
+                broker.forward_to_broker(node, identity, frame.clone(), PEER_TIMEOUT, |response| {
+                    let _ = sender.send(response);
+                });
+                response.await.unwrap_or_else(no_response)
+            };
+            match forward().await {
                 Ok(response) => return open_envelope(response),
-                Err(CallError::Disconnected(_)) => unsupported_peers.insert(broker, node),
+                Err(error @ CallError::Disconnected(_)) => {
+                    if !unsupported_peers.probe(broker, node).await.map_err(unreachable)? {
+                        // The node has restarted. Repeat only a connection's first request, which is harmless.
+                        let is_first = frame.starts_with(&ApiKey::ApiVersions.key().to_be_bytes());
+                        let response = if is_first { forward().await } else { Err(error) };
+                        return open_envelope(response.map_err(unreachable)?);
+                    }
+                }
                 Err(error) => return Err(unreachable(error)),
             }
         }

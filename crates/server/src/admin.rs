@@ -2,26 +2,24 @@
 //! runtime, so it responds while the data threads are busy.
 
 mod http;
+mod probes;
 pub(crate) mod socket_owner;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread;
 
 use axum::Router;
-use axum::extract::{ConnectInfo, State};
-use axum::http::request::Parts;
+use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ottla_broker::Listener;
-use ottla_broker::observability::health::{Cause, HealthIssue};
 use ottla_config::{BrokerConfig, keys};
 use ottla_console::Console;
-use serde_json::json;
 
+use self::probes::{readyz, show_health_issues, syncz};
 use crate::error::StartError;
 use crate::format::host_name;
 use crate::metrics;
@@ -130,89 +128,12 @@ fn routes(state: AdminState) -> Router {
         .route("/ready", get(readyz))
         .route("/health", get(readyz))
         .route("/healthz", get(readyz))
+        .route("/syncz", get(syncz))
         .route("/troubles", get(show_health_issues))
         .route("/metrics", get(show_metrics))
         .with_state(state)
         .merge(console)
         .fallback(not_found)
-}
-
-impl AdminState {
-    /// Returns the active health issues, and whether any was redacted because the requester may not see its
-    /// details.
-    fn health_issues(&self, peer: SocketAddr, head: &Parts) -> (Vec<HealthIssue>, bool) {
-        // These causes describe the node's own setup. Any other may name a user, an address, a group or a
-        // topic.
-        const PUBLIC: [Cause; 3] = [Cause::DiskLow, Cause::Certificate, Cause::CoordinatorTopic];
-        let mut issues = self.status.broker.health_issues();
-        let is_private = |issue: &HealthIssue| !PUBLIC.contains(&issue.cause);
-        let is_redacted =
-            issues.iter().any(is_private) && !self.console.may_see_health_issues(peer, head);
-        for issue in issues.iter_mut().filter(|issue| is_redacted && is_private(issue)) {
-            issue.subject.clear();
-            issue.sentence = format!(
-                "the node reports the health issue \"{}\"; for details, see its log or log in to \
-                 the console",
-                issue.cause.name()
-            );
-        }
-        (issues, is_redacted)
-    }
-}
-
-/// The readiness check: 200 once the node serves clients and every log directory is online, otherwise 503.
-/// Both list the health issues. A full disk does not fail the check, because consumers can still read.
-async fn readyz(
-    State(state): State<AdminState>,
-    ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    head: Parts,
-) -> Response {
-    let status = &state.status;
-    if !status.is_ready.load(Ordering::Acquire) {
-        let progress = match status.log_loading.get() {
-            Some((open, all)) => format!("starting: {open} of {all} logs are open\n"),
-            None => "starting\n".to_owned(),
-        };
-        return (StatusCode::SERVICE_UNAVAILABLE, progress).into_response();
-    }
-    let (issues, _) = state.health_issues(peer, &head);
-    let is_offline = issues.iter().any(|issue| issue.cause == Cause::DirectoryOffline);
-    let lines = issues.iter().map(|issue| format!("{}: {}\n", issue.cause.name(), issue.sentence));
-    let mut lines: Vec<String> = lines.collect();
-    lines.dedup();
-    let lines = lines.concat();
-    match is_offline {
-        true => (StatusCode::SERVICE_UNAVAILABLE, lines).into_response(),
-        false => format!("ready\n{lines}").into_response(),
-    }
-}
-
-/// Lists the health issues as JSON, for `ottla doctor`.
-async fn show_health_issues(
-    State(state): State<AdminState>,
-    ConnectInfo(peer): ConnectInfo<SocketAddr>,
-    head: Parts,
-) -> Response {
-    let (status, (issues, is_redacted)) = (&state.status, state.health_issues(peer, &head));
-    let broker = &status.broker;
-    let to_json = |issue: &HealthIssue| {
-        json!({
-            "cause": issue.cause.name(),
-            "subject": issue.subject,
-            "grave": issue.is_critical(),
-            "since": issue.since.0,
-            "count": issue.count,
-            "sentence": issue.sentence,
-        })
-    };
-    let page = json!({
-        "node": broker.node_id().0,
-        "cluster": broker.cluster_id(),
-        "ready": status.is_ready.load(Ordering::Acquire),
-        "troubles": issues.iter().map(to_json).collect::<Vec<_>>(),
-        "redacted": is_redacted,
-    });
-    ([(header::CONTENT_TYPE, "application/json")], format!("{page}\n")).into_response()
 }
 
 async fn show_metrics(State(state): State<AdminState>) -> Response {

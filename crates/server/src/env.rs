@@ -27,6 +27,7 @@ use self::clock::Clock;
 use self::disk::RealDisk;
 use self::job_queues::{JobQueues, fatal_exit};
 use self::timer::Timer;
+use crate::health::HealthMonitor;
 use crate::logging::audit::AuditLog;
 use crate::peers::Peers;
 use crate::security::tls::TlsKeys;
@@ -49,6 +50,8 @@ pub struct RealEnv {
     keys: Arc<TlsKeys>,
     /// Supplies this node's process and listener status to the consoles of other nodes.
     host: OnceLock<Arc<dyn Host>>,
+    /// Runs from [`Self::attach`] until [`Self::stop`].
+    health: OnceLock<Arc<HealthMonitor>>,
     memory: MemoryPlan,
     pub(crate) audit: Arc<AuditLog>,
 }
@@ -81,6 +84,7 @@ impl RealEnv {
             connections_max,
             keys: Arc::clone(keys),
             host: OnceLock::new(),
+            health: OnceLock::new(),
             memory: crate::process::memory::plan(),
             audit: Arc::default(),
         }
@@ -94,7 +98,13 @@ impl RealEnv {
         self.job_queues.attach(broker);
         self.peers.attach(broker);
         self.control_timers.iter().try_for_each(|timer| timer.start(broker))?;
+        self.health.get().map_or(Ok(()), HealthMonitor::start)?;
         self.timer.start(broker)
+    }
+
+    /// Enables the health reports for clients and other nodes.
+    pub(crate) fn set_health_monitor(&self, health: &Arc<HealthMonitor>) {
+        let _ = self.health.set(Arc::clone(health));
     }
 
     /// Enables responses to the status requests of other nodes' consoles.
@@ -105,6 +115,9 @@ impl RealEnv {
     /// Closes the connections to other nodes, stops the timers, runs the queued jobs and flushes the audit
     /// log.
     pub fn stop(&self) {
+        if let Some(health) = self.health.get() {
+            health.stop();
+        }
         self.peers.stop();
         self.control_timers.iter().for_each(|timer| timer.stop());
         self.timer.stop();
@@ -183,6 +196,14 @@ impl Env for RealEnv {
 
     fn report(&self, broker: &Broker, request: &[u8]) -> Option<Bytes> {
         ottla_console::handle_query(broker, &**self.host.get()?, request)
+    }
+
+    fn health_report(&self) -> Option<Bytes> {
+        self.health.get()?.report()
+    }
+
+    fn exchange_health_reports(&self, received: &[u8]) -> Option<Bytes> {
+        self.health.get()?.exchange(received)
     }
 
     fn limit_connections(&self, config: &BrokerConfig, rates: &IpRates) {

@@ -17,6 +17,7 @@ mod config;
 mod env;
 mod error;
 mod format;
+mod health;
 mod logging;
 mod metrics;
 mod network;

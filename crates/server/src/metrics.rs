@@ -1,6 +1,7 @@
 //! `/metrics`: Prometheus text under the names that dashboards for Kafka's JMX exporter use.
 
 mod gauges;
+mod health;
 pub(crate) mod latency;
 mod replicas;
 
@@ -72,6 +73,7 @@ pub(crate) fn render(status: &NodeStatus) -> String {
     listeners(&mut page, status);
     replicas::render(&mut page, &status.broker);
     gauges::render(&mut page, &status.broker);
+    health::render(&mut page, status);
     transactions(&mut page, &status.broker);
     quotas(&mut page, &status.broker);
     clients(&mut page, &status.broker);

@@ -27,6 +27,7 @@ use crate::env::disk::RealDisk;
 use crate::env::job_queues::fatal_exit;
 use crate::error::StartError;
 use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
+use crate::health::HealthMonitor;
 use crate::logging;
 use crate::logging::audit::AuditLog;
 use crate::metrics::latency::QuantileWindow;
@@ -72,6 +73,7 @@ pub(crate) struct NodeStatus {
     pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) log_loading: LoadProgress,
     pub(crate) audit: Arc<AuditLog>,
+    pub(crate) health: Arc<HealthMonitor>,
     /// The node's start time, in milliseconds since the Unix epoch.
     started: i64,
 }
@@ -90,6 +92,10 @@ impl ottla_console::Host for NodeStatus {
         expiries.map(|(listener, days)| (listener.to_owned(), days)).collect()
     }
 
+    fn cluster_state(&self) -> ottla_health::ClusterState {
+        self.health.state(&self.broker)
+    }
+
     fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
         admin::socket_owner::is_own_user(peer, port)
     }
@@ -103,7 +109,10 @@ impl NodeStatus {
         is_ready: &Arc<AtomicBool>,
         env: &RealEnv,
     ) -> Arc<Self> {
+        let health = HealthMonitor::new(broker, is_ready);
+        env.set_health_monitor(&health);
         Arc::new(Self {
+            health,
             audit: Arc::clone(&env.audit),
             keys: Arc::clone(keys),
             broker: Arc::clone(broker),

@@ -75,6 +75,16 @@ pub trait Env: Send + Sync + 'static {
         None
     }
 
+    /// Returns this node's health report for a client; `None` if the node keeps none. Must not block.
+    fn health_report(&self) -> Option<Bytes> {
+        None
+    }
+
+    /// Accepts the health report of another node, and returns this controller's. Must not block.
+    fn exchange_health_reports(&self, _received: &[u8]) -> Option<Bytes> {
+        None
+    }
+
     /// Applies the configured connection limits and the per-IP rate quotas to the listeners, if any.
     fn limit_connections(&self, _config: &BrokerConfig, _rates: &IpRates) {}
 

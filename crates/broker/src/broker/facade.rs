@@ -10,7 +10,9 @@ use ottla_metadata::Image;
 use ottla_protocol::ids::BrokerId;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
-use ottla_rpc::{CallError, ForwardedClient, TrafficClass, Transport, broker_address};
+use ottla_rpc::{
+    Address, CallError, Channel, ForwardedClient, Route, TrafficClass, Transport, broker_address,
+};
 use ottla_runtime::wait::Waiter;
 use ottla_security::{Ask, Operation, Resource};
 use ottla_storage::Disk;
@@ -162,6 +164,20 @@ impl Broker {
             Ok(frame) => self.send_to_node(to, frame, timeout, then),
             Err(error) => then(Err(CallError::NoAnswer(error.to_string()))),
         }
+    }
+
+    /// Sends a size-prefixed request frame to a controller listener, authenticated as this node. The request
+    /// has its own connection, so it does not delay heartbeats or votes.
+    pub fn send_to_controller(
+        &self,
+        to: Address,
+        frame: Bytes,
+        timeout: Duration,
+        then: impl FnOnce(Result<Bytes, CallError>) + Send + 'static,
+    ) {
+        let route = Route { class: TrafficClass::Controller, channel: Channel(u8::MAX) };
+        let then = Box::new(|(): &(), response| then(response));
+        self.runtime.send(route, to, frame, timeout, then);
     }
 
     /// Sends a size-prefixed request frame to an unfenced broker, authenticated as this node.

@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod configs;
 pub mod delegation_tokens;
 pub mod groups;
+pub mod health;
 pub mod lag;
 pub mod log_dirs;
 pub mod offsets;

@@ -1,14 +1,16 @@
-//! The cluster's health issues: offline and under-replicated partitions, unreachable brokers, and the issues
-//! that each broker reports.
+//! The console's use of the health model: this node's view of the cluster, completed with the brokers' reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use ottla_broker::Broker;
+use ottla_health::{
+    Assessment, Broker, ClusterState, Finding, Issue, LogDir, Observed, Quorum, Reason, Severity,
+    Space, Voter,
+};
 use ottla_metadata::{Image, PartitionImage};
 use ottla_protocol::ids::BrokerId;
 
-use crate::api::HealthIssue;
-use crate::cluster::{ByNode, ReportError};
+use crate::api::{Controller, HealthIssue};
+use crate::cluster::{ByNode, Cluster, ReportError};
 use crate::reports::node::NodeReport;
 
 /// The way in which a partition is unhealthy.
@@ -30,86 +32,101 @@ pub(super) fn degradation(image: &Image, partition: &PartitionImage) -> Option<D
     (!missing.is_empty()).then_some(Degraded::UnderReplicated(missing))
 }
 
-/// Lists the health issues, critical ones first. Ignores partitions whose topic `is_visible` rejects.
-pub(super) fn find(
-    broker: &Broker,
-    nodes: &ByNode<NodeReport>,
-    is_visible: impl Fn(&str) -> bool,
-) -> Vec<HealthIssue> {
-    let image = broker.image();
-    let mut issues = Vec::new();
-    let mut degraded: BTreeMap<Degraded, (usize, String)> = BTreeMap::new();
-    for topic in image.topics().filter(|topic| is_visible(&topic.name)) {
-        for (index, partition) in topic.partitions() {
-            if let Some(degradation) = degradation(&image, partition) {
-                let first = || (0, format!("{}-{index}", topic.name));
-                degraded.entry(degradation).or_insert_with(first).0 += 1;
-            }
-        }
-    }
-    let issue = |critical, message| HealthIssue { critical, message, node: None, since: None };
-    for (degradation, (count, example)) in degraded {
-        let subject = match count {
-            1 => format!("partition {example} is"),
-            _ => format!("{count} partitions, including {example}, are"),
-        };
-        let (critical, state, nodes) = match degradation {
-            Degraded::Offline(nodes) => (true, "offline", nodes),
-            Degraded::UnderReplicated(nodes) => (false, "under-replicated", nodes),
-        };
-        let reason = describe_replicas(&nodes, |id| image.is_alive(id));
-        issues.push(issue(critical, format!("{subject} {state}: {reason}")));
-    }
-    for (id, report) in nodes {
-        match report {
-            Ok(node) => issues.extend(node.health_issues.iter().map(|issue| HealthIssue {
-                critical: issue.critical,
-                message: issue.message.clone(),
-                node: Some(*id),
-                since: Some(issue.since),
-            })),
-            Err(ReportError::Fenced) => issues
-                .push(issue(false, format!("node {id} is down or cannot reach the controllers"))),
-            Err(ReportError::Failed(error)) => {
-                issues.push(issue(false, format!("node {id} is not responding: {error}")));
-            }
-            Err(ReportError::Unsupported) => {}
-        }
-    }
-    issues.sort_by_key(|issue| !issue.critical);
-    issues
-}
-
 /// Says which of `nodes` are down and which are still catching up.
 pub(super) fn describe_replicas(
     nodes: &BTreeSet<BrokerId>,
     is_alive: impl Fn(BrokerId) -> bool,
 ) -> String {
-    let (up, down): (Vec<_>, Vec<_>) = nodes.iter().copied().partition(|id| is_alive(*id));
-    let clause = |ids: Vec<BrokerId>, singular: &str, plural: &str| {
-        let ids: Vec<_> = ids.iter().map(|id| id.0.to_string()).collect();
-        match &ids[..] {
-            [] => None,
-            [id] => Some(format!("node {id} {singular}")),
-            ids => Some(format!("nodes {} {plural}", ids.join(", "))),
-        }
-    };
-    let down = clause(down, "is down", "are down");
-    let up = clause(up, "has not caught up yet", "have not caught up yet");
-    down.into_iter().chain(up).collect::<Vec<_>>().join(", and ")
+    let why = |id| if is_alive(id) { &Reason::Lag } else { &Reason::NodeDown };
+    ottla_health::describe_replicas(nodes.iter().map(|id| (id.0, why(*id))))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Adds the brokers' responses to this node's view of the cluster.
+pub(super) fn state(cluster: &Cluster, reports: &ByNode<NodeReport>) -> ClusterState {
+    let mut state = cluster.host.cluster_state();
+    let is_broker = cluster.broker.config().is_broker();
+    for (id, report) in reports.iter().filter(|(id, _)| **id != cluster.broker.node_id().0) {
+        let Some(node) = state.nodes.get_mut(id) else { continue };
+        // A dedicated controller may lack the settings to connect to brokers, but they report to it.
+        let has_reported = !is_broker && node.report.known().is_some();
+        match report {
+            Ok(report) => node.report = Observed::Known(convert(report)),
+            Err(_) if has_reported || node.broker != Some(Broker::Up) => {}
+            // The broker was unfenced after the cached query.
+            Err(ReportError::Fenced) if node.report.known().is_some() => {}
+            Err(ReportError::Fenced) => {
+                node.report = Observed::Unknown("it has only just started".to_owned());
+            }
+            Err(ReportError::Failed(error)) => {
+                node.broker = Some(Broker::Unresponsive(error.clone()));
+            }
+            Err(ReportError::Unsupported) => {
+                let why = "it runs Apache Kafka, which sends the console no report";
+                node.report = Observed::Unknown(why.to_owned());
+            }
+        }
+    }
+    state
+}
 
-    #[test]
-    fn the_reason_names_the_nodes() {
-        let reason = |nodes: &[i32]| {
-            describe_replicas(&nodes.iter().copied().map(BrokerId).collect(), |id| id.0 >= 3)
-        };
-        assert_eq!(reason(&[1]), "node 1 is down");
-        assert_eq!(reason(&[1, 2]), "nodes 1, 2 are down");
-        assert_eq!(reason(&[2, 3]), "node 2 is down, and node 3 has not caught up yet");
+fn convert(report: &NodeReport) -> ottla_health::NodeReport {
+    let directories = report.directories.iter().map(|directory| LogDir {
+        path: directory.path.clone(),
+        is_failed: directory.offline.is_some(),
+        space: Some(Space { free_bytes: directory.free, total_bytes: directory.size }),
+    });
+    let issues = report.health_issues.iter().map(|issue| Issue {
+        cause: issue.cause.clone(),
+        subject: issue.subject.clone(),
+        is_critical: issue.critical,
+        message: issue.message.clone(),
+        since_ms: Some(issue.since),
+        count: issue.count,
+    });
+    ottla_health::NodeReport { directories: directories.collect(), issues: issues.collect() }
+}
+
+/// Assesses the cluster. Partitions whose topic `is_visible` rejects count, but are not named.
+pub(super) fn assess(mut state: ClusterState, is_visible: impl Fn(&str) -> bool) -> Assessment {
+    const HIDDEN: &str = "(hidden topic)";
+    for part in state.partitions.iter_mut().filter(|part| part.state().is_some()) {
+        if !is_visible(&part.name.topic) {
+            HIDDEN.clone_into(&mut part.name.topic);
+        }
+    }
+    ottla_health::assess(&state)
+}
+
+pub(super) fn issue(finding: &Finding) -> HealthIssue {
+    HealthIssue {
+        critical: finding.severity == Severity::Critical,
+        message: finding.message_with_remedy(),
+        node: finding.local_node(),
+        since: finding.issue.as_ref().and_then(|issue| issue.since_ms),
+        cause: finding.cause.clone(),
+        severity: finding.severity.name().to_owned(),
+        nodes: finding.nodes.clone(),
+        remedy: finding.remedy.to_owned(),
+    }
+}
+
+/// Lists the voters with their states.
+pub(super) fn controllers(quorum: &Quorum) -> Vec<Controller> {
+    let row = |id: &i32, state: &str| Controller { id: *id, state: state.to_owned() };
+    match quorum {
+        Quorum::Absent | Quorum::Unknown(_) => Vec::new(),
+        Quorum::Leaderless { reachable, .. } => reachable
+            .iter()
+            .map(|(id, is)| row(id, if *is { "leaderless" } else { "down" }))
+            .collect(),
+        Quorum::Active { leader, voters } => {
+            let state = |(id, voter): (&i32, &Voter)| match voter {
+                Voter::InSync if id == leader => row(id, "active"),
+                Voter::InSync => row(id, "following"),
+                Voter::Lagging(_) => row(id, "lagging"),
+                Voter::Down(_) => row(id, "down"),
+            };
+            voters.iter().map(state).collect()
+        }
     }
 }

@@ -2,19 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use ottla_health::{Broker, ClusterState};
 use ottla_metadata::BrokerRegistration;
 use ottla_security::{Operation, Resource};
 
-use super::{Context, Handled};
+use super::{Context, Handled, health};
 use crate::api::{Listener, Node, Page};
 use crate::cluster::{ReportError, Samples, rate};
 use crate::reports::node::NodeReport;
 
 /// Describes every registered broker. The caller must have Describe on the cluster.
-pub(super) fn rows(ctx: Context<'_>, samples: &Samples<NodeReport>) -> Vec<Node> {
+pub(super) fn rows(
+    ctx: Context<'_>,
+    samples: &Samples<NodeReport>,
+    cluster: &ClusterState,
+) -> Vec<Node> {
     let broker = &ctx.console.cluster.broker;
     let image = broker.image();
-    let controller = broker.quorum.leader("").id;
     let mut leader_counts = BTreeMap::new();
     for (_, partition) in image.topics().flat_map(|topic| topic.partitions()) {
         *leader_counts.entry(partition.leader).or_default() += 1;
@@ -23,12 +27,14 @@ pub(super) fn rows(ctx: Context<'_>, samples: &Samples<NodeReport>) -> Vec<Node>
         let id = registration.id;
         let result = samples.latest.get(&id.0);
         let report = result.and_then(|result| result.as_ref().ok());
-        let state = match result {
-            Some(Ok(report)) if !report.ready => "starting",
-            Some(Ok(_) | Err(ReportError::Unsupported)) => "up",
-            Some(Err(ReportError::Fenced)) | None => "down",
-            Some(Err(ReportError::Failed(_))) => "silent",
+        let state = match cluster.broker(id.0) {
+            _ if report.is_some_and(|report| !report.ready) => "starting",
+            Some(Broker::Up) => "up",
+            Some(Broker::Unresponsive(_)) => "silent",
+            Some(Broker::Down) | None => "down",
         };
+        let has_reported =
+            cluster.nodes.get(&id.0).is_some_and(|node| node.report.known().is_some());
         let interval = (samples.before.as_ref())
             .and_then(|(old, seconds)| Some((report?, old.get(&id.0)?.as_ref().ok()?, *seconds)));
         let listeners = registration.listeners.iter().cloned();
@@ -36,8 +42,8 @@ pub(super) fn rows(ctx: Context<'_>, samples: &Samples<NodeReport>) -> Vec<Node>
         Node {
             id: id.0,
             state: state.to_owned(),
-            is_ottla: !matches!(result, Some(Err(ReportError::Unsupported))),
-            is_controller: controller == id,
+            is_ottla: has_reported || !matches!(result, Some(Err(ReportError::Unsupported))),
+            is_controller: cluster.quorum.leader() == Some(id.0) && state != "silent",
             rack: registration.rack.clone(),
             leader_count: leader_counts.get(&id).copied().unwrap_or(0),
             listeners: listeners.collect(),
@@ -58,6 +64,7 @@ pub(super) fn rows(ctx: Context<'_>, samples: &Samples<NodeReport>) -> Vec<Node>
 
 pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<Node>> {
     ctx.check(Operation::Describe, Resource::Cluster)?;
-    let rows = rows(ctx, &ctx.console.cluster.nodes().await);
+    let samples = ctx.console.cluster.nodes().await;
+    let rows = rows(ctx, &samples, &health::state(&ctx.console.cluster, &samples.latest));
     Ok(Page { total: rows.len(), from: 0, rows })
 }

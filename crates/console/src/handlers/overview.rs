@@ -1,5 +1,6 @@
 //! `GET overview`: cluster health, totals, the busiest topics and the groups with the highest lag.
 
+use ottla_health::Assessment;
 use ottla_security::{Operation, Resource};
 
 use super::{Context, Handled, groups, health, nodes, topics};
@@ -14,12 +15,13 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<Overview> {
     let may_see_nodes = ctx.may(Operation::Describe, Resource::Cluster);
     let samples = cluster.nodes().await;
     let is_visible = |topic: &str| ctx.may_describe_topic(topic);
-    let (health_issues, nodes) = match may_see_nodes {
-        true => {
-            (health::find(&cluster.broker, &samples.latest, is_visible), nodes::rows(ctx, &samples))
-        }
+    let state = health::state(cluster, &samples.latest);
+    let brokers_up = image.brokers().filter(|broker| state.is_up(broker.id.0)).count();
+    let (nodes, controllers) = match may_see_nodes {
+        true => (nodes::rows(ctx, &samples, &state), health::controllers(&state.quorum)),
         false => Default::default(),
     };
+    let assessment = may_see_nodes.then(|| health::assess(state, is_visible));
     let mut topics = topics::visible(ctx).await;
     let (topic_count, partitions) = (topics.len(), topics.iter().map(|t| t.partitions).sum());
     let sum = |rate: fn(&Traffic) -> Option<f64>| {
@@ -42,8 +44,11 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<Overview> {
         node: cluster.broker.node_id().0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         may_see_nodes,
-        health_issues,
+        health_issues: assessment.iter().flat_map(|all| &all.findings).map(health::issue).collect(),
+        status: assessment.as_ref().map_or("unknown", Assessment::status).to_owned(),
         nodes,
+        controllers,
+        brokers_up: Some(brokers_up),
         brokers: image.broker_count(),
         topics: topic_count,
         partitions,

@@ -22,7 +22,7 @@ const disks = (node) => (node.directories ?? []).map((/** @type {any} */ directo
 
 /** @type {import("./show.js").Column[]} */
 export const nodeColumns = [
-  { name: "Node", show: (row) => [`${row.id} `, row.is_controller && h("span", { class: "tag" }, "controller")] },
+  { name: "Node", show: (row) => [`${row.id} `, row.is_controller && h("span", { class: "tag" }, "active controller")] },
   { name: "State", show: state },
   { name: "Leader partitions", number: true, show: (row) => count(row.leads) },
   { name: "Requests", number: true, wide: true, show: (row) => rate(row.requests) },
@@ -30,6 +30,15 @@ export const nodeColumns = [
   { name: "Memory", number: true, wide: true, show: (row) => bytes(row.process?.resident_bytes) },
   { name: "Disk", show: disks },
 ];
+
+/** The voters of the controller quorum. @param {any[]} rows */
+export const controllers = (rows) => rows.length > 0 && [h("h2", null, "Controllers"), table([
+  { name: "Node", show: (row) => `${row.id}` },
+  { name: "State", show: (row) => {
+    if (row.state === "active" || row.state === "following") return sign("good", row.state);
+    return sign(row.state === "down" ? "bad" : "warn", row.state === "leaderless" ? "no active controller" : row.state);
+  } },
+], rows)];
 
 /** @type {import("./main.js").View} */
 export async function nodes(place) {

@@ -2,7 +2,7 @@
 
 import { get, part } from "./api.js";
 import { fill, h } from "./dom.js";
-import { nodeColumns } from "./nodes.js";
+import { controllers, nodeColumns } from "./nodes.js";
 import { ago, bytes, count, figures, link, rate, sign, table } from "./show.js";
 
 /** @param {any} data */
@@ -10,11 +10,14 @@ function marks({ marks, may_see_nodes: maySee }) {
   if (!maySee) return null;
   if (marks.length === 0) return h("ul", { class: "marks" }, h("li", null, sign("good", "No health issues.")));
   return h("ul", { class: "marks", id: "marks" }, marks.map((/** @type {any} */ mark) =>
-    h("li", null, h("span", { class: `sign ${mark.grave ? "bad" : "warn"}`, title: mark.grave ? "Critical" : "Warning" },
-      mark.grave ? "✕" : "▲"),
-    h("span", null, mark.sentence, " ", h("span", { class: "soft" },
+    h("li", null, h("span", { class: `sign ${mark.grave ? "bad" : "warn"}`, title: mark.severity },
+      mark.grave ? "✕" : mark.severity === "unknown" ? "?" : "▲"),
+    h("span", null, mark.sentence, " ", h("span", { class: "tag" }, mark.cause), " ", h("span", { class: "soft" },
       mark.node != null && `Node ${mark.node}`, mark.since && `, ${ago(mark.since)}`)))));
 }
+
+/** @param {any} data */
+const brokers = ({ brokers: all, brokers_up: up }) => (up < all ? `${count(up)} of ${count(all)}` : count(all));
 
 /** @param {any} data @param {number} most */
 const share = (data, most) => {
@@ -32,7 +35,7 @@ export async function overview(place) {
     const isFirst = traffic.records_in == null;
     fill(place, h("h1", null, "Cluster ", h("small", null, data.cluster)),
       marks(data),
-      figures([["Brokers", count(data.brokers)], ["Topics", count(data.topics)], ["Partitions", count(data.partitions)],
+      figures([["Brokers", brokers(data)], ["Topics", count(data.topics)], ["Partitions", count(data.partitions)],
         ["Consumer groups", count(data.groups)], ["Records in", rate(traffic.records_in)],
         ["Bytes in", rate(traffic.bytes_in, bytes)], ["Bytes out", rate(traffic.bytes_out, bytes)]]),
       h("div", { class: "columns" },
@@ -47,7 +50,7 @@ export async function overview(place) {
           { name: "State", show: (row) => row.state },
           { name: "Lag", number: true, show: (row) => count(row.lag) },
         ], behind, { empty: "No consumer group has lag." }))),
-      data.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, data.nodes)]);
+      data.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, data.nodes), controllers(data.controllers)]);
   };
   await refresh();
   return refresh;

@@ -29,6 +29,11 @@ pub trait Host: Send + Sync + 'static {
     /// The days until each listener's certificate expires, by listener name.
     fn certificates(&self) -> Vec<(String, i64)>;
 
+    /// The health of the cluster as this node sees it; by default, unknown. Must not wait for other nodes.
+    fn cluster_state(&self) -> ottla_health::ClusterState {
+        ottla_health::ClusterState::default()
+    }
+
     /// Whether the process that connects from `peer` to the local `port` runs as root or as this node's user.
     fn is_own_user(&self, _peer: SocketAddr, _port: u16) -> bool {
         false

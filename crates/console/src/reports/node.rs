@@ -27,6 +27,7 @@ pub(crate) struct NodeReport {
 #[serde(default)]
 pub(crate) struct HealthIssue {
     pub(crate) cause: String,
+    pub(crate) subject: String,
     #[serde(rename = "grave")]
     pub(crate) critical: bool,
     /// The start of the issue, in milliseconds since the Unix epoch.
@@ -60,6 +61,7 @@ pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
         critical: issue.is_critical(),
         since: issue.since.0,
         count: issue.count,
+        subject: issue.subject,
         message: issue.sentence,
     });
     let spaces = broker.disk_usage();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
+use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -12,6 +13,7 @@ use ottla_replication::LocalLogs;
 use ottla_replication::partition::{Directory, Partition};
 
 use super::{Handler, Operation, Reply, Rule};
+use crate::observability::health::REPORT_TAG;
 use crate::request::context::Context;
 
 pub(super) struct DescribeLogDirs;
@@ -66,7 +68,14 @@ impl Handler for DescribeLogDirs {
             let topics = by_directory.remove(&directory.id).unwrap_or_default();
             result(ctx, directory, topics)
         });
-        Reply::Now(DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
+        let mut response =
+            DescribeLogDirsResponse { results: results.collect(), ..Default::default() };
+        if request.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == REPORT_TAG)
+            && let Some(data) = ctx.env.health_report()
+        {
+            response.unknown_tagged_fields.push(UnknownTaggedField { tag: REPORT_TAG, data });
+        }
+        Reply::Now(response)
     }
 }
 

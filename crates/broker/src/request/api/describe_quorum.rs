@@ -1,5 +1,8 @@
 //! DescribeQuorum (KIP-595, 836, 853): describes the state of the metadata quorum.
+//!
+//! Nodes also exchange health reports with the voters in a tagged field, for which they need ClusterAction.
 
+use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
 use ottla_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -7,10 +10,13 @@ use ottla_protocol::messages::describe_quorum_response::{
 use ottla_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{Description, ReplicaDescription};
+use ottla_security::Resource;
 
 use super::raft::METADATA_TOPIC;
-use super::{Handler, Operation, Reply, Rule};
+use super::{Handler, Operation, Reply, Rule, error_with_message};
+use crate::observability::health::REPORT_TAG;
 use crate::request::context::Context;
+use crate::security::NOT_AUTHORIZED;
 
 /// The first version with directory ids and listeners (KIP-853).
 const DIRECTORIES_FROM: i16 = 2;
@@ -20,14 +26,26 @@ pub(super) struct DescribeQuorum;
 impl Handler for DescribeQuorum {
     type Request = DescribeQuorumRequest;
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=2;
-    const RULE: Rule = Rule::Cluster(Operation::Describe);
+    const RULE: Rule = Rule::ClusterEither(Operation::Describe, Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: DescribeQuorumRequest) -> Reply<DescribeQuorumResponse> {
-        Reply::Now(if is_for_metadata_partition(&request) {
-            response(&ctx.quorum.describe(ctx.now), ctx.version())
-        } else {
-            unknown_partitions(request)
-        })
+        let report = request.unknown_tagged_fields.as_slice().iter().find(|f| f.tag == REPORT_TAG);
+        let report =
+            report.filter(|_| ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster));
+        // As in Kafka, ClusterAction does not allow a request without a report.
+        if report.is_none()
+            && let Err(error) = ctx.check(Operation::Describe, Resource::Cluster)
+        {
+            return Reply::Now(error_with_message(error, Some(NOT_AUTHORIZED)));
+        }
+        if !is_for_metadata_partition(&request) {
+            return Reply::Now(unknown_partitions(request));
+        }
+        let mut response = response(&ctx.quorum.describe(ctx.now), ctx.version());
+        if let Some(data) = report.and_then(|field| ctx.env.exchange_health_reports(&field.data)) {
+            response.unknown_tagged_fields.push(UnknownTaggedField { tag: REPORT_TAG, data });
+        }
+        Reply::Now(response)
     }
 }
 

@@ -1,6 +1,7 @@
 //! `ottla doctor`: diagnoses problems with connectivity, disks and operating system limits.
 
 mod certificate;
+mod cluster;
 mod local;
 mod network;
 mod node;
@@ -20,7 +21,8 @@ pub(crate) const EXAMPLES: &str = "\
 Connects to the brokers and to every advertised address. On the local machine, checks memory, the
 open file limit, the clock and the log directories (from --config, --data-dir or the default):
 write access, free disk space and fsync latency, for which it writes and removes a few small files.
-Also requests the node's health issues from its admin listener (--admin or ottla.admin.listener).
+Also reports the cluster's health issues, as `ottla cluster health` does, and the node's own from
+its admin listener (--admin or ottla.admin.listener).
 
 The exit code is 1 if a check fails. Warnings do not affect it.
 
@@ -67,25 +69,45 @@ pub(super) struct Finding {
     check: &'static str,
     found: String,
     advice: Option<&'static str>,
+    /// The health model's cause, if the finding comes from there.
+    cause: Option<String>,
+    /// The node that reported a node-local issue about itself.
+    node: Option<i32>,
 }
 
 impl Finding {
     pub(super) fn ok(check: &'static str, found: impl Into<String>) -> Self {
-        Self { verdict: Verdict::Ok, check, found: found.into(), advice: None }
+        Self {
+            verdict: Verdict::Ok,
+            check,
+            found: found.into(),
+            advice: None,
+            cause: None,
+            node: None,
+        }
     }
 
     pub(super) fn warning(check: &'static str, found: String, advice: &'static str) -> Self {
-        Self { verdict: Verdict::Warning, check, found, advice: Some(advice) }
+        Self { verdict: Verdict::Warning, advice: Some(advice), ..Self::ok(check, found) }
     }
 
     pub(super) fn failed(check: &'static str, found: String, advice: &'static str) -> Self {
-        Self { verdict: Verdict::Failed, check, found, advice: Some(advice) }
+        Self { verdict: Verdict::Failed, advice: Some(advice), ..Self::ok(check, found) }
     }
 
     /// Creates a finding for a health issue that the node reported. `found` includes the node's advice.
     pub(super) fn reported(check: &'static str, found: String, is_critical: bool) -> Self {
         let verdict = if is_critical { Verdict::Failed } else { Verdict::Warning };
-        Self { verdict, check, found, advice: None }
+        Self { verdict, ..Self::ok(check, found) }
+    }
+
+    /// Creates a finding for a cause of the health model.
+    fn of_cause(check: &'static str, cause: &str, verdict: Verdict, message: &str) -> Self {
+        Self {
+            verdict,
+            cause: Some(cause.to_owned()),
+            ..Self::ok(check, format!("[{cause}] {message}"))
+        }
     }
 
     fn value(&self) -> Value {
@@ -94,6 +116,7 @@ impl Finding {
             "check": self.check,
             "found": self.found,
             "advice": self.advice,
+            "cause": self.cause,
         })
     }
 }
@@ -105,13 +128,18 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     if !args.local {
         let target = args.common.target()?;
         let is_local = target.brokers.iter().any(network::is_loopback);
-        findings.extend(block_on(network::check(target))?);
+        findings.extend(block_on(network::check(target.clone()))?);
+        let is_connected = findings.iter().any(|one| one.check == "advertised");
+        let assessed = is_connected.then(|| block_on(cluster::check(target))).transpose()?;
         let configured = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
         let is_named = args.admin.is_some() || config.is_set("ottla.admin.listener");
         let admin = args.admin.as_deref().unwrap_or(configured);
         // Check the default admin address only if a broker is local: the address points at this machine.
         if !admin.is_empty() && (is_named || is_local) {
             findings.extend(node::check(admin, is_named, args.common.servers.settings_path()));
+        }
+        if let Some(assessed) = assessed {
+            cluster::add(&mut findings, assessed);
         }
     }
     findings.extend(local::check(&directories(&args.config, &config)));
@@ -146,6 +174,10 @@ pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
         return out.line("\nAll checks passed.");
     }
     out.line("")?;
-    let mut advice = findings.iter().filter_map(|one| Some((one.check, one.advice?)));
-    advice.try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
+    let advice = findings.iter();
+    let mut advice: Vec<_> = advice
+        .filter_map(|one| Some((one.cause.as_deref().unwrap_or(one.check), one.advice?)))
+        .collect();
+    advice.dedup();
+    advice.into_iter().try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
 }

@@ -11,8 +11,8 @@ const SLOW: Duration = Duration::from_millis(200);
 
 const NOT_RUNNING: &str = "start the broker, or specify its address with -b HOST:PORT; also check the firewall and the \
      interface that the listener binds to";
-const NOT_ADVERTISED: &str = "clients connect to this address after bootstrapping; set advertised.listeners to an address \
-     that they can reach, or allow traffic to this one";
+const NOT_ADVERTISED: &str = "check that the broker is running; if it is, set advertised.listeners to an address that \
+     clients can reach, or allow traffic to this one";
 const LOOPBACK: &str = "remote clients would connect to their own machine; set advertised.listeners to this \
      machine's host name";
 const OTHER_CLUSTER: &str =

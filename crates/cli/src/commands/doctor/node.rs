@@ -10,7 +10,7 @@ use serde_json::Value;
 use ureq::Agent;
 use ureq::http::{StatusCode, header};
 
-use super::Finding;
+use super::{Finding, cluster};
 use crate::commands::admin_listener::Admin;
 use crate::time::{now_millis, show_duration};
 
@@ -65,7 +65,13 @@ fn findings(address: &str, response: &Value) -> Vec<Finding> {
         let count = issue["count"].as_u64().unwrap_or(0);
         let times = if count > 1 { format!(" ({count} times)") } else { String::new() };
         let found = format!("{}{times}", text(&issue["sentence"]));
-        findings.push(Finding::reported("node", found, issue["grave"] == true));
+        // Older releases send neither a severity nor a scope.
+        let fallback = if issue["grave"] == true { "critical" } else { "warning" };
+        let cause = text(&issue["cause"]);
+        let verdict = cluster::verdict(&cause, issue["severity"].as_str().unwrap_or(fallback));
+        let id = response["node"].as_i64().and_then(|id| i32::try_from(id).ok());
+        let node = id.filter(|_| issue["scope"] != "cluster");
+        findings.push(Finding { node, ..Finding::of_cause("node", &cause, verdict, &found) });
     }
     if findings.is_empty() {
         findings.push(Finding::ok("node", format!("{node} at {address} reports no health issues")));
@@ -137,7 +143,7 @@ mod tests {
 
     #[test]
     fn critical_issues_fail_and_others_warn() {
-        let issue = |grave, count| json!({ "sentence": "it\u{1b}[31m is so", "grave": grave, "count": count });
+        let issue = |grave, count| json!({ "cause": "c", "sentence": "it\u{1b}[31m is so", "grave": grave, "count": count });
         let mut response = json!({ "node": 1, "cluster": "c", "ready": true, "troubles": [] });
         let verdicts = |response: &Value| -> Vec<_> {
             findings("a", response).into_iter().map(|one| (one.verdict, one.found)).collect()
@@ -146,8 +152,8 @@ mod tests {
         assert_eq!(verdicts(&response), [(Verdict::Ok, well)]);
         response["troubles"] = json!([issue(true, 1), issue(false, 3)]);
         let want = [
-            (Verdict::Failed, "it [31m is so".to_owned()),
-            (Verdict::Warning, "it [31m is so (3 times)".to_owned()),
+            (Verdict::Failed, "[c] it [31m is so".to_owned()),
+            (Verdict::Warning, "[c] it [31m is so (3 times)".to_owned()),
         ];
         assert_eq!(verdicts(&response), want);
     }

@@ -1,231 +1,172 @@
-//! Finds out why each out-of-sync replica is not in the ISR.
+//! Asks the brokers about their own health, and for the evidence of why replicas are not in the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::snapshot::{Broker, Cause, MissingReplica, Partition, Snapshot, describe_log_dirs};
+use futures_util::stream::{self, StreamExt};
+use ottla_health::{
+    Broker, ClusterState, Evidence, NodeReport, Observed, PartitionName, Quorum, WireReport,
+};
+
+use super::snapshot::briefly;
 use crate::client::admin::configs::ConfigResource;
-use crate::client::admin::log_dirs::logs_in;
-use crate::client::admin::reassignments::PartitionReassignment;
+use crate::client::admin::health::BrokerHealth;
 use crate::client::admin::throttles::{RATE_KEYS, REPLICA_KEYS};
-use crate::client::{Cluster, TopicPartition};
-use crate::failure::{Outcome, check};
+use crate::client::{Address, Cluster, Connection, TopicPartition};
+use crate::failure::Outcome;
 
-/// Extra cluster state, fetched only when replicas are missing from an ISR.
-#[derive(Debug, Default)]
-struct Details {
-    /// For each broker that responded, its out-of-sync partitions that exist in its log directories.
-    present: BTreeMap<i32, BTreeSet<TopicPartition>>,
-    /// Log end offsets by broker and partition, for out-of-sync replicas and their leaders.
-    ends: BTreeMap<i32, BTreeMap<TopicPartition, i64>>,
-    moving: BTreeMap<TopicPartition, PartitionReassignment>,
-    /// For each topic, the values of its throttled-replicas settings ([`REPLICA_KEYS`]), by setting name.
-    throttled: BTreeMap<String, BTreeMap<String, String>>,
-    /// Throttle rates by broker and setting name.
-    rates: BTreeMap<(i32, &'static str), i64>,
-}
+/// The number of brokers that are queried at a time.
+const CONCURRENCY: usize = 32;
 
-/// Adds each partition's out-of-sync replicas to `snapshot`, with the cause found by querying the brokers.
-pub(super) async fn explain(cluster: &mut Cluster, snapshot: &mut Snapshot) -> Outcome {
+/// Adds the nodes' reports to `state`, and each partition's out-of-sync replicas with their reasons.
+pub(super) async fn explain(cluster: &mut Cluster, state: &mut ClusterState) -> Outcome {
     let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for part in &snapshot.partitions {
-        for node in missing(part, snapshot) {
-            by_broker.entry(node).or_default().push(part.name.clone());
+    for part in &state.partitions {
+        for node in state.out_of_sync(part) {
+            by_broker.entry(node).or_default().push(to_client(&part.name));
         }
     }
-    let mut details = Details::default();
-    for id in cluster.nodes.keys().copied().collect::<Vec<_>>() {
-        let wanted = by_broker.get(&id).map_or(&[][..], Vec::as_slice);
-        let state = directories(cluster, id, wanted, &mut details).await?;
-        if let Some(node) = snapshot.nodes.get_mut(&id) {
-            node.broker = Some(state);
+    let mut evidence = Evidence::default();
+    let mut reports = Vec::new();
+    for (id, health) in visit_brokers(cluster, &by_broker).await {
+        let node = state.nodes.entry(id).or_default();
+        match health {
+            Err(failure) if super::is_transient(&failure) => {
+                node.broker = Some(Broker::Unresponsive(failure.to_string()));
+            }
+            Err(failure) => return Err(failure),
+            Ok(health) => {
+                evidence.present.insert(id, health.present.into_iter().map(to_model).collect());
+                let own = health.report.as_ref().map(|sent| sent.report.clone());
+                node.report = Observed::Known(merge(health.directories, own));
+                reports.extend(health.report);
+            }
         }
     }
+    add_relayed(state, reports);
     if !by_broker.is_empty() {
         let topics: BTreeSet<_> = by_broker.values().flatten().map(|part| &part.topic).collect();
         let topics: Vec<_> = topics.into_iter().cloned().collect();
-        details.throttled = cluster.topic_config_values(&topics, &REPLICA_KEYS).await?;
-        details.throttled.retain(|_, lists| lists.values().any(|list| !list.is_empty()));
-        // Ignore a failure: the request fails if the quorum has no leader, which is reported separately.
-        details.moving = cluster.list_partition_reassignments().await.unwrap_or_default();
-        log_ends(cluster, snapshot, &mut details).await;
-        rates(cluster, snapshot, &mut details).await?;
+        throttles(cluster, state, &topics, &mut evidence).await?;
+        log_ends(cluster, state, &mut evidence).await;
+        if state.quorum.leader().is_some() || state.quorum == Quorum::Absent {
+            reassignments(cluster, &mut evidence).await;
+        }
     }
-    let mut parts = std::mem::take(&mut snapshot.partitions);
-    for part in &mut parts {
-        part.missing = missing(part, snapshot)
-            .map(|node| missing_replica(part, node, snapshot, &details))
-            .collect();
-    }
-    snapshot.partitions = parts;
+    state.explain_replicas(&evidence);
     Ok(())
 }
 
-/// The brokers that hold a replica of the partition but are outside its ISR or down.
-fn missing<'a>(part: &'a Partition, snapshot: &'a Snapshot) -> impl Iterator<Item = i32> + 'a {
-    let is_missing = |node: &i32| !part.isr.contains(node) || snapshot.is_down(*node);
-    part.replicas.iter().copied().filter(is_missing)
+/// Queries the unfenced brokers concurrently, so that the timeouts of frozen ones do not add up.
+async fn visit_brokers(
+    cluster: &Cluster,
+    wanted: &BTreeMap<i32, Vec<TopicPartition>>,
+) -> Vec<(i32, Outcome<BrokerHealth>)> {
+    let target = &cluster.target;
+    let visit = async |id: i32, address: &Address| {
+        let describe = async {
+            let mut connection = Connection::open(address, target.timeout, &target.access).await?;
+            connection.describe_health(wanted.get(&id).map_or(&[], Vec::as_slice)).await
+        };
+        (id, briefly(target, describe).await)
+    };
+    let visits = cluster.nodes.iter().map(|(id, address)| visit(*id, address));
+    stream::iter(visits).buffer_unordered(CONCURRENCY).collect().await
 }
 
-/// Returns the broker's state, and adds to `details` the `wanted` partitions that its log directories hold.
-async fn directories(
-    cluster: &mut Cluster,
-    broker: i32,
-    wanted: &[TopicPartition],
-    details: &mut Details,
-) -> Outcome<Broker> {
-    let response = match describe_log_dirs(cluster, broker, wanted).await {
-        Err(failure) if super::is_transient(&failure) => {
-            return Ok(Broker::Unresponsive(failure.to_string()));
+/// Adds a node's own report to its described directories, which are newer but lack the metadata directory.
+fn merge(mut directories: Vec<ottla_health::LogDir>, own: Option<NodeReport>) -> NodeReport {
+    let NodeReport { directories: mut others, issues } = own.unwrap_or_default();
+    others.retain(|other| directories.iter().all(|known| known.path != other.path));
+    directories.append(&mut others);
+    NodeReport { directories, issues }
+}
+
+/// Adds what Ottla's brokers know about the nodes that a client cannot query: controllers and fenced brokers.
+fn add_relayed(state: &mut ClusterState, reports: Vec<WireReport>) {
+    if let Quorum::Leaderless { reachable, .. } = &mut state.quorum {
+        for (voter, responds) in reports.iter().flat_map(|report| &report.reachable) {
+            *reachable.entry(*voter).or_default() |= *responds;
         }
-        response => response?,
-    };
-    check(format_args!("DescribeLogDirs of broker {broker}"), response.error_code, None)?;
-    let mut failed = Vec::new();
-    let mut present = BTreeSet::new();
-    for directory in &response.results {
-        if directory.error_code != 0 {
-            failed.push(directory.log_dir.to_string());
-        }
-        let current = logs_in(directory).filter(|(_, log)| !log.is_future_key);
-        present.extend(current.map(|(partition, _)| partition));
     }
-    details.present.insert(broker, present);
-    Ok(Broker::Up(failed))
+    for voter in state.quorum.voter_ids() {
+        state.nodes.entry(voter).or_default();
+    }
+    for (id, relayed) in reports.into_iter().flat_map(|report| report.relayed) {
+        if let Some(node) = state.nodes.get_mut(&id).filter(|node| node.report.known().is_none()) {
+            node.report = Observed::Known(relayed);
+        }
+    }
 }
 
 /// Fetches the log end offsets of out-of-sync replicas and their leaders. Skips unresponsive brokers.
-async fn log_ends(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) {
+async fn log_ends(cluster: &mut Cluster, state: &ClusterState, evidence: &mut Evidence) {
     let mut wanted: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for part in snapshot.partitions.iter().filter(|part| part.leader >= 0) {
+    for part in state.partitions.iter().filter(|part| part.leader >= 0) {
         let here =
-            |node: &i32| details.present.get(node).is_some_and(|all| all.contains(&part.name));
-        let behind: Vec<_> = missing(part, snapshot).filter(here).collect();
+            |node: &i32| evidence.present.get(node).is_some_and(|all| all.contains(&part.name));
+        let behind: Vec<_> = state.out_of_sync(part).filter(here).collect();
         if !behind.is_empty() {
             for node in behind.into_iter().chain([part.leader]) {
-                wanted.entry(node).or_default().push(part.name.clone());
+                wanted.entry(node).or_default().push(to_client(&part.name));
             }
         }
     }
-    for (node, partitions) in wanted.into_iter().filter(|(node, _)| snapshot.is_up(*node)) {
-        if let Ok(ends) = cluster.list_log_end_offsets(node, &partitions).await {
-            details.ends.insert(node, ends);
+    let target = cluster.target.clone();
+    for (node, partitions) in wanted.into_iter().filter(|(node, _)| state.is_up(*node)) {
+        match briefly(&target, cluster.list_log_end_offsets(node, &partitions)).await {
+            Ok(ends) => {
+                let ends = ends.into_iter().map(|(name, end)| (to_model(name), end));
+                evidence.ends.insert(node, ends.collect());
+            }
+            Err(_) => cluster.disconnect_broker(node),
         }
     }
 }
 
-/// Fetches the brokers' throttle rates, if any replica is throttled.
-async fn rates(cluster: &mut Cluster, snapshot: &Snapshot, details: &mut Details) -> Outcome {
-    if details.throttled.is_empty() {
-        return Ok(());
+/// Fetches the replicas that reassignments are adding. Without them, such replicas count as merely lagging.
+async fn reassignments(cluster: &mut Cluster, evidence: &mut Evidence) {
+    let target = cluster.target.clone();
+    match briefly(&target, cluster.list_partition_reassignments()).await {
+        Ok(all) => {
+            evidence.adding.extend(all.into_iter().map(|(name, one)| (to_model(name), one.adding)))
+        }
+        Err(_) => cluster.disconnect(),
     }
-    for id in snapshot.nodes.keys().copied().filter(|id| snapshot.is_up(*id)) {
-        let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
-        for key in RATE_KEYS {
-            let entry = entries.iter().find(|entry| entry.name == key);
+}
+
+/// Fetches the throttled replicas of `topics` and, if there are any, the brokers' throttle rates.
+async fn throttles(
+    cluster: &mut Cluster,
+    state: &ClusterState,
+    topics: &[String],
+    evidence: &mut Evidence,
+) -> Outcome {
+    let lists = cluster.topic_config_values(topics, &REPLICA_KEYS).await?;
+    let sides = [&mut evidence.leader_throttle, &mut evidence.follower_throttle];
+    for (side, (list_key, rate_key)) in
+        sides.into_iter().zip(REPLICA_KEYS.into_iter().zip(RATE_KEYS))
+    {
+        for (topic, values) in &lists {
+            let list = values.get(list_key).filter(|list| !list.is_empty());
+            side.replicas.extend(list.map(|list| (topic.clone(), list.clone())));
+        }
+        if side.replicas.is_empty() {
+            continue;
+        }
+        for id in state.nodes.keys().copied().filter(|id| state.is_up(*id)) {
+            let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
+            let entry = entries.iter().find(|entry| entry.name == rate_key);
             let rate = entry.and_then(|entry| entry.value.as_ref()?.parse().ok());
-            if let Some(rate) = rate.filter(|rate| *rate < i64::MAX) {
-                details.rates.insert((id, key), rate);
-            }
+            side.rates.extend(rate.filter(|rate| *rate < i64::MAX).map(|rate: i64| (id, rate)));
         }
     }
     Ok(())
 }
 
-fn missing_replica(
-    part: &Partition,
-    node: i32,
-    snapshot: &Snapshot,
-    details: &Details,
-) -> MissingReplica {
-    let end = |node: i32| details.ends.get(&node)?.get(&part.name).copied();
-    let behind = end(part.leader).zip(end(node)).map(|(leader, here)| (leader - here).max(0));
-    let moving = details.moving.get(&part.name);
-    let is_present = details.present.get(&node).is_some_and(|all| all.contains(&part.name));
-    let why = match snapshot.broker(node) {
-        None | Some(Broker::Down) => Cause::NodeDown,
-        Some(Broker::Unresponsive(_)) => Cause::NoResponse,
-        Some(Broker::Up(failed)) if !is_present && !failed.is_empty() => {
-            Cause::Directory(failed.clone())
-        }
-        Some(Broker::Up(_)) if !is_present => Cause::NoReplica,
-        Some(Broker::Up(_)) => match throttle(part, node, details).filter(|_| behind != Some(0)) {
-            Some(rate) => Cause::Throttled(rate),
-            None => Cause::Lag,
-        },
-    };
-    let is_moving = moving.is_some_and(|moving| moving.adding.contains(&node));
-    MissingReplica { node, why, is_moving, behind }
+fn to_client(name: &PartitionName) -> TopicPartition {
+    TopicPartition::new(name.topic.as_str(), name.partition)
 }
 
-/// The lowest throttle rate that applies to replication from the leader to `follower`.
-fn throttle(part: &Partition, follower: i32, details: &Details) -> Option<i64> {
-    let lists = details.throttled.get(&part.name.topic)?;
-    let rate = |((list, rate), node): ((&str, &'static str), i32)| {
-        let replica = format!("{}:{node}", part.name.partition);
-        let is_listed = |one: &str| one.trim() == "*" || one.trim() == replica;
-        let is_throttled = lists.get(list)?.split(',').any(is_listed);
-        details.rates.get(&(node, rate)).copied().filter(|_| is_throttled)
-    };
-    REPLICA_KEYS.into_iter().zip(RATE_KEYS).zip([part.leader, follower]).filter_map(rate).min()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::snapshot::Node;
-    use super::*;
-
-    #[test]
-    fn each_replica_is_missing_for_a_reason() {
-        let name = TopicPartition::new("t", 4);
-        let broker = |id, state| (id, Node { broker: Some(state) });
-        let nodes = [
-            broker(1, Broker::Up(Vec::new())),
-            broker(2, Broker::Down),
-            broker(3, Broker::Unresponsive("refused".into())),
-            broker(4, Broker::Up(vec!["/d".into()])),
-            broker(5, Broker::Up(Vec::new())),
-            broker(6, Broker::Up(vec!["/d".into()])),
-            broker(7, Broker::Up(Vec::new())),
-        ];
-        let snapshot = Snapshot { nodes: nodes.into(), ..Snapshot::default() };
-        let part = Partition {
-            name: name.clone(),
-            leader: 1,
-            replicas: (1..=7).collect(),
-            isr: vec![1],
-            min_isr: 1,
-            missing: Vec::new(),
-        };
-        let here = || BTreeSet::from([name.clone()]);
-        let end = |end: i64| BTreeMap::from([(name.clone(), end)]);
-        let ([_, list], [_, rate]) = (REPLICA_KEYS, RATE_KEYS);
-        let mut details = Details {
-            present: [(6, here()), (7, here())].into(),
-            ends: [(1, end(100)), (6, end(90)), (7, end(40))].into(),
-            throttled: [("t".into(), [(list.into(), "3:6,4:7".into())].into())].into(),
-            rates: [((6, rate), 10), ((7, rate), 1000)].into(),
-            ..Details::default()
-        };
-        details.moving.insert(
-            name,
-            PartitionReassignment { adding: vec![5], ..PartitionReassignment::default() },
-        );
-        let found: Vec<_> = missing(&part, &snapshot)
-            .map(|node| missing_replica(&part, node, &snapshot, &details))
-            .collect();
-        let whys: Vec<_> = found.iter().map(|one| one.why.clone()).collect();
-        let want = [
-            Cause::NodeDown,
-            Cause::NoResponse,
-            Cause::Directory(vec!["/d".into()]),
-            Cause::NoReplica,
-            Cause::Lag,
-            Cause::Throttled(1000),
-        ];
-        assert_eq!(whys, want);
-        let behind: Vec<_> = found.iter().map(|one| one.behind).collect();
-        assert_eq!(behind, [None, None, None, None, Some(10), Some(60)]);
-        let moving = found.iter().filter(|one| one.is_moving).map(|one| one.node);
-        assert_eq!(moving.collect::<Vec<_>>(), [5]);
-    }
+fn to_model(name: TopicPartition) -> PartitionName {
+    PartitionName::new(name.topic, name.partition)
 }

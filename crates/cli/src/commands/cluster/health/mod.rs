@@ -3,13 +3,12 @@
 mod diagnose;
 mod report;
 mod snapshot;
-mod stop_impact;
 
 use std::time::{Duration, Instant};
 
+use ottla_health::ClusterState;
 use ottla_protocol::ErrorCode;
 
-use self::snapshot::Snapshot;
 use crate::client::{Cluster, Target, is_retriable};
 use crate::commands::Common;
 use crate::failure::{Failure, Outcome};
@@ -23,8 +22,8 @@ Examples:
   ottla cluster health --wait=5m    # wait until the cluster is healthy
   ottla cluster health --node 1 --wait && systemctl restart ottla
 
-Exit codes: 0 healthy (with --node: safe to stop), 1 unhealthy (with --node: not safe to stop),
-3 no broker reachable, 4 node not found.";
+Exit codes: 0 healthy, also with warnings (with --node: safe to stop), 1 unhealthy or unknown (with
+--node: not safe to stop), 3 no broker reachable, 4 node not found.";
 
 /// The polling interval.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -81,8 +80,8 @@ fn add_wait_time(started: Instant, failure: Failure) -> Failure {
 }
 
 /// Takes a snapshot through any responding broker, and updates `target` with the cluster's brokers.
-async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
-    let mut cluster = Cluster::connect(target.clone()).await?;
+pub(in crate::commands) async fn take_snapshot(target: &mut Target) -> Outcome<ClusterState> {
+    let mut cluster = snapshot::connect(target).await?;
     let found = snapshot::take(&mut cluster).await;
     target.brokers = cluster.addresses();
     found
@@ -90,7 +89,7 @@ async fn take_snapshot(target: &mut Target) -> Outcome<Snapshot> {
 
 /// Polls until the condition holds or `timeout` expires, and returns the last snapshot. Each poll reconnects,
 /// because the broker that served the previous poll may be restarting.
-async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<Snapshot> {
+async fn wait(until: Until, mut target: Target, timeout: Duration) -> Outcome<ClusterState> {
     let (started, one) = (Instant::now(), target.timeout);
     loop {
         target.timeout = one.min(timeout.saturating_sub(started.elapsed()).max(PAUSE));
@@ -114,7 +113,7 @@ pub(in crate::commands) enum Until {
 }
 
 impl Until {
-    fn is_met(self, snapshot: &Snapshot) -> bool {
+    fn is_met(self, snapshot: &ClusterState) -> bool {
         match self {
             Self::Healthy => report::is_healthy(None, snapshot),
             Self::SafeToStop(node) => report::is_healthy(Some(node), snapshot),

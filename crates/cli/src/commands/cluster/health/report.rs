@@ -1,12 +1,14 @@
-//! Prints a health snapshot as text or JSON.
+//! Prints the cluster's health as text or JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_health::{
+    Assessment, Broker, ClusterState, Finding, MissingReplica, Partition, PartitionName,
+    PartitionState as State, Quorum, QuorumLoss, Reason, Severity, StopImpact, assess, stop_impact,
+};
 use serde_json::{Value, json};
 
-use super::snapshot::{Broker, Cause, MissingReplica, Partition, Quorum, Snapshot};
-use super::stop_impact::{QuorumLoss, StopImpact, impact};
-use crate::client::TopicPartition;
+use crate::client::text::escape;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Out, show_bytes, table};
 
@@ -15,53 +17,25 @@ const LINES_MAX: usize = 20;
 /// The maximum number of topics or partition ranges listed in one line.
 const NAMED_MAX: usize = 3;
 
-/// The state of an unhealthy partition. The variants are ordered from most to least severe.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
-    Offline,
-    UnderMinIsr,
-    UnderReplicated,
-}
-
-impl State {
-    fn of(part: &Partition) -> Option<Self> {
-        if part.leader < 0 {
-            Some(Self::Offline)
-        } else if part.isr.len() < part.min_isr {
-            Some(Self::UnderMinIsr)
-        } else {
-            (!part.missing.is_empty()).then_some(Self::UnderReplicated)
-        }
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Offline => "offline",
-            Self::UnderMinIsr => "under-min-isr",
-            Self::UnderReplicated => "under-replicated",
-        }
-    }
-}
-
 /// Whether `node` is safe to stop or, without a node, whether the whole cluster is healthy.
-pub(super) fn is_healthy(node: Option<i32>, snapshot: &Snapshot) -> bool {
+pub(super) fn is_healthy(node: Option<i32>, cluster: &ClusterState) -> bool {
     match node {
         // An unknown node counts as safe to stop.
-        Some(node) => impact(snapshot).get(&node).is_none_or(StopImpact::is_none),
-        None => problems(snapshot).is_empty() && faults(snapshot).next().is_none(),
+        Some(node) => stop_impact(cluster).get(&node).is_none_or(StopImpact::is_none),
+        None => assess(cluster).is_healthy(),
     }
 }
 
 /// Prints the health report of one node or of the cluster. Returns [`Failure::Failed`] if it found a problem.
-pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Outcome {
-    let Some(node) = node else { return show_all(snapshot, out) };
-    let all = impact(snapshot);
+pub(super) fn show(node: Option<i32>, cluster: &ClusterState, out: &mut Out) -> Outcome {
+    let Some(node) = node else { return show_all(cluster, out) };
+    let all = stop_impact(cluster);
     let Some(impact) = all.get(&node) else {
         let known = all.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
     };
-    out.report(&node_value(node, impact, snapshot), || match impact.is_none() {
-        true if snapshot.is_down(node) => format!("Node {node} is down."),
+    out.report(&node_value(node, impact, cluster), || match impact.is_none() {
+        true if cluster.is_down(node) => format!("Node {node} is down."),
         true => format!("Node {node} is safe to stop."),
         false => String::new(),
     })?;
@@ -71,69 +45,78 @@ pub(super) fn show(node: Option<i32>, snapshot: &Snapshot, out: &mut Out) -> Out
     Err(Failure::Failed(format!("node {node} is not safe to stop: {}", describe_impact(impact))))
 }
 
-fn show_all(snapshot: &Snapshot, out: &mut Out) -> Outcome {
-    let problems = problems(snapshot);
-    let impacts = impact(snapshot);
-    let brokers = snapshot.nodes.values().filter(|node| node.broker.is_some()).count();
-    let found = problems.len() + faults(snapshot).count();
-    let nodes = impacts.iter().map(|(node, impact)| node_value(*node, impact, snapshot));
+fn show_all(cluster: &ClusterState, out: &mut Out) -> Outcome {
+    let assessment = assess(cluster);
+    let impacts = stop_impact(cluster);
+    let brokers = cluster.broker_count();
+    // The released list has a line for each partition instead of the findings that sum them up.
+    let problems = assessment.findings.iter();
+    let problems =
+        problems.filter(|one| one.severity > Severity::Warning && one.partition_count == 0);
+    let problems: Vec<_> =
+        problems.map(Finding::summary).chain(faults(cluster).map(line)).collect();
+    let nodes = impacts.iter().map(|(node, impact)| node_value(*node, impact, cluster));
     let value = json!({
-        "healthy": found == 0,
+        "healthy": assessment.is_healthy(),
+        "status": assessment.status(),
         "brokers": brokers,
-        "topics": snapshot.topics,
-        "partitions": snapshot.partitions.len(),
-        "problems": problems.iter().cloned().chain(faults(snapshot).map(line)).collect::<Vec<_>>(),
-        "faults": faults(snapshot).map(fault_value).collect::<Vec<_>>(),
+        "topics": cluster.topics,
+        "partitions": cluster.partitions.len(),
+        "findings": assessment.findings.iter().map(finding_value).collect::<Vec<_>>(),
+        "problems": problems,
+        "faults": faults(cluster).map(fault_value).collect::<Vec<_>>(),
         "nodes": nodes.collect::<Vec<_>>(),
     });
     out.report(&value, || {
-        let (topics, partitions) = (snapshot.topics, snapshot.partitions.len());
+        let (topics, partitions) = (cluster.topics, cluster.partitions.len());
         let mut text =
             format!("{brokers} broker(s), {topics} topic(s), {partitions} partition(s)\n");
-        text.extend(problems.iter().map(|problem| format!("{problem}\n")));
-        text.push_str(&match faults(snapshot).next() {
-            None if problems.is_empty() => "The cluster is healthy.\n".to_owned(),
-            None => String::new(),
-            Some(_) => faults_text(snapshot),
-        });
-        text + "\n" + &nodes_text(snapshot, &impacts)
+        text.push_str(&findings_text(&assessment));
+        if faults(cluster).next().is_some() {
+            text.push_str(&faults_text(cluster));
+        }
+        text + "\n" + &nodes_text(cluster, &impacts)
     })?;
-    match found {
-        0 => Ok(()),
-        count => Err(Failure::Failed(format!("{count} health issue(s)"))),
+    match assessment.is_healthy() {
+        true => Ok(()),
+        false => Err(Failure::Failed(format!("{} health issue(s)", problems.len()))),
     }
 }
 
-/// Returns one message for each problem with a broker or the controller quorum.
-fn problems(snapshot: &Snapshot) -> Vec<String> {
-    let mut problems = Vec::new();
-    for (id, node) in &snapshot.nodes {
-        match &node.broker {
-            None => {}
-            Some(Broker::Down) => problems.push(format!("broker {id} is down")),
-            Some(Broker::Unresponsive(why)) => {
-                problems.push(format!("broker {id} is not responding: {why}"))
-            }
-            Some(Broker::Up(failed)) => problems.extend(
-                failed.iter().map(|path| format!("log directory {path} of broker {id} has failed")),
-            ),
+/// One line for each finding. The remedy follows the last finding of its cause.
+fn findings_text(assessment: &Assessment) -> String {
+    let mut text = match (assessment.is_healthy(), assessment.findings.len()) {
+        (true, 0) => "The cluster is healthy.\n".to_owned(),
+        (true, count) => format!("The cluster is healthy, with {count} warning(s).\n"),
+        (false, _) => String::new(),
+    };
+    for group in assessment.findings.chunk_by(|a, b| a.cause == b.cause) {
+        for one in group {
+            let line =
+                format!("{} [{}] {}", one.severity.name().to_uppercase(), one.cause, one.summary());
+            text.push_str(&format!("{}\n", escape(&line)));
         }
+        let remedy = group.first().filter(|one| !one.message.ends_with(one.remedy));
+        text.extend(remedy.map(|one| format!("  {}\n", one.remedy)));
     }
-    match &snapshot.quorum {
-        Quorum::Unknown => {}
-        Quorum::Leaderless(why) => {
-            problems.push(format!("the controller quorum has no leader: {why}"))
-        }
-        Quorum::Voters(voters) => problems.extend(voters.iter().filter_map(|(id, fault)| {
-            Some(format!("controller {id} is not in sync: {}", fault.as_ref()?))
-        })),
-    }
-    problems
+    text
+}
+
+fn finding_value(finding: &Finding) -> Value {
+    json!({
+        "cause": finding.cause,
+        "severity": finding.severity.name(),
+        "nodes": finding.nodes,
+        "partitions": finding.partitions.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "partition_count": finding.partition_count,
+        "message": finding.summary(),
+        "remedy": finding.remedy,
+    })
 }
 
 /// The unhealthy partitions and their states.
-fn faults(snapshot: &Snapshot) -> impl Iterator<Item = (&Partition, State)> {
-    snapshot.partitions.iter().filter_map(|part| Some((part, State::of(part)?)))
+fn faults(cluster: &ClusterState) -> impl Iterator<Item = (&Partition, State)> {
+    cluster.partitions.iter().filter_map(|part| Some((part, part.state()?)))
 }
 
 fn line((part, state): (&Partition, State)) -> String {
@@ -153,19 +136,19 @@ fn line((part, state): (&Partition, State)) -> String {
 /// Describes why a replica is out of sync. `behind` is the largest lag in its table row, in records.
 fn reason(one: &MissingReplica, behind: Option<i64>) -> String {
     let why = match &one.why {
-        Cause::NodeDown => "down".to_owned(),
-        Cause::NoResponse => "no response".to_owned(),
-        Cause::Directory(failed) => format!("{} has failed", failed.join(" or ")),
-        Cause::NoReplica if one.is_moving => "replica not created yet".to_owned(),
-        Cause::NoReplica => "replica missing".to_owned(),
-        Cause::Throttled(rate) => {
+        Reason::NodeDown => "down".to_owned(),
+        Reason::NoResponse => "no response".to_owned(),
+        Reason::Directory(failed) => format!("{} has failed", failed.join(" or ")),
+        Reason::NoReplica if one.is_moving => "replica not created yet".to_owned(),
+        Reason::NoReplica => "replica missing".to_owned(),
+        Reason::Throttled(rate) => {
             format!("throttled to {}/s", show_bytes(u64::try_from(*rate).unwrap_or(0)))
         }
-        Cause::Lag if behind.is_some() => String::new(),
-        Cause::Lag => "behind".to_owned(),
+        Reason::Lag if behind.is_some() => String::new(),
+        Reason::Lag => "behind".to_owned(),
     };
     let moving = if one.is_moving { "being reassigned" } else { "" };
-    let behind = match behind.filter(|_| matches!(one.why, Cause::Throttled(_) | Cause::Lag)) {
+    let behind = match behind.filter(|_| matches!(one.why, Reason::Throttled(_) | Reason::Lag)) {
         Some(0) => "just caught up".to_owned(),
         Some(records) => format!("lagging by {records} record(s)"),
         None => String::new(),
@@ -177,13 +160,13 @@ fn reason(one: &MissingReplica, behind: Option<i64>) -> String {
 fn fault_value((part, state): (&Partition, State)) -> Value {
     let missing = part.missing.iter().map(|one| {
         let (word, directories, rate) = match &one.why {
-            Cause::NodeDown => ("node-down", None, None),
-            Cause::NoResponse => ("no-answer", None, None),
-            Cause::Directory(failed) => ("directory", Some(failed), None),
-            Cause::Throttled(rate) => ("throttled", None, Some(rate)),
-            Cause::NoReplica | Cause::Lag if one.is_moving => ("reassigned", None, None),
-            Cause::NoReplica => ("no-replica", None, None),
-            Cause::Lag => ("lag", None, None),
+            Reason::NodeDown => ("node-down", None, None),
+            Reason::NoResponse => ("no-answer", None, None),
+            Reason::Directory(failed) => ("directory", Some(failed), None),
+            Reason::Throttled(rate) => ("throttled", None, Some(rate)),
+            Reason::NoReplica | Reason::Lag if one.is_moving => ("reassigned", None, None),
+            Reason::NoReplica => ("no-replica", None, None),
+            Reason::Lag => ("lag", None, None),
         };
         json!({
             "node": one.node,
@@ -215,10 +198,10 @@ struct Group<'a> {
 }
 
 /// Formats the partition count per state, then a table of partitions by topic and reason.
-fn faults_text(snapshot: &Snapshot) -> String {
+fn faults_text(cluster: &ClusterState) -> String {
     let mut counts: BTreeMap<State, usize> = BTreeMap::new();
     let mut groups: BTreeMap<_, Group<'_>> = BTreeMap::new();
-    for (part, state) in faults(snapshot) {
+    for (part, state) in faults(cluster) {
         *counts.entry(state).or_default() += 1;
         let missing = part.missing.iter().map(Some);
         for one in missing.chain(part.missing.is_empty().then_some(None)) {
@@ -273,11 +256,11 @@ fn ranges(partitions: &[i32]) -> String {
     }
 }
 
-fn nodes_text(snapshot: &Snapshot, impacts: &BTreeMap<i32, StopImpact>) -> String {
+fn nodes_text(cluster: &ClusterState, impacts: &BTreeMap<i32, StopImpact>) -> String {
     let rows = impacts.iter().map(|(node, impact)| {
         json!({
             "node": node,
-            "state": state_of(*node, snapshot),
+            "state": state_of(*node, cluster),
             "safe_to_stop": impact.is_none(),
             "why_not": describe_impact(impact),
         })
@@ -285,17 +268,17 @@ fn nodes_text(snapshot: &Snapshot, impacts: &BTreeMap<i32, StopImpact>) -> Strin
     table(&["node", "state", "safe_to_stop", "why_not"], &rows.collect::<Vec<_>>())
 }
 
-fn state_of(node: i32, snapshot: &Snapshot) -> &'static str {
-    match snapshot.broker(node) {
-        Some(Broker::Up(_)) => "up",
+fn state_of(node: i32, cluster: &ClusterState) -> &'static str {
+    match cluster.broker(node) {
+        Some(Broker::Up) => "up",
         Some(Broker::Down) => "down",
         Some(Broker::Unresponsive(_)) => "no answer",
         None => "controller",
     }
 }
 
-fn node_value(node: i32, impact: &StopImpact, snapshot: &Snapshot) -> Value {
-    let names = |all: &[TopicPartition]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
+fn node_value(node: i32, impact: &StopImpact, cluster: &ClusterState) -> Value {
+    let names = |all: &[PartitionName]| all.iter().map(ToString::to_string).collect::<Vec<_>>();
     let left = match impact.controllers {
         None => None,
         Some(QuorumLoss::Leaderless) => Some(0),
@@ -303,9 +286,9 @@ fn node_value(node: i32, impact: &StopImpact, snapshot: &Snapshot) -> Value {
     };
     json!({
         "node": node,
-        "state": state_of(node, snapshot),
-        "controller": match &snapshot.quorum {
-            Quorum::Voters(voters) => Some(voters.contains_key(&node)),
+        "state": state_of(node, cluster),
+        "controller": match &cluster.quorum {
+            Quorum::Active { voters, .. } => Some(voters.contains_key(&node)),
             _ => None,
         },
         "safe_to_stop": impact.is_none(),
@@ -337,7 +320,7 @@ fn describe_impact(impact: &StopImpact) -> String {
 }
 
 /// Names up to [`NAMED_MAX`] topics of `partitions`, followed by the number of other topics.
-fn topics(partitions: &[TopicPartition]) -> String {
+fn topics(partitions: &[PartitionName]) -> String {
     let all: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
     let shown = all.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
     match all.len().saturating_sub(NAMED_MAX) {
@@ -353,9 +336,9 @@ mod tests {
     #[test]
     fn thousands_of_partitions_take_few_lines() {
         let missing =
-            |behind| MissingReplica { node: 2, why: Cause::Lag, is_moving: false, behind };
+            |behind| MissingReplica { node: 2, why: Reason::Lag, is_moving: false, behind };
         let partition = |topic: &str, index: i32, missing: Vec<MissingReplica>| Partition {
-            name: TopicPartition::new(topic, index),
+            name: PartitionName::new(topic, index),
             leader: 1,
             replicas: vec![1, 2],
             isr: vec![1],
@@ -369,7 +352,7 @@ mod tests {
             partitions.push(partition(&format!("t{topic}"), 0, vec![missing(Some(0))]));
         }
         partitions[1].missing.clear();
-        let text = faults_text(&Snapshot { partitions, ..Snapshot::default() });
+        let text = faults_text(&ClusterState { partitions, ..ClusterState::default() });
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "Partitions: 5029 under-replicated");
         assert_eq!(
