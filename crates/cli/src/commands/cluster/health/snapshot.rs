@@ -23,6 +23,10 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// The pause between requests while waiting for the voters' next fetches.
 const VOTER_PAUSE: Duration = Duration::from_millis(100);
 
+/// The leader holds a voter's fetch for up to 500 ms, and may count it again meanwhile. Only a fetch that is
+/// later than this shows that the voter still runs.
+const HELD_FETCH_MS: i64 = 750;
+
 const MIN_ISR: &str = "min.insync.replicas";
 
 /// Connects to the first bootstrap server that responds, without waiting for frozen ones to time out.
@@ -135,13 +139,11 @@ async fn confirm_voters(cluster: &mut Cluster, first: PartitionData) -> Outcome<
 
 fn is_confirmed(quorum: &Quorum, before: &[VoterProgress], now: &[VoterProgress]) -> bool {
     let Quorum::Active { leader, voters } = quorum else { return true };
+    let started = before.iter().map(|voter| voter.last_fetch_ms).max().unwrap_or(-1);
     let is_doubtful = |voter: &VoterProgress| {
-        let has_not_fetched =
-            |old: &VoterProgress| (old.id, old.last_fetch_ms) == (voter.id, voter.last_fetch_ms);
         voter.id != *leader
-            && voter.last_fetch_ms >= 0
             && voters.get(&voter.id) == Some(&Voter::InSync)
-            && before.iter().any(has_not_fetched)
+            && (0..started.saturating_add(HELD_FETCH_MS)).contains(&voter.last_fetch_ms)
     };
     !now.iter().any(is_doubtful)
 }
@@ -205,9 +207,13 @@ mod tests {
             })
         };
         let before = at(1000, 900);
-        for (now, want) in
-            [(before, false), (at(2000, 900), false), (at(1500, 1400), true), (at(4000, 900), true)]
-        {
+        for (now, want) in [
+            (before, false),
+            (at(2000, 900), false),
+            (at(1500, 1400), false),
+            (at(2000, 1900), true),
+            (at(4000, 900), true),
+        ] {
             assert_eq!(is_confirmed(&Quorum::active(1, &now), &before, &now), want, "{now:?}");
         }
     }
