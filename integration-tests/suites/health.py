@@ -313,6 +313,7 @@ def main():
 
 
 if __name__ == "__main__":
+    code = 0
     if os.environ.get("INTEGRATION_KIND") == "kafka":
         print("SKIP all: the health model is Ottla's")
     elif "HEALTH_NAMESPACE" in os.environ:
@@ -320,6 +321,6 @@ if __name__ == "__main__":
     elif subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode != 0:
         print("SKIP all: the small disks need a mount namespace")
     else:
-        CLUSTER.remove()
-        os.execvpe("unshare", ["unshare", "-rm", sys.executable, *sys.orig_argv[1:]], {**os.environ, "HEALTH_NAMESPACE": "1"})
+        code = subprocess.call(["unshare", "-rm", sys.executable, *sys.orig_argv[1:]], env={**os.environ, "HEALTH_NAMESPACE": "1"})
     CLUSTER.remove()
+    sys.exit(code)
