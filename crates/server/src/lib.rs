@@ -18,6 +18,7 @@ mod env;
 mod error;
 mod format;
 mod history;
+mod health;
 mod logging;
 mod metrics;
 mod network;
