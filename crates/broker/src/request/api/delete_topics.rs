@@ -19,22 +19,13 @@ impl Handler for DeleteTopics {
     const RULE: Rule = Rule::EachTopic(Operation::Delete);
 
     fn handle(ctx: &Context<'_>, mut request: DeleteTopicsRequest) -> Reply<DeleteTopicsResponse> {
-        let mut requested: Vec<_> =
-            request.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id)).collect();
-        requested.extend(
-            request.topic_names.iter().map(|name| (Some(name.clone()), Default::default())),
-        );
-        let error_response = move |error: ErrorCode| DeleteTopicsResponse {
-            responses: requested.into_iter().map(|(name, id)| failed(name, id, error)).collect(),
-            ..DeleteTopicsResponse::default()
-        };
         if !ctx.cache.config().get(keys::DELETE_TOPIC_ENABLE) {
             let error = if ctx.version() < 3 {
                 ErrorCode::InvalidRequest
             } else {
                 ErrorCode::TopicDeletionDisabled
             };
-            return Reply::Now(error_response(error));
+            return Reply::Now(error_response(requested(&request), error));
         }
         let mut denied = Vec::new();
         let mut check = |name: Option<&ByteString>, id: Uuid| {
@@ -47,13 +38,27 @@ impl Handler for DeleteTopics {
         if request.topics.is_empty() && request.topic_names.is_empty() {
             return Reply::Now(DeleteTopicsResponse { responses: denied, ..Default::default() });
         }
-        let timeout_ms = request.timeout_ms;
+        let (timeout_ms, allowed) = (request.timeout_ms, requested(&request));
         forward::forward_then(ctx, request, timeout_ms, move |result| {
-            let mut response = result.unwrap_or_else(error_response);
+            let mut response = result.unwrap_or_else(|error| error_response(allowed, error));
             response.responses.extend(denied);
             response
         })
     }
+}
+
+/// The name and id of each topic in the request.
+fn requested(request: &DeleteTopicsRequest) -> Vec<(Option<ByteString>, Uuid)> {
+    let topics = request.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id));
+    topics.chain(request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO))).collect()
+}
+
+fn error_response(
+    topics: Vec<(Option<ByteString>, Uuid)>,
+    error: ErrorCode,
+) -> DeleteTopicsResponse {
+    let responses = topics.into_iter().map(|(name, id)| failed(name, id, error)).collect();
+    DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() }
 }
 
 fn failed(name: Option<ByteString>, topic_id: Uuid, error: ErrorCode) -> DeletableTopicResult {
