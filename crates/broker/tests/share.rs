@@ -265,3 +265,42 @@ fn a_group_that_is_moved_back_gets_its_records_again() {
     join(&node);
     assert_eq!(take(&node, &mut node.connect(), 0, false), 2);
 }
+
+#[test]
+fn a_share_fetch_is_charged_to_the_consumer_byte_rate() {
+    use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
+    use m::produce_request::{PartitionProduceData, TopicProduceData};
+    use m::share_fetch_request::{FetchPartition, FetchTopic};
+    let (node, topic_id) = start();
+    let entity = EntityData { entity_type: "user".into(), entity_name: None, ..Default::default() };
+    let op = OpData { key: "consumer_byte_rate".into(), value: 100.0, ..Default::default() };
+    let entry = EntryData { entity: vec![entity], ops: vec![op], ..Default::default() };
+    let request = m::AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
+    assert_eq!(ask(&node, 1, &request).entries[0].error_code, 0);
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(node.broker.env().now().wall, None, Some(&[0; 5000])).unwrap();
+    let records = Some(Records::Bytes(batch.build().unwrap().into()));
+    let data = PartitionProduceData { records, ..Default::default() };
+    let topic =
+        TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
+    ask(&node, 9, &m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() });
+    set_offset(&node, 0);
+
+    let partitions = vec![FetchPartition::default()];
+    let request = m::ShareFetchRequest {
+        group_id: Some("g".into()),
+        member_id: Some("m".into()),
+        max_bytes: 1 << 20,
+        max_records: 10,
+        batch_size: 10,
+        topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    let mut client = node.connect();
+    let response = client.call(&node, 1, &request);
+    assert_eq!(response.responses[0].partitions[0].acquired_records.len(), 1);
+    // The burst allowance covers 1,000 bytes; the rest takes 40 s.
+    assert!((39_000..43_000).contains(&response.throttle_time_ms), "{response:?}");
+    client.ask(&node, 0, &m::ApiVersionsRequest::default());
+    assert!(client.response().is_none(), "the connection is throttled");
+}

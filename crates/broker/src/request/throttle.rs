@@ -90,6 +90,15 @@ impl Context<'_> {
         self.pause_ms() > 0
     }
 
+    /// Charges a ShareFetch response. A throttled one keeps its records: the member has acquired them, so
+    /// without them they would stay locked and use up a delivery attempt.
+    pub(super) fn count_share_fetch(&self, bytes: u64) {
+        let quotas = self.quotas;
+        if quotas.is_set(Quota::Fetch) {
+            self.pause(quotas.record_share_fetch(self.quota_entity(), bytes, self.now.monotonic));
+        }
+    }
+
     /// Returns the request's usage, including the current call.
     pub(super) fn current_usage(&self) -> Usage {
         let (usage, ended) = (self.usage.get(), self.env.monotonic());

@@ -120,6 +120,17 @@ impl Quotas {
         }
     }
 
+    /// Records the bytes of a ShareFetch response, even beyond the quota. Returns the throttle time in
+    /// milliseconds.
+    pub(crate) fn record_share_fetch(
+        &self,
+        requester: Requester<'_>,
+        bytes: u64,
+        now: Monotonic,
+    ) -> u32 {
+        self.record(Quota::Fetch, bytes as f64, requester, now, f64::MAX)
+    }
+
     /// Records request handler time. Returns the throttle time in milliseconds, at most one quota window.
     pub(crate) fn record_request_time(
         &self,

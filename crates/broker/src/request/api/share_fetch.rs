@@ -231,6 +231,7 @@ impl ShareFetchWait {
         let lock_ms = self.settings.share_record_lock_duration_ms;
         let mut response =
             ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..Default::default() };
+        ctx.count_share_fetch(taken.iter().map(|(_, found)| u64::from(found.slice.len)).sum());
         let mut taken: BTreeMap<PartitionId, AcquiredBatches> = taken.into_iter().collect();
         let mut partitions: BTreeMap<PartitionId, Option<ErrorCode>> =
             self.acknowledged.partitions().map(|id| (id, None)).collect();
@@ -252,6 +253,9 @@ impl ShareFetchWait {
             };
             if let Some(fetched) = fetched {
                 ctx.metrics.bytes_out.add(fetched.slice.len.into());
+                if let Some(partition) = ctx.partitions.get(id.0, id.1) {
+                    partition.traffic.bytes_out.add(fetched.slice.len.into());
+                }
                 data.records = Some(ctx.attach(fetched.slice));
                 let acquired = fetched.acquired.iter().map(|acquired| AcquiredRecords {
                     first_offset: acquired.first,
