@@ -88,6 +88,11 @@ pub trait DiskFile: Send + Sync + 'static {
     fn read_cached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buf, position)
     }
+    /// As [`DiskFile::read_at`], for data that is needed only once: what the read brings into memory should
+    /// not displace other data. This may disable read-ahead for this open file.
+    fn read_uncached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buf, position)
+    }
     /// Brings a range into memory, so that [`DiskFile::read_cached`] finds it for a while.
     fn fetch(&self, _position: u64, _len: u64) -> io::Result<()> {
         Ok(())

@@ -2,6 +2,7 @@
 //!
 //! - [`Log`]: one partition's log: append, read, truncate, retention, flush, recovery.
 //! - [`Log::cleanable`], [`CleanWork`]: compaction.
+//! - [`Log::begin_scrub`]: verification of stored batches.
 //! - [`dirs`], [`checkpoint`]: the data directory around the logs.
 //! - [`inspect`]: indexes and producer snapshots decoded, for tools.
 //! - [`validate`]: what a client's batch must be before it may be appended.
@@ -27,6 +28,7 @@ mod producers;
 mod read;
 mod recovery;
 mod scan;
+mod scrub;
 mod search;
 mod segment;
 mod swap;
@@ -57,6 +59,7 @@ pub use producers::{
 };
 pub use read::{LogReader, LogSlice};
 pub use recovery::{Cut, RecoveryReport};
+pub use scrub::{BatchLocation, CorruptBatch, Recheck, ScrubStart, SegmentScrub};
 pub use search::FoundTimestamp;
 pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;

@@ -112,12 +112,27 @@ pub(crate) struct Scanner<'f> {
     chunk: usize,
     buffer: Vec<u8>,
     buffer_at: u32,
+    is_uncached: bool,
 }
 
 impl<'f> Scanner<'f> {
     /// Starts at `position`, which must be the start of an entry.
     pub(crate) const fn new(file: &'f dyn DiskFile, position: u32, end: u32, chunk: usize) -> Self {
-        Self { file, next: position, end, chunk, buffer: Vec::new(), buffer_at: 0 }
+        Self {
+            file,
+            next: position,
+            end,
+            chunk,
+            buffer: Vec::new(),
+            buffer_at: 0,
+            is_uncached: false,
+        }
+    }
+
+    /// Reads with [`DiskFile::read_uncached`].
+    pub(crate) const fn uncached(mut self) -> Self {
+        self.is_uncached = true;
+        self
     }
 
     /// Moves past the next entry.
@@ -139,6 +154,14 @@ impl<'f> Scanner<'f> {
             }
             Err(why) => Step::Bad(why),
         })
+    }
+
+    /// As [`Self::step`], without moving.
+    pub(crate) fn peek(&mut self) -> io::Result<Step> {
+        let next = self.next;
+        let step = self.step();
+        self.next = next;
+        step
     }
 
     /// As [`Self::step`] for a walk that needs headers only: between large batches little more than
@@ -177,7 +200,10 @@ impl<'f> Scanner<'f> {
         if !held {
             let want = len.max(self.chunk.min((self.end - position) as usize));
             self.buffer.resize(want, 0);
-            let read = self.file.read_at(&mut self.buffer, u64::from(position))?;
+            let read = match self.is_uncached {
+                true => self.file.read_uncached(&mut self.buffer, u64::from(position))?,
+                false => self.file.read_at(&mut self.buffer, u64::from(position))?,
+            };
             self.buffer.truncate(read);
             self.buffer_at = position;
         }

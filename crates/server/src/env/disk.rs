@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
@@ -13,7 +14,7 @@ use std::time::{Instant, SystemTime};
 
 use ottla_storage::{DirEntry, Disk, DiskFile, OpenMode, Space};
 use parking_lot::Mutex;
-use rustix::fs::FlockOperation;
+use rustix::fs::{Advice, FlockOperation, fadvise};
 use rustix::io::{Errno, ReadWriteFlags};
 
 use crate::env::disk_monitor::DiskMonitor;
@@ -27,6 +28,9 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 
 /// If other programs have more dirty bytes than this, individual fsyncs are preferred to `syncfs`.
 const BYTES_OF_OTHERS_MAX: u64 = 1 << 30;
+
+/// The kernel drops only whole pages from the page cache.
+const PAGE_BYTES: u64 = 4096;
 
 /// The size of each read that loads a range into the page cache.
 const FETCH_STEP: usize = 128 << 10;
@@ -295,6 +299,27 @@ impl DiskFile for RealFile {
             }
             read => read,
         }
+    }
+
+    fn read_uncached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        // Read-ahead would make the next range look as if another reader had cached it. The advice is only
+        // an optimization, so its errors do not matter.
+        let _ = fadvise(&self.file, 0, None, Advice::Random);
+        let parts = &mut [IoSliceMut::new(buf)];
+        let cached = rustix::io::preadv2(&self.file, parts, position, ReadWriteFlags::NOWAIT);
+        if cached == Ok(buf.len()) {
+            return Ok(buf.len());
+        }
+        let read = self.read_at(buf, position)?;
+        // Keep the pages if the file system cannot tell whether they were cached before.
+        if !cached.is_err_and(is_unsupported) {
+            let start = (position + cached.unwrap_or(0) as u64) / PAGE_BYTES * PAGE_BYTES;
+            let end = (position + read as u64).next_multiple_of(PAGE_BYTES);
+            if let Some(len) = NonZeroU64::new(end.saturating_sub(start)) {
+                let _ = fadvise(&self.file, start, Some(len), Advice::DontNeed);
+            }
+        }
+        Ok(read)
     }
 
     fn fetch(&self, position: u64, len: u64) -> io::Result<()> {

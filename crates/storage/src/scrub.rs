@@ -1,0 +1,244 @@
+//! Verifies the framing, offsets and checksums of stored batches, without the partition's lock.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use ottla_protocol::crc32c;
+use ottla_protocol::ids::Offset;
+use ottla_protocol::records::BATCH_HEADER_LEN;
+
+use crate::disk::{DiskFile, OpenMode};
+use crate::location::ext;
+use crate::log::Log;
+use crate::scan::{Entry, Scanner, Step};
+
+/// The size of one read.
+const CHUNK: usize = 64 << 10;
+
+/// A larger batch is read only if a batch header or the segment's end follows it. No checksum covers the
+/// length, and a corrupt one could claim a gigabyte.
+const TRUSTED_BYTES_MAX: u32 = 8 << 20;
+
+/// The outcome of [`Log::begin_scrub`].
+pub enum ScrubStart {
+    /// The segment can be verified.
+    Ready(SegmentScrub),
+    /// The log has no such segment, or it is empty.
+    Gone,
+    /// The segment cannot be opened at the moment, for this reason.
+    Unavailable(String),
+}
+
+/// A cursor over the bytes that a segment had when its scrub began. It has its own file descriptor.
+pub struct SegmentScrub {
+    file: Arc<dyn DiskFile>,
+    path: PathBuf,
+    base: Offset,
+    /// The base offset of the next segment, or the log end offset.
+    end: Offset,
+    log_start: Offset,
+    size: u32,
+    position: u32,
+    /// The offset after the last valid batch.
+    expected: Offset,
+    truncations: Arc<AtomicU32>,
+    truncations_seen: u32,
+}
+
+/// Identifies a corrupt batch, so that [`SegmentScrub::recheck`] can find it again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BatchLocation {
+    /// The base offset of the segment.
+    pub segment: Offset,
+    /// The position in the segment's file.
+    pub position: u32,
+    /// The first offset that may be affected.
+    pub first_offset: Offset,
+    /// The checksum of the header bytes at `position`, or 0 if they are unreadable. It tells the corrupt batch
+    /// from other data that has taken its place, in which `position` need not be the start of a batch.
+    pub fingerprint: u32,
+}
+
+/// A batch that failed verification.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CorruptBatch {
+    /// Where the batch is.
+    pub location: BatchLocation,
+    /// The last offset that may be affected: the segment's last one if the batch's extent is unknown.
+    pub last_offset: Offset,
+    /// The segment's file.
+    pub path: PathBuf,
+    /// What is wrong.
+    pub reason: String,
+    /// Whether the disk returned an error instead of wrong bytes.
+    pub is_unreadable: bool,
+}
+
+/// The outcome of [`SegmentScrub::recheck`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Recheck {
+    /// The batch is still corrupt.
+    Corrupt(CorruptBatch),
+    /// The batch was deleted, replaced or repaired.
+    Gone,
+    /// The log changed during the check, or is unavailable.
+    Unknown,
+}
+
+impl Log {
+    /// Opens the segment with this base offset for verification. Reads nothing.
+    #[must_use]
+    pub fn begin_scrub(&self, base: Offset) -> ScrubStart {
+        if self.cut.is_some() {
+            return ScrubStart::Unavailable("a truncation is incomplete".to_owned());
+        }
+        let at = self.segment_at(base);
+        let segment = self.segments.get(at).filter(|found| found.base == base && found.size > 0);
+        let Some(segment) = segment else { return ScrubStart::Gone };
+        let file = match self.loc.open(&self.loc.path(base, ext::LOG), OpenMode::Read) {
+            Ok(file) => file,
+            Err(error) => return ScrubStart::Unavailable(error.to_string()),
+        };
+        ScrubStart::Ready(SegmentScrub {
+            file,
+            path: self.loc.dir.join(crate::location::file_name(base, ext::LOG)),
+            base,
+            end: self.segments.get(at + 1).map_or(self.next_offset, |next| next.base),
+            log_start: self.log_start,
+            size: segment.size,
+            position: 0,
+            expected: base,
+            truncations: Arc::clone(&self.truncations),
+            truncations_seen: self.truncations.load(Ordering::Acquire),
+        })
+    }
+
+    /// Whether the log has a segment with this base offset.
+    #[must_use]
+    pub fn has_segment(&self, base: Offset) -> bool {
+        self.segments.get(self.segment_at(base)).is_some_and(|segment| segment.base == base)
+    }
+}
+
+impl SegmentScrub {
+    /// The segment's base offset.
+    #[must_use]
+    pub const fn base(&self) -> Offset {
+        self.base
+    }
+
+    /// Whether the segment's end was reached, or a truncation has invalidated the remaining bytes.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.position >= self.size || !self.is_intact()
+    }
+
+    /// Verifies batches until `budget` bytes are done or one is corrupt. Returns the bytes verified and that
+    /// batch. The segment may have left the log meanwhile, so confirm the batch with [`Self::recheck`].
+    pub fn step(&mut self, budget: u64) -> (u64, Option<CorruptBatch>) {
+        let (file, start) = (Arc::clone(&self.file), self.position);
+        let mut scanner = Scanner::new(&*file, start, self.size, CHUNK).uncached();
+        while self.position < self.size && u64::from(self.position - start) < budget {
+            let (position, first_offset) = (self.position, self.expected);
+            let (reason, is_unreadable) = match self.verify_next(&mut scanner) {
+                Ok(Ok(())) => continue,
+                Ok(Err(reason)) => (reason, false),
+                Err(error) => (format!("failed to read it: {error}"), true),
+            };
+            let bytes = u64::from(self.position - start);
+            if self.position == position {
+                // Without a valid length, the next batch cannot be found.
+                (self.position, self.expected) = (self.size, self.end);
+            }
+            let fingerprint = self.fingerprint(position).unwrap_or(0);
+            let location =
+                BatchLocation { segment: self.base, position, first_offset, fingerprint };
+            let last_offset = self.last_affected(first_offset);
+            let path = self.path.clone();
+            let corrupt = CorruptBatch { location, last_offset, path, reason, is_unreadable };
+            let is_served = last_offset >= self.log_start;
+            return (bytes, (is_served && self.is_intact()).then_some(corrupt));
+        }
+        (u64::from(self.position - start), None)
+    }
+
+    /// Verifies the one batch at `location` again.
+    #[must_use]
+    pub fn recheck(mut self, location: BatchLocation) -> Recheck {
+        let is_replaced = |found| found != location.fingerprint;
+        let corrupt = if location.position >= self.size
+            || self.fingerprint(location.position).is_ok_and(is_replaced)
+        {
+            None
+        } else {
+            (self.position, self.expected) = (location.position, location.first_offset);
+            self.step(1).1
+        };
+        match corrupt {
+            _ if !self.is_intact() => Recheck::Unknown,
+            Some(corrupt) => Recheck::Corrupt(corrupt),
+            None => Recheck::Gone,
+        }
+    }
+
+    fn is_intact(&self) -> bool {
+        self.truncations.load(Ordering::Acquire) == self.truncations_seen
+    }
+
+    /// Verifies the batch at the cursor, and moves past it if its length is plausible.
+    fn verify_next(&mut self, scanner: &mut Scanner<'_>) -> io::Result<Result<(), String>> {
+        let (position, entry) = match scanner.step()? {
+            Step::Entry { position, entry } => (position, entry),
+            Step::Bad(reason) => return Ok(Err(reason)),
+            Step::End => return Ok(Err("the segment ends early".to_owned())),
+        };
+        if entry.size > TRUSTED_BYTES_MAX && matches!(scanner.peek()?, Step::Bad(_)) {
+            return Ok(Err(format!("no batch follows its {} bytes", entry.size)));
+        }
+        let checksum = scanner.verify(position, &entry)?;
+        let after = match scanner.peek()? {
+            Step::Entry { entry, .. } => Some(entry.base_offset),
+            Step::End => Some(self.end),
+            Step::Bad(_) if checksum.is_err() => return Ok(checksum),
+            Step::Bad(_) => None,
+        };
+        let verdict = checksum.and(self.misplaced(&entry, after).map_or(Ok(()), Err));
+        self.position = position + entry.size;
+        self.expected = match verdict {
+            Ok(()) => entry.next_offset(),
+            // The batch's own offsets are not reliable, but the next batch's base offset bounds them.
+            Err(_) => {
+                let is_plausible = |after: &Offset| (self.expected..=self.end).contains(after);
+                after.filter(is_plausible).unwrap_or(self.expected)
+            }
+        };
+        Ok(verdict)
+    }
+
+    /// Why the offsets of a batch, which no checksum covers, cannot be right. The next batch starts at `after`.
+    fn misplaced(&self, entry: &Entry, after: Option<Offset>) -> Option<String> {
+        // Of two batches that overlap, the first is the corrupt one only if a gap precedes it.
+        let has_gap = entry.base_offset > self.expected;
+        let bound = after.filter(|_| has_gap).map_or(self.end, |after| after.min(self.end));
+        let last = entry.last_offset;
+        entry.misplaced(self.base, self.expected).or_else(|| {
+            (last >= bound)
+                .then(|| format!("offset {last} is out of order, expected below {bound}"))
+        })
+    }
+
+    /// The last offset before the cursor, or the segment's last one if no offset is known to lie in between.
+    fn last_affected(&self, first_offset: Offset) -> Offset {
+        let next = if self.expected > first_offset { self.expected } else { self.end };
+        next.plus(-1).max(first_offset)
+    }
+
+    fn fingerprint(&self, position: u32) -> io::Result<u32> {
+        let mut header = vec![0; BATCH_HEADER_LEN.min((self.size - position) as usize)];
+        self.file.read_uncached(&mut header, u64::from(position))?;
+        Ok(crc32c(&header))
+    }
+}
