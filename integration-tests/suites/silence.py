@@ -151,6 +151,26 @@ def a_topic_that_is_asked_for_and_cannot_be_created():
 
 
 @scenario
+def a_corrupt_batch_is_named_with_its_remedy():
+    broker = Broker(settings={"ottla.log.scrub.interval.ms": 0})
+    broker.start()
+    try:
+        expect(ottla(broker, "topic", "create", "bills", "-p", 1)[0], 0, "exit code of topic create")
+        expect(ottla(broker, "topic", "produce", "bills", "one")[0], 0, "exit code of topic produce")
+        segment = broker.data / "bills-0" / f"{0:020}.log"
+        with segment.open("r+b") as file:
+            file.seek(segment.read_bytes().index(b"one"))
+            file.write(b"X")
+        until("the scrub finds the batch", lambda: "corrupt-batch: " in get(broker)[1], 60)
+        line = told(broker, f"bills-0 has a corrupt batch in {segment} at position 0", "offsets 0 to 0")
+        expect_in("ottla group reset GROUP --topic bills:0 --to offset:1 --execute", line)
+        expect(doctor(broker)[0], 1, "exit code of the doctor")
+        expect_in("ottla_log_scrub_corrupt_batches 1\n", get(broker, "/metrics")[1])
+    finally:
+        broker.remove()
+
+
+@scenario
 def an_old_client_is_named_with_its_version():
     for _ in range(3):
         closed(COPIED.port, frame(PRODUCE, 0, struct.pack(">hii", 1, 1000, 0)))

@@ -372,3 +372,62 @@ fn a_user_of_the_metadata_logs_in_after_the_other_was_deleted_and_the_node_resta
     assert_eq!(log_in("b"), Some(Ok(None)));
     assert_eq!(log_in("a"), None, "a deleted user is let in, or refused without a pause");
 }
+
+#[test]
+fn a_denied_topic_is_listed_once_when_the_controller_times_out() {
+    const DELETE: i8 = 6;
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    for name in ["allowed", "denied"] {
+        assert_eq!(create_topic(&node, &mut connect(&node, "admin"), name), 0);
+    }
+    add_acl(&node, ("bob", "allowed"), (DELETE, ALLOW));
+    let topic_names = vec!["allowed".into(), "denied".into()];
+    let request = m::DeleteTopicsRequest { topic_names, timeout_ms: 1000, ..Default::default() };
+    let frame = ottla_protocol::frame::encode_request(5, 5, None, &request).unwrap().bytes;
+    // No job runs, so the deletion is not committed in time.
+    let mut client = connect(&node, "bob");
+    client.connection.frame(frame.slice(4..), node.broker.env().now());
+    node.world.advance(60_000);
+    client.connection.poll(node.broker.env().now());
+    let response = client.answer::<m::DeleteTopicsRequest>(5).unwrap();
+    let results = response.responses.iter().map(|t| (t.name.as_deref().unwrap(), t.error_code));
+    let want = [
+        ("allowed", ErrorCode::RequestTimedOut.code()),
+        ("denied", ErrorCode::TopicAuthorizationFailed.code()),
+    ];
+    assert_eq!(results.collect::<Vec<_>>(), want);
+}
+
+#[test]
+fn only_a_broker_gets_offsets_for_lag_without_a_topic_acl() {
+    use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    assert_eq!(create_topic(&node, &mut connect(&node, "admin"), "t"), 0);
+    let cluster_action = m::create_acls_request::AclCreation {
+        resource_type: 4,
+        resource_name: "kafka-cluster".into(),
+        resource_pattern_type: 3,
+        principal: "User:broker".into(),
+        host: "*".into(),
+        operation: 9,
+        permission_type: ALLOW,
+        ..Default::default()
+    };
+    let request = m::CreateAclsRequest { creations: vec![cluster_action], ..Default::default() };
+    assert_eq!(connect(&node, "admin").call(&node, 3, &request).results[0].error_code, 0);
+    let mut partition = ListOffsetsPartition { timestamp: -1, ..Default::default() };
+    // The field's length is not a multiple of an offset's.
+    let field = ottla_protocol::codec::UnknownTaggedField { tag: 20_300, data: vec![0; 11].into() };
+    partition.unknown_tagged_fields.push(field);
+    let topic =
+        ListOffsetsTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
+    let request =
+        m::ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+    for (user, error) in [("broker", ErrorCode::None), ("bob", ErrorCode::TopicAuthorizationFailed)]
+    {
+        let response = connect(&node, user).call(&node, 6, &request);
+        let result = &response.topics[0].partitions[0];
+        assert_eq!(result.error_code, error.code(), "{user}");
+        assert_eq!(result.unknown_tagged_fields.is_empty(), user == "bob");
+    }
+}

@@ -148,9 +148,9 @@ pub struct GroupSummary {
     pub state: String,
     pub members: usize,
     pub epoch: i32,
-    /// The group's lag, counting only the partitions that have a replica on the coordinator's node.
+    /// The group's lag, in the partitions for which it is known.
     pub lag: i64,
-    /// The number of partitions left out of `lag` because the coordinator's node has no replica of them.
+    /// The number of partitions left out of `lag` because they are offline or their leader did not respond.
     #[serde(rename = "unknown")]
     pub unknown_lag_partitions: usize,
     /// The lag in each topic that has committed offsets.
@@ -252,6 +252,18 @@ pub(crate) struct TopicGroup {
     pub(crate) state: String,
     pub(crate) members: usize,
     pub(crate) lag: i64,
+    #[serde(rename = "unknown")]
+    pub(crate) unknown_lag_partitions: usize,
+}
+
+/// A response that lists groups, with the extent to which the list is incomplete.
+#[derive(Serialize)]
+pub(crate) struct WithGroups<T> {
+    #[serde(flatten)]
+    pub(crate) body: T,
+    /// The number of `__consumer_offsets` partitions whose groups are missing: their coordinator is down, is
+    /// loading, or runs Apache Kafka.
+    pub(crate) unavailable_coordinators: usize,
 }
 
 #[derive(Serialize)]
@@ -343,6 +355,9 @@ pub(crate) struct GroupDetail {
     pub(crate) assignor: String,
     pub(crate) coordinator: i32,
     pub(crate) lag: i64,
+    /// The number of partitions with a committed offset that are left out of `lag`.
+    #[serde(rename = "unknown")]
+    pub(crate) unknown_lag_partitions: usize,
     /// The age of the oldest unconsumed record.
     #[serde(rename = "seconds")]
     pub(crate) lag_seconds: Option<i64>,
@@ -370,6 +385,8 @@ pub(crate) struct Member {
     pub(crate) instance: Option<String>,
     pub(crate) partitions: usize,
     pub(crate) lag: i64,
+    #[serde(rename = "unknown")]
+    pub(crate) unknown_lag_partitions: usize,
 }
 
 #[derive(Serialize)]

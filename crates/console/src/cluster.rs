@@ -15,9 +15,8 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use crate::api::GroupSummary;
 use crate::reports::clients::ClientReport;
-use crate::reports::groups::Commit;
+use crate::reports::groups::{Commit, GroupReport};
 use crate::reports::node::NodeReport;
 use crate::reports::positions::{PartitionOffset, PartitionState};
 use crate::reports::topics::Topics;
@@ -100,7 +99,8 @@ pub(crate) struct Cluster {
     pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
     nodes: ReportCache<NodeReport>,
     topics: ReportCache<Topics>,
-    groups: ReportCache<Vec<GroupSummary>>,
+    groups: ReportCache<Vec<GroupReport>>,
+    group_shards: ReportCache<Vec<i32>>,
     /// The start of each group's current [`EPOCH_WINDOW_MS`] window, and the group epoch at that time.
     epochs: Mutex<BTreeMap<String, (Monotonic, i32)>>,
 }
@@ -117,6 +117,7 @@ impl Cluster {
             nodes: ReportCache::default(),
             topics: ReportCache::default(),
             groups: ReportCache::default(),
+            group_shards: ReportCache::default(),
             epochs: Mutex::default(),
         })
     }
@@ -133,7 +134,7 @@ impl Cluster {
 
     /// Returns the groups of each coordinator. Also restarts a group's count of epoch changes if the group is
     /// new or the count is older than `EPOCH_WINDOW_MS`.
-    pub(crate) async fn groups(self: &Arc<Self>) -> Samples<Vec<GroupSummary>> {
+    pub(crate) async fn groups(self: &Arc<Self>) -> Samples<Vec<GroupReport>> {
         let samples = self.cached(|all| &all.groups, Query::Groups).await;
         let now = self.broker.env().monotonic();
         let mut epochs = self.epochs.lock();
@@ -146,6 +147,11 @@ impl Cluster {
         *epochs = seen;
         drop(epochs);
         samples
+    }
+
+    /// The partitions of `__consumer_offsets` that each broker has loaded.
+    pub(crate) async fn group_shards(self: &Arc<Self>) -> Samples<Vec<i32>> {
+        self.cached(|all| &all.group_shards, Query::GroupShards).await
     }
 
     /// Returns how often a group's epoch changed since counting last restarted, and the seconds since then.

@@ -6,6 +6,7 @@
 //!   changes.
 //! - `transport` sends Kafka requests as the authenticated user.
 //! - `reports` collects the data that only one node has; `cluster` gathers and caches it from all brokers.
+//! - [`lag`] measures consumer lag, for those reports and for the metrics.
 //! - `schemas` decodes records with a schema registry.
 //!
 //! The console has no permissions of its own. Every read and change is either a Kafka request in the user's
@@ -18,6 +19,7 @@ mod cluster;
 mod compat;
 mod error;
 mod handlers;
+pub mod lag;
 mod page;
 mod reports;
 mod schemas;

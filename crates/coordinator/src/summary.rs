@@ -68,6 +68,12 @@ impl GroupShard {
         counts
     }
 
+    /// The partitions for which the share groups may have a start offset.
+    pub fn share_partitions(&self) -> impl Iterator<Item = crate::ShareKey> {
+        let groups = self.shares.keys().filter_map(|id| self.look_at_share_group(id).ok());
+        groups.flat_map(|group| group.partitions)
+    }
+
     /// What one group has committed.
     #[must_use]
     pub fn committed_by(&self, group: &str) -> Vec<CommittedAt> {

@@ -28,8 +28,8 @@ use crate::metrics;
 use crate::process::descriptors::Descriptors;
 use crate::server::NodeStatus;
 
-/// Limits how many console requests inspect the cluster concurrently.
-const BLOCKING_THREADS_MAX: usize = 8;
+/// The threads for console requests and scrapes. The console limits its own, so that one is left for a scrape.
+const BLOCKING_THREADS_MAX: usize = 20;
 
 /// The running admin listener. Dropping it stops the listener.
 pub(crate) struct AdminListener {
@@ -217,5 +217,8 @@ async fn show_health_issues(
 
 async fn show_metrics(State(state): State<AdminState>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, metrics::render(&state.status)).into_response()
+    match metrics::scrape(state.status).await {
+        Some(page) => (kind, page).into_response(),
+        None => (StatusCode::INTERNAL_SERVER_ERROR, "internal error\n").into_response(),
+    }
 }

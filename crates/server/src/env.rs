@@ -41,7 +41,7 @@ pub struct RealEnv {
     timer: Arc<Timer>,
     control_timers: [Arc<Timer>; 2],
     disk: Arc<RealDisk>,
-    peers: Peers,
+    pub(crate) peers: Peers,
     net: NetServer,
     controller: NetServer,
     /// The connection limit that the file descriptor budget allows.

@@ -1,21 +1,60 @@
 //! `/metrics`: Prometheus text under the names that dashboards for Kafka's JMX exporter use.
 
 mod gauges;
+mod lag;
 pub(crate) mod latency;
+mod partitions;
+mod raft;
+mod rates;
 mod replicas;
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
+use std::sync::Arc;
 
 use ottla_broker::Broker;
 use ottla_broker::clients::quotas::{Quota, Usage};
 use ottla_broker::clients::telemetry::SampleKind;
 use ottla_broker::observability::metrics::Counter;
+use ottla_console::lag::{Detail, LagCache};
+use ottla_metadata::Image;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;
+use parking_lot::Mutex;
+use tokio::runtime::Runtime;
 
+use self::rates::RateWindow;
+use crate::env::RealEnv;
+use crate::peers::RaftTraffic;
 use crate::process::usage;
 use crate::server::NodeStatus;
+
+/// The limit on the series of a family that has one for each partition, committed offset or group.
+const SERIES_MAX: usize = 10_000;
+
+/// The `partition` label of a series that sums what [`SERIES_MAX`] leaves out.
+const OTHER: &str = "other";
+
+/// What scrapes read besides the broker, and what they keep from one to the next.
+pub(crate) struct ScrapeState {
+    pub(crate) lag: LagCache,
+    rates: Mutex<RateWindow>,
+    raft_traffic: Arc<RaftTraffic>,
+    /// Held during a scrape, so that scrapes occupy only one thread.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl ScrapeState {
+    /// `runtime` runs the connections whose idle time is reported.
+    pub(crate) fn new(broker: &Broker, env: &RealEnv, runtime: &Runtime) -> Self {
+        Self {
+            lag: LagCache::default(),
+            rates: Mutex::new(RateWindow::new(broker, runtime.metrics())),
+            raft_traffic: Arc::clone(&env.peers.raft_traffic),
+            turn: Arc::default(),
+        }
+    }
+}
 
 /// A response body in Prometheus' text exposition format.
 #[derive(Default)]
@@ -52,26 +91,65 @@ impl Page {
     }
 
     fn sample(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
-        self.0.push_str(name);
+        self.labeled(name, &Labels::new(labels), value);
+    }
+
+    fn labeled(&mut self, name: &str, labels: &Labels, value: impl Display) {
+        let _ = writeln!(self.0, "{name}{} {value}", labels.0);
+    }
+}
+
+/// Rendered labels, which several families can share.
+struct Labels(String);
+
+impl Labels {
+    fn new(labels: &[(&str, &str)]) -> Self {
+        let mut all = String::new();
         for (index, (label, text)) in labels.iter().enumerate() {
             // Escape a literal `\u{` too, so that two different names never yield the same label.
             let text = text.replace("\\u{", "\\u{5c}u{").replace('\r', "\\u{d}");
             let text = ottla_client::text::escape_lines(&text);
             let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            let _ = write!(self.0, "{}{label}=\"{text}\"", if index == 0 { '{' } else { ',' });
+            let _ = write!(all, "{}{label}=\"{text}\"", if index == 0 { '{' } else { ',' });
         }
-        let _ = writeln!(self.0, "{} {value}", if labels.is_empty() { "" } else { "}" });
+        Self(if labels.is_empty() { all } else { all + "}" })
     }
 }
 
-/// Renders all metrics for one scrape.
-pub(crate) fn render(status: &NodeStatus) -> String {
+/// Whether this node reports the series that belong to no node, such as those of offline partitions. The
+/// unfenced broker with the lowest id does, so that a sum over all nodes counts them once.
+fn reports_for_cluster(broker: &Broker, image: &Image) -> bool {
+    let unfenced = image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id);
+    unfenced.min() == Some(broker.node_id())
+}
+
+/// Renders all metrics on a blocking thread: the lag waits for other nodes, and the calling thread serves the
+/// health checks. `None` after a panic.
+pub(crate) async fn scrape(status: Arc<NodeStatus>) -> Option<String> {
+    let turn = Arc::clone(&status.scrapes.turn).lock_owned().await;
+    let render = move || {
+        let _turn = turn;
+        render(&status)
+    };
+    tokio::task::spawn_blocking(render).await.ok()
+}
+
+fn render(status: &NodeStatus) -> String {
     let mut page = Page::default();
+    traffic(&mut page, &status.broker);
     requests(&mut page, &status.broker);
     latency::render(&mut page, &status.broker, &mut status.quantile_window.lock());
     listeners(&mut page, status);
     replicas::render(&mut page, &status.broker);
     gauges::render(&mut page, &status.broker);
+    partitions::render(&mut page, &status.broker);
+    lag::render(
+        &mut page,
+        &status.broker,
+        &status.scrapes.lag.measure(&status.broker, Detail::Time),
+    );
+    raft::render(&mut page, &status.broker, &status.scrapes.raft_traffic);
+    status.scrapes.rates.lock().render(&mut page, &status.broker);
     transactions(&mut page, &status.broker);
     quotas(&mut page, &status.broker);
     clients(&mut page, &status.broker);
@@ -84,14 +162,22 @@ pub(crate) fn render(status: &NodeStatus) -> String {
 /// The limit on topics with per-topic series.
 const TOPICS_MAX: usize = 2000;
 
-/// The records in, bytes in and bytes out of every topic that has had traffic.
-fn topics(broker: &Broker) -> BTreeMap<String, [u64; 3]> {
-    let mut topics: BTreeMap<String, [u64; 3]> = BTreeMap::new();
+/// The counters of every topic that has had requests, in the order of the families in [`traffic`].
+fn topics(broker: &Broker) -> BTreeMap<String, [u64; 7]> {
+    let mut topics: BTreeMap<String, [u64; 7]> = BTreeMap::new();
     for partition in broker.partitions.all() {
-        let traffic = &partition.traffic;
-        let counts =
-            [&traffic.messages_in, &traffic.bytes_in, &traffic.bytes_out].map(Counter::get);
-        if counts != [0; 3] {
+        let (traffic, requests) = (&partition.traffic, &partition.requests);
+        let counts = [
+            &traffic.messages_in,
+            &traffic.bytes_in,
+            &traffic.bytes_out,
+            &requests.failed_produce,
+            &requests.failed_fetch,
+            &requests.produce,
+            &requests.fetch,
+        ]
+        .map(Counter::get);
+        if counts != [0; 7] {
             let sums = topics.entry(partition.name.topic.to_string()).or_default();
             sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
         }
@@ -99,29 +185,54 @@ fn topics(broker: &Broker) -> BTreeMap<String, [u64; 3]> {
     topics
 }
 
-fn requests(page: &mut Page, broker: &Broker) {
+/// Renders the throughput of the broker and of each topic.
+fn traffic(page: &mut Page, broker: &Broker) {
     let metrics = &broker.metrics;
-    let replicated = &metrics.replication_bytes_out;
-    let topics = topics(broker);
-    for (index, (name, help, counter)) in [
-        ("messagesin", "Records appended by producers.", &metrics.messages_in),
-        ("bytesin", "Bytes appended by producers.", &metrics.bytes_in),
-        ("bytesout", "Bytes of records in fetch responses to clients.", &metrics.bytes_out),
-        ("failedproducerequests", "Produced batches that were rejected.", &metrics.failed_produce),
-        ("failedfetchrequests", "Partition fetches that failed.", &metrics.failed_fetch),
+    let replicated = metrics.replication_bytes_out.get();
+    let requests = |api| metrics.requests().find(|(key, _)| *key == api).map_or(0, |found| found.1);
+    let mut topics: Vec<_> = topics(broker).into_iter().collect();
+    // Topics that were only polled must not displace those with records.
+    topics.sort_by_key(|(_, counts)| counts.starts_with(&[0; 3]));
+    for (index, (name, help, total)) in [
+        ("messagesin", "Records appended by producers.", metrics.messages_in.get()),
+        ("bytesin", "Bytes appended by producers.", metrics.bytes_in.get()),
+        ("bytesout", "Bytes of records in fetch responses to clients.", metrics.bytes_out.get()),
+        (
+            "failedproducerequests",
+            "Produced batches that were rejected.",
+            metrics.failed_produce.get(),
+        ),
+        ("failedfetchrequests", "Partition fetches that failed.", metrics.failed_fetch.get()),
+        (
+            "totalproducerequests",
+            "Produce requests; by topic, one for each partition.",
+            requests(ApiKey::Produce),
+        ),
+        (
+            "totalfetchrequests",
+            "Fetch requests; by topic, one for each partition.",
+            requests(ApiKey::Fetch),
+        ),
         ("replicationbytesout", "Bytes of records that replicas fetched.", replicated),
     ]
     .into_iter()
     .enumerate()
     {
         let name = format!("kafka_server_brokertopicmetrics_{name}_total");
-        page.counter(&name, help, counter.get());
+        page.counter(&name, help, total);
         for (topic, counts) in topics.iter().take(TOPICS_MAX) {
             if let Some(count) = counts.get(index) {
                 page.sample(&name, &[("topic", topic)], count);
             }
         }
     }
+    let omitted = topics.len().saturating_sub(TOPICS_MAX);
+    let help = "Topics omitted from per-topic metrics by the series limit.";
+    page.gauge("ottla_topics_not_shown", help, omitted);
+}
+
+fn requests(page: &mut Page, broker: &Broker) {
+    let metrics = &broker.metrics;
     let name = "kafka_server_sharegroupmetrics_recordacknowledgements_total";
     let help = "Records that share group members acknowledged, by acknowledgement type.";
     page.head(name, "counter", help);
@@ -139,24 +250,11 @@ fn requests(page: &mut Page, broker: &Broker) {
             format!("kafka_server_sharegroupmetrics_deadletterqueue{name}producerequests_total");
         page.counter(&name, help, counter.get());
     }
-    let omitted = topics.len().saturating_sub(TOPICS_MAX);
-    let help = "Topics omitted from per-topic metrics by the series limit.";
-    page.gauge("ottla_topics_not_shown", help, omitted);
-    let (mut produce, mut fetch) = (0, 0);
     let name = "kafka_network_requestmetrics_requests_total";
     page.head(name, "counter", "Requests started.");
     for (key, count) in metrics.requests() {
         page.sample(name, &[("request", key.name())], count);
-        match key {
-            ApiKey::Produce => produce = count,
-            ApiKey::Fetch => fetch = count,
-            _ => {}
-        }
     }
-    let help = "Produce requests.";
-    page.counter("kafka_server_brokertopicmetrics_totalproducerequests_total", help, produce);
-    let help = "Fetch requests.";
-    page.counter("kafka_server_brokertopicmetrics_totalfetchrequests_total", help, fetch);
 }
 
 fn listeners(page: &mut Page, status: &NodeStatus) {
@@ -171,6 +269,9 @@ fn listeners(page: &mut Page, status: &NodeStatus) {
     };
     let kafka = |name| format!("kafka_server_socketservermetrics_{name}");
     family(&kafka("connection_count"), "gauge", "Open connections.", |c| c.open());
+    // Strimzi's name. It is untyped, because Prometheus reserves the suffix for summaries and histograms.
+    let name = "kafka_server_socket_server_metrics_connection_count";
+    family(name, "untyped", "Open connections.", |c| c.open());
     // The same gauge under a name that passes `promtool check metrics`.
     family("ottla_listener_connections", "gauge", "Open connections.", |c| c.open());
     family(&kafka("connection_creation_total"), "counter", "Connections accepted.", |c| c.accepted);
@@ -307,6 +408,14 @@ fn process(page: &mut Page) {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let help = "Maximum number of open file descriptors.";
     page.gauge("process_max_fds", help, limit.unwrap_or(u64::MAX));
+    // The JMX exporter's names lack the suffix of a counter.
+    let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+    for (kind, help) in [("read", "Bytes read from disks."), ("write", "Bytes written to disks.")] {
+        let field = format!("{kind}_bytes: ");
+        if let Some(bytes) = io.lines().find_map(|line| line.strip_prefix(&field)) {
+            page.gauge(&format!("kafka_server_kafkaserver_linux_disk_{kind}_bytes"), help, bytes);
+        }
+    }
 }
 
 #[cfg(test)]

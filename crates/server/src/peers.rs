@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_broker::observability::metrics::Counter;
 use ottla_broker::{Broker, Call, CallError, Channel, TrafficClass};
 use ottla_config::{BrokerConfig, keys};
 use ottla_net::client::{Client, ClientError, ClientOptions};
@@ -43,7 +44,17 @@ pub(crate) struct Peers {
     dns: Arc<DnsCache>,
     prober: Arc<Prober>,
     credentials: Arc<CredentialCache>,
+    pub(crate) raft_traffic: Arc<RaftTraffic>,
     state: Mutex<State>,
+}
+
+/// The KRaft requests that this node has sent, and their responses. The sizes include the size prefix.
+#[derive(Default)]
+pub(crate) struct RaftTraffic {
+    pub(crate) requests: Counter,
+    pub(crate) bytes_out: Counter,
+    pub(crate) responses: Counter,
+    pub(crate) bytes_in: Counter,
 }
 
 #[derive(Default)]
@@ -96,6 +107,7 @@ impl Peers {
             dns: Arc::default(),
             prober: Arc::default(),
             credentials: Arc::default(),
+            raft_traffic: Arc::default(),
             state: Mutex::default(),
         }
     }
@@ -146,6 +158,7 @@ impl Peers {
             dns: Arc::clone(&self.dns),
             prober: Arc::clone(&self.prober),
             credentials: Arc::clone(&self.credentials),
+            raft_traffic: Arc::clone(&self.raft_traffic),
             client: None,
             reauthenticate_at: None,
             logged_error: None,
@@ -201,6 +214,7 @@ struct PeerConnection {
     dns: Arc<DnsCache>,
     prober: Arc<Prober>,
     credentials: Arc<CredentialCache>,
+    raft_traffic: Arc<RaftTraffic>,
     client: Option<Client>,
     /// When to replace the connection, ahead of the expiry of its SASL session.
     reauthenticate_at: Option<Instant>,
@@ -270,7 +284,16 @@ impl PeerConnection {
             }
         };
         // Skip the size prefix, which the client adds itself.
-        client.request(frame.get(4..).unwrap_or_default()).await.map_err(call_error)
+        let response = client.request(frame.get(4..).unwrap_or_default()).await;
+        if matches!(self.line, TrafficClass::Metadata | TrafficClass::Quorum) {
+            self.raft_traffic.requests.add(1);
+            self.raft_traffic.bytes_out.add(frame.len() as u64);
+            if let Ok(response) = &response {
+                self.raft_traffic.responses.add(1);
+                self.raft_traffic.bytes_in.add(response.len() as u64 + 4);
+            }
+        }
+        response.map_err(call_error)
     }
 
     /// Connects, and performs the TLS handshake and SASL authentication that the remote listener requires.
@@ -398,6 +421,7 @@ mod tests {
                 dns: Arc::default(),
                 prober: Arc::default(),
                 credentials: Arc::default(),
+                raft_traffic: Arc::default(),
                 client: None,
                 reauthenticate_at: None,
                 logged_error: None,

@@ -29,6 +29,7 @@ use crate::error::StartError;
 use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
 use crate::logging;
 use crate::logging::audit::AuditLog;
+use crate::metrics::ScrapeState;
 use crate::metrics::latency::QuantileWindow;
 use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding};
@@ -69,6 +70,7 @@ pub(crate) struct NodeStatus {
     pub(crate) connections: NetServer,
     pub(crate) keys: Arc<TlsKeys>,
     pub(crate) quantile_window: Mutex<QuantileWindow>,
+    pub(crate) scrapes: ScrapeState,
     pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) log_loading: LoadProgress,
     pub(crate) audit: Arc<AuditLog>,
@@ -93,6 +95,10 @@ impl ottla_console::Host for NodeStatus {
     fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
         admin::socket_owner::is_own_user(peer, port)
     }
+
+    fn lag_cache(&self) -> Option<&ottla_console::lag::LagCache> {
+        Some(&self.scrapes.lag)
+    }
 }
 
 impl NodeStatus {
@@ -102,7 +108,9 @@ impl NodeStatus {
         keys: &Arc<TlsKeys>,
         is_ready: &Arc<AtomicBool>,
         env: &RealEnv,
+        [clients, controller]: [&Runtime; 2],
     ) -> Arc<Self> {
+        let runtime = if broker.config().is_broker() { clients } else { controller };
         Arc::new(Self {
             audit: Arc::clone(&env.audit),
             keys: Arc::clone(keys),
@@ -110,6 +118,7 @@ impl NodeStatus {
             listeners: Mutex::default(),
             connections: connections.clone(),
             quantile_window: Mutex::default(),
+            scrapes: ScrapeState::new(broker, env, runtime),
             is_ready: Arc::clone(is_ready),
             log_loading: LoadProgress::default(),
             started: broker.env().now().wall.0,
@@ -231,7 +240,8 @@ impl Node {
             advertised_controller,
         };
         let (broker, mut tasks) = Broker::open(start)?;
-        let status = NodeStatus::new(&broker, &net, &keys, &is_ready, &env);
+        let status =
+            NodeStatus::new(&broker, &net, &keys, &is_ready, &env, [runtime, &controller.runtime]);
         env.set_console_host(Arc::clone(&status) as _);
         // Start the admin listener early: liveness checks arrive during registration and log recovery.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();

@@ -229,6 +229,8 @@ fn metrics_report_topic_traffic_and_request_latency() {
         "kafka_server_brokertopicmetrics_messagesin_total{topic=\"busy\"} 2\n".to_owned(),
         format!("kafka_server_brokertopicmetrics_bytesin_total{{topic=\"busy\"}} {bytes}\n"),
         format!("kafka_server_brokertopicmetrics_bytesout_total{{topic=\"busy\"}} {bytes}\n"),
+        "brokertopicmetrics_totalproducerequests_total{topic=\"busy\"} 1\n".to_owned(),
+        "brokertopicmetrics_totalfetchrequests_total{topic=\"busy\"} 1\n".to_owned(),
         "ottla_topics_not_shown 0\n".to_owned(),
         "kafka_network_requestmetrics_totaltimems_count{request=\"Produce\"} 1\n".to_owned(),
         "kafka_network_requestmetrics_totaltimems_count{request=\"Fetch\"} 1\n".to_owned(),

@@ -17,8 +17,9 @@ use ottla_storage::Disk;
 
 use crate::Broker;
 use crate::broker::env::Env;
+use crate::coordinator::lag::LagLookups;
 use crate::lifecycle::Stage;
-use crate::log::DiskUsage;
+use crate::log::{DiskUsage, ScrubStatus};
 use crate::observability::health::{Cause, HealthIssue};
 
 impl Broker {
@@ -74,6 +75,18 @@ impl Broker {
     #[must_use]
     pub fn disk_usage(&self) -> Vec<DiskUsage> {
         self.logs.disk_usage()
+    }
+
+    /// Returns the progress of the background scrub.
+    #[must_use]
+    pub fn scrub_status(&self) -> ScrubStatus {
+        self.logs.scrub_status()
+    }
+
+    /// Returns the lookups with which the consumer lag of this broker's groups is measured.
+    #[must_use]
+    pub fn lag_lookups(&self) -> LagLookups<'_> {
+        LagLookups { coordinators: &self.coordinators, logs: &self.logs }
     }
 
     /// Returns the broker's lifecycle stage; always `Serving` on a dedicated controller.

@@ -103,6 +103,8 @@ pub enum Job {
     Delete(DeleteWork),
     /// Removes the directory of a deleted partition.
     RemoveDirectory(PathBuf),
+    /// Runs one step of the verification of stored batches.
+    Scrub,
 }
 
 impl Job {
@@ -137,6 +139,7 @@ impl Job {
             | Self::Watch
             | Self::Clean
             | Self::Move
+            | Self::Scrub
             | Self::Delete(_)
             | Self::RemoveDirectory(_) => JobQueue::Background,
         }
@@ -172,6 +175,7 @@ impl std::fmt::Debug for Job {
             Self::Watch => f.write_str("watch"),
             Self::Clean => f.write_str("clean"),
             Self::Move => f.write_str("move"),
+            Self::Scrub => f.write_str("scrub"),
             Self::Report(..) => f.write_str("report to a console"),
             Self::Delete(_) => f.write_str("delete segments"),
             Self::RemoveDirectory(path) => write!(f, "remove {}", path.display()),
@@ -225,6 +229,7 @@ impl From<LogJob> for Job {
             LogJob::CheckpointRecoveryPoints => Self::CheckpointRecoveryPoints,
             LogJob::Clean => Self::Clean,
             LogJob::Move => Self::Move,
+            LogJob::Scrub => Self::Scrub,
             LogJob::Delete(work) => Self::Delete(work),
             LogJob::RemoveDirectory(path) => Self::RemoveDirectory(path),
         }
@@ -307,12 +312,14 @@ impl Broker {
             Job::CheckpointRecoveryPoints => self.logs.checkpoint_recovery_points(),
             Job::Watch => {
                 self.logs.check_disk_usage();
+                self.logs.resume_scrub();
                 let now = self.env().now();
                 self.check_health(now);
                 self.observability.audit_log.log_suppressed(now);
             }
             Job::Clean => self.logs.run_cleaner(),
             Job::Move => self.logs.run_moves(),
+            Job::Scrub => self.logs.run_scrub(),
             Job::Report(request, promise) => promise.complete(self.env().report(self, &request)),
             Job::Delete(work) => self.logs.delete_segments(work),
             Job::RemoveDirectory(path) => self.logs.remove_directory(path),

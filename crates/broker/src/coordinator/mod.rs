@@ -6,6 +6,7 @@
 
 pub mod group;
 pub(crate) mod internal_topics;
+pub mod lag;
 pub(crate) mod outbox;
 mod producer_ids;
 pub(crate) mod runtime;

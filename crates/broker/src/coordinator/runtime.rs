@@ -323,6 +323,14 @@ impl<M: Coordinator> Shards<M> {
         self.shards.read().keys().copied().collect()
     }
 
+    /// Returns the partition indexes of the shards that are loaded.
+    #[must_use]
+    pub fn loaded_indexes(&self) -> Vec<i32> {
+        let shards = self.shards.read().clone().into_iter();
+        let loaded = shards.filter(|(_, shard)| matches!(*shard.state.lock(), State::Active(_)));
+        loaded.map(|(index, _)| index).collect()
+    }
+
     /// Calls `inspect` on each loaded state machine in turn and collects the results, for metrics.
     pub fn look<T>(&self, mut inspect: impl FnMut(&M) -> T) -> Vec<T> {
         let shards: Vec<_> = self.shards.read().values().cloned().collect();

@@ -209,7 +209,7 @@ impl Persister {
     }
 }
 
-fn find_coordinator(coordinators: &Coordinators, key: &ShareKey) -> Option<Target> {
+pub(super) fn find_coordinator(coordinators: &Coordinators, key: &ShareKey) -> Option<Target> {
     let image = coordinators.cache.image();
     let topic = ByteString::from_static(SHARE_STATE_TOPIC);
     Target::find(&image, TopicPartition { topic, partition: shard_of(&image, key).ok()? })

@@ -1,6 +1,6 @@
 //! The log manager: opens, flushes, cleans, moves and deletes the logs in this node's log directories.
 //!
-//! Lock order: cleaner, a directory's checkpoints, replica moves, partition. No lock is taken while holding
+//! Lock order: cleaner or scrubber, a directory's checkpoints, replica moves, partition. No lock is taken while holding
 //! any other lock of this module.
 
 pub(crate) mod append;
@@ -13,8 +13,10 @@ mod flusher;
 mod known_topics;
 mod moves;
 mod open;
+mod record_times;
 mod recovery;
 mod retention;
+mod scrub;
 mod startup;
 #[cfg(test)]
 mod tests;
@@ -36,13 +38,16 @@ use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::dirs::{DirsError, LogDirs};
 use ottla_storage::{ColdRead, DeleteWork, Disk, LogDisk, OpenFiles};
 use parking_lot::Mutex;
+pub use record_times::RecordTimes;
 pub(crate) use recovery::directories;
+pub use scrub::ScrubStatus;
 pub use startup::OpenTask;
 
 use self::cleaner::Cleaner;
 use self::moves::{FutureReplica, Moves};
 use self::open::Postponed;
 use self::recovery::RecoveryState;
+use self::scrub::Scrubber;
 use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 
@@ -58,6 +63,7 @@ pub(crate) enum LogJob {
     CheckpointRecoveryPoints,
     Clean,
     Move,
+    Scrub,
     Delete(DeleteWork),
     RemoveDirectory(PathBuf),
 }
@@ -108,6 +114,7 @@ pub(crate) struct LogManager {
     /// the controller cannot tell which leaderships to move when a directory fails.
     assignment_retry: Arc<Mutex<Option<assignments::Retry>>>,
     cleaner: Cleaner,
+    scrubber: Scrubber,
     /// The monotonic time of the flusher's last recovery point checkpoint, in microseconds.
     last_checkpoint: AtomicU64,
     moves: Moves,
@@ -145,6 +152,7 @@ impl LogManager {
             postponed: Postponed::default(),
             assignment_retry: Arc::default(),
             cleaner: Cleaner::default(),
+            scrubber: Scrubber::default(),
             last_checkpoint: AtomicU64::new(0),
             moves: Moves::default(),
             last_usage: Mutex::default(),
@@ -192,7 +200,7 @@ impl LogManager {
         }
     }
 
-    /// Submits the next step of the cleaner or of the replica moves, after `wait_ms` if that is positive.
+    /// Submits the next step of the cleaner, scrubber or replica moves, after `wait_ms` if that is positive.
     fn submit_step(&self, wait_ms: i64, job: LogJob) {
         if wait_ms <= 0 {
             self.runtime.submit(job);
@@ -204,6 +212,7 @@ impl LogManager {
     /// Stops the background work, closes every log and writes the checkpoints.
     pub(crate) fn close_logs(&self, now: Now) {
         self.cleaner.stop();
+        self.scrubber.stop();
         self.moves.stop(self.runtime.now());
         self.close_partitions(now);
     }

@@ -3,6 +3,7 @@
 #[allow(clippy::duplicate_mod, reason = "the tests of each component include the fake")]
 #[path = "../../../replication/tests/fake/mod.rs"]
 mod fake;
+mod scrub;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -430,7 +430,10 @@ impl State {
                     self.flushing_since = now.monotonic;
                 }
             }
-            Action::HighWatermark(end) => self.commit(end, todo),
+            Action::HighWatermark(end) => {
+                self.count_commits(end, now.monotonic);
+                self.commit(end, todo);
+            }
             Action::TakeSnapshot { .. } => todo.snapshot = true,
             Action::BecameLeader { epoch } => {
                 if !self.raft.is_alone() {

@@ -241,6 +241,7 @@ impl State {
         }
         self.writes.succeeded();
         let end = self.log.log_end_offset();
+        self.counters.fetched_records += end.0.abs_diff(before.0);
         let epoch = self.log.latest_epoch().unwrap_or(LeaderEpoch(0));
         let actions = self.raft.followed((end, epoch, records.len() as u64), high_watermark, now);
         for action in actions {

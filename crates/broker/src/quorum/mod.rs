@@ -22,6 +22,7 @@ mod requests;
 mod retention;
 mod session_clock;
 mod snapshot;
+mod stats;
 mod status;
 mod write_health;
 
@@ -54,6 +55,7 @@ use ottla_runtime::wait::{Promise, WaitList};
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{AppendError, DeleteWork, Disk, Log, StorageError, is_temporary};
 use parking_lot::Mutex;
+pub use stats::{QuorumCounters, QuorumStats};
 
 use self::decisions::{Decision, DecisionLog};
 use self::drive::Todo;
@@ -376,6 +378,7 @@ struct State {
     /// Whether the last write of `quorum-state` failed. The next Raft step then retries the write first.
     quorum_state_dirty: bool,
     writes: WriteHealth,
+    counters: QuorumCounters,
     sessions: SessionClock,
     /// Whether [`Command::Activate`] has yet to run. Until it does, other commands are rejected: their
     /// records could land in a metadata transaction that the previous leader left open.
@@ -504,6 +507,7 @@ impl State {
             records: batches.iter().map(|batch| batch.count).sum(),
             bytes: batches.iter().map(|batch| batch.bytes.len() as u64).sum(),
         };
+        self.counters.appended_records += u64::from(append.records);
         for action in self.raft.step(Input::Append(append), now)? {
             self.apply(action, now, todo);
         }

@@ -180,6 +180,7 @@ impl State {
             sessions: SessionClock::default(),
             needs_activation: false,
             writes: WriteHealth::default(),
+            counters: Default::default(),
             snapshots,
             delayed_fetches: WaitList::default(),
             catch_up_waiters: WaitList::default(),

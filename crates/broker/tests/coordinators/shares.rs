@@ -219,3 +219,20 @@ fn a_failed_deletion_is_not_retried_behind_the_state_of_a_new_group() {
     cluster.pass(300);
     assert_eq!(stored_start_offset(&mut cluster), 7);
 }
+
+#[test]
+fn lag_comes_from_the_leader_and_is_unknown_without_it() {
+    use m::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic as Topic;
+    let mut cluster = Cluster::start();
+    cluster.create(OFFSETS_TOPIC, &[1]);
+    cluster.create("t", &[3]);
+    let partitions = vec![Default::default()];
+    let topics = vec![Topic { topic_name: "t".into(), partitions, ..Default::default() }];
+    let request =
+        m::AlterShareGroupOffsetsRequest { group_id: "g".into(), topics, ..Default::default() };
+    assert_eq!(code(cluster.call(1, 0, &request).error_code), ErrorCode::None);
+    cluster.call(3, 9, &produce_request("t", BatchOptions::default()));
+    assert_eq!(lag(&mut cluster), 1);
+    cluster.broken = |link| link.line == TrafficClass::Console;
+    assert_eq!(lag(&mut cluster), -1);
+}

@@ -142,14 +142,21 @@ impl Trio {
 
     /// A metric of one node, with its labels if it has any.
     pub(crate) fn metric(&self, id: usize, metric: &str) -> i64 {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.ports[id + 5])).unwrap();
-        let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-        stream.write_all(request.as_bytes()).unwrap();
-        let mut page = String::new();
-        stream.read_to_string(&mut page).unwrap();
+        let page = self.get(id, "/metrics");
         let value = page.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' '));
         assert!(value.is_some(), "no {metric} in {page}");
         value.unwrap().parse().unwrap()
+    }
+
+    /// The HTTP response of a node's admin listener.
+    pub(crate) fn get(&self, id: usize, path: &str) -> String {
+        let mut stream = TcpStream::connect(("127.0.0.1", self.ports[id + 5])).unwrap();
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).unwrap();
+        let mut page = String::new();
+        stream.read_to_string(&mut page).unwrap();
+        page
     }
 
     /// What a command prints; it must succeed.

@@ -107,6 +107,23 @@ pub(super) const KEYS: &[KeyDef] = &[
     .valid(AtLeast(-1))
     .cluster_wide()
     .read(),
+    KeyDef::long(
+        "ottla.log.scrub.bytes.per.second",
+        Is("4194304"),
+        "Rate at which the background scrub reads the logs to find corrupt batches; 0 disables it.",
+    )
+    .valid(AtLeast(0))
+    .cluster_wide()
+    .read(),
+    KeyDef::long(
+        "ottla.log.scrub.interval.ms",
+        Is("604800000"),
+        "Time from the end of one scrub of all logs to the start of the next. The first starts \
+         after `log.initial.task.delay.ms`, or after this time if it is shorter.",
+    )
+    .valid(AtLeast(0))
+    .cluster_wide()
+    .read(),
     KeyDef::int(
         "ottla.log.open.files.max",
         Is("-1"),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_broker::coordinator::lag::lag;
 use ottla_client::admin::lag::PartitionLag;
 use ottla_client::admin::reset::{ResetTarget, TopicScope};
 use ottla_protocol::ids::Timestamp;
@@ -22,13 +23,31 @@ pub(super) struct Position {
 }
 
 impl Position {
-    pub(super) fn lag(&self) -> i64 {
-        self.row.lag().unwrap_or(0).max(0)
+    /// The lag; `None` without a committed offset, or without an end offset from the leader.
+    fn known_lag(&self) -> Option<i64> {
+        self.row.told_lag.or_else(|| {
+            let end = self.row.end.or(self.state.map(|state| state.high_watermark))?;
+            let start = self.state.map_or(0, |state| state.log_start_offset);
+            Some(lag(start..end, self.offset()?, 0))
+        })
     }
 
-    /// The age of the oldest unconsumed record: 0 without lag, `None` if the leader reports no timestamp.
+    fn offset(&self) -> Option<i64> {
+        self.row.committed.as_ref().map(|committed| committed.offset).filter(|offset| *offset >= 0)
+    }
+
+    fn is_unknown(&self) -> bool {
+        self.offset().is_some() && self.known_lag().is_none()
+    }
+
+    /// The partition's share of a sum, which must also count [`Self::is_unknown`].
+    pub(super) fn lag(&self) -> i64 {
+        self.known_lag().unwrap_or(0)
+    }
+
+    /// The age of the oldest unconsumed record: 0 without lag, `None` if the lag or the timestamp is unknown.
     fn lag_seconds(&self, now: Timestamp) -> Option<i64> {
-        if self.lag() == 0 {
+        if self.known_lag()? == 0 {
             return Some(0);
         }
         Some((now.0 - self.state?.timestamp?).max(0) / 1000)
@@ -58,14 +77,17 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         rows.into_iter().zip(states).map(|(row, state)| Position { row, state }).collect();
     let now = cluster.broker.env().now().wall;
     let lag_causes = lag_causes::find(ctx, &mut kafka, &group, &partitions).await;
-    let mut lags: BTreeMap<&str, i64> = BTreeMap::new();
+    let mut lags: BTreeMap<&str, (i64, usize)> = BTreeMap::new();
     for entry in &partitions {
         if let Some(member) = &entry.row.member {
-            *lags.entry(&member.id).or_default() += entry.lag();
+            let (lag, unknown) = lags.entry(&member.id).or_default();
+            *lag += entry.lag();
+            *unknown += usize::from(entry.is_unknown());
         }
     }
     let members = group.members.into_iter().map(|member| Member {
-        lag: lags.get(&*member.id).copied().unwrap_or(0),
+        lag: lags.get(&*member.id).map_or(0, |sums| sums.0),
+        unknown_lag_partitions: lags.get(&*member.id).map_or(0, |sums| sums.1),
         id: member.id,
         client_id: member.client_id,
         host: member.host.trim_start_matches('/').to_owned(),
@@ -77,7 +99,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         partition: row.partition.partition,
         committed: row.committed.as_ref().map(|committed| committed.offset),
         end: row.end,
-        lag: row.lag(),
+        lag: entry.known_lag(),
         lag_seconds: entry.lag_seconds(now),
         member: row.member.as_ref().map(|member| member.id.clone()),
     });
@@ -88,6 +110,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
         assignor: group.assignor,
         coordinator: group.coordinator,
         lag: partitions.iter().map(Position::lag).sum(),
+        unknown_lag_partitions: partitions.iter().filter(|entry| entry.is_unknown()).count(),
         lag_seconds: partitions.iter().filter_map(|entry| entry.lag_seconds(now)).max(),
         lag_causes,
         members: members.collect(),

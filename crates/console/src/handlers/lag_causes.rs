@@ -10,10 +10,10 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use super::Context;
 use super::group::Position;
 use super::health::{Degraded, degradation, describe_replicas};
-use crate::api::{GroupSummary, LagCause};
+use crate::api::LagCause;
 use crate::cluster::ByNode;
 use crate::reports::clients::ClientReport;
-use crate::reports::groups::Commit;
+use crate::reports::groups::{Commit, GroupReport};
 
 /// The maximum number of partitions whose open transactions are looked up.
 const TRANSACTIONS_MAX: usize = 20;
@@ -64,9 +64,9 @@ pub(super) async fn find(
     let clients: Vec<ClientReport> = clients.into_values().flatten().flatten().collect();
     let commits = cluster.commits(BrokerId(group.coordinator), &group.id).await;
     let samples = cluster.groups().await;
-    let lag_in = |reports: &ByNode<Vec<GroupSummary>>| {
+    let lag_in = |reports: &ByNode<Vec<GroupReport>>| {
         let mut all = reports.values().flatten().flatten();
-        all.find(|one| one.id == group.id).map(|one| one.lag)
+        all.find(|one| one.id == group.id && one.unknown_lag_partitions == 0).map(|one| one.lag)
     };
     let before = samples.before.as_ref().and_then(|(old, seconds)| Some((lag_in(old)?, *seconds)));
     let growth = lag_in(&samples.latest).zip(before);

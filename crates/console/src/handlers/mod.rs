@@ -201,12 +201,14 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
     let caller = console.authenticator.authenticate(request.peer, &request.head)?;
     let ctx = Context { console, caller: &caller, request };
     let response = match (method, &path[..]) {
-        ("GET", ["overview"]) => overview::get(ctx).await.map(respond),
+        ("GET", ["overview"]) => groups::mark(ctx, overview::get(ctx).await).await.map(respond),
         ("GET", ["topics"]) => topics::list(ctx).await.map(respond),
-        ("GET", ["topics", topic]) => topic::get(ctx, topic).await.map(respond),
+        ("GET", ["topics", topic]) => {
+            groups::mark(ctx, topic::get(ctx, topic).await).await.map(respond)
+        }
         ("GET", ["topics", topic, "messages"]) => messages::read(ctx, topic).await.map(respond),
         ("POST", ["topics", topic, "messages"]) => produce::write(ctx, topic).await.map(respond),
-        ("GET", ["groups"]) => groups::list(ctx).await.map(respond),
+        ("GET", ["groups"]) => groups::mark(ctx, groups::list(ctx).await).await.map(respond),
         ("GET", ["groups", group]) => group::get(ctx, group).await.map(respond),
         ("POST", ["groups", group, "offsets"]) => group::reset(ctx, group).await.map(respond),
         ("GET", ["nodes"]) => nodes::list(ctx).await.map(respond),

@@ -35,8 +35,8 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<Overview> {
     topics.sort_by(|a, b| bytes(b).total_cmp(&bytes(a)));
     let mut groups = groups::visible(ctx).await;
     let group_count = groups.len();
-    groups.retain(|group| group.lag > 0);
-    groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
+    groups.retain(|group| group.lag > 0 || group.unknown_lag_partitions > 0);
+    groups.sort_by_key(|group| std::cmp::Reverse((group.unknown_lag_partitions > 0, group.lag)));
     Ok(Overview {
         cluster: cluster.broker.cluster_id().to_owned(),
         node: cluster.broker.node_id().0,

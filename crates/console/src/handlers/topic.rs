@@ -7,7 +7,7 @@ use ottla_security::{Operation, Resource};
 
 use super::health::{Degraded, degradation, describe_replicas};
 use super::{Context, Handled, ROWS_MAX, groups, topics};
-use crate::api::{Page, Partition, Setting, TopicDetail, TopicGroup};
+use crate::api::{GroupSummary, Page, Partition, Setting, TopicDetail, TopicGroup};
 use crate::error::ApiError;
 use crate::reports::positions::PartitionOffset;
 
@@ -39,9 +39,10 @@ pub(super) async fn get(ctx: Context<'_>, name: &str) -> Handled<TopicDetail> {
         }),
     });
     let partitions = Page { total: topic.partition_count(), from, rows: rows.collect() };
-    let groups = groups::visible(ctx).await.into_iter().filter_map(|group| {
-        let lag = *group.topics.get(name)?;
-        Some(TopicGroup { id: group.id, state: group.state, members: group.members, lag })
+    let groups = groups::reports(ctx).await.into_iter().filter_map(|group| {
+        let (lag, unknown_lag_partitions) = (*group.topics.get(name)?, group.unknown_in(name));
+        let GroupSummary { id, state, members, .. } = group.summary;
+        Some(TopicGroup { id, state, members, lag, unknown_lag_partitions })
     });
     Ok(TopicDetail {
         topic: totals,

@@ -2,7 +2,7 @@
 
 import { get, part, post } from "./api.js";
 import { fill, h } from "./dom.js";
-import { count, figures, link, listing, notice, sign, span, table } from "./show.js";
+import { count, figures, lag, link, listing, missingGroups, notice, sign, span, table } from "./show.js";
 
 /** @type {import("./main.js").View} */
 export async function groups(place) {
@@ -12,14 +12,14 @@ export async function groups(place) {
     search: "Search",
     sorted: "lag",
     empty: "No consumer groups.",
+    above: missingGroups,
     columns: [
       { name: "Group", sort: "id", show: (row) => link(`groups/${part(row.id)}`, row.id) },
       { name: "Type", wide: true, show: (row) => row.kind },
       { name: "State", sort: "state", show: (row) => row.state },
       { name: "Members", sort: "members", number: true, show: (row) => count(row.members) },
       { name: "Topics", number: true, wide: true, show: (row) => count(row.topics) },
-      { name: "Lag", sort: "lag", number: true,
-        show: (row) => [count(row.lag), row.unknown > 0 && h("span", { class: "soft" }, ` (unknown for ${row.unknown} of its partitions)`)] },
+      { name: "Lag", sort: "lag", number: true, show: lag },
     ],
   });
   await refresh();
@@ -62,22 +62,22 @@ export async function oneGroup(place, session, id) {
   const refresh = async () => {
     const data = await get(`groups/${part(id)}`);
     fill(top, h("h1", null, id), figures([["State", data.state], ["Type", data.kind], ["Members", count(data.members.length)],
-      ["Lag", count(data.lag)], ["Time lag", data.lag === 0 ? "none" : span(data.seconds == null ? null : data.seconds * 1000)],
+      ["Lag", lag(data)], ["Time lag", data.lag + data.unknown === 0 ? "none" : span(data.seconds == null || data.unknown > 0 ? null : data.seconds * 1000)],
       ["Coordinator", `node ${data.coordinator}`]]),
     h("h2", null, "Causes of lag"), h("ul", { class: "marks" }, data.holds.length > 0
       ? data.holds.map((/** @type {any} */ hold) => h("li", null, h("span", { class: "sign warn" }, "▲"), h("span", null, hold.sentence)))
-      : h("li", null, data.lag === 0 ? sign("good", "No lag.") : "No cause detected: the group is consuming.")));
+      : h("li", null, data.unknown > 0 ? sign("warn", "A partition leader did not respond.") : data.lag === 0 ? sign("good", "No lag.") : "No cause detected: the group is consuming.")));
     fill(rest, h("h2", null, "Members"), table([
       { name: "Client ID", show: (row) => [row.client_id, row.instance && h("span", { class: "soft" }, ` ${row.instance}`)] },
       { name: "Host", show: (row) => row.host },
       { name: "Partitions", number: true, show: (row) => count(row.partitions) },
-      { name: "Lag", number: true, show: (row) => count(row.lag) },
+      { name: "Lag", number: true, show: lag },
       { name: "Member ID", wide: true, show: (row) => h("code", { class: "soft" }, row.id) },
     ], data.members, { empty: "No active members." }), h("h2", null, "Partitions"), table([
       { name: "Partition", show: (row) => [link(`topics/${part(row.topic)}`, row.topic), `-${row.partition}`] },
       { name: "Committed offset", number: true, show: (row) => count(row.committed) },
       { name: "Log end offset", number: true, wide: true, show: (row) => count(row.end) },
-      { name: "Lag", number: true, show: (row) => count(row.lag) },
+      { name: "Lag", number: true, show: (row) => (row.lag == null && row.committed != null ? sign("warn", "unknown") : count(row.lag)) },
       { name: "Time lag", number: true, show: (row) => span(row.seconds ? row.seconds * 1000 : null) },
     ], data.partitions, { empty: "No committed offsets." }));
     return data;

@@ -3,7 +3,7 @@
 import { get, part } from "./api.js";
 import { fill, h } from "./dom.js";
 import { nodeColumns } from "./nodes.js";
-import { ago, bytes, count, figures, link, rate, sign, table } from "./show.js";
+import { ago, bytes, count, figures, lag, link, missingGroups, rate, sign, table } from "./show.js";
 
 /** @param {any} data */
 function marks({ marks, may_see_nodes: maySee }) {
@@ -42,11 +42,11 @@ export async function overview(place) {
           { name: "Bytes in", number: true, show: (row) => rate(row.bytes_in, bytes) },
           { name: "Bytes out", number: true, show: (row) => rate(row.bytes_out, bytes) },
         ], busiest, { empty: isFirst ? "Measuring…" : "No traffic." })),
-        h("section", null, h("h2", null, "Consumer lag"), table([
+        h("section", null, h("h2", null, "Consumer lag"), missingGroups(data), table([
           { name: "Group", show: (row) => link(`groups/${part(row.id)}`, row.id) },
           { name: "State", show: (row) => row.state },
-          { name: "Lag", number: true, show: (row) => count(row.lag) },
-        ], behind, { empty: "No consumer group has lag." }))),
+          { name: "Lag", number: true, show: lag },
+        ], behind, { empty: data.unavailable_coordinators > 0 ? "No lag is known." : "No consumer group has lag." }))),
       data.may_see_nodes && [h("h2", null, "Nodes"), table(nodeColumns, data.nodes)]);
   };
   await refresh();

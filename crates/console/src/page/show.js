@@ -125,3 +125,12 @@ export function listing(place, list) {
   place.append(bar, rows, pager);
   return refresh;
 }
+
+/** A sum of lag, marked if it leaves out partitions. @param {{lag: number, unknown: number}} sum */
+export const lag = ({ lag, unknown }) => (unknown > 0
+  ? sign("warn", `${lag > 0 ? `at least ${count(lag)}; ` : ""}unknown for ${count(unknown)} ${unknown === 1 ? "partition" : "partitions"}`)
+  : count(lag));
+
+/** A warning above a list of groups that is incomplete. @param {{unavailable_coordinators: number}} data */
+export const missingGroups = ({ unavailable_coordinators: missing }) => missing > 0 && h("p", null,
+  sign("warn", `Groups and their lag may be missing: no coordinator reported on ${count(missing)} of the partitions of __consumer_offsets.`));

@@ -2,7 +2,7 @@
 
 import { get, part, post } from "./api.js";
 import { fill, h } from "./dom.js";
-import { bytes, count, figures, link, listing, notice, rate, sign, span, table } from "./show.js";
+import { bytes, count, figures, lag, link, listing, missingGroups, notice, rate, sign, span, table } from "./show.js";
 
 /** @param {any} row */
 const health = (row) => {
@@ -101,11 +101,11 @@ export async function oneTopic(place, session, name) {
       ["Status", health(topic)], ["Size", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
     const isOpen = rest.querySelector("details")?.open;
-    fill(rest, h("h2", null, "Consumer groups"), table([
+    fill(rest, h("h2", null, "Consumer groups"), missingGroups(data), table([
       { name: "Group", show: (row) => link(`groups/${part(row.id)}`, row.id) },
       { name: "State", show: (row) => row.state },
       { name: "Members", number: true, show: (row) => count(row.members) },
-      { name: "Lag", number: true, show: (row) => count(row.lag) },
+      { name: "Lag", number: true, show: lag },
     ], readers, { empty: "No consumer group has committed offsets for this topic." }),
     h("h2", null, "Partitions"), table([
       { name: "Partition", show: (row) => row.partition },

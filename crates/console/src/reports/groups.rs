@@ -1,66 +1,83 @@
 //! The reports of a group coordinator: group summaries and commit times.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 
-use bytestring::ByteString;
 use ottla_broker::Broker;
-use ottla_protocol::ids::PartitionIndex;
 use serde::{Deserialize, Serialize};
 
+use super::Host;
 use crate::api::GroupSummary;
+use crate::lag::{Detail, GroupLag, LagCache};
 
-/// The maximum number of committed offsets from which one report computes lag.
-const POSITIONS_MAX: usize = 1_000_000;
-
-/// Summarizes the groups that this node coordinates.
-pub(crate) fn collect(broker: &Broker) -> Vec<GroupSummary> {
-    let mut groups: BTreeMap<ByteString, GroupSummary> = BTreeMap::new();
-    let mut positions = Vec::new();
-    // The offsets are copied shard by shard and the partitions are read afterwards, so that no lock is taken
-    // while another is held.
-    broker.groups.look(|shard| {
-        for group in shard.summaries() {
-            let summary = GroupSummary {
-                id: group.id.to_string(),
-                kind: group.kind.to_owned(),
-                state: group.state.to_owned(),
-                members: group.members,
-                epoch: group.epoch,
-                ..GroupSummary::default()
-            };
-            groups.insert(group.id, summary);
-        }
-        let remaining = POSITIONS_MAX - positions.len();
-        let committed = shard.committed().take(remaining);
-        positions.extend(committed.map(|(g, t, index, at)| (g.clone(), t.clone(), index, at)));
-    });
-    let mut ends: BTreeMap<(ByteString, i32), Option<(i64, i64)>> = BTreeMap::new();
-    for (id, topic, index, offset) in positions {
-        let Some(group) = groups.get_mut(&id) else { continue };
-        let end = ends
-            .entry((topic.clone(), index))
-            .or_insert_with(|| offset_range(broker, &topic, index));
-        let lag = end.map(|(start, end)| (end - offset.max(start)).max(0));
-        group.unknown_lag_partitions += usize::from(lag.is_none());
-        group.lag += lag.unwrap_or(0);
-        match group.topics.get_mut(&*topic) {
-            Some(of_topic) => *of_topic += lag.unwrap_or(0),
-            None => {
-                group.topics.insert(topic.to_string(), lag.unwrap_or(0));
-            }
-        }
-    }
-    groups.into_values().collect()
+/// A group's summary, with the topics in which its lag is unknown.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct GroupReport {
+    #[serde(flatten)]
+    pub(crate) summary: GroupSummary,
+    /// The number of partitions with unknown lag, by topic. Older releases report only their total.
+    #[serde(default)]
+    unknown_by_topic: BTreeMap<String, usize>,
 }
 
-/// The log start offset and high watermark of this node's replica; `None` if it has none.
-fn offset_range(broker: &Broker, topic: &str, index: i32) -> Option<(i64, i64)> {
-    let image = broker.image();
-    let found = image.topic(topic).filter(|t| t.partition(PartitionIndex(index)).is_some())?;
-    let partition = broker.partitions.get(found.id, index)?;
-    let range =
-        partition.with_replica(|_, offsets| (offsets.log_start.0, offsets.high_watermark.0));
-    range.ok()
+impl GroupReport {
+    /// The number of partitions of `topic` whose lag is unknown; an upper bound if the coordinator runs an
+    /// older release.
+    pub(crate) fn unknown_in(&self, topic: &str) -> usize {
+        match self.unknown_by_topic.is_empty() {
+            true => self.unknown_lag_partitions,
+            false => self.unknown_by_topic.get(topic).copied().unwrap_or(0),
+        }
+    }
+
+    /// Removes the topics that are not visible, with their share of the known and the unknown lag.
+    pub(crate) fn retain_topics(&mut self, is_visible: impl Fn(&str) -> bool) {
+        for (topic, lag) in self.summary.topics.extract_if(.., |topic, _| !is_visible(topic)) {
+            let unknown = self.unknown_by_topic.remove(&topic).unwrap_or(0);
+            self.summary.lag -= lag;
+            self.summary.unknown_lag_partitions =
+                self.summary.unknown_lag_partitions.saturating_sub(unknown);
+        }
+    }
+}
+
+impl Deref for GroupReport {
+    type Target = GroupSummary;
+
+    fn deref(&self) -> &GroupSummary {
+        &self.summary
+    }
+}
+
+impl From<&GroupLag> for GroupReport {
+    fn from(group: &GroupLag) -> Self {
+        let mut summary = GroupSummary {
+            id: group.summary.id.to_string(),
+            kind: group.summary.kind.to_owned(),
+            state: group.summary.state.to_owned(),
+            members: group.summary.members,
+            epoch: group.summary.epoch,
+            ..GroupSummary::default()
+        };
+        let mut unknown_by_topic = BTreeMap::new();
+        for (topic, partitions) in &group.topics {
+            let lag = partitions.iter().filter_map(|partition| partition.lag).sum();
+            let unknown = partitions.iter().filter(|partition| partition.lag.is_none()).count();
+            summary.lag += lag;
+            summary.unknown_lag_partitions += unknown;
+            summary.topics.insert(topic.to_string(), lag);
+            unknown_by_topic.extend((unknown > 0).then(|| (topic.to_string(), unknown)));
+        }
+        Self { summary, unknown_by_topic }
+    }
+}
+
+/// Summarizes the groups that this node coordinates. Blocks until the partitions' leaders have responded, or
+/// for a few seconds.
+pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> Vec<GroupReport> {
+    let unshared = LagCache::default();
+    let groups = host.lag_cache().unwrap_or(&unshared).measure(broker, Detail::Records);
+    groups.iter().map(GroupReport::from).collect()
 }
 
 /// The time of a group's latest offset commit for a partition.
@@ -82,4 +99,26 @@ pub(crate) fn commits(broker: &Broker, group: &str) -> Vec<Commit> {
         at: commit.at.0,
     });
     commits.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hidden_topics_take_their_unknown_lag_with_them() {
+        let json = r#"{"id": "g", "lag": 7, "unknown": 3, "topics": {"a": 2, "b": 5},
+                       "unknown_by_topic": {"b": 3}}"#;
+        let mut group: GroupReport = serde_json::from_str(json).unwrap();
+        assert_eq!((group.unknown_in("a"), group.unknown_in("b")), (0, 3));
+        group.retain_topics(|topic| topic == "a");
+        assert_eq!((group.lag, group.unknown_lag_partitions, group.unknown_in("a")), (2, 0, 0));
+    }
+
+    #[test]
+    fn unknown_lag_from_an_older_release_marks_every_topic() {
+        let json = r#"{"id": "g", "lag": 7, "unknown": 3, "topics": {"a": 2, "b": 5}}"#;
+        let group: GroupReport = serde_json::from_str(json).unwrap();
+        assert_eq!((group.unknown_in("a"), group.unknown_in("b")), (3, 3));
+    }
 }

@@ -18,6 +18,8 @@ use serde::{Deserialize, Serialize};
 
 pub use node::Process;
 
+use crate::lag::LagCache;
+
 /// The information about the server process that the console needs and the broker does not have.
 pub trait Host: Send + Sync + 'static {
     /// Whether the node is ready to serve clients.
@@ -33,6 +35,11 @@ pub trait Host: Send + Sync + 'static {
     fn is_own_user(&self, _peer: SocketAddr, _port: u16) -> bool {
         false
     }
+
+    /// The cache through which consumer lag is measured. Without one, every report measures anew.
+    fn lag_cache(&self) -> Option<&LagCache> {
+        None
+    }
 }
 
 /// A request for one of a node's reports. The variant names are part of the wire format.
@@ -44,6 +51,8 @@ pub(crate) enum Query {
     Topics,
     /// The groups that the node coordinates.
     Groups,
+    /// The partitions of `__consumer_offsets` whose groups the node has loaded.
+    GroupShards,
     /// The commit times of the offsets of a group that the node coordinates.
     Commits(String),
     /// The node's open connections.
@@ -58,7 +67,8 @@ pub fn handle_query(broker: &Broker, host: &dyn Host, query: &[u8]) -> Option<By
     let report = match serde_json::from_slice(query).ok()? {
         Query::Node => serde_json::to_vec(&node::collect(broker, host)),
         Query::Topics => serde_json::to_vec(&topics::collect(broker)),
-        Query::Groups => serde_json::to_vec(&groups::collect(broker)),
+        Query::Groups => serde_json::to_vec(&groups::collect(broker, host)),
+        Query::GroupShards => serde_json::to_vec(&broker.groups.loaded_indexes()),
         Query::Commits(group) => serde_json::to_vec(&groups::commits(broker, &group)),
         Query::Clients => serde_json::to_vec(&clients::collect(broker)),
         Query::Positions(targets) => serde_json::to_vec(&positions::collect(broker, &targets)),

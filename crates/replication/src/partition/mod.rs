@@ -69,6 +69,20 @@ pub struct Traffic {
     pub bytes_out: Counter,
 }
 
+/// The requests that named a partition since its log was opened.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct RequestCounts {
+    /// Produce requests.
+    pub produce: Counter,
+    /// Produce requests whose batch was rejected.
+    pub failed_produce: Counter,
+    /// Fetch requests of consumers and followers.
+    pub fetch: Counter,
+    /// Fetch requests that got an error.
+    pub failed_fetch: Counter,
+}
+
 /// A snapshot of a replica's offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Offsets {
@@ -91,6 +105,8 @@ pub struct Partition {
     pub name: PartitionName,
     /// The partition's traffic counters.
     pub traffic: Traffic,
+    /// The partition's request counters.
+    pub requests: RequestCounts,
     directory: ArcSwap<Directory>,
     config: ArcSwap<TopicConfig>,
     /// Whether a job is loading a range of the log from disk into the page cache.
@@ -159,6 +175,7 @@ impl Partition {
         Self {
             name,
             traffic: Traffic::default(),
+            requests: RequestCounts::default(),
             directory: ArcSwap::new(directory),
             config: ArcSwap::new(config),
             is_loading_cold: AtomicBool::new(false),

@@ -1,15 +1,10 @@
-//! Gauges for the build, health issues, disk space, partition logs, groups and consumer lag.
+//! Gauges for the build, health issues, disk space, partition logs, the scrub and groups.
 
 use std::collections::BTreeMap;
 
-use bytestring::ByteString;
 use ottla_broker::{Broker, Partition};
-use ottla_protocol::ids::{Offset, PartitionIndex};
 
-use crate::metrics::Page;
-
-/// The limit on partitions with per-partition series, and separately on committed offsets with lag series.
-const SERIES_MAX: usize = 10_000;
+use crate::metrics::{Page, SERIES_MAX};
 
 pub(super) fn render(page: &mut Page, broker: &Broker) {
     let help = "Always 1; the label holds the running version.";
@@ -17,6 +12,7 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
     health_issues(page, broker);
     disks(page, broker);
     logs(page, broker);
+    scrub(page, broker);
     groups(page, broker);
 }
 
@@ -81,46 +77,18 @@ fn groups(page: &mut Page, broker: &Broker) {
         "state",
         states,
     );
-    // Consumer lag. Collect the committed offsets shard by shard and read the partitions afterwards, so that
-    // no two locks are held at once.
-    let mut committed_offsets = Vec::new();
-    broker.groups.look(|shard| {
-        let committed = shard.committed().take(SERIES_MAX - committed_offsets.len());
-        committed_offsets
-            .extend(committed.map(|(g, t, index, at)| (g.clone(), t.clone(), index, at)));
-    });
-    let image = broker.image();
-    let lag = |(group, topic, index, offset): (ByteString, ByteString, i32, i64)| {
-        let found = image.topic(&topic);
-        let found = found.filter(|topic| topic.partition(PartitionIndex(index)).is_some())?;
-        let partition = broker.partitions.get(found.id, index)?;
-        let read = partition.with_log(None, |log, offsets| {
-            let next = Offset(offset).max(offsets.log_start);
-            let lag = offsets.high_watermark.0.saturating_sub(next.0).max(0);
-            // Omit the timestamp if reading it would block on the disk.
-            let written = || log.cached_reader().written_at(next).ok().flatten();
-            (lag, if lag > 0 { written() } else { None })
-        });
-        let (lag, written) = read.ok()?;
-        Some((group, topic, index.to_string(), lag, written))
-    };
-    let lags: Vec<_> = committed_offsets.into_iter().filter_map(lag).collect();
-    let name = "kafka_consumergroup_lag";
-    page.head(name, "gauge", "Consumer lag of a group on a partition, in records.");
-    for (group, topic, index, lag, _) in &lags {
-        let labels = [("consumergroup", &**group), ("topic", &**topic), ("partition", &**index)];
-        page.sample(name, &labels, lag);
-    }
-    let name = "kafka_consumergroup_lag_seconds";
-    let help = "Age of the oldest record that a group has not committed, in seconds.";
-    page.head(name, "gauge", help);
-    let now = broker.env().now().wall;
-    for (group, topic, index, lag, written) in &lags {
-        let age = written.map(|written| now.0.saturating_sub(written.0).max(0) as f64 / 1000.0);
-        let Some(age) = age.or((*lag == 0).then_some(0.0)) else { continue };
-        let labels = [("consumergroup", &**group), ("topic", &**topic), ("partition", &**index)];
-        page.sample(name, &labels, age);
-    }
+}
+
+fn scrub(page: &mut Page, broker: &Broker) {
+    let status = broker.scrub_status();
+    let help = "Bytes that the background scrub has verified.";
+    page.counter("ottla_log_scrub_bytes_total", help, status.bytes);
+    let help = "Corrupt batches that the scrub has found and that the logs still contain.";
+    page.gauge("ottla_log_scrub_corrupt_batches", help, status.corrupt_batches);
+    let help =
+        "End of the last complete scrub, in seconds since the Unix epoch; 0 if none since startup.";
+    let ended = status.last_pass.map_or(0, |ended| ended.0 / 1000);
+    page.gauge("ottla_log_scrub_last_pass_timestamp_seconds", help, ended);
 }
 
 fn number(offset: i64) -> u64 {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::jobs::Job;
+use ottla_broker::observability::health::{Cause, HealthIssue};
 use ottla_broker::{Env, Stage};
 use ottla_protocol::ErrorCode;
 
@@ -130,7 +132,18 @@ impl Simulation {
         let queue = process.job_queues.entry(key).or_default();
         let Some(job) = queue.pop_front() else { return };
         self.trace.note(self.now, format_args!("node {id}: {job:?}"));
+        let is_scrub = matches!(job, Job::Scrub);
         process.broker.run(job);
+        if is_scrub && process.broker.scrub_status().corrupt_batches > 0 {
+            // Faults make reads fail, but none changes the bytes of a recovered log.
+            let mut issues = process.broker.health_issues().into_iter();
+            let is_false = |issue: &HealthIssue| {
+                issue.cause == Cause::CorruptBatch && !issue.sentence.contains("failed to read it")
+            };
+            if let Some(issue) = issues.find(is_false) {
+                self.model.violate(ViolationKind::RecordCorrupt.with(issue.sentence));
+            }
+        }
         if !queue.is_empty() {
             self.run_soon(id, Task::Job(key));
         }

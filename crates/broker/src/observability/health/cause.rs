@@ -17,6 +17,8 @@ pub enum Cause {
     CoordinatorTopic,
     /// A coordinator cannot load a partition of its internal topic.
     CoordinatorLoad,
+    /// A log contains a batch that fails verification, which stops or misleads its consumers.
+    CorruptBatch,
     /// Automatic topic creation fails.
     TopicCreation,
     /// Produce requests with `acks=all` are rejected because the ISR is below `min.insync.replicas`.
@@ -57,6 +59,7 @@ impl Cause {
             Self::OpenFiles => "open-files",
             Self::CoordinatorTopic => "coordinator-topic",
             Self::CoordinatorLoad => "coordinator-load",
+            Self::CorruptBatch => "corrupt-batch",
             Self::TopicCreation => "topic-creation",
             Self::InSyncReplicas => "in-sync-replicas",
             Self::DiskLow => "disk-low",
@@ -84,6 +87,7 @@ impl Cause {
                 | Self::OpenFiles
                 | Self::CoordinatorTopic
                 | Self::CoordinatorLoad
+                | Self::CorruptBatch
         )
     }
 
@@ -94,6 +98,7 @@ impl Cause {
             | Self::DiskFull
             | Self::CoordinatorTopic
             | Self::CoordinatorLoad
+            | Self::CorruptBatch
             | Self::DiskLow
             | Self::Certificate => None,
             Self::OpenFiles | Self::InSyncReplicas | Self::Connections | Self::Quota => {

@@ -96,6 +96,17 @@ impl HealthIssues {
         self.raise(cause, subject, now, || message);
     }
 
+    /// Makes `messages`, by subject, the only issues with this cause.
+    pub(crate) fn replace_all(&self, cause: Cause, messages: BTreeMap<String, String>, now: Now) {
+        let remains = |subject: &str| {
+            messages.contains_key(subject) || (subject == OTHERS && messages.len() > SUBJECTS_MAX)
+        };
+        self.resolve(now, |issue| issue.cause == cause && !remains(&issue.subject));
+        for (subject, message) in messages {
+            self.raise_or_replace(cause, &subject, now, message);
+        }
+    }
+
     fn upsert(
         &self,
         cause: Cause,

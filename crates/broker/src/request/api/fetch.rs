@@ -315,6 +315,16 @@ struct Target {
     may_join: Cell<Option<bool>>,
 }
 
+impl Target {
+    fn count_request(&self, has_failed: bool) {
+        let Ok(partition) = &self.found else { return };
+        partition.requests.fetch.add(1);
+        if has_failed {
+            partition.requests.failed_fetch.add(1);
+        }
+    }
+}
+
 /// The result of reading every partition once.
 struct ReadPass {
     results: Vec<Result<Fetched, ErrorCode>>,
@@ -689,6 +699,7 @@ fn partition_data(
         aborted_transactions: None,
         ..PartitionData::default()
     };
+    target.count_request(result.is_err());
     let outcome = match result {
         Ok(Fetched::Data(outcome)) => outcome,
         Ok(Fetched::Diverging(outcome, end)) => {

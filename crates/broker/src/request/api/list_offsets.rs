@@ -1,11 +1,13 @@
 //! ListOffsets (KIP-79, 207, 734, 405, 1005, 1023): looks up offsets by timestamp.
+//!
+//! A group coordinator on another broker also asks for the timestamps of offsets: see [`crate::coordinator::lag`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, Timestamp};
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex, Timestamp};
 use ottla_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use ottla_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
@@ -16,6 +18,8 @@ use ottla_security::Resource;
 use ottla_storage::{FoundTimestamp, StorageError};
 
 use super::{Handler, Operation, Reply, Rule, wait_until};
+use crate::coordinator::lag::{TIMESTAMPS_MAX, TIMESTAMPS_TIMEOUT_MS, read_tag, write_tag};
+use crate::log::RecordTimes;
 use crate::request::context::Context;
 
 /// The special timestamps, with the version that introduced each.
@@ -55,8 +59,15 @@ impl Handler for ListOffsets {
     const RULE: Rule = Rule::EachTopic(Operation::Describe);
 
     fn handle(ctx: &Context<'_>, request: ListOffsetsRequest) -> Reply<ListOffsetsResponse> {
-        let mut lookup = Lookup { request, cold_loads: 0 };
+        let first = request.topics.iter().flat_map(|topic| &topic.partitions).next();
+        let is_from_coordinator = first
+            .is_some_and(|p| read_tag(&p.unknown_tagged_fields).is_some())
+            && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
+        let mut lookup = Lookup { request, is_from_coordinator, cold_loads: 0 };
         if let Some(response) = lookup.try_respond(ctx) {
+            if is_from_coordinator {
+                return add_timestamps(ctx, &lookup.request, response);
+            }
             return Reply::Now(response);
         }
         Reply::wait(wait_until(Monotonic::NEVER, move |ctx, _expired| {
@@ -73,6 +84,8 @@ impl Handler for ListOffsets {
 /// A request that may have to wait for log data to be loaded from disk.
 struct Lookup {
     request: ListOffsetsRequest,
+    /// Whether a broker sent the request. It may read every partition as a follower, so it needs no topic ACL.
+    is_from_coordinator: bool,
     cold_loads: u32,
 }
 
@@ -98,9 +111,11 @@ impl Lookup {
                     }
                     continue;
                 }
-                let found = ctx
-                    .check(Operation::Describe, Resource::Topic(&topic.name))
-                    .and_then(|()| ctx.partition(&topic.name, index));
+                let allowed = match self.is_from_coordinator {
+                    true => Ok(()),
+                    false => ctx.check(Operation::Describe, Resource::Topic(&topic.name)),
+                };
+                let found = allowed.and_then(|()| ctx.partition(&topic.name, index));
                 let may_block = self.cold_loads >= COLD_LOADS_MAX;
                 let result = found.and_then(|p| list(ctx, &p, requested, request, may_block));
                 let result = match result {
@@ -121,6 +136,47 @@ impl Lookup {
         }
         Some(ListOffsetsResponse { topics, ..Default::default() })
     }
+}
+
+/// Adds the timestamps that a group coordinator asks for to its response, once they are read or time is up.
+fn add_timestamps(
+    ctx: &Context<'_>,
+    request: &ListOffsetsRequest,
+    mut response: ListOffsetsResponse,
+) -> Reply<ListOffsetsResponse> {
+    let (mut times, mut wanted, mut left) =
+        (RecordTimes::default(), BTreeMap::new(), TIMESTAMPS_MAX);
+    for topic in &request.topics {
+        for requested in &topic.partitions {
+            let index = requested.partition_index;
+            let Ok(partition) = ctx.partition(&topic.name, index) else { continue };
+            let offsets = read_tag(&requested.unknown_tagged_fields).into_iter().flatten();
+            let offsets: Vec<i64> = offsets.take(left).collect();
+            left -= offsets.len();
+            wanted.insert((topic.name.clone(), index), (partition.name.topic_id, offsets.clone()));
+            times.want(partition, offsets);
+        }
+    }
+    let deadline = ctx.now.monotonic.plus_millis(TIMESTAMPS_TIMEOUT_MS);
+    let wait = wait_until(deadline, move |ctx, expired| {
+        times.pending().for_each(|partition| partition.on_commit(ctx.waiter));
+        if !ctx.logs.read_record_times(&mut times, deadline) && !expired {
+            return None;
+        }
+        for topic in &mut response.topics {
+            for result in &mut topic.partitions {
+                let index = result.partition_index;
+                let Some((topic_id, offsets)) = wanted.get(&(topic.name.clone(), index)) else {
+                    continue;
+                };
+                let time = |offset: &i64| times.get((*topic_id, PartitionIndex(index)), *offset);
+                let found = offsets.iter().map(|offset| time(offset).map_or(-1, |time| time.0));
+                result.unknown_tagged_fields = write_tag(found);
+            }
+        }
+        Some(std::mem::take(&mut response))
+    });
+    Reply::now_or_wait(ctx, wait, false)
 }
 
 fn requested_partitions(request: &ListOffsetsRequest) -> impl Iterator<Item = (&ByteString, i32)> {

@@ -354,6 +354,12 @@ impl Results {
         part: Option<Stage>,
     ) -> PartitionProduceResponse {
         let &Entry { topic, data, acks_all, at } = entry;
+        if let Some(Stage::Done(partition, outcome)) = &part {
+            partition.requests.produce.add(1);
+            if outcome.is_err() {
+                partition.requests.failed_produce.add(1);
+            }
+        }
         let response = match part {
             Some(Stage::NotFound(error)) => partition_error(data.index, error),
             Some(Stage::Unverified(error)) => produce_txn::unverified(data.index, error),

@@ -10,6 +10,7 @@ use ottla_coordinator::{
 };
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Message;
+use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
 };
@@ -22,8 +23,9 @@ use ottla_protocol::messages::{
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
 
-use super::gather::{gather, gather_then};
+use super::gather::{gather, gather_then, gather_with};
 use super::{Handler, Operation, Reply, Rule, error_with_message, group};
+use crate::coordinator::lag::{self, Found};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::observability::audit::GROUP;
 use crate::observability::health::quoted;
@@ -93,6 +95,12 @@ struct Row {
     topic: ByteString,
     partition: i32,
     rejected: Option<ErrorCode>,
+}
+
+impl Row {
+    fn id(&self, ctx: &Context<'_>) -> Option<lag::PartitionId> {
+        Some((ctx.image.topic(&self.topic)?.id, PartitionIndex(self.partition)))
+    }
 }
 
 impl Handler for DescribeShareGroupOffsets {
@@ -183,50 +191,64 @@ fn describe(
             _ => Promise::completed(ShareState::none(ErrorCode::None)),
         }
     });
-    super::gather::gather_with(ctx, states.collect(), move |ctx, states| {
-        let mut positions = BTreeMap::new();
-        for (row, state) in rows.into_iter().zip(states) {
-            let topic = ctx.image.topic(&row.topic);
-            let missing = topic.is_some_and(|topic| {
-                topic.partition(ottla_protocol::ids::PartitionIndex(row.partition)).is_none()
-            });
-            let unknown = missing.then_some(ErrorCode::UnknownTopicOrPartition);
-            let error = row.rejected.or(unknown).unwrap_or(state.error);
-            let is_ok = error == ErrorCode::None;
-            let data = r::DescribeShareGroupOffsetsResponsePartition {
-                partition_index: row.partition,
-                start_offset: if is_ok { state.start_offset } else { -1 },
-                leader_epoch: if is_ok { state.leader_epoch } else { 0 },
-                lag: if is_ok { lag(ctx, &row, &state) } else { -1 },
-                error_code: error.code(),
-                error_message: error_message(error),
-                ..Default::default()
-            };
-            let Some(group) = response.groups.get_mut(row.group) else { continue };
-            let position =
-                *positions.entry((row.group, row.topic.clone())).or_insert(group.topics.len());
-            match group.topics.get_mut(position) {
-                Some(topic) => topic.partitions.push(data),
-                None => group.topics.push(r::DescribeShareGroupOffsetsResponseTopic {
-                    topic_id: topic.map(|topic| topic.id).unwrap_or_default(),
-                    topic_name: row.topic,
-                    partitions: vec![data],
-                    ..Default::default()
-                }),
-            }
-        }
-        response
+    gather_then(ctx, states.collect(), move |ctx, states: Vec<ShareState>| {
+        // Version 0 has no lag field.
+        let has_lag = |state: &ShareState| ctx.version() >= 1 && state.start_offset >= 0;
+        let started = rows.iter().zip(&states).filter(|(_, state)| has_lag(state));
+        let wanted = started.filter_map(|(row, _)| Some((row.id(ctx)?, Default::default())));
+        let leaders = ctx.coordinators.leader_offsets(wanted.collect());
+        gather_with(ctx, leaders, move |ctx, found| {
+            let leaders = found.into_iter().flatten().collect();
+            add_rows(ctx, response, rows.into_iter().zip(states), &leaders)
+        })
     })
 }
 
-/// The share partition's lag, computed from the local replica; -1 if unknown.
-fn lag(ctx: &Context<'_>, row: &Row, state: &ShareState) -> i64 {
-    let topic = ctx.image.topic(&row.topic);
-    let replica = topic.and_then(|topic| ctx.partitions.get(topic.id, row.partition));
-    match replica {
-        Some(replica) if state.start_offset >= 0 => {
-            let left = replica.high_watermark().0 - state.start_offset;
-            (left - i64::from(state.complete_count.max(0))).max(0)
+fn add_rows(
+    ctx: &Context<'_>,
+    mut response: DescribeShareGroupOffsetsResponse,
+    rows: impl Iterator<Item = (Row, ShareState)>,
+    leaders: &Found,
+) -> DescribeShareGroupOffsetsResponse {
+    use describe_share_group_offsets_response as r;
+    let mut positions = BTreeMap::new();
+    for (row, state) in rows {
+        let topic = ctx.image.topic(&row.topic);
+        let missing =
+            topic.is_some_and(|topic| topic.partition(PartitionIndex(row.partition)).is_none());
+        let unknown = missing.then_some(ErrorCode::UnknownTopicOrPartition);
+        let error = row.rejected.or(unknown).unwrap_or(state.error);
+        let is_ok = error == ErrorCode::None;
+        let data = r::DescribeShareGroupOffsetsResponsePartition {
+            partition_index: row.partition,
+            start_offset: if is_ok { state.start_offset } else { -1 },
+            leader_epoch: if is_ok { state.leader_epoch } else { 0 },
+            lag: if is_ok { lag(ctx, &row, &state, leaders) } else { -1 },
+            error_code: error.code(),
+            error_message: error_message(error),
+            ..Default::default()
+        };
+        let Some(group) = response.groups.get_mut(row.group) else { continue };
+        let position =
+            *positions.entry((row.group, row.topic.clone())).or_insert(group.topics.len());
+        match group.topics.get_mut(position) {
+            Some(topic) => topic.partitions.push(data),
+            None => group.topics.push(r::DescribeShareGroupOffsetsResponseTopic {
+                topic_id: topic.map(|topic| topic.id).unwrap_or_default(),
+                topic_name: row.topic,
+                partitions: vec![data],
+                ..Default::default()
+            }),
+        }
+    }
+    response
+}
+
+/// The share partition's lag; -1 if unknown.
+fn lag(ctx: &Context<'_>, row: &Row, state: &ShareState, leaders: &Found) -> i64 {
+    match row.id(ctx).and_then(|id| leaders.get(&id)) {
+        Some(log) if state.start_offset >= 0 => {
+            lag::lag(log.log_start..log.high_watermark, state.start_offset, state.complete_count)
         }
         _ => -1,
     }
@@ -286,7 +308,7 @@ fn alter(
         let rejected = ctx.check(Operation::Read, Resource::Topic(&topic.topic_name)).err();
         let known = ctx.image.topic(&topic.topic_name);
         for partition in topic.partitions {
-            let index = ottla_protocol::ids::PartitionIndex(partition.partition_index);
+            let index = PartitionIndex(partition.partition_index);
             let exists = known.filter(|topic| topic.partition(index).is_some());
             promises.push(match (rejected, exists) {
                 (Some(error), _) => Promise::completed(ShareState::none(error)),

@@ -1,0 +1,247 @@
+//! The scrubber. It verifies every local log in passes, in small steps on the background queue, and keeps a
+//! health issue for each partition with a corrupt batch.
+
+mod findings;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use ottla_config::keys;
+use ottla_protocol::ids::{Monotonic, Offset, Timestamp};
+use ottla_replication::partition::PartitionId;
+use ottla_storage::{ScrubStart, SegmentScrub};
+use parking_lot::Mutex;
+
+use self::findings::Findings;
+use super::{LogJob, LogManager, id};
+use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
+
+/// The bounds of the bytes that one step verifies; within them, a step takes a tenth of the rate limit. Opening
+/// a segment counts as the minimum, so that the limit also paces many small logs.
+const STEP_BYTES_MIN: u64 = 4 << 10;
+const STEP_BYTES_MAX: u64 = 1 << 20;
+
+/// The scrubber's progress since startup.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScrubStatus {
+    /// The bytes verified.
+    pub bytes: u64,
+    /// The corrupt batches that the logs are known to contain now.
+    pub corrupt_batches: usize,
+    /// The end of the last pass that could read every log.
+    pub last_pass: Option<Timestamp>,
+}
+
+#[derive(Default)]
+pub(super) struct Scrubber {
+    /// Held during a step, and so during I/O.
+    state: Mutex<State>,
+    status: Mutex<ScrubStatus>,
+}
+
+#[derive(Default)]
+struct State {
+    is_stopped: bool,
+    /// Whether a [`LogJob::Scrub`] is submitted or scheduled.
+    is_scheduled: bool,
+    /// The end of the last pass or, before the first, the time of the first check.
+    idle_since: Option<Monotonic>,
+    has_passed: bool,
+    pass: Option<Pass>,
+    /// Logs to verify ahead of the pass, because their corrupt data was replaced.
+    rescans: BTreeSet<PartitionId>,
+    current: Option<Cursor>,
+    /// When the last step began, and the bytes that it charged to the rate limit.
+    last_step: (Monotonic, u64),
+    findings: Findings,
+}
+
+struct Pass {
+    remaining: VecDeque<PartitionId>,
+    has_skipped: bool,
+}
+
+/// The position in one log.
+struct Cursor {
+    log: PartitionId,
+    remaining: VecDeque<Offset>,
+    segment: Option<SegmentScrub>,
+}
+
+impl Scrubber {
+    /// Prevents further steps. Blocks until the current one has finished.
+    pub(super) fn stop(&self) {
+        let mut state = self.state.lock();
+        state.is_stopped = true;
+        state.current = None;
+    }
+}
+
+impl State {
+    fn has_work(&self) -> bool {
+        self.pass.is_some() || self.current.is_some() || !self.rescans.is_empty()
+    }
+
+    fn skip(&mut self) {
+        if let Some(pass) = &mut self.pass {
+            pass.has_skipped = true;
+        }
+    }
+}
+
+impl LogManager {
+    pub(crate) fn scrub_status(&self) -> ScrubStatus {
+        *self.scrubber.status.lock()
+    }
+
+    /// Starts the scrubber if it has work. The periodic health check calls this, so an idle scrubber needs no
+    /// timer of its own and still notices changed settings.
+    pub(crate) fn resume_scrub(&self) {
+        let now = self.runtime.monotonic();
+        let mut state = self.scrubber.state.lock();
+        state.idle_since.get_or_insert(now);
+        let may_scrub =
+            self.scrub_rate() > 0 && (state.has_work() || self.is_pass_due(&state, now));
+        if !state.is_scheduled && !state.is_stopped && (may_scrub || state.findings.need_checks()) {
+            state.is_scheduled = true;
+            drop(state);
+            self.runtime.submit(LogJob::Scrub);
+        }
+    }
+
+    /// Runs one step of the scrub, and schedules the next if work remains.
+    pub(crate) fn run_scrub(&self) {
+        let mut state = self.scrubber.state.lock();
+        if state.is_stopped {
+            return;
+        }
+        let (now, rate) = (self.runtime.monotonic(), self.scrub_rate());
+        let begins_pass = rate > 0 && self.is_pass_due(&state, now);
+        let replaced = state.findings.recheck(self, now, begins_pass);
+        state.rescans.extend(replaced);
+        if begins_pass {
+            let logs = self.partitions.all().iter().map(|partition| id(partition)).collect();
+            state.pass = Some(Pass { remaining: self.rotated(logs), has_skipped: false });
+        }
+        if rate == 0 {
+            // Close the file, which retention may delete, and verify its log again later.
+            let paused = state.current.take().map(|cursor| cursor.log);
+            state.rescans.extend(paused);
+        } else if pause_ms(state.last_step, rate, now) == 0 {
+            let budget = (rate / 10).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
+            let mut charged = 0;
+            while charged < budget && state.has_work() {
+                charged += self.scrub_some(&mut state, budget - charged);
+            }
+            state.last_step = (now, charged);
+        }
+        state.findings.publish(self);
+        self.scrubber.status.lock().corrupt_batches = state.findings.count();
+        state.is_scheduled = rate > 0 && state.has_work();
+        if state.is_scheduled {
+            let wait_ms = pause_ms(state.last_step, rate, self.runtime.monotonic());
+            drop(state);
+            self.submit_step(wait_ms.min(HEALTH_CHECK_INTERVAL_MS), LogJob::Scrub);
+        }
+    }
+
+    fn scrub_rate(&self) -> u64 {
+        u64::try_from(self.cache.config().get(keys::OTTLA_LOG_SCRUB_BYTES_PER_SECOND)).unwrap_or(0)
+    }
+
+    fn is_pass_due(&self, state: &State, now: Monotonic) -> bool {
+        let config = self.cache.config();
+        let mut wait_ms = config.get(keys::OTTLA_LOG_SCRUB_INTERVAL_MS);
+        if !state.has_passed {
+            wait_ms = wait_ms.min(config.get(keys::LOG_INITIAL_TASK_DELAY_MS));
+        }
+        let has_waited = |since| now.since(since).as_millis() >= u128::from(wait_ms.unsigned_abs());
+        state.pass.is_none() && state.idle_since.is_some_and(has_waited)
+    }
+
+    /// Starts a list at a random item, so that a node that restarts before its passes end still covers all
+    /// logs and segments over time.
+    fn rotated<T>(&self, mut items: VecDeque<T>) -> VecDeque<T> {
+        if items.len() > 1 {
+            let first = self.runtime.random() % items.len() as u64;
+            items.rotate_left(usize::try_from(first).unwrap_or(0));
+        }
+        items
+    }
+
+    /// Opens the next log or segment, or verifies a part of the open one. Returns the bytes to charge.
+    fn scrub_some(&self, state: &mut State, budget: u64) -> u64 {
+        let Some(mut cursor) = state.current.take() else {
+            self.next_log(state);
+            return 0;
+        };
+        let Some(partition) = self.partitions.get(cursor.log.0, cursor.log.1.0) else { return 0 };
+        let charged = if let Some(mut segment) = cursor.segment.take() {
+            match partition.with_replica(|log, _| log.has_segment(segment.base())) {
+                Ok(true) => {
+                    let (bytes, corrupt) = segment.step(budget);
+                    self.scrubber.status.lock().bytes += bytes;
+                    if let Some(corrupt) = corrupt {
+                        state.findings.confirm(self, cursor.log, corrupt.location);
+                    }
+                    cursor.segment = Some(segment).filter(|segment| !segment.is_finished());
+                    bytes
+                }
+                Ok(false) => 0,
+                Err(_) => {
+                    state.skip();
+                    0
+                }
+            }
+        } else {
+            let Some(base) = cursor.remaining.pop_front() else { return 0 };
+            match partition.with_replica(|log, _| log.begin_scrub(base)) {
+                Ok(ScrubStart::Ready(segment)) => cursor.segment = Some(segment),
+                Ok(ScrubStart::Gone) => {}
+                Ok(ScrubStart::Unavailable(reason)) => {
+                    tracing::debug!(partition = %partition.name, "the scrub skips a segment: {reason}");
+                    state.skip();
+                }
+                Err(_) => state.skip(),
+            }
+            STEP_BYTES_MIN
+        };
+        state.current = Some(cursor);
+        charged
+    }
+
+    /// Moves the cursor to the next log, or ends the pass.
+    fn next_log(&self, state: &mut State) {
+        let next = state.rescans.pop_first();
+        let Some(log) = next.or_else(|| state.pass.as_mut()?.remaining.pop_front()) else {
+            return self.end_pass(state);
+        };
+        let Some(partition) = self.partitions.get(log.0, log.1.0) else { return };
+        match partition.with_replica(|log, _| log.segment_bases().collect()) {
+            Ok(bases) => {
+                state.current = Some(Cursor { log, remaining: self.rotated(bases), segment: None });
+            }
+            Err(_) => state.skip(),
+        }
+    }
+
+    fn end_pass(&self, state: &mut State) {
+        let Some(pass) = state.pass.take() else { return };
+        let now = self.runtime.now();
+        (state.idle_since, state.has_passed) = (Some(now.monotonic), true);
+        if pass.has_skipped {
+            tracing::warn!(
+                "the scrub skipped logs that it failed to open; check for offline log directories \
+                 and the open file limit"
+            );
+        } else {
+            self.scrubber.status.lock().last_pass = Some(now.wall);
+        }
+    }
+}
+
+/// The time until the rate limit allows the next step, in milliseconds.
+fn pause_ms((began, bytes): (Monotonic, u64), rate: u64, now: Monotonic) -> i64 {
+    let due_ms = u128::from(bytes) * 1000 / u128::from(rate.max(1));
+    i64::try_from(due_ms.saturating_sub(now.since(began).as_millis())).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,214 @@
+//! The corrupt batches that the scrubber has found: their health issues, and a checkpoint that keeps them
+//! across restarts. Each is read again periodically, which notices every way in which data is deleted or
+//! replaced.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+use ottla_protocol::ids::{Monotonic, Offset, PartitionIndex};
+use ottla_replication::partition::{Partition, PartitionId};
+use ottla_storage::dirs::files;
+use ottla_storage::{BatchLocation, CorruptBatch, Recheck, ScrubStart, checkpoint};
+
+use crate::log::LogManager;
+use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
+
+/// The file in each log directory that lists the node's corrupt batches. It exists only while there are any.
+const CHECKPOINT: &str = "ottla-corrupt-batch-checkpoint";
+
+/// The limits on tracked batches, for one log and for the node.
+const PER_LOG_MAX: usize = 16;
+const BATCHES_MAX: usize = 256;
+
+/// The batches of one log. A value is `None` until a batch from the checkpoint has been read again.
+type Batches = BTreeMap<BatchLocation, Option<CorruptBatch>>;
+
+#[derive(Default)]
+pub(super) struct Findings {
+    is_loaded: bool,
+    by_log: BTreeMap<PartitionId, Batches>,
+    /// Logs with corrupt batches beyond the limits. They are verified again when a tracked batch is gone.
+    untracked: BTreeSet<PartitionId>,
+    next_check: Monotonic,
+    is_report_stale: bool,
+    is_checkpoint_stale: bool,
+}
+
+impl Findings {
+    pub(super) fn need_checks(&self) -> bool {
+        !self.is_loaded || !self.by_log.is_empty() || self.is_checkpoint_stale
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.by_log.values().flat_map(Batches::values).flatten().count()
+    }
+
+    /// Tracks a batch if it is also corrupt in the log's current segment.
+    pub(super) fn confirm(&mut self, logs: &LogManager, log: PartitionId, location: BatchLocation) {
+        let known = self.by_log.get(&log);
+        if known.is_some_and(|known| known.contains_key(&location)) {
+            return;
+        }
+        if known.is_some_and(|known| known.len() >= PER_LOG_MAX) || self.count() >= BATCHES_MAX {
+            self.untracked.insert(log);
+        } else if let Recheck::Corrupt(corrupt) = read_again(logs, log, location) {
+            self.by_log.entry(log).or_default().insert(location, Some(corrupt));
+            (self.is_report_stale, self.is_checkpoint_stale) = (true, true);
+        }
+    }
+
+    /// Forgets the batches that are gone, and returns the logs to verify again because of that. Unless
+    /// `is_thorough`, it reads only the first remaining batch of each log, and no unreadable one: a bad sector
+    /// can stall the disk.
+    pub(super) fn recheck(
+        &mut self,
+        logs: &LogManager,
+        now: Monotonic,
+        is_thorough: bool,
+    ) -> BTreeSet<PartitionId> {
+        let mut replaced = BTreeSet::new();
+        if now < self.next_check && !is_thorough {
+            return replaced;
+        }
+        self.next_check = now.plus_millis(HEALTH_CHECK_INTERVAL_MS / 2);
+        self.load(logs);
+        for (log, batches) in &mut self.by_log {
+            let mut is_corrupt = false;
+            let before = batches.len();
+            batches.retain(|location, known| {
+                let skips = |known: &CorruptBatch| is_corrupt || known.is_unreadable;
+                if !is_thorough && known.as_ref().is_some_and(skips) {
+                    return has_segment(logs, *log, location.segment);
+                }
+                match read_again(logs, *log, *location) {
+                    Recheck::Corrupt(corrupt) => (*known, is_corrupt) = (Some(corrupt), true),
+                    Recheck::Gone => return false,
+                    Recheck::Unknown => {}
+                }
+                true
+            });
+            if batches.len() < before {
+                replaced.insert(*log);
+            }
+            self.is_report_stale = true;
+        }
+        self.by_log.retain(|_, batches| !batches.is_empty());
+        if !replaced.is_empty() {
+            self.is_checkpoint_stale = true;
+            replaced.append(&mut self.untracked);
+        }
+        replaced
+    }
+
+    /// Brings the health issues and the checkpoint up to date.
+    pub(super) fn publish(&mut self, logs: &LogManager) {
+        if std::mem::take(&mut self.is_report_stale) {
+            let messages = self.by_log.iter().filter_map(|(log, batches)| {
+                let partition = logs.partitions.get(log.0, log.1.0)?;
+                Some((partition.name.to_string(), message(&partition, batches)?))
+            });
+            logs.health.replace_all(Cause::CorruptBatch, messages.collect(), logs.runtime.now());
+        }
+        self.save(logs);
+    }
+
+    fn load(&mut self, logs: &LogManager) {
+        if self.is_loaded {
+            return;
+        }
+        self.is_loaded = true;
+        for directory in logs.directories.iter().filter(|directory| directory.offline().is_none()) {
+            let path = directory.path.join(CHECKPOINT);
+            let Ok(text) = files::read_text(logs.disk(), &path) else {
+                // The next pass finds the batches again.
+                tracing::debug!("failed to read {}", path.display());
+                continue;
+            };
+            let expected = "TOPIC_ID PARTITION SEGMENT POSITION OFFSET FINGERPRINT";
+            match checkpoint::parse_lines(&text.unwrap_or_default(), expected, parse_line) {
+                Ok(entries) => entries.into_iter().take(BATCHES_MAX).for_each(|(log, location)| {
+                    self.by_log.entry(log).or_default().insert(location, None);
+                }),
+                Err(error) => {
+                    tracing::warn!("ignoring {}: {error}", path.display());
+                    self.is_checkpoint_stale = true;
+                }
+            }
+        }
+    }
+
+    /// Writes the checkpoint to every directory, so that it does not depend on where a replica is.
+    fn save(&mut self, logs: &LogManager) {
+        if !std::mem::take(&mut self.is_checkpoint_stale) {
+            return;
+        }
+        let all = self.by_log.iter().flat_map(|(log, all)| all.keys().map(move |at| (log, at)));
+        let text = checkpoint::render_lines(all.map(|((topic_id, index), location)| {
+            let BatchLocation { segment, position, first_offset, fingerprint } = location;
+            move |line: &mut String| {
+                write!(line, "{topic_id} {index} {segment} {position} {first_offset} {fingerprint}")
+            }
+        }));
+        for directory in logs.directories.iter().filter(|directory| directory.offline().is_none()) {
+            let path = directory.path.join(CHECKPOINT);
+            let saved = match self.by_log.is_empty() {
+                true => files::remove(logs.disk(), &path).map(drop),
+                false => files::replace(logs.disk(), &path, text.as_bytes()),
+            };
+            if let Err(error) = saved {
+                tracing::debug!("failed to save the list of corrupt batches; retrying: {error}");
+                self.is_checkpoint_stale = true;
+            }
+        }
+    }
+}
+
+fn parse_line(line: &str) -> Option<(PartitionId, BatchLocation)> {
+    let fields: Vec<_> = line.split(' ').collect();
+    let [topic_id, index, segment, position, first_offset, fingerprint] = fields[..] else {
+        return None;
+    };
+    let location = BatchLocation {
+        segment: Offset(segment.parse().ok()?),
+        position: position.parse().ok()?,
+        first_offset: Offset(first_offset.parse().ok()?),
+        fingerprint: fingerprint.parse().ok()?,
+    };
+    Some(((topic_id.parse().ok()?, PartitionIndex(index.parse().ok()?)), location))
+}
+
+fn read_again(logs: &LogManager, log: PartitionId, location: BatchLocation) -> Recheck {
+    let Some(partition) = logs.partitions.get(log.0, log.1.0) else { return Recheck::Gone };
+    match partition.with_replica(|log, _| log.begin_scrub(location.segment)) {
+        Ok(ScrubStart::Ready(segment)) => segment.recheck(location),
+        Ok(ScrubStart::Gone) => Recheck::Gone,
+        Ok(ScrubStart::Unavailable(_)) | Err(_) => Recheck::Unknown,
+    }
+}
+
+/// Whether the segment exists, or may exist in an offline directory.
+fn has_segment(logs: &LogManager, log: PartitionId, base: Offset) -> bool {
+    let partition = logs.partitions.get(log.0, log.1.0);
+    partition
+        .is_some_and(|found| found.with_replica(|log, _| log.has_segment(base)).unwrap_or(true))
+}
+
+fn message(partition: &Partition, batches: &Batches) -> Option<String> {
+    let mut all = batches.values().flatten();
+    let CorruptBatch { location, last_offset, path, reason, .. } = all.next()?;
+    let more = if all.next().is_some() { "; later batches are corrupt too" } else { "" };
+    let (name, directory) = (&partition.name, path.parent()?.display());
+    let (position, first_offset) = (location.position, location.first_offset);
+    Some(format!(
+        "{name} has a corrupt batch in {} at position {position}, which affects offsets \
+         {first_offset} to {last_offset}: {reason}{more}. If another replica is in sync and not \
+         corrupt, stop this node, move {directory} out of the log directory, and start the node: it \
+         replicates the partition again. Without such a replica, keep the directory, restore these \
+         records from a backup, and move each group past them with `ottla group reset GROUP --topic \
+         {}:{} --to offset:{} --execute`",
+        path.display(),
+        name.topic,
+        name.index,
+        last_offset.plus(1),
+    ))
+}

@@ -1,0 +1,75 @@
+//! The gauges that Kafka reports as recent rates and averages. They are differences of counters between
+//! scrapes, so they cost nothing while nobody scrapes.
+
+use std::time::Duration;
+
+use ottla_broker::Broker;
+use ottla_broker::quorum::QuorumCounters;
+use ottla_protocol::ids::Monotonic;
+use tokio::runtime::RuntimeMetrics;
+
+use crate::metrics::Page;
+
+/// The gauges cover the last one to two windows of this length, or the time since the previous scrape.
+const WINDOW_MS: i64 = 30_000;
+
+/// The counters at two earlier times.
+pub(super) struct RateWindow {
+    runtime: RuntimeMetrics,
+    older: Sample,
+    newer: Sample,
+}
+
+#[derive(Clone, Copy)]
+struct Sample {
+    at: Monotonic,
+    /// The time that the network threads were not idle, on average.
+    busy: Duration,
+    quorum: QuorumCounters,
+}
+
+impl Sample {
+    fn take(broker: &Broker, runtime: &RuntimeMetrics) -> Self {
+        let workers = runtime.num_workers();
+        let busy: Duration = (0..workers).map(|at| runtime.worker_total_busy_duration(at)).sum();
+        let busy = busy.div_f64(workers.max(1) as f64);
+        Self { at: broker.env().monotonic(), busy, quorum: broker.quorum.stats().counters }
+    }
+}
+
+impl RateWindow {
+    pub(super) fn new(broker: &Broker, runtime: RuntimeMetrics) -> Self {
+        let first = Sample::take(broker, &runtime);
+        Self { runtime, older: first, newer: first }
+    }
+
+    pub(super) fn render(&mut self, page: &mut Page, broker: &Broker) {
+        let now = Sample::take(broker, &self.runtime);
+        if now.at >= self.newer.at.plus_millis(WINDOW_MS) {
+            self.older = std::mem::replace(&mut self.newer, now);
+        }
+        let seconds = now.at.since(self.older.at).as_secs_f64();
+        let busy = now.busy.saturating_sub(self.older.busy).as_secs_f64();
+        let idle = (1.0 - busy / seconds).max(0.0);
+        let help = "Idle fraction of the threads that serve connections and run request handlers.";
+        page.gauge("kafka_network_socketserver_networkprocessoravgidle_percent", help, idle);
+        page.gauge(
+            "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+            help,
+            idle,
+        );
+        let increase = |counter: fn(&QuorumCounters) -> u64| {
+            counter(&now.quorum).saturating_sub(counter(&self.older.quorum)) as f64
+        };
+        let help = "Metadata records appended as the leader, per second.";
+        let rate = increase(|counters| counters.appended_records) / seconds;
+        page.gauge("kafka_server_raftmetrics_append_records_rate", help, rate);
+        let help = "Metadata records fetched from the leader, per second.";
+        let rate = increase(|counters| counters.fetched_records) / seconds;
+        page.gauge("kafka_server_raftmetrics_fetch_records_rate", help, rate);
+        let help = "Average time to commit a metadata batch, in milliseconds; NaN without commits.";
+        let average =
+            increase(|counters| counters.commit_us) / increase(|counters| counters.commits);
+        page.gauge("kafka_server_raftmetrics_commit_latency_avg", help, average / 1000.0);
+    }
+}
