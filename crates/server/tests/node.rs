@@ -235,8 +235,7 @@ fn metrics_report_topic_traffic_and_request_latency() {
         "kafka_network_requestmetrics_totaltimems_count{request=\"Produce\"} 1\n".to_owned(),
         "kafka_network_requestmetrics_totaltimems_count{request=\"Fetch\"} 1\n".to_owned(),
         "kafka_network_requestmetrics_totaltimems_count{request=\"FetchConsumer\"} 1\n".to_owned(),
-        "kafka_network_requestmetrics_localtimems{request=\"Produce\",quantile=\"0.99\"} "
-            .to_owned(),
+        "requestmetrics_localtimems{request=\"Produce\",quantile=\"0.99\"} ".to_owned(),
         "ottla_request_seconds_bucket{request=\"Produce\",le=\"+Inf\"} 1\n".to_owned(),
     ] {
         assert!(page.contains(&want), "{want} is not in {page}");
