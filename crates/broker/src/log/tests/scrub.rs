@@ -130,7 +130,8 @@ fn changes_during_a_pass_raise_no_issue() {
         let name = &fixture.partition.name;
         fixture.deps.partitions.remove(name.topic_id, name.index);
     };
-    let changes: [(&str, fn(&Fixture)); 3] =
+    type Change = fn(&Fixture);
+    let changes: [(&str, Change); 3] =
         [("truncation", truncate), ("retention", expire), ("deletion", delete)];
     for (name, change) in changes {
         let disk = formatted_disk();
