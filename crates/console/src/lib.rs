@@ -7,6 +7,7 @@
 //! - `transport` sends Kafka requests as the authenticated user.
 //! - `reports` collects the data that only one node has; `cluster` gathers and caches it from all brokers.
 //! - `history` records the last hour of throughput and lag.
+//! - [`lag`] measures consumer lag, for those reports and for the metrics.
 //! - `schemas` decodes records with a schema registry.
 //!
 //! The console has no permissions of its own. Every read and change is either a Kafka request in the user's
@@ -21,6 +22,7 @@ mod compat;
 mod error;
 mod handlers;
 mod history;
+pub mod lag;
 mod page;
 mod reports;
 mod schemas;

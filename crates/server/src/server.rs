@@ -31,6 +31,7 @@ use crate::history::{self, HistoryThread};
 use crate::health::HealthMonitor;
 use crate::logging;
 use crate::logging::audit::AuditLog;
+use crate::metrics::ScrapeState;
 use crate::metrics::latency::QuantileWindow;
 use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding};
@@ -72,6 +73,7 @@ pub(crate) struct NodeStatus {
     pub(crate) connections: NetServer,
     pub(crate) keys: Arc<TlsKeys>,
     pub(crate) quantile_window: Mutex<QuantileWindow>,
+    pub(crate) scrapes: ScrapeState,
     pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) log_loading: LoadProgress,
     pub(crate) audit: Arc<AuditLog>,
@@ -106,6 +108,10 @@ impl ottla_console::Host for NodeStatus {
     fn history(&self) -> Option<&ottla_console::History> {
         Some(&self.history)
     }
+
+    fn lag_cache(&self) -> Option<&ottla_console::lag::LagCache> {
+        Some(&self.scrapes.lag)
+    }
 }
 
 impl NodeStatus {
@@ -115,9 +121,11 @@ impl NodeStatus {
         keys: &Arc<TlsKeys>,
         is_ready: &Arc<AtomicBool>,
         env: &RealEnv,
+        [clients, controller]: [&Runtime; 2],
     ) -> Arc<Self> {
         let health = HealthMonitor::new(broker, is_ready);
         env.set_health_monitor(&health);
+        let runtime = if broker.config().is_broker() { clients } else { controller };
         Arc::new(Self {
             health,
             audit: Arc::clone(&env.audit),
@@ -126,6 +134,7 @@ impl NodeStatus {
             listeners: Mutex::default(),
             connections: connections.clone(),
             quantile_window: Mutex::default(),
+            scrapes: ScrapeState::new(broker, env, runtime),
             is_ready: Arc::clone(is_ready),
             log_loading: LoadProgress::default(),
             history: Arc::default(),
@@ -248,7 +257,8 @@ impl Node {
             advertised_controller,
         };
         let (broker, mut tasks) = Broker::open(start)?;
-        let status = NodeStatus::new(&broker, &net, &keys, &is_ready, &env);
+        let status =
+            NodeStatus::new(&broker, &net, &keys, &is_ready, &env, [runtime, &controller.runtime]);
         env.set_console_host(Arc::clone(&status) as _);
         // Start the admin listener early: liveness checks arrive during registration and log recovery.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();

@@ -4,7 +4,7 @@ import { ApiError, get, part, post, remove } from "./api.js";
 import { readable } from "./config.js";
 import { field, numberOf, openForm, textOf } from "./dialog.js";
 import { fill, h } from "./dom.js";
-import { bytes, count, figures, link, listing, notice, rate, sign, span, table } from "./show.js";
+import { bytes, count, figures, lag, link, listing, missingGroups, notice, rate, sign, span, table } from "./show.js";
 
 /** @param {any} row */
 const health = (row) => {
@@ -155,11 +155,11 @@ export async function oneTopic(place, session, name) {
     figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
       ["Status", health(topic)], ["Size", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
-    fill(rest, h("h2", null, "Consumer groups"), table([
+    fill(rest, h("h2", null, "Consumer groups"), missingGroups(data), table([
       { name: "Group", show: (row) => link(`groups/${part(row.id)}`, row.id) },
       { name: "State", show: (row) => row.state },
       { name: "Members", number: true, show: (row) => count(row.members) },
-      { name: "Lag", number: true, show: (row) => count(row.lag) },
+      { name: "Lag", number: true, show: lag },
     ], readers, { empty: "No consumer group has committed offsets for this topic." }),
     h("h2", null, "Partitions"), table([
       { name: "Partition", show: (row) => row.partition },
