@@ -108,7 +108,9 @@ fn wanted(options: &Options, change: Change) -> Outcome<BTreeMap<String, i16>> {
         let version = version(release)?;
         levels.insert(METADATA_VERSION.to_owned(), version.0);
         let others = features::FEATURES.iter().filter(|feature| feature.name != METADATA_VERSION);
-        levels.extend(others.map(|f| (f.name.to_owned(), level_of(f.name, version))));
+        let others = others.map(|f| (f.name.to_owned(), level_of(f.name, version)));
+        // As in Kafka, an upgrade leaves a feature alone that the release does not enable.
+        levels.extend(others.filter(|(_, level)| change != Change::Upgrade || *level > 0));
     }
     if let Some(name) = options.value("metadata") {
         levels.insert(METADATA_VERSION.to_owned(), version(name)?.0);
@@ -226,8 +228,10 @@ mod tests {
 
     #[test]
     fn a_release_stands_for_the_levels_of_all_features() {
-        let levels = levels_of("--release-version 4.0", Change::Upgrade).unwrap();
+        let levels = levels_of("--release-version 4.0", Change::Downgrade).unwrap();
         assert_eq!(levels.len(), features::FEATURES.len());
+        let levels = levels_of("--release-version 4.0", Change::Upgrade).unwrap();
+        assert!(levels.values().all(|level| *level > 0), "{levels:?}");
         assert_eq!((levels["metadata.version"], levels["transaction.version"]), (25, 2));
         let levels = levels_of("--feature a=1 --feature b=2", Change::Downgrade).unwrap();
         assert_eq!(levels, BTreeMap::from([("a".to_owned(), 1), ("b".to_owned(), 2)]));

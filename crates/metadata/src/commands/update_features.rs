@@ -19,6 +19,14 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
+/// What the validation of one feature needs to know about the whole request.
+#[derive(Clone, Copy)]
+struct Proposal {
+    /// The level of metadata.version after the request.
+    version: MetadataVersion,
+    validate_only: bool,
+}
+
 impl Run for UpdateFeaturesRequest {
     type Response = UpdateFeaturesResponse;
 
@@ -27,14 +35,23 @@ impl Run for UpdateFeaturesRequest {
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UpdateFeaturesResponse) {
         let mut names = BTreeSet::new();
         let mut records = Vec::new();
-        let applied = self.feature_updates.iter().try_for_each(|update| {
+        // metadata.version goes first, because the other features depend on its new level.
+        let mut updates: Vec<_> = self.feature_updates.iter().collect();
+        updates.sort_by_key(|update| *update.feature != *METADATA_VERSION);
+        let version = updates.first().filter(|update| *update.feature == *METADATA_VERSION);
+        let version = version.map(|update| MetadataVersion(update.max_version_level));
+        let proposal = Proposal {
+            version: version.unwrap_or_else(|| env.image.metadata_version()),
+            validate_only: self.validate_only,
+        };
+        let applied = updates.into_iter().try_for_each(|update| {
             let name = &*update.feature;
             if !names.insert(name) {
                 return Err(invalid(format!(
                     "the request contains the feature {name:?} more than once"
                 )));
             }
-            apply(env, update).map(|applied| records.extend(applied))
+            apply(env, update, proposal).map(|applied| records.extend(applied))
         });
         let refused = applied.err();
         if self.validate_only || refused.is_some() {
@@ -56,7 +73,11 @@ impl Run for UpdateFeaturesRequest {
     }
 }
 
-fn apply(env: &Env<'_, '_>, update: &FeatureUpdateKey) -> Result<Vec<VersionedRecord>, ApiError> {
+fn apply(
+    env: &Env<'_, '_>,
+    update: &FeatureUpdateKey,
+    proposal: Proposal,
+) -> Result<Vec<VersionedRecord>, ApiError> {
     let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message));
     let (name, level) = (&*update.feature, update.max_version_level);
     let upgrade_type = match (update.upgrade_type, update.allow_downgrade) {
@@ -85,11 +106,8 @@ fn apply(env: &Env<'_, '_>, update: &FeatureUpdateKey) -> Result<Vec<VersionedRe
     if level == current {
         return Ok(Vec::new());
     }
-    if name == KRAFT_VERSION {
-        return invalid(format!(
-            "kraft.version is {current} and cannot be changed to {level}: it can only be upgraded \
-             to 1, in a separate request"
-        ));
+    if name == KRAFT_VERSION && level < current {
+        return invalid(format!("kraft.version is {current} and cannot be downgraded to {level}"));
     }
     if level < current && upgrade_type == UPGRADE {
         return invalid(format!(
@@ -107,11 +125,18 @@ fn apply(env: &Env<'_, '_>, update: &FeatureUpdateKey) -> Result<Vec<VersionedRe
         ));
     }
     all_nodes_can(env, name, level)?;
+    if name == KRAFT_VERSION {
+        // The level is in control records, which the quorum writes after this validation.
+        return match proposal.validate_only {
+            true => Ok(Vec::new()),
+            false => invalid(format!("the quorum has not raised kraft.version to {level}; retry")),
+        };
+    }
     let record =
         FeatureLevelRecord { name: text(name), feature_level: level, ..Default::default() };
     let mut records = vec![VersionedRecord::v0(record)];
     if name == ELR_VERSION && level > 0 {
-        records.append(&mut enable_elr(env)?);
+        records.append(&mut enable_elr(env, proposal.version)?);
     }
     Ok(records)
 }
@@ -132,9 +157,11 @@ fn all_nodes_can(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), ApiErr
 
 /// With ELR the election rules read min.insync.replicas from the log: the cluster's value is written
 /// and those of single brokers are removed (KIP-966).
-fn enable_elr(env: &Env<'_, '_>) -> Result<Vec<VersionedRecord>, ApiError> {
+fn enable_elr(
+    env: &Env<'_, '_>,
+    version: MetadataVersion,
+) -> Result<Vec<VersionedRecord>, ApiError> {
     const KEY: &str = "min.insync.replicas";
-    let version: MetadataVersion = env.image.metadata_version();
     if !version.has_elr() {
         let message = format!(
             "{ELR_VERSION} requires metadata.version 23 (4.0-IV1), but metadata.version is {}",
