@@ -34,7 +34,7 @@ pub use broker::{Broker, Call, Components, jobs};
 pub use clients::listener::{Endpoint, Listener, ListenerKind};
 pub use clients::{ConnectionInfo, HeartbeatSource, Software};
 pub use compat::*;
-pub use lifecycle::Stage;
+pub use lifecycle::{Stage, StartupWait};
 pub use log::OpenTask;
 pub use ottla_replication::Partitions;
 pub use ottla_replication::partition::Partition;

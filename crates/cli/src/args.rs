@@ -340,7 +340,7 @@ impl ConfigArgs {
         Ok(self.options().load().map_err(failed)?.config)
     }
 
-    fn options(&self) -> Options {
+    pub(crate) fn options(&self) -> Options {
         Options {
             config: self.config.clone(),
             overrides: self.overrides.clone(),

@@ -53,14 +53,9 @@ impl AdminListener {
     }
 }
 
-/// Starts the listener at `ottla.admin.listener`. Returns `None` if the setting is empty, or if it is unset
-/// and the default address is in use, so that a second node on the same host still starts.
-pub(crate) fn start(
-    config: &BrokerConfig,
-    status: Arc<NodeStatus>,
-    listeners: Vec<Arc<Listener>>,
-    descriptors: Descriptors,
-) -> Result<Option<AdminListener>, StartError> {
+/// Binds `ottla.admin.listener`. Returns `None` if the setting is empty, or if it is unset and the default
+/// address is in use, so that a second node on the same host still starts.
+pub(crate) fn bind(config: &BrokerConfig) -> Result<Option<std::net::TcpListener>, StartError> {
     let address = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
     if address.is_empty() {
         return Ok(None);
@@ -80,7 +75,19 @@ pub(crate) fn start(
         bound => bound.map_err(fail)?,
     };
     socket.set_nonblocking(true).map_err(fail)?;
-    let local = socket.local_addr().map_err(fail)?;
+    Ok(Some(socket))
+}
+
+/// Serves the admin routes on the socket from [`bind`].
+pub(crate) fn start(
+    config: &BrokerConfig,
+    socket: std::net::TcpListener,
+    status: Arc<NodeStatus>,
+    listeners: Vec<Arc<Listener>>,
+    descriptors: Descriptors,
+) -> Result<AdminListener, StartError> {
+    let local =
+        socket.local_addr().map_err(StartError::system("read the admin listener's address"))?;
     let advertised = config.advertised_listeners().iter();
     let names = advertised.map(|listener| listener.server.host.clone()).chain([host_name()]);
     let names = (names.filter(|name| !name.is_empty()).collect(), local.port());
@@ -96,7 +103,7 @@ pub(crate) fn start(
         }
     };
     builder.spawn(serve).map_err(StartError::system("start threads"))?;
-    Ok(Some(AdminListener { address: local, console, _stop: stop }))
+    Ok(AdminListener { address: local, console, _stop: stop })
 }
 
 fn run(
@@ -168,12 +175,13 @@ async fn readyz(
     head: Parts,
 ) -> Response {
     let status = &state.status;
+    let waiting = status.waiting.line(|| state.console.may_see_health_issues(peer, &head));
     if !status.is_ready.load(Ordering::Acquire) {
         let progress = match status.log_loading.get() {
             Some((open, all)) => format!("starting: {open} of {all} logs are open\n"),
             None => "starting\n".to_owned(),
         };
-        return (StatusCode::SERVICE_UNAVAILABLE, progress).into_response();
+        return (StatusCode::SERVICE_UNAVAILABLE, progress + &waiting).into_response();
     }
     let (issues, _) = state.health_issues(peer, &head);
     let is_offline = issues.iter().any(|issue| issue.cause == Cause::DirectoryOffline);
@@ -183,7 +191,7 @@ async fn readyz(
     let lines = lines.concat();
     match is_offline {
         true => (StatusCode::SERVICE_UNAVAILABLE, lines).into_response(),
-        false => format!("ready\n{lines}").into_response(),
+        false => format!("ready\n{waiting}{lines}").into_response(),
     }
 }
 

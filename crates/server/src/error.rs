@@ -36,9 +36,9 @@ pub enum StartError {
     Dirs(#[from] DirsError),
     /// A directory is not formatted, and automatic formatting is off because there is a configuration file.
     #[error(
-        "{path} is not formatted: it has no meta.properties. For a new node, run `{command}` once; \
-         otherwise mount the correct volume there",
-        path = path.display()
+        "{path} is not formatted: it has no meta.properties. {advice}",
+        path = path.display(),
+        advice = format_advice(command)
     )]
     Unformatted {
         /// The unformatted directory.
@@ -101,6 +101,26 @@ impl StartError {
     pub(crate) fn system(what: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::System { what, error }
     }
+}
+
+/// The remedy for an unformatted directory, given the command that formats it.
+fn format_advice(command: &str) -> String {
+    if !command.contains(" --standalone") {
+        let id = match command.contains(" --cluster-id ID") {
+            true => ", with the ID that `ottla cluster info` shows for a running cluster",
+            false => "",
+        };
+        return format!(
+            "For a new node or a new disk, run `{command}` once{id}; otherwise mount the correct volume there"
+        );
+    }
+    // The configuration of a cluster's first node often still lists only that node.
+    format!(
+        "If the node had data, mount the correct volume there. If it lost its disk and the cluster has other \
+         controllers, add them to controller.quorum.bootstrap.servers and run `{}`. Only to create a new \
+         cluster, run `{command}` once",
+        command.replacen(" --standalone", " --no-initial-controllers --cluster-id ID", 1)
+    )
 }
 
 /// The remedy to append to a bind error; empty if there is none.

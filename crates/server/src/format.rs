@@ -90,15 +90,23 @@ pub(crate) fn check_is_dir(path: &Path) -> Result<(), StartError> {
 /// The command to suggest for formatting the node's unformatted directories.
 pub(crate) fn command(disk: &dyn Disk, config: &BrokerConfig, file: Option<&Path>) -> String {
     let mut command = "ottla storage format".to_owned();
+    let is_partly_formatted = matches!(known_cluster_id(disk, config), Ok(Some(_)));
+    let metadata = MetaProperties::read(disk, Path::new(config.metadata_log_dir()));
+    let has_metadata = matches!(metadata, Ok(Some(_)));
     if config.is_controller() && config.quorum_voters().is_empty() {
         // A controller that lost its disk must rejoin the others, not create a new cluster.
         let is_one_of_several = !own_address::other_controllers(config).is_empty();
-        command.push_str(match is_one_of_several {
-            true => " --no-initial-controllers --cluster-id ID",
-            false => " --standalone",
+        command.push_str(match (is_one_of_several, has_metadata) {
+            (_, true) => " --no-initial-controllers",
+            (true, false) => " --no-initial-controllers --cluster-id ID",
+            (false, false) => " --standalone",
         });
+    } else if !is_partly_formatted && (!config.is_controller() || config.quorum_voters().len() > 1)
+    {
+        // Without the option the node would get a random cluster id, which the controllers reject.
+        command.push_str(" --cluster-id ID");
     }
-    if matches!(known_cluster_id(disk, config), Ok(Some(_))) {
+    if is_partly_formatted {
         command.push_str(" --ignore-formatted");
     }
     match file {

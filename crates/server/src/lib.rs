@@ -3,10 +3,10 @@
 //! - [`run`] runs a node as a process, from loading the configuration to the graceful shutdown.
 //! - [`Node`] runs a node inside another program, such as a test.
 //! - [`format()`] implements `ottla storage format`.
+//! - [`preflight`] runs the checks of startup without starting a node.
 //!
-//! Startup loads the configuration, rejects unsafe settings, binds the listeners, identifies and locks the
-//! log directories, loads the metadata, opens the logs and then accepts connections. Shutdown reverses that
-//! order.
+//! Startup loads the configuration, runs the preflight checks, which bind the listeners, locks the log
+//! directories, loads the metadata, opens the logs and then accepts connections. Shutdown reverses that order.
 #![allow(
     clippy::disallowed_methods,
     reason = "this crate is the edge: it hands clocks, files and threads to the others"
@@ -21,6 +21,7 @@ mod logging;
 mod metrics;
 mod network;
 mod peers;
+pub mod preflight;
 mod process;
 mod quorum_recovery;
 mod security;

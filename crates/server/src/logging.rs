@@ -1,6 +1,7 @@
 //! The process log: one line per event, on standard output.
 
 pub(crate) mod audit;
+mod capture;
 mod fields;
 
 use std::io::IsTerminal;
@@ -12,6 +13,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
+pub(crate) use self::capture::capture_warnings;
 use self::fields::EscapedFields;
 
 /// The handle for changing log levels at runtime; unset until [`init`] installs the subscriber.

@@ -2,23 +2,22 @@
 
 mod lifecycle;
 mod log_loader;
+mod waiting;
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::{Duration, Instant};
 
 use ottla_broker::{Broker, Env, Stage, StartBroker};
-use ottla_config::{BrokerConfig, keys, refuse_unsafe};
+use ottla_config::{BrokerConfig, keys};
 use ottla_net::{MemoryBudget, NetMetrics, NetServer};
-use ottla_protocol::ids::BrokerId;
-use ottla_storage::dirs::{DirsError, LogDirs, OpenDirs};
-use ottla_storage::{Disk, OpenFiles};
+use ottla_storage::OpenFiles;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
 use self::log_loader::{LoadProgress, open_logs};
+use self::waiting::Waiting;
 use crate::admin::{self, AdminListener};
 use crate::config::{Loaded, Options};
 use crate::env::RealEnv;
@@ -26,12 +25,13 @@ use crate::env::clock::Clock;
 use crate::env::disk::RealDisk;
 use crate::env::job_queues::fatal_exit;
 use crate::error::StartError;
-use crate::format::{self, FirstVoters, all_dirs, auto_format, random_uuid};
+use crate::format::{all_dirs, auto_format};
 use crate::logging;
 use crate::logging::audit::AuditLog;
 use crate::metrics::latency::QuantileWindow;
 use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding};
+use crate::preflight::{self, Prepared};
 use crate::process::descriptors::Descriptors;
 use crate::process::signals::Signals;
 use crate::process::systemd::ServiceManager;
@@ -52,6 +52,8 @@ pub struct Node {
     controller: ControllerNet,
     addresses: Vec<(String, SocketAddr)>,
     admin: Option<AdminListener>,
+    /// Dropping this ends the reports on why the node waits for the controllers.
+    watcher: Option<mpsc::Sender<()>>,
 }
 
 /// The controller listeners. They have their own connection limit and thread, so client load on this node
@@ -71,6 +73,7 @@ pub(crate) struct NodeStatus {
     pub(crate) quantile_window: Mutex<QuantileWindow>,
     pub(crate) is_ready: Arc<AtomicBool>,
     pub(crate) log_loading: LoadProgress,
+    pub(crate) waiting: Waiting,
     pub(crate) audit: Arc<AuditLog>,
     /// The node's start time, in milliseconds since the Unix epoch.
     started: i64,
@@ -112,6 +115,7 @@ impl NodeStatus {
             quantile_window: Mutex::default(),
             is_ready: Arc::clone(is_ready),
             log_loading: LoadProgress::default(),
+            waiting: Waiting::default(),
             started: broker.env().now().wall.0,
         })
     }
@@ -204,17 +208,15 @@ impl Node {
     ) -> Result<Self, StartError> {
         let config = Arc::new(loaded.config.clone());
         let clock = Clock::start();
-        let keys = Arc::new(TlsKeys::open(&config)?);
-        let plan = loaded.formats.then(|| auto_format::plan(loaded, FirstVoters::Configured));
-        let bound = listeners::bind(loaded, &keys)?;
+        let Prepared { keys, bound, admin, format } = preflight::prepare(loaded)?;
         let descriptors = Descriptors::allocate(&config);
         let advertised_controller =
             listeners::advertised(config.advertised_controller_listeners(), &bound.controller);
-        if let Some(plan) = plan {
-            auto_format::execute(&config, plan?, &advertised_controller)?;
+        if let Some(plan) = format {
+            auto_format::execute(&config, plan, &advertised_controller)?;
         }
         let disk = Arc::new(RealDisk::new(&all_dirs(&config)));
-        let dirs = open_dirs(&(Arc::clone(&disk) as _), loaded)?;
+        let dirs = preflight::open_dirs(&(Arc::clone(&disk) as _), loaded)?;
         let net = NetServer::new();
         let controller = ControllerNet { net: NetServer::new(), runtime: controller_runtime()? };
         let limit = descriptors.connections();
@@ -235,15 +237,18 @@ impl Node {
         env.set_console_host(Arc::clone(&status) as _);
         // Start the admin listener early: liveness checks arrive during registration and log recovery.
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();
-        let admin = admin::start(&config, Arc::clone(&status), listeners, descriptors)?;
+        let start =
+            |socket| admin::start(&config, socket, Arc::clone(&status), listeners, descriptors);
+        let admin = admin.map(start).transpose()?;
         let all = bound.broker.iter().chain(&bound.controller);
         let addresses = all.map(|b| (b.listener.name.clone(), b.socket.local_addr())).collect();
         let budget = listeners::controller_budget(&config);
         let serve_controllers =
             |bound| serve(&broker, &controller.net, bound, &budget, &controller.runtime, clock);
         let threads = config.log_dirs().len() * recovery_threads(&config);
-        let mut controllers = Some(bound.controller);
+        let (mut controllers, mut watcher) = (Some(bound.controller), None);
         if broker.quorum.is_alone() {
+            preflight::check_image(&config, &broker.image())?;
             open_logs(&broker, &tasks, threads, &status.log_loading);
             env.attach(&broker).map_err(StartError::system("start threads"))?;
         } else {
@@ -252,17 +257,15 @@ impl Node {
             let served = controllers.take().map(serve_controllers).transpose()?;
             status.listeners.lock().extend(served.unwrap_or_default());
             env.schedule_control(env.monotonic());
+            watcher = Some(waiting::watch(&status, &config)?);
             if config.is_broker() {
-                tracing::info!("waiting for the controllers to register this node");
-                lifecycle::wait_for_stage(&broker, Stage::Registered)?;
+                lifecycle::register(&broker, &config)?;
                 tasks = broker.take_over_metadata();
             }
             open_logs(&broker, &tasks, threads, &status.log_loading);
         }
         broker.serve()?;
         lifecycle::wait_for_stage(&broker, Stage::Serving)?;
-        // Check for unsafe settings again, because the dynamic settings are known only now.
-        refuse_unsafe(&broker.config()).map_err(|error| StartError::config(None, error))?;
         if config.is_broker() && broker.quorum.is_alone() {
             warn_of_replication_factors(&broker);
         }
@@ -273,7 +276,7 @@ impl Node {
         served.extend(controllers.map(serve_controllers).transpose()?.unwrap_or_default());
         status.listeners.lock().append(&mut served);
         runtime.spawn(watch_keys(keys, Arc::downgrade(&broker)));
-        Ok(Self { broker, env, net, controller, addresses, admin })
+        Ok(Self { broker, env, net, controller, addresses, admin, watcher })
     }
 
     /// The name and bound address of each Kafka listener.
@@ -306,6 +309,7 @@ impl Node {
     pub fn stop(self, runtime: &Runtime) {
         tracing::info!("stopping");
         let begun = Instant::now();
+        drop(self.watcher);
         if !self.broker.quorum.is_alone() {
             if self.broker.stage() == Stage::Serving && self.broker.epoch() >= 0 {
                 lifecycle::controlled_shutdown(&self.broker);
@@ -349,32 +353,6 @@ async fn watch_keys(keys: Arc<TlsKeys>, broker: Weak<Broker>) {
 /// The number of log recovery threads per log directory.
 fn recovery_threads(config: &BrokerConfig) -> usize {
     usize::try_from(config.get(keys::NUM_RECOVERY_THREADS_PER_DATA_DIR)).unwrap_or(1)
-}
-
-/// Validates and locks the node's directories.
-fn open_dirs(disk: &Arc<dyn Disk>, loaded: &Loaded) -> Result<LogDirs, StartError> {
-    let config = &loaded.config;
-    let paths = all_dirs(config);
-    // Fail only if the metadata directory is not a directory; any other bad path just goes offline.
-    format::check_is_dir(Path::new(config.metadata_log_dir()))?;
-    let plan = OpenDirs {
-        paths: &paths,
-        metadata_dir: Path::new(config.metadata_log_dir()),
-        node_id: BrokerId(config.node_id()),
-        cluster_id: None,
-    };
-    let opened = LogDirs::open(Arc::clone(disk), &plan, &mut random_uuid);
-    let dirs = opened.map_err(|error| match error {
-        DirsError::Unformatted { path } => {
-            let command = format::command(&**disk, config, loaded.file.as_deref());
-            StartError::Unformatted { path, command }
-        }
-        error => StartError::Dirs(error),
-    })?;
-    for path in &paths {
-        tracing::info!("data directory {}", path.display());
-    }
-    Ok(dirs)
 }
 
 /// Warns if a replication setting needs more brokers than the cluster has, which would make clients wait.

@@ -17,7 +17,7 @@ use ottla_storage::Disk;
 
 use crate::Broker;
 use crate::broker::env::Env;
-use crate::lifecycle::Stage;
+use crate::lifecycle::{Stage, StartupWait};
 use crate::log::DiskUsage;
 use crate::observability::health::{Cause, HealthIssue};
 
@@ -80,6 +80,12 @@ impl Broker {
     #[must_use]
     pub fn stage(&self) -> Stage {
         self.lifecycle.stage()
+    }
+
+    /// Returns what this starting node needs from the controllers; `None` if it does not wait for them.
+    #[must_use]
+    pub fn startup_wait(&self) -> Option<StartupWait> {
+        self.lifecycle.startup_wait()
     }
 
     /// Wakes `waiter` at the next change of [`Broker::stage`].

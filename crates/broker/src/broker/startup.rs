@@ -32,7 +32,7 @@ use crate::clients::quotas::Quotas;
 use crate::clients::telemetry::Telemetry;
 use crate::clients::{ClientState, Clients};
 use crate::coordinator::Coordinators;
-use crate::lifecycle::NodeLifecycle;
+use crate::lifecycle::{NodeLifecycle, rejection_advice};
 use crate::log::{FLUSH_CHECK_MS, LogManager, LogManagerDeps, OpenTask};
 use crate::observability::Observability;
 use crate::observability::health::HealthIssues;
@@ -77,7 +77,7 @@ pub enum StartError {
     #[error(transparent)]
     SuperUsers(#[from] SuperUsersError),
     /// The controller rejected the registration.
-    #[error("the controller rejected this node: {0}")]
+    #[error("the controller rejected this node: {}; {}", .0, rejection_advice(*.0))]
     Refused(ErrorCode),
 }
 

@@ -138,6 +138,11 @@ impl BrokerLifecycle {
         node.runtime.schedule_control(node.runtime.monotonic());
     }
 
+    /// The error with which the controller rejected the last registration or heartbeat, if it did.
+    pub(super) fn last_rejection(&self) -> Option<ErrorCode> {
+        self.state.lock().last_logged_error
+    }
+
     pub(super) fn registration(&self) -> BrokerRegistrationRequest {
         self.state.lock().registration.clone()
     }
@@ -191,6 +196,7 @@ impl State {
         let error = match self.poll_response(node, now, request)? {
             Ok(Response::BrokerRegistration(response)) if response.error_code == 0 => {
                 node.cache.set_epoch(response.broker_epoch);
+                self.last_logged_error = None;
                 return self.register(node, now);
             }
             Ok(Response::BrokerRegistration(response)) => {

@@ -10,6 +10,7 @@ mod handover;
 mod heartbeat;
 mod registration;
 mod standalone;
+mod startup_wait;
 
 use std::sync::Arc;
 
@@ -17,6 +18,8 @@ pub use heartbeat::Stage;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
+pub use startup_wait::StartupWait;
+pub(crate) use startup_wait::rejection_advice;
 
 use self::controller_registration::ControllerRegistration;
 use self::heartbeat::{BrokerLifecycle, tick_waiter};

@@ -37,7 +37,7 @@ use ottla_storage::dirs::{DirsError, LogDirs};
 use ottla_storage::{ColdRead, DeleteWork, Disk, LogDisk, OpenFiles};
 use parking_lot::Mutex;
 pub(crate) use recovery::directories;
-pub use startup::OpenTask;
+pub use startup::{OpenTask, check_not_tiered};
 
 use self::cleaner::Cleaner;
 use self::moves::{FutureReplica, Moves};

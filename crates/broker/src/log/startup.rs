@@ -1,12 +1,14 @@
 //! Opens the logs that exist when the node starts.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_config::TopicConfig;
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::PartitionIndex;
+use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_replication::partition::Directory;
+use ottla_storage::Disk;
 use ottla_storage::dirs::{self, CleanShutdown, DirsError, PartitionMetadata};
 
 use super::{LogJob, LogManager, topic_config};
@@ -23,6 +25,36 @@ impl std::fmt::Debug for OpenTask {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "partition {} of topic {}", self.index, self.topic_id)
     }
+}
+
+/// Checks that none of a node's log directories holds a replica of a tiered topic. Opening that log would
+/// advance its start offset and truncate its leader epoch checkpoint to the local segments. Apache Kafka would
+/// later delete the remote segments as a result.
+///
+/// # Errors
+/// A directory holds such a replica.
+pub fn check_not_tiered(
+    disk: &dyn Disk,
+    directories: &[PathBuf],
+    image: &Image,
+    node_id: BrokerId,
+) -> Result<(), DirsError> {
+    for topic in image.topics().filter(|topic| topic_config::is_tiered(image, &topic.name)) {
+        let local = topic.partitions().filter(|(_, p)| p.replicas.contains(&node_id));
+        let mut paths = local.flat_map(|(index, _)| {
+            let name = dirs::log_dir_name(&topic.name, index);
+            directories.iter().map(move |directory| directory.join(&name))
+        });
+        if let Some(path) = paths.find(|path| disk.exists(path).unwrap_or(false)) {
+            let what = format!(
+                "topic {} has remote.storage.enable=true and this broker does not support tiered storage. No \
+                 partition was changed: run this node with Kafka, or reassign the topic to other brokers",
+                topic.name
+            );
+            return Err(DirsError::Malformed { path, what });
+        }
+    }
+    Ok(())
 }
 
 impl LogManager {
@@ -103,27 +135,9 @@ impl LogManager {
         tasks.collect()
     }
 
-    /// Fails if a log directory holds a replica of a tiered topic. Opening that log would advance its start
-    /// offset and truncate its leader epoch checkpoint to the local segments. Apache Kafka would later delete
-    /// the remote segments as a result.
     fn check_not_tiered(&self, image: &Image) -> Result<(), DirsError> {
-        for topic in image.topics().filter(|topic| topic_config::is_tiered(image, &topic.name)) {
-            let local =
-                topic.partitions().filter(|(_, p)| p.replicas.contains(&self.cache.node_id()));
-            let mut paths = local.flat_map(|(index, _)| {
-                let name = dirs::log_dir_name(&topic.name, index);
-                self.directories.iter().map(move |directory| directory.path.join(&name))
-            });
-            if let Some(path) = paths.find(|path| self.disk().exists(path).unwrap_or(false)) {
-                let what = format!(
-                    "topic {} has remote.storage.enable=true and this broker does not support tiered storage. No \
-                     partition was changed: run this node with Kafka, or reassign the topic to other brokers",
-                    topic.name
-                );
-                return Err(DirsError::Malformed { path, what });
-            }
-        }
-        Ok(())
+        let paths: Vec<_> = self.directories.iter().map(|dir| dir.path.clone()).collect();
+        check_not_tiered(self.disk(), &paths, image, self.cache.node_id())
     }
 
     /// Removes `-delete` directories, marks stray logs, and warns about unknown entries. A future log whose

@@ -76,7 +76,8 @@ impl MetadataQuorum {
         let timeout = timeout.max(self.request_timeout());
         let latest = self.cache.image().metadata_version().request_version::<FetchRequest>();
         let version = if is_voter { latest } else { OBSERVER_VERSION };
-        let on_response = move |quorum: &Self, result| {
+        let on_response = move |quorum: &Self, result: Result<FetchResponse, CallError>| {
+            quorum.record_contact(order.to, result.as_ref().map(error_code));
             let result = match result {
                 Ok(response) => Reply::Fetch(Box::new(response)),
                 Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
@@ -309,12 +310,18 @@ fn fetch_request(quorum: &MetadataQuorum, order: &FetchOrder) -> FetchRequest {
     }
 }
 
+/// The error code of the whole response, or else that of the metadata partition.
+fn error_code(response: &FetchResponse) -> i16 {
+    let data = response.responses.first().and_then(|topic| topic.partitions.first());
+    data.filter(|_| response.error_code == 0).map_or(response.error_code, |data| data.error_code)
+}
+
 /// Converts a fetch response into Raft's input and the fetched records.
 fn parse_fetch_response(response: &FetchResponse) -> (Fetched, Bytes) {
     let data = response.responses.first().and_then(|topic| topic.partitions.first());
-    let missing = PartitionData { error_code: response.error_code, ..PartitionData::default() };
+    let missing = PartitionData::default();
     let data = data.unwrap_or(&missing);
-    let code = if response.error_code == 0 { data.error_code } else { response.error_code };
+    let code = error_code(response);
     let leader = Some(BrokerId(data.current_leader.leader_id)).filter(|id| id.0 >= 0);
     let endpoint = leader
         .and_then(|leader| response.node_endpoints.iter().find(|node| node.node_id == leader.0));

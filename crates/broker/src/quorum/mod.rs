@@ -12,10 +12,12 @@
 //! - No lock is taken while `in_flight`, `follow_error_at` or the status is locked.
 
 mod commands;
+mod contacts;
 mod decisions;
 mod divergence;
 mod drive;
 mod follower;
+mod inspect;
 mod leader;
 mod open;
 mod requests;
@@ -30,8 +32,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use contacts::Contact;
 pub use drive::Step;
 pub use follower::Followed;
+pub use inspect::stored_image;
 pub use leader::{LogFetch, LogFound, LogRead, QuorumLeader, SnapshotPiece, Until};
 pub use open::OpenQuorum;
 pub(crate) use open::QuorumDeps;

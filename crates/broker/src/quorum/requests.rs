@@ -132,7 +132,9 @@ impl MetadataQuorum {
     fn send_pre_vote(&self, sent: Arc<Sent>, request: &VoteRequest, epoch: LeaderEpoch) {
         let has_pre_votes = self.cache.image().metadata_version().has_pre_votes();
         let (to, version) = (sent.address.clone(), *VoteRequest::VERSIONS.end());
-        let on_response = move |quorum: &Self, response| {
+        let on_response = move |quorum: &Self, response: Result<VoteResponse, CallError>| {
+            let code = response.as_ref().map(|response| response.error_code);
+            quorum.record_contact(sent.address.clone(), code);
             let parsed = match response {
                 Ok(response) => parse_vote(&response),
                 Err(CallError::Disconnected(_)) if !has_pre_votes && quorum.lacks_leader() => {

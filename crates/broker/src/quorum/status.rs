@@ -8,6 +8,7 @@ use ottla_raft::Address;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::State;
+use super::contacts::Contacts;
 
 /// A summary of [`State`] as of the last release of its lock.
 pub(super) struct Status {
@@ -24,6 +25,8 @@ pub(super) struct Status {
 pub(super) struct StateLock {
     state: Mutex<State>,
     status: Arc<Mutex<Status>>,
+    /// Written by network threads, which must not wait for `state`. No lock is taken while it is held.
+    contacts: Mutex<Contacts>,
 }
 
 /// A guard of [`State`] that updates the [`Status`] when it releases the lock.
@@ -49,7 +52,12 @@ impl Status {
 
 impl StateLock {
     pub(super) fn new(state: State) -> Self {
-        Self { status: Arc::new(Mutex::new(Status::of(&state))), state: Mutex::new(state) }
+        let status = Arc::new(Mutex::new(Status::of(&state)));
+        Self { status, state: Mutex::new(state), contacts: Mutex::default() }
+    }
+
+    pub(super) fn contacts(&self) -> MutexGuard<'_, Contacts> {
+        self.contacts.lock()
     }
 
     pub(super) fn lock(&self) -> StateGuard<'_> {

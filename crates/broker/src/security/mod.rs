@@ -44,14 +44,20 @@ pub struct Security {
     token_keys: Mutex<BTreeMap<(Hash, String), ScramKeys>>,
 }
 
+/// Builds the authorizer that the configuration enables, if any.
+///
+/// # Errors
+/// `super.users` is invalid.
+pub fn configured_authorizer(config: &BrokerConfig) -> Result<Option<Authorizer>, SuperUsersError> {
+    let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty();
+    let super_users = config.text("super.users").unwrap_or_default();
+    let allow_all = config.text("allow.everyone.if.no.acl.found").map(str::trim) == Some("true");
+    has_authorizer.then(|| Authorizer::new(super_users, allow_all)).transpose()
+}
+
 impl Security {
     pub(crate) fn new(config: &BrokerConfig, env: &dyn Runtime) -> Result<Self, SuperUsersError> {
-        let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty();
-        let super_users = config.text("super.users").unwrap_or_default();
-        let allow_all =
-            config.text("allow.everyone.if.no.acl.found").map(str::trim) == Some("true");
-        let authorizer =
-            has_authorizer.then(|| Authorizer::new(super_users, allow_all)).transpose()?;
+        let authorizer = configured_authorizer(config)?;
         let decoy: Vec<u8> = (0..4).flat_map(|_| env.random().to_be_bytes()).collect();
         Ok(Self {
             authorizer: authorizer.map(Arc::new),

@@ -108,7 +108,7 @@ impl Kind {
 
 /// The row of a broker key or of its form for one listener: `listener.name.{listener}.{key}`, with
 /// a SASL mechanism before the key where it is about one.
-pub(crate) fn find_broker(name: &str) -> Option<&'static KeyDef> {
+pub fn find_broker(name: &str) -> Option<&'static KeyDef> {
     Kind::Broker.find(name).or_else(|| {
         /// A listener's name may have dots. Clients choose setting names, so the search is bounded.
         const PREFIX_PARTS_MAX: usize = 8;

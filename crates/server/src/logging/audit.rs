@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::observability::audit::{AuditEvent, AuditKind, AuditOutcome};
 use parking_lot::{Condvar, Mutex};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use serde_json::json;
 
 use crate::env::clock::wall_time;
@@ -94,9 +96,7 @@ impl AuditLog {
         if path.is_empty() {
             return Ok(());
         }
-        let sink = Sink::open(path).map_err(|error| {
-            io::Error::new(error.kind(), format!("{path}: {error}; correct ottla.audit.log.file"))
-        })?;
+        let sink = Sink::open(path).map_err(|error| with_setting(path, &error))?;
         let new = || Arc::new(Shared { node_id, queue: Mutex::default(), changed: Condvar::new() });
         let shared = Arc::clone(self.shared.get_or_init(new));
         let builder = std::thread::Builder::new().name("ottla-audit".to_owned());
@@ -201,6 +201,29 @@ impl Sink {
         }
         file.write_all(text.as_bytes())
     }
+}
+
+/// Checks that the audit log at `path` can be opened, without creating it.
+pub(crate) fn check_path(path: &str) -> io::Result<()> {
+    if path.is_empty() || path == STDOUT {
+        return Ok(());
+    }
+    let file = Path::new(path);
+    let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
+    // Do not open the file: closing a named pipe would end its reader.
+    let writable = match file.metadata() {
+        Ok(found) if found.is_dir() => Err(Errno::ISDIR.into()),
+        Ok(_) => access(file, Access::WRITE_OK).map_err(io::Error::from),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            access(parent.unwrap_or(Path::new(".")), Access::WRITE_OK).map_err(io::Error::from)
+        }
+        Err(error) => Err(error),
+    };
+    writable.map_err(|error| with_setting(path, &error))
+}
+
+fn with_setting(path: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{path}: {error}; correct ottla.audit.log.file"))
 }
 
 fn open(path: &Path) -> io::Result<File> {

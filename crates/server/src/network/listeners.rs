@@ -18,7 +18,7 @@ use crate::config::Loaded;
 use crate::error::StartError;
 use crate::format::host_name;
 use crate::process::memory;
-use crate::security::sasl;
+use crate::security::sasl::{self, LoadedSasl};
 use crate::security::tls::{self, TlsKeys};
 
 /// The default memory budget for requests on the controller listeners; `queued.max.request.bytes` overrides
@@ -40,8 +40,37 @@ pub(crate) struct Bindings {
     pub(crate) controller: Vec<Binding>,
 }
 
-/// Binds the broker and controller listeners, and loads their SASL keys.
-pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartError> {
+/// The SASL state of each listener, if it has one: those of the broker first, then those of the controller.
+pub(crate) struct Authentication(Vec<Option<LoadedSasl>>);
+
+impl Authentication {
+    /// Reads the login modules, and loads the keys that they name.
+    pub(crate) fn load(config: &BrokerConfig) -> Result<Self, StartError> {
+        sasl::check_login_modules(config)?;
+        let login_file = sasl::login_file()?;
+        let all = config.broker_listeners().iter().chain(config.controller_listeners());
+        let loaded = all.map(|listener| LoadedSasl::load(config, listener, login_file.as_deref()));
+        loaded.collect::<Result<_, _>>().map(Self)
+    }
+}
+
+/// Binds a listener's socket.
+pub(crate) fn bind(
+    config: &BrokerConfig,
+    listener: &ottla_config::Listener,
+) -> Result<BoundListener, StartError> {
+    let ottla_config::Listener { name, server, .. } = listener;
+    BoundListener::bind(&server.host, server.port, &settings(config, name))
+        .map_err(|error| StartError::Listen { listener: name.clone(), error })
+}
+
+/// Combines each listener's socket with its TLS and SASL state. `sockets` has the order of [`Authentication`].
+pub(crate) fn assemble(
+    loaded: &Loaded,
+    keys: &TlsKeys,
+    sockets: Vec<BoundListener>,
+    authentication: Authentication,
+) -> Result<Bindings, StartError> {
     let (config, gateway) = (&loaded.config, loaded.gateway);
     let advertised_for = |name: &str| {
         let entry = config.advertised_listeners().iter().find(|entry| entry.name == *name);
@@ -58,15 +87,13 @@ pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartErr
             (!loaded.advertises_reached || is_literal(entry)) && !entry.server.host.is_empty()
         })
     };
-    sasl::check_login_modules(config)?;
-    let login_file = sasl::login_file()?;
-    let bind_one = |listener: &ottla_config::Listener, kind: ListenerKind| {
-        let (name, server) = (listener.name.clone(), &listener.server);
-        let sasl = sasl::of_listener(config, listener, login_file.as_deref())?;
+    let mut parts = sockets.into_iter().zip(authentication.0);
+    let assemble_one = |listener: &ottla_config::Listener, kind, part| {
+        let (socket, sasl): (BoundListener, Option<LoadedSasl>) = part;
+        let name = listener.name.clone();
+        let sasl = sasl.map(LoadedSasl::start).transpose()?;
         let mapping_rules = tls::mapping_rules(config, &name)?;
         let settings = Settings { tls: keys.listener(&name), ..settings(config, &name) };
-        let socket = BoundListener::bind(&server.host, server.port, &settings)
-            .map_err(|error| StartError::Listen { listener: name.clone(), error })?;
         let port = socket.local_addr().port();
         let advertised = advertised_for(&name).filter(|_| matches!(kind, ListenerKind::Broker));
         let advertised = advertised.map(|entry| Endpoint {
@@ -76,12 +103,13 @@ pub(crate) fn bind(loaded: &Loaded, keys: &TlsKeys) -> Result<Bindings, StartErr
         let listener = Arc::new(Listener { name, kind, advertised, port, gateway, sasl });
         Ok(Binding { listener, socket, settings, mapping_rules })
     };
-    let bind_all = |listeners: &[ottla_config::Listener], kind| -> Result<_, StartError> {
-        listeners.iter().map(|listener| bind_one(listener, kind)).collect()
+    let mut assemble_all = |listeners: &[ottla_config::Listener], kind| -> Result<_, StartError> {
+        let pairs = listeners.iter().zip(parts.by_ref());
+        pairs.map(|(listener, part)| assemble_one(listener, kind, part)).collect()
     };
     Ok(Bindings {
-        broker: bind_all(config.broker_listeners(), ListenerKind::Broker)?,
-        controller: bind_all(config.controller_listeners(), ListenerKind::Controller)?,
+        broker: assemble_all(config.broker_listeners(), ListenerKind::Broker)?,
+        controller: assemble_all(config.controller_listeners(), ListenerKind::Controller)?,
     })
 }
 

@@ -18,6 +18,10 @@ use crate::security::jwks::Jwks;
 /// How often a key file is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Stands in for the JAAS file where only the other settings are checked.
+const EVERY_MODULE: &str = "KafkaServer { PlainLoginModule required; ScramLoginModule required; \
+                            OAuthBearerLoginModule required; Krb5LoginModule required; };";
+
 /// The contents of the JAAS file that `KAFKA_OPTS` names, if any.
 pub(crate) fn login_file() -> Result<Option<String>, StartError> {
     let Some(path) = java::file("java.security.auth.login.config") else { return Ok(None) };
@@ -49,60 +53,101 @@ fn has_sasl(protocol: SecurityProtocol) -> bool {
     matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
 }
 
-/// Builds a listener's SASL state and starts its key refresh threads; `None` if the listener does not use
-/// SASL.
-pub(crate) fn of_listener(
-    config: &BrokerConfig,
-    listener: &ottla_config::Listener,
-    login_file: Option<&str>,
-) -> Result<Option<Arc<Sasl>>, StartError> {
-    if !has_sasl(listener.protocol) {
-        return Ok(None);
-    }
-    let name = &listener.name;
-    let failed = |error: String| StartError::LogIn { listener: name.clone(), error };
-    let realms = kerberos::realms();
-    let realm = realms.as_ref().ok().and_then(|realms| realms.default.as_deref());
-    let machine = Machine { login_file, realm };
-    let sasl = Sasl::with_properties(config, name, machine, &java::property)
-        .map_err(|error| failed(error.to_string()))?;
-    if sasl.kerberos().is_some() {
-        realms.map_err(failed)?;
-    }
-    if sasl.takes_unsecured_tokens() {
-        tracing::warn!(
-            "listener {name} accepts unsigned bearer tokens, which any client can forge; set \
-             sasl.oauthbearer.jwks.endpoint.url unless this is a test"
-        );
-    }
-    let sasl = Arc::new(sasl);
-    let mut files = Vec::new();
-    if let Some(url) = sasl.keys_url() {
-        if let Some(path) = url.strip_prefix("file:") {
-            files.push(KeyFile::Jwks(path.strip_prefix("//").unwrap_or(path).into()));
-        } else if url.starts_with("https://") || url.starts_with("http://") {
-            let jwks = Jwks::new(config, name, &sasl, url).map_err(failed)?;
-            jwks.load_first(&sasl).map_err(failed)?;
-            jwks.spawn(&sasl).map_err(StartError::system("start a thread"))?;
-        } else {
-            return Err(failed(format!(
-                "invalid sasl.oauthbearer.jwks.endpoint.url={}: expected an https:, http: or file: \
-                 URL",
-                http::without_credentials(url)
-            )));
+/// Checks the settings of all SASL listeners as far as that needs no file.
+pub(crate) fn check_settings(config: &BrokerConfig) -> Result<(), StartError> {
+    let listeners = config.broker_listeners().iter().chain(config.controller_listeners());
+    for name in
+        listeners.filter(|listener| has_sasl(listener.protocol)).map(|listener| &listener.name)
+    {
+        let failed = |error: String| StartError::LogIn { listener: name.clone(), error };
+        let machine = Machine { login_file: Some(EVERY_MODULE), realm: None };
+        let sasl = Sasl::new(config, name, machine).map_err(|error| failed(error.to_string()))?;
+        sasl.keys_url().map(jwks_file).transpose().map_err(failed)?;
+        if sasl.takes_unsecured_tokens() {
+            tracing::warn!(
+                "listener {name} accepts unsigned bearer tokens, which any client can forge; set \
+                 sasl.oauthbearer.jwks.endpoint.url unless this is a test"
+            );
         }
     }
-    let keytab = sasl.kerberos().map(|kerberos| kerberos::keytab_path(kerberos.keytab_option()));
-    for file in files.into_iter().chain(keytab.map(KeyFile::Keytab)) {
-        let modified = file.modified();
-        file.load(&sasl).map_err(failed)?;
-        let weak = Arc::downgrade(&sasl);
-        std::thread::Builder::new()
-            .name("ottla-keys".to_owned())
-            .spawn(move || watch(&weak, &file, modified))
-            .map_err(StartError::system("start a thread"))?;
+    Ok(())
+}
+
+/// The path in a `file:` JWKS URL; `None` for an HTTP endpoint.
+fn jwks_file(url: &str) -> Result<Option<PathBuf>, String> {
+    match url.strip_prefix("file:") {
+        Some(path) => Ok(Some(path.strip_prefix("//").unwrap_or(path).into())),
+        None if url.starts_with("https://") || url.starts_with("http://") => Ok(None),
+        None => Err(format!(
+            "invalid sasl.oauthbearer.jwks.endpoint.url={}: expected an https:, http: or file: URL",
+            http::without_credentials(url)
+        )),
     }
-    Ok(Some(sasl))
+}
+
+/// A listener's SASL state with its keys loaded, and the sources from which to reload them.
+pub(crate) struct LoadedSasl {
+    sasl: Arc<Sasl>,
+    jwks: Option<Jwks>,
+    /// Each key file with its modification time before it was read.
+    files: Vec<(KeyFile, Option<SystemTime>)>,
+}
+
+impl LoadedSasl {
+    /// Builds a listener's SASL state and loads its keys; `None` if the listener does not use SASL.
+    pub(crate) fn load(
+        config: &BrokerConfig,
+        listener: &ottla_config::Listener,
+        login_file: Option<&str>,
+    ) -> Result<Option<Self>, StartError> {
+        if !has_sasl(listener.protocol) {
+            return Ok(None);
+        }
+        let name = &listener.name;
+        let failed = |error: String| StartError::LogIn { listener: name.clone(), error };
+        let realms = kerberos::realms();
+        let realm = realms.as_ref().ok().and_then(|realms| realms.default.as_deref());
+        let machine = Machine { login_file, realm };
+        let sasl = Sasl::with_properties(config, name, machine, &java::property)
+            .map_err(|error| failed(error.to_string()))?;
+        if sasl.kerberos().is_some() {
+            realms.map_err(failed)?;
+        }
+        let (mut jwks, mut key_files) = (None, Vec::new());
+        if let Some(url) = sasl.keys_url() {
+            match jwks_file(url).map_err(failed)? {
+                Some(path) => key_files.push(KeyFile::Jwks(path)),
+                None => {
+                    let endpoint = Jwks::new(config, name, &sasl, url).map_err(failed)?;
+                    jwks.insert(endpoint).load_first(&sasl).map_err(failed)?;
+                }
+            }
+        }
+        let keytab =
+            sasl.kerberos().map(|kerberos| kerberos::keytab_path(kerberos.keytab_option()));
+        let mut files = Vec::new();
+        for file in key_files.into_iter().chain(keytab.map(KeyFile::Keytab)) {
+            let modified = file.modified();
+            file.load(&sasl).map_err(failed)?;
+            files.push((file, modified));
+        }
+        Ok(Some(Self { sasl: Arc::new(sasl), jwks, files }))
+    }
+
+    /// Starts the threads that reload the keys for as long as the returned state exists.
+    pub(crate) fn start(self) -> Result<Arc<Sasl>, StartError> {
+        if let Some(jwks) = self.jwks {
+            jwks.spawn(&self.sasl).map_err(StartError::system("start a thread"))?;
+        }
+        for (file, modified) in self.files {
+            let weak = Arc::downgrade(&self.sasl);
+            std::thread::Builder::new()
+                .name("ottla-keys".to_owned())
+                .spawn(move || watch(&weak, &file, modified))
+                .map_err(StartError::system("start a thread"))?;
+        }
+        Ok(self.sasl)
+    }
 }
 
 /// A key file that is reloaded when it changes.

@@ -10,7 +10,9 @@ use ottla_broker::Broker;
 use ottla_client::java;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_net::ListenerTls;
-use ottla_security::tls::{Files, Lifetime, MappingRules, Names, Server, Settings, TlsError};
+use ottla_security::tls::{
+    ClientAuth, Files, Lifetime, MappingRules, Names, Server, Settings, TlsError,
+};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
@@ -60,25 +62,91 @@ struct LoadedKeys {
     settings: Settings,
 }
 
+/// What this node does with a TLS listener.
+#[derive(Clone, Copy)]
+struct Usage<'a> {
+    listener: &'a str,
+    serves: bool,
+    connects: bool,
+}
+
+impl<'a> Usage<'a> {
+    fn all(config: &'a BrokerConfig) -> Vec<Self> {
+        let bound = config.broker_listeners().iter().chain(config.controller_listeners());
+        let own: Vec<&str> = bound.map(|listener| listener.name.as_str()).collect();
+        let peers = peer_listeners(config);
+        let names = own.iter().chain(peers.iter().filter(|name| !own.contains(name))).copied();
+        let has_tls = |name: &&str| {
+            matches!(config.protocol(name), Some(SecurityProtocol::Ssl | SecurityProtocol::SaslSsl))
+        };
+        let usage = |listener| Self {
+            listener,
+            serves: own.contains(&listener),
+            connects: peers.contains(&listener),
+        };
+        names.filter(has_tls).map(usage).collect()
+    }
+
+    /// Whether the node must verify other nodes. A single combined node connects to none.
+    fn verifies_peers(self, config: &BrokerConfig) -> bool {
+        let is_alone =
+            config.is_broker() && config.is_controller() && config.quorum_voters().len() < 2;
+        self.connects && !is_alone
+    }
+
+    /// Runs the checks of [`ListenerKeys::open`] whose outcome depends on no file and no secret.
+    fn check_settings(self, config: &BrokerConfig) -> Result<(), TlsError> {
+        let settings = match settings(config, self.listener, &mut DefaultHasher::new()) {
+            // Whether a password may be set depends on whether it is empty.
+            Err(error) if error.setting.ends_with(".password") => {
+                let is_set = config.listener_text(self.listener, &error.setting).is_some();
+                return if is_set { Ok(()) } else { Err(error) };
+            }
+            read => read?,
+        };
+        let [keys, trusted] = settings.locations();
+        let is_certain = |error: &TlsError| match error.setting.as_str() {
+            "ssl.cipher.suites" => true,
+            "ssl.keystore.location" => keys.is_none(),
+            "ssl.truststore.location" => trusted.is_none(),
+            _ => false,
+        };
+        let verifies_clients = self.serves && settings.client_auth != ClientAuth::None;
+        let verifies = verifies_clients || self.verifies_peers(config);
+        let server = self.serves.then(|| settings.server(&Files::default()).err());
+        let client = verifies.then(|| settings.client(&Files::default()).err());
+        let mut errors = [server, client].into_iter().flatten().flatten();
+        let Some(mut error) = errors.find(is_certain) else { return Ok(()) };
+        if verifies_clients && error.setting == "ssl.truststore.location" {
+            "not set, but ssl.client.auth requires a trust store to verify client certificates"
+                .clone_into(&mut error.problem);
+        }
+        Err(error)
+    }
+
+    fn error(self, config: &BrokerConfig, error: &TlsError) -> StartError {
+        StartError::Tls(describe_error(config, self.listener, error))
+    }
+}
+
+/// Checks the settings of all TLS listeners as far as that needs no file and no secret.
+pub(crate) fn check_settings(config: &BrokerConfig) -> Result<(), StartError> {
+    for usage in Usage::all(config) {
+        usage.check_settings(config).map_err(|error| usage.error(config, &error))?;
+        if usage.serves {
+            mapping_rules(config, usage.listener)?;
+        }
+    }
+    Ok(())
+}
+
 impl TlsKeys {
     /// Loads the keys of all TLS listeners. Fails if one is unusable, or if nodes would reject each other.
     pub(crate) fn open(config: &BrokerConfig) -> Result<Self, StartError> {
-        let bound = config.broker_listeners().iter().chain(config.controller_listeners());
-        let mut names: Vec<&str> = bound.map(|listener| listener.name.as_str()).collect();
-        let own = names.len();
-        let peers = peer_listeners(config);
-        names.extend(peers.iter().filter(|name| !names.contains(name)).collect::<Vec<_>>());
         let mut all = Vec::new();
-        for (index, name) in names.into_iter().enumerate() {
-            if matches!(
-                config.protocol(name),
-                Some(SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
-            ) {
-                let entry = ListenerKeys::open(config, name, index < own, peers.contains(&name));
-                all.push(
-                    entry.map_err(|error| StartError::Tls(describe_error(config, name, &error)))?,
-                );
-            }
+        for usage in Usage::all(config) {
+            let entry = ListenerKeys::open(config, usage);
+            all.push(entry.map_err(|error| usage.error(config, &error))?);
         }
         if !all.is_empty() {
             check_system_properties(&java::property).map_err(StartError::Tls)?;
@@ -163,24 +231,19 @@ fn check_system_properties(property: &dyn Fn(&str) -> Option<String>) -> Result<
 }
 
 impl ListenerKeys {
-    fn open(
-        config: &BrokerConfig,
-        listener: &str,
-        serves: bool,
-        connects: bool,
-    ) -> Result<Self, TlsError> {
+    fn open(config: &BrokerConfig, usage: Usage<'_>) -> Result<Self, TlsError> {
+        let Usage { listener, serves, connects } = usage;
         let fingerprint = fingerprint(config, listener);
         let loaded = load(config, listener, serves)?;
         for warning in &loaded.settings.warnings {
             tracing::warn!(listener, "{warning}");
         }
-        // A single combined node connects to no other node, so it need not trust its own certificate.
-        let is_alone =
-            config.is_broker() && config.is_controller() && config.quorum_voters().len() < 2;
         if connects {
             let files = files(&loaded.settings)?;
             loaded.settings.trust_each_other(&files, UnixTime::now())?;
-            if !is_alone && let Err(error) = &loaded.client {
+            if usage.verifies_peers(config)
+                && let Err(error) = &loaded.client
+            {
                 return Err(error.clone());
             }
         }

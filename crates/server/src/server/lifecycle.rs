@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use ottla_broker::wait::{Waiter, Wake};
 use ottla_broker::{Broker, Stage};
+use ottla_config::BrokerConfig;
 
 use crate::error::StartError;
+use crate::preflight;
 
 /// How long the controller may take to move this broker's leaderships. Docker allows ten seconds for the
 /// whole shutdown by default.
@@ -33,6 +35,15 @@ pub(crate) fn wait_for_stage(broker: &Broker, stage: Stage) -> Result<(), StartE
             _ => thread::park(),
         }
     }
+}
+
+/// Blocks until the broker has caught up and registered, and checks the metadata against its static `config`.
+pub(crate) fn register(broker: &Broker, config: &BrokerConfig) -> Result<(), StartError> {
+    tracing::info!("waiting for the controllers to register this node");
+    let registered = wait_for_stage(broker, Stage::Registered);
+    // This error goes first: it names the feature level behind the controller's UNSUPPORTED_VERSION.
+    preflight::check_image(config, &broker.image())?;
+    registered
 }
 
 /// Requests a controlled shutdown and waits for it. The broker serves clients while its leaderships move.

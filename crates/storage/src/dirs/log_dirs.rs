@@ -28,6 +28,9 @@ pub struct LogDir {
     lock: Option<Box<dyn Send + Sync>>,
 }
 
+/// A directory with its `meta.properties`; `None` if the directory is offline.
+type Identified = (LogDir, Option<MetaProperties>);
+
 /// All data directories of a node.
 pub struct LogDirs {
     disk: Arc<dyn Disk>,
@@ -62,10 +65,40 @@ impl LogDirs {
         plan: &OpenDirs<'_>,
         fresh_id: &mut dyn FnMut() -> Uuid,
     ) -> Result<Self, DirsError> {
+        let (cluster_id, dirs) = Self::identify_all(&*disk, plan)?;
+        let mut opened = Vec::new();
+        for (mut dir, meta) in dirs {
+            if let Some(meta) = meta {
+                dir.claim(&*disk, meta, fresh_id, plan.metadata_dir)?;
+            }
+            opened.push(dir);
+        }
+        let opened = Self { disk, dirs: opened, cluster_id, node_id: plan.node_id };
+        opened.check_any_online()?;
+        Ok(opened)
+    }
+
+    /// Runs the checks of [`Self::open`] without locking or writing. Returns the cluster id and the
+    /// directories.
+    ///
+    /// # Errors
+    /// As for [`Self::open`], except that a directory may be in use.
+    pub fn inspect(
+        disk: &dyn Disk,
+        plan: &OpenDirs<'_>,
+    ) -> Result<(String, Vec<LogDir>), DirsError> {
+        let (cluster_id, dirs) = Self::identify_all(disk, plan)?;
+        Ok((cluster_id, dirs.into_iter().map(|(dir, _)| dir).collect()))
+    }
+
+    fn identify_all(
+        disk: &dyn Disk,
+        plan: &OpenDirs<'_>,
+    ) -> Result<(String, Vec<Identified>), DirsError> {
         let mut cluster_id = plan.cluster_id.map(str::to_owned);
         let (mut dirs, mut ids, mut last_error) = (Vec::new(), Vec::new(), String::new());
         for path in plan.paths {
-            let (meta, state) = match identify(&*disk, path, plan, &mut cluster_id) {
+            let (meta, state) = match identify(disk, path, plan, &mut cluster_id) {
                 Ok(meta) => (Some(meta), DirState::Online),
                 Err(error @ DirsError::Io { .. })
                     if path != plan.metadata_dir && !error.is_out_of_files() =>
@@ -85,16 +118,7 @@ impl LogDirs {
         else {
             return Err(DirsError::AllOffline(last_error));
         };
-        let mut opened = Vec::new();
-        for (mut dir, meta) in dirs {
-            if let Some(meta) = meta {
-                dir.claim(&*disk, meta, fresh_id, plan.metadata_dir)?;
-            }
-            opened.push(dir);
-        }
-        let opened = Self { disk, dirs: opened, cluster_id, node_id: plan.node_id };
-        opened.check_any_online()?;
-        Ok(opened)
+        Ok((cluster_id, dirs))
     }
 
     /// The cluster's id.

@@ -1,11 +1,12 @@
-//! Checks the local machine: log directories, memory, the open file limit and the clock.
+//! Checks the local machine: whether a node would start, log directories, memory, the open file limit and the clock.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
-use ottla_server::RealDisk;
+use ottla_server::preflight::{self, Check, Verdict};
+use ottla_server::{Options, RealDisk};
 use ottla_storage::Disk;
 
 use super::Finding;
@@ -32,6 +33,15 @@ const TMPFS: i64 = 0x0102_1994;
 const NO_DIR: &str =
     "create the directory or specify the correct one; the user that runs the node must own it";
 const CLOCK: &str = "record timestamps and retention depend on the clock; synchronize it with NTP";
+
+/// Runs the checks of `ottla start`.
+pub(super) fn startup(options: &Options) -> Vec<Finding> {
+    let finding = |check: Check| match check.verdict {
+        Verdict::Passed => Finding::ok(check.name, check.message),
+        verdict => Finding::reported(check.name, check.message, verdict == Verdict::Failed),
+    };
+    preflight::check_local(options).into_iter().map(finding).collect()
+}
 
 pub(super) fn check(dirs: &[impl AsRef<Path>]) -> Vec<Finding> {
     let mut findings = Vec::new();

@@ -20,6 +20,8 @@ pub(crate) const EXAMPLES: &str = "\
 Connects to the brokers and to every advertised address. On the local machine, checks memory, the
 open file limit, the clock and the log directories (from --config, --data-dir or the default):
 write access, free disk space and fsync latency, for which it writes and removes a few small files.
+With --config, runs the checks of `ottla start`, also beside a running node: settings, key stores,
+login modules, listener addresses, log directories and stored metadata. Run it as the node's user.
 Also requests the node's health issues from its admin listener (--admin or ottla.admin.listener).
 
 The exit code is 1 if a check fails. Warnings do not affect it.
@@ -102,6 +104,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     let mut out = Out::new(args.common.output);
     let mut findings = Vec::new();
     let config = args.config.load()?;
+    let options = args.config.options();
     if !args.local {
         let target = args.common.target()?;
         let is_local = target.brokers.iter().any(network::is_loopback);
@@ -114,6 +117,9 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
             findings.extend(node::check(admin, is_named, args.common.servers.settings_path()));
         }
     }
+    if options.config.is_some() || (args.local && !options.overrides.is_empty()) {
+        findings.extend(local::startup(&options));
+    }
     findings.extend(local::check(&directories(&args.config, &config)));
     show(&findings, &mut out)?;
     out.flush()?;
@@ -125,7 +131,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
 
 /// The data directories to check. A default directory is included only if it exists.
 fn directories(args: &ConfigArgs, config: &BrokerConfig) -> Vec<PathBuf> {
-    let dirs = config.log_dirs().iter().map(PathBuf::from);
+    let dirs = ottla_server::all_dirs(config).into_iter();
     let named = args.names_directory();
     dirs.filter(|dir| named || dir.exists()).collect()
 }

@@ -1,11 +1,15 @@
 //! `ottla migrate check`: checks that Ottla supports a Kafka cluster's versions, settings and topics.
 
-use ottla_config::BrokerConfig;
-use ottla_metadata::features::{self, MetadataVersion};
-use ottla_protocol::messages::describe_quorum_response::PartitionData;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
-use crate::client::Cluster;
-use crate::client::admin::configs::ConfigResource;
+use ottla_metadata::features::{self, MetadataVersion};
+use ottla_protocol::messages::DescribeQuorumRequest;
+use ottla_server::preflight::unsupported_feature;
+
+use super::members::{self, Member};
+use super::settings;
+use crate::client::{Cluster, Target};
 use crate::commands::cluster::health;
 use crate::commands::doctor::{Finding, Verdict, show};
 use crate::commands::{Common, with_cluster};
@@ -13,29 +17,44 @@ use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
 pub(super) const EXAMPLES: &str =
-    "The check is read-only. It cannot see sensitive settings such as passwords; to check those, run
+    "The check is read-only. It runs the checks of `ottla start` on the settings that each broker and
+controller describes, and names those that need the node's files or secrets; for these, run
 `ottla doctor --local --config server.properties` on each node.
 
 Examples:
   ottla migrate check -b kafka-1:9092
-  ottla migrate check -b kafka-1:9092 -C admin.properties";
+  ottla migrate check -b kafka-1:9092 -C admin.properties
+  ottla migrate check -b kafka-1:9092 --controller-client-config controller.properties";
 
 const VERSION: &str = "upgrade Ottla, or move the cluster to a version that Ottla supports";
 const QUORUM: &str = "migrate the metadata from ZooKeeper to KRaft with Kafka 3.9 first";
-const SETTINGS: &str = "change the setting and restart the node while it still runs Kafka";
 const TIERED: &str = "Ottla does not support tiered storage; move the topic's data back to local storage first \
      (remote.log.delete.on.disable=false keeps it readable until then)";
 const HEALTH: &str =
     "run `ottla cluster health` for details; the migration stops a node only when that is safe";
 
-pub(super) fn run(common: &Common) -> Outcome {
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Controller listeners through which to check dedicated controllers [default: those of the voters]
+    #[arg(long, value_name = "HOST:PORT,...")]
+    bootstrap_controller: Option<String>,
+    /// Client configuration file for the controller listeners [default: --client-config]
+    #[arg(long, value_name = "FILE")]
+    controller_client_config: Option<PathBuf>,
+}
+
+pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     with_cluster(common, async |cluster, out| {
-        let quorum = cluster.describe_quorum_if_supported().await?;
-        let mut findings = vec![versions(cluster, quorum.as_ref()).await?];
-        let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
-        for id in &ids {
-            findings.extend(settings(cluster, *id).await?);
+        let not_ready = || Err(Failure::Failed("the cluster is not ready to migrate".to_owned()));
+        if !cluster.supports::<DescribeQuorumRequest>().await {
+            let found = "the cluster keeps its metadata in ZooKeeper, or is older than Kafka 3.3";
+            show(&[Finding::failed("version", found.to_owned(), QUORUM)], out)?;
+            return not_ready();
         }
+        let members = members::list(cluster).await?;
+        let controllers = connect_controllers(args, common, &members).await?;
+        let mut findings = vec![versions(cluster).await?];
+        findings.extend(settings::check(cluster, controllers, &members).await?);
         findings.push(topics(cluster).await?);
         findings.push(match health::problems(cluster).await? {
             0 => Finding::ok("replicas", "all replicas are in sync"),
@@ -46,57 +65,50 @@ pub(super) fn run(common: &Common) -> Outcome {
         });
         show(&findings, out)?;
         if findings.iter().any(|finding| finding.verdict == Verdict::Failed) {
-            return Err(Failure::Failed("the cluster is not ready to migrate".to_owned()));
+            return not_ready();
         }
-        plan(&ids, quorum.as_ref(), out)
+        plan(&members, out)
     })
 }
 
-/// Checks that Ottla supports the cluster's finalized feature levels.
-async fn versions(cluster: &mut Cluster, quorum: Option<&PartitionData>) -> Outcome<Finding> {
-    if quorum.is_none() {
-        let found = "the cluster keeps its metadata in ZooKeeper, or is older than Kafka 3.3";
-        return Ok(Finding::failed("version", found.to_owned(), QUORUM));
+/// Connects to the controllers if an option asks for that.
+async fn connect_controllers(
+    args: &Args,
+    common: &Common,
+    members: &BTreeMap<i32, Member>,
+) -> Outcome<Option<Cluster>> {
+    if args.bootstrap_controller.is_none() && args.controller_client_config.is_none() {
+        return Ok(None);
     }
-    let levels = cluster.finalized_features().await?;
-    for (name, level) in &levels {
-        let range = features::find(name).map(|feature| feature.min..=feature.max);
-        if !range.as_ref().is_some_and(|range| range.contains(level)) {
-            let known =
-                range.map_or("none".to_owned(), |r| format!("{} to {}", r.start(), r.end()));
-            let found = format!("{name} is at level {level}; Ottla supports {known}");
-            return Ok(Finding::failed("version", found, VERSION));
+    let voters = members.values().flat_map(|member| member.controller_addresses.first());
+    let voters = voters.map(ToString::to_string).collect::<Vec<_>>().join(",");
+    let mut options = common.clone();
+    options.servers.brokers = Some(args.bootstrap_controller.clone().unwrap_or(voters));
+    if let Some(file) = &args.controller_client_config {
+        options.servers.client_config = Some(file.clone());
+    }
+    let mut controllers =
+        Cluster::connect(Target { are_controllers: true, ..options.target()? }).await?;
+    // Controllers register only from metadata.version 3.7 on; before that, the quorum names their addresses.
+    for (id, member) in members {
+        if let Some(address) = member.controller_addresses.first() {
+            controllers.nodes.entry(*id).or_insert_with(|| address.clone());
         }
+    }
+    Ok(Some(controllers))
+}
+
+/// Checks that Ottla supports the cluster's finalized feature levels.
+async fn versions(cluster: &mut Cluster) -> Outcome<Finding> {
+    let levels = cluster.finalized_features().await?;
+    if let Some(found) = levels.iter().find_map(|(name, level)| unsupported_feature(name, *level)) {
+        return Ok(Finding::failed("version", found, VERSION));
     }
     let levels = levels.iter().map(|(name, level)| match name.as_str() {
         features::METADATA_VERSION => format!("{name} {}", MetadataVersion(*level).name()),
         _ => format!("{name} {level}"),
     });
     Ok(Finding::ok("version", levels.collect::<Vec<_>>().join(", ")))
-}
-
-/// Checks whether Ottla would accept this broker's settings.
-async fn settings(cluster: &mut Cluster, id: i32) -> Outcome<Vec<Finding>> {
-    let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
-    let given = entries.iter().filter(|entry| !entry.is_default() && !entry.sensitive);
-    let given = given.filter_map(|entry| Some((entry.name.as_str(), entry.value.as_deref()?)));
-    let given: Vec<(&str, &str)> = given.collect();
-    let node = format!("node {id}");
-    if given.contains(&("remote.log.storage.system.enable", "true")) {
-        let found = format!("{node}: remote.log.storage.system.enable=true");
-        return Ok(vec![Finding::failed("settings", found, TIERED)]);
-    }
-    Ok(match BrokerConfig::load(None, &given) {
-        Err(error) => vec![Finding::failed("settings", format!("{node}: {error}"), SETTINGS)],
-        Ok((_, warnings)) if warnings.is_empty() => {
-            let found = format!("{node}: {} settings are recognized", given.len());
-            vec![Finding::ok("settings", found)]
-        }
-        Ok((_, warnings)) => warnings
-            .iter()
-            .map(|warning| Finding::reported("settings", format!("{node}: {warning}"), false))
-            .collect(),
-    })
 }
 
 async fn topics(cluster: &mut Cluster) -> Outcome<Finding> {
@@ -114,15 +126,21 @@ async fn topics(cluster: &mut Cluster) -> Outcome<Finding> {
     })
 }
 
-/// Prints the migration commands. The quorum leader is last, so that leadership changes only once.
-fn plan(ids: &[i32], quorum: Option<&PartitionData>, out: &mut Out) -> Outcome {
-    let leader = quorum.map(|quorum| quorum.leader_id);
-    let mut order = ids.to_vec();
-    order.sort_by_key(|id| (Some(*id) == leader, *id));
+/// Prints the migration commands: brokers first, and the active controller last, so that it changes only once.
+fn plan(members: &BTreeMap<i32, Member>, out: &mut Out) -> Outcome {
+    let mut order: Vec<_> = members.iter().collect();
+    order.sort_by_key(|(id, member)| (member.is_leader, member.is_voter, **id));
     out.note("\nRun these commands one at a time, each on the machine of its node:")?;
-    for id in order {
+    for (id, member) in order {
+        let role = match (member.is_broker, member.is_voter, member.is_leader) {
+            (true, _, true) => "broker and active controller",
+            (false, _, true) => "active controller",
+            (true, true, false) => "broker and controller",
+            (true, false, false) => "broker",
+            (false, ..) => "controller",
+        };
         out.note(&format!(
-            "  ottla migrate node {id} --stop 'systemctl stop kafka' --start 'systemctl start ottla'"
+            "  ottla migrate node {id} --stop 'systemctl stop kafka' --start 'systemctl start ottla'  # {role}"
         ))?;
     }
     out.note(

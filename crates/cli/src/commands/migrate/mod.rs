@@ -1,7 +1,10 @@
 //! `ottla migrate`: moves a running cluster from Apache Kafka to Ottla, or back, with a rolling restart.
 
 mod check;
+mod evidence;
+mod members;
 mod node;
+mod settings;
 
 use super::Common;
 use crate::failure::Outcome;
@@ -18,7 +21,7 @@ pub(crate) struct MigrateArgs {
 enum Command {
     /// Check that the cluster can be migrated, and print the command for each node
     #[command(after_help = check::EXAMPLES)]
-    Check,
+    Check(check::Args),
     /// Switch one node between Kafka and Ottla while the cluster stays available
     #[command(after_help = node::EXAMPLES)]
     Node(node::Args),
@@ -26,7 +29,7 @@ enum Command {
 
 pub(crate) fn run(args: &MigrateArgs) -> Outcome {
     match &args.command {
-        Command::Check => check::run(&args.common),
+        Command::Check(check) => check::run(check, &args.common),
         Command::Node(node) => node::run(node, &args.common),
     }
 }

@@ -3,16 +3,20 @@
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use super::evidence::{Observer, Stop};
+use super::members;
+use crate::client::Cluster;
 use crate::commands::Common;
 use crate::commands::cluster::health::{self, Until};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::Out;
 use crate::runtime::{block_on, until_signal};
 use crate::time::{parse_timeout, show_duration};
 
-pub(super) const EXAMPLES: &str = "Waits until the node is safe to stop, runs --stop and then --start with sh, and waits until the
-node has caught up. If --start fails, the node stays stopped; restart it with its previous start
-command. Kafka and Ottla use the same files.
+pub(super) const EXAMPLES: &str = "Waits until the node is safe to stop, runs --stop with sh, waits until the node is down, and runs
+--start. Succeeds only when the node fetches the metadata log again and, if it is a broker, is
+unfenced and in sync. To roll back, exchange the services in --stop and --start: Kafka and Ottla
+use the same files.
 
 Examples:
   ottla migrate node 1 --stop 'systemctl stop kafka' --start 'systemctl start ottla'
@@ -29,7 +33,7 @@ pub(super) struct Args {
     /// Shell command that starts the node with the other broker software
     #[arg(long, value_name = "COMMAND")]
     start: String,
-    /// Timeout for each wait: until the node is safe to stop, and until it has caught up
+    /// Timeout for each wait: until the node is safe to stop, has stopped, and has caught up
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_timeout)]
     wait: Duration,
 }
@@ -37,18 +41,92 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args, common: &Common) -> Outcome {
     let target = common.target()?;
     let mut out = Out::new(common.output);
+    let node = args.node;
     block_on(async {
-        let node = args.node;
-        until_signal(health::wait_for(Until::SafeToStop(node), target.clone(), args.wait)).await?;
-        out.text(&format!("Node {node} is safe to stop. Stopping it."))?;
+        let (observer, is_broker) = until_signal(async {
+            health::wait_for(Until::SafeToStop(node), target.clone(), args.wait).await?;
+            find(&mut Cluster::connect(target).await?, node).await
+        })
+        .await?;
+        progress(&mut out, &format!("Node {node} is safe to stop. Stopping it."));
         let stopped = Instant::now();
-        command(&args.stop)?;
-        out.text("Starting it.")?;
-        command(&args.start)?;
-        until_signal(health::wait_for(Until::CaughtUp(node), target, args.wait)).await?;
+        match until_signal(restart(args, &observer, is_broker, &mut out)).await {
+            Err(interrupt @ Failure::Signal(_)) => {
+                print_error(format_args!(
+                    "ottla: interrupted; node {node} may be down. {}",
+                    rollback(node)
+                ));
+                return Err(interrupt);
+            }
+            restarted => restarted?,
+        }
         let took = i64::try_from(stopped.elapsed().as_millis()).unwrap_or(i64::MAX);
         out.text(&format!("Node {node} caught up after {}.", show_duration(took)))
     })?
+}
+
+/// Returns an observer for the node, and whether the node is a broker.
+async fn find(cluster: &mut Cluster, node: i32) -> Outcome<(Observer, bool)> {
+    let members = members::list(cluster).await?;
+    let Some(member) = members.get(&node) else {
+        let known = members.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        return Err(Failure::NotFound(format!("node {node} does not exist; known nodes: {known}")));
+    };
+    Ok((Observer::new(cluster, node), member.is_broker))
+}
+
+/// Stops and starts the node, and verifies both.
+async fn restart(args: &Args, observer: &Observer, is_broker: bool, out: &mut Out) -> Outcome {
+    let Args { node, stop, start, wait } = args;
+    let with_rollback = |what: String| Failure::Failed(format!("{what}. {}", rollback(*node)));
+    command(stop).map_err(|failure| {
+        Failure::Failed(format!("{failure}. Check whether node {node} still runs"))
+    })?;
+    let doubt = match observer.stop(*wait).await {
+        Stop::Confirmed => None,
+        Stop::Unknown(why) => Some(why),
+        Stop::StillRunning => {
+            return Err(Failure::Failed(format!(
+                "node {node} still runs after `{stop}`, so the start command was not run. Check that \
+                 the command ran on the machine of node {node} and did not stop another node"
+            )));
+        }
+    };
+    progress(out, "Starting it.");
+    command(start).map_err(|failure| with_rollback(format!("node {node} is down: {failure}")))?;
+    wait_until_back(args, observer, is_broker).await.map_err(|failure| {
+        with_rollback(format!("node {node} is not back after `{start}`: {failure}. See its log"))
+    })?;
+    doubt.map_or(Ok(()), |why| {
+        Err(Failure::Failed(format!(
+            "node {node} runs, but its stop could not be verified ({why}); check which software it runs \
+             before you continue"
+        )))
+    })
+}
+
+async fn wait_until_back(args: &Args, observer: &Observer, is_broker: bool) -> Outcome {
+    let started = Instant::now();
+    // A year is as good as no limit, and cannot overflow the clock.
+    let deadline = started + args.wait.min(Duration::from_hours(365 * 24));
+    observer.fetch(deadline).await?;
+    let target = if is_broker { observer.broker(deadline).await? } else { observer.target() };
+    let left = args.wait.saturating_sub(started.elapsed());
+    health::wait_for(Until::CaughtUp(args.node), target, left).await?;
+    // Look again, because a node that rejects the metadata exits right after it has caught up.
+    observer.fetch(deadline).await
+}
+
+fn rollback(node: i32) -> String {
+    format!(
+        "Do not migrate another node. To roll back, stop the new software and start the previous one, \
+         for example with `ottla migrate node {node}` and the services exchanged"
+    )
+}
+
+/// Prints a step before its command runs. A closed output must not leave the node stopped.
+fn progress(out: &mut Out, text: &str) {
+    let _ = out.text(text).and_then(|()| out.flush());
 }
 
 /// Runs a user-supplied command with `/bin/sh`.

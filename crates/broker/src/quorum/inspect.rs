@@ -1,0 +1,79 @@
+//! Reads a node's copy of the metadata without changing a file, so also while the node runs.
+
+use std::path::Path;
+
+use ottla_metadata::batch::decode_batch;
+use ottla_metadata::{Image, Loader};
+use ottla_protocol::ids::Offset;
+use ottla_protocol::records::batches;
+use ottla_storage::dirs::METADATA_LOG;
+use ottla_storage::{Disk, OpenMode};
+
+use super::{QuorumError, divergence, snapshot};
+
+/// The size of one read, which must exceed the 8 MiB of the largest metadata batch.
+const READ_BYTES: u64 = 16 << 20;
+
+/// Returns the metadata in `metadata_dir`: the newest snapshot and the log after it, committed or not.
+///
+/// # Errors
+/// The files cannot be read or replayed, or the log has diverged from the active controller's.
+pub fn stored_image(disk: &dyn Disk, metadata_dir: &Path) -> Result<Image, QuorumError> {
+    let dir = metadata_dir.join(METADATA_LOG);
+    if !disk.exists(&dir).map_err(|error| QuorumError::io("look for", &dir, error))? {
+        return Ok(Image::default());
+    }
+    divergence::check(disk, &dir)?;
+    let newest = snapshot::list(disk, &dir)?.pop();
+    let newest = newest.map(|id| snapshot::load(disk, &dir, id)).transpose()?;
+    // The records of the bootstrap snapshot count only once a leader has appended them to the log.
+    let newest = newest.filter(|snapshot| snapshot.id.end > Offset::ZERO);
+    let start = newest.as_ref().map_or(Offset::ZERO, |snapshot| snapshot.id.end);
+    let mut loader = Loader::new(newest.map(|snapshot| snapshot.image).unwrap_or_default());
+    let entries = disk.list(&dir).map_err(|error| QuorumError::io("list", &dir, error))?;
+    let base = |name: &str| name.strip_suffix(".log")?.parse().ok().map(Offset);
+    let segments: Vec<_> =
+        entries.iter().filter_map(|entry| Some((base(&entry.name)?, &entry.name))).collect();
+    let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
+    for (_, name) in segments.iter().skip(first) {
+        if !replay_segment(disk, &dir.join(name), start, &mut loader)? {
+            break;
+        }
+    }
+    Ok(loader.image().clone())
+}
+
+/// Applies a segment's batches from `start` on. Returns false at an invalid batch, where recovery would
+/// truncate the log.
+fn replay_segment(
+    disk: &dyn Disk,
+    path: &Path,
+    start: Offset,
+    loader: &mut Loader,
+) -> Result<bool, QuorumError> {
+    let failed = |error| QuorumError::io("read", path, error);
+    let file = disk.open(path, OpenMode::Read).map_err(failed)?;
+    let (mut position, len) = (0, file.len().map_err(failed)?);
+    while position < len {
+        let mut bytes = vec![0; usize::try_from(READ_BYTES.min(len - position)).unwrap_or(0)];
+        let read = file.read_at(&mut bytes, position).map_err(failed)?;
+        bytes.truncate(read);
+        let before = position;
+        for batch in batches(&bytes) {
+            let Ok(batch) = batch.and_then(|batch| batch.verify_crc().map(|()| batch)) else {
+                break;
+            };
+            position += batch.bytes().len() as u64;
+            let offset = batch.header().last_offset();
+            if offset >= start && !batch.header().is_control() {
+                let (at, records) = decode_batch(&batch)
+                    .map_err(|error| QuorumError::Damaged { offset, reason: error.to_string() })?;
+                loader.apply_batch(at, &records).map_err(QuorumError::replay)?;
+            }
+        }
+        if position == before {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,90 @@
+//! Reports why a starting node waits for the controllers, in the log and for the readiness check.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+use ottla_broker::StartupWait;
+use ottla_config::BrokerConfig;
+use parking_lot::Mutex;
+
+use super::NodeStatus;
+use crate::error::StartError;
+use crate::preflight;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The delay of the first message, which a normal election does not reach, and the shortest interval between
+/// two messages.
+const LOG_DELAY: Duration = Duration::from_secs(5);
+
+/// The interval at which an unchanged reason is logged again.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The current reason for waiting, if any.
+#[derive(Default)]
+pub(crate) struct Waiting(Mutex<Option<StartupWait>>);
+
+impl Waiting {
+    /// The line for the readiness check; empty if the node does not wait. The details name addresses.
+    pub(crate) fn line(&self, may_see_details: impl FnOnce() -> bool) -> String {
+        let Some(StartupWait { summary, detail, .. }) = self.0.lock().clone() else {
+            return String::new();
+        };
+        match may_see_details() {
+            true => format!("waiting: {summary}: {}\n", ottla_client::text::escape(&detail)),
+            false => format!("waiting: {summary}; for details, see the node's log\n"),
+        }
+    }
+}
+
+/// Watches the node until it has joined the cluster or the returned sender is dropped.
+pub(super) fn watch(
+    status: &Arc<NodeStatus>,
+    config: &Arc<BrokerConfig>,
+) -> Result<Sender<()>, StartError> {
+    let (stop, stopped) = mpsc::channel();
+    let (status, config) = (Arc::clone(status), Arc::clone(config));
+    let builder = std::thread::Builder::new().name("ottla-startup".to_owned());
+    builder
+        .spawn(move || report(&status, &config, &stopped))
+        .map_err(StartError::system("start threads"))?;
+    Ok(stop)
+}
+
+fn report(status: &NodeStatus, config: &BrokerConfig, stopped: &Receiver<()>) {
+    let (broker, started) = (&status.broker, Instant::now());
+    let (mut logged, mut logged_at) = (None, started);
+    while stopped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        let mut wait = broker.startup_wait();
+        if let Some(wait) = &mut wait {
+            wait.detail = config.redact(&wait.detail);
+            let interval = if logged == Some(wait.summary) { REPEAT_INTERVAL } else { LOG_DELAY };
+            if logged_at.elapsed() >= interval {
+                let seconds = started.elapsed().as_secs();
+                tracing::warn!(
+                    "still waiting after {seconds} s: {}: {}",
+                    wait.summary,
+                    wait.detail
+                );
+                (logged, logged_at) = (Some(wait.summary), Instant::now());
+            }
+        }
+        let has_joined = wait.is_none() && status.is_ready.load(Ordering::Acquire);
+        *status.waiting.0.lock() = wait;
+        if !has_joined {
+            continue;
+        }
+        // A dedicated controller is ready before it has caught up, so only now is its metadata current.
+        if !config.is_broker()
+            && let Err(error) = preflight::check_image(config, &broker.quorum.image())
+        {
+            broker.env().give_up(&error.to_string());
+        }
+        if logged.is_some() {
+            tracing::info!("this node has joined the cluster");
+        }
+        return;
+    }
+}
