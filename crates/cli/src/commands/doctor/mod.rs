@@ -5,6 +5,7 @@ mod local;
 mod network;
 mod node;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use ottla_config::{BrokerConfig, keys};
@@ -152,6 +153,8 @@ pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
         return out.line("\nAll checks passed.");
     }
     out.line("")?;
-    let mut advice = findings.iter().filter_map(|one| Some((one.check, one.advice?)));
+    let mut shown = BTreeSet::new();
+    let advice = findings.iter().filter_map(|one| Some((one.check, one.advice?)));
+    let mut advice = advice.filter(|pair| shown.insert(*pair));
     advice.try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
 }

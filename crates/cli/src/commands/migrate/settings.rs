@@ -92,7 +92,7 @@ fn assess(id: i32, entries: &[ConfigEntry], findings: &mut Vec<Finding>) -> Vec<
         let found = format!("node {id}: {}", check.message);
         match check.verdict {
             Verdict::Passed if has_failed => {}
-            Verdict::Passed => findings.push(Finding::ok("settings", found)),
+            Verdict::Passed => findings.push(Finding::ok("settings", found + " are valid")),
             Verdict::Warning => findings.push(Finding::reported("settings", found, false)),
             Verdict::Failed => findings.push(Finding::failed("settings", found, SETTINGS)),
             Verdict::NotChecked => skipped.push(check.message),
