@@ -51,14 +51,9 @@ impl AdminListener {
     }
 }
 
-/// Starts the listener at `ottla.admin.listener`. Returns `None` if the setting is empty, or if it is unset
-/// and the default address is in use, so that a second node on the same host still starts.
-pub(crate) fn start(
-    config: &BrokerConfig,
-    status: Arc<NodeStatus>,
-    listeners: Vec<Arc<Listener>>,
-    descriptors: Descriptors,
-) -> Result<Option<AdminListener>, StartError> {
+/// Binds `ottla.admin.listener`. Returns `None` if the setting is empty, or if it is unset and the default
+/// address is in use, so that a second node on the same host still starts.
+pub(crate) fn bind(config: &BrokerConfig) -> Result<Option<std::net::TcpListener>, StartError> {
     let address = config.get(keys::OTTLA_ADMIN_LISTENER).trim();
     if address.is_empty() {
         return Ok(None);
@@ -78,7 +73,19 @@ pub(crate) fn start(
         bound => bound.map_err(fail)?,
     };
     socket.set_nonblocking(true).map_err(fail)?;
-    let local = socket.local_addr().map_err(fail)?;
+    Ok(Some(socket))
+}
+
+/// Serves the admin routes on the socket from [`bind`].
+pub(crate) fn start(
+    config: &BrokerConfig,
+    socket: std::net::TcpListener,
+    status: Arc<NodeStatus>,
+    listeners: Vec<Arc<Listener>>,
+    descriptors: Descriptors,
+) -> Result<AdminListener, StartError> {
+    let local =
+        socket.local_addr().map_err(StartError::system("read the admin listener's address"))?;
     let advertised = config.advertised_listeners().iter();
     let names = advertised.map(|listener| listener.server.host.clone()).chain([host_name()]);
     let names = (names.filter(|name| !name.is_empty()).collect(), local.port());
@@ -94,7 +101,7 @@ pub(crate) fn start(
         }
     };
     builder.spawn(serve).map_err(StartError::system("start threads"))?;
-    Ok(Some(AdminListener { address: local, console, _stop: stop }))
+    Ok(AdminListener { address: local, console, _stop: stop })
 }
 
 fn run(

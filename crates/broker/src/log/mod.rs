@@ -42,7 +42,7 @@ use parking_lot::Mutex;
 pub use record_times::RecordTimes;
 pub(crate) use recovery::directories;
 pub use scrub::ScrubStatus;
-pub use startup::OpenTask;
+pub use startup::{OpenTask, check_not_tiered};
 
 use self::cleaner::Cleaner;
 use self::moves::{FutureReplica, Moves};

@@ -6,6 +6,7 @@ mod local;
 mod network;
 mod node;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use ottla_config::{BrokerConfig, keys};
@@ -21,6 +22,8 @@ pub(crate) const EXAMPLES: &str = "\
 Connects to the brokers and to every advertised address. On the local machine, checks memory, the
 open file limit, the clock and the log directories (from --config, --data-dir or the default):
 write access, free disk space and fsync latency, for which it writes and removes a few small files.
+With --config, runs the checks of `ottla start`, also beside a running node: settings, key stores,
+login modules, listener addresses, log directories and stored metadata. Run it as the node's user.
 Also reports the cluster's health issues, as `ottla cluster health` does, and the node's own from
 its admin listener (--admin or ottla.admin.listener).
 
@@ -125,6 +128,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
     let mut out = Out::new(args.common.output);
     let mut findings = Vec::new();
     let config = args.config.load()?;
+    let options = args.config.options();
     if !args.local {
         let target = args.common.target()?;
         let is_local = target.brokers.iter().any(network::is_loopback);
@@ -142,6 +146,9 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
             cluster::add(&mut findings, assessed);
         }
     }
+    if options.config.is_some() || (args.local && !options.overrides.is_empty()) {
+        findings.extend(local::startup(&options));
+    }
     findings.extend(local::check(&directories(&args.config, &config)));
     show(&findings, &mut out)?;
     out.flush()?;
@@ -153,7 +160,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
 
 /// The data directories to check. A default directory is included only if it exists.
 fn directories(args: &ConfigArgs, config: &BrokerConfig) -> Vec<PathBuf> {
-    let dirs = config.log_dirs().iter().map(PathBuf::from);
+    let dirs = ottla_server::all_dirs(config).into_iter();
     let named = args.names_directory();
     dirs.filter(|dir| named || dir.exists()).collect()
 }
@@ -174,10 +181,8 @@ pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
         return out.line("\nAll checks passed.");
     }
     out.line("")?;
-    let advice = findings.iter();
-    let mut advice: Vec<_> = advice
-        .filter_map(|one| Some((one.cause.as_deref().unwrap_or(one.check), one.advice?)))
-        .collect();
-    advice.dedup();
-    advice.into_iter().try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
+    let mut shown = BTreeSet::new();
+    let advice = findings.iter().filter_map(|one| Some((one.cause.as_deref().unwrap_or(one.check), one.advice?)));
+    let mut advice = advice.filter(|pair| shown.insert(*pair));
+    advice.try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
 }
