@@ -116,6 +116,11 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Sets the `client.id` of later requests.
+    pub(crate) fn set_client_id(&mut self, id: &str) {
+        self.client_id = id.into();
+    }
+
     async fn authenticate(&mut self) -> Outcome {
         if let (Some(login), Link::Socket(client)) = (&self.access.login, &mut self.link) {
             self.reauthenticate_at = authenticate(client, &self.address, login).await?;

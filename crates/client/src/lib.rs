@@ -1,7 +1,7 @@
 //! A small single-threaded Kafka client for the CLI and the console.
 //!
 //! [`Cluster`] holds the connections and routes requests, and [`admin`] adds Kafka's Admin API to it.
-//! [`produce`], [`consume`] and [`member`] are the producer and the consumer.
+//! [`produce`], [`consume`] and [`member`] are the producer and the consumer, and [`share`] is the share consumer.
 //!
 //! Every call has a deadline (`--timeout-ms`). Retriable errors, such as a leader change or a coordinator
 //! that is still loading, are retried with a pause until then.
@@ -28,6 +28,7 @@ pub mod produce;
 pub mod properties;
 pub mod providers;
 mod retry;
+pub mod share;
 pub mod text;
 pub mod time;
 pub mod transport;

@@ -90,18 +90,22 @@ impl Cluster {
 
     /// Lists the groups of all coordinators, sorted by id.
     pub async fn list_groups(&mut self) -> Outcome<Vec<ListedGroup>> {
-        let (request, mut groups) = (ListGroupsRequest::default(), Vec::new());
+        let mut groups = Vec::new();
         for id in self.nodes.clone().into_keys() {
-            let response = crate::retry_until(self.deadline(), async || {
-                let response = self.call_broker(id, &request, i16::MAX).await?;
-                let what = format_args!("failed to list the groups of broker {id}");
-                check(what, response.error_code, None).map(|()| response)
-            });
-            groups.extend(response.await?.groups);
+            let listed =
+                crate::retry_until(self.deadline(), async || self.list_groups_of(id).await);
+            groups.extend(listed.await?);
         }
         groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
         groups.dedup_by(|a, b| a.group_id == b.group_id);
         Ok(groups)
+    }
+
+    /// Lists the groups that one broker coordinates.
+    pub(super) async fn list_groups_of(&mut self, broker: i32) -> Outcome<Vec<ListedGroup>> {
+        let response = self.call_broker(broker, &ListGroupsRequest::default(), i16::MAX).await?;
+        let what = format_args!("failed to list the groups of broker {broker}");
+        check(what, response.error_code, None).map(|()| response.groups)
     }
 
     /// Like [`Self::describe_group`], but returns `None` for `GROUP_ID_NOT_FOUND`.
@@ -163,9 +167,12 @@ impl Cluster {
         let code = |r: &ConsumerGroupDescribeResponse| r.groups.first().map_or(0, |g| g.error_code);
         let response = self.call_group(id, &request, code).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
-        let Some(found) = response.groups.first().filter(|group| group.error_code == 0) else {
+        let Some(found) = response.groups.first() else { return Ok(None) };
+        let described =
+            check(format_args!("group {id}"), found.error_code, found.error_message.as_deref());
+        if none_if_other_type(described)?.is_none() {
             return Ok(None);
-        };
+        }
         let partitions = |assignment: &Assignment| {
             let topics = assignment.topic_partitions.iter();
             topics.flat_map(|topic| expand(&topic.topic_name, &topic.partitions)).collect()
@@ -300,5 +307,16 @@ impl Cluster {
             })
         });
         Ok(codes.collect())
+    }
+}
+
+/// Maps the errors that mean "no group of the requested type has this id" to `None`. Any other error leaves
+/// the group's type unknown.
+pub(super) fn none_if_other_type<T>(described: Outcome<T>) -> Outcome<Option<T>> {
+    let codes =
+        [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion, ErrorCode::InvalidGroupId];
+    match described {
+        Err(failure) if failure.code().is_some_and(|code| codes.contains(&code)) => Ok(None),
+        other => other.map(Some),
     }
 }

@@ -135,7 +135,7 @@ impl Cluster {
     }
 }
 
-fn build_request<'a>(
+pub(super) fn build_request<'a>(
     wanted: impl Iterator<Item = (&'a TopicPartition, OffsetSpec)>,
     isolation: IsolationLevel,
 ) -> ListOffsetsRequest {
@@ -153,7 +153,9 @@ fn build_request<'a>(
     }
 }
 
-fn partition_results(response: &ListOffsetsResponse) -> impl Iterator<Item = PartitionResult> {
+pub(super) fn partition_results(
+    response: &ListOffsetsResponse,
+) -> impl Iterator<Item = PartitionResult> {
     response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|part| {
             let partition = TopicPartition::new(&*topic.name, part.partition_index);

@@ -63,8 +63,8 @@ impl FromStr for ResetTarget {
         let number =
             || value.parse().map_err(|_| format!("expected {kind}:N, where N is a number"));
         match (kind, value) {
-            ("earliest", "") => Ok(Self::Earliest),
-            ("latest", "") => Ok(Self::Latest),
+            ("earliest" | "start", "") => Ok(Self::Earliest),
+            ("latest" | "end", "") => Ok(Self::Latest),
             ("current", "") => Ok(Self::Current),
             ("offset", _) => number().map(Self::Offset),
             ("shift", _) => number().map(Self::Shift),
@@ -135,6 +135,19 @@ impl Cluster {
             Some(offsets) => offsets.keys().cloned().collect(),
             None => self.resolve_scopes(group, scopes).await?,
         };
+        self.plan_partition_resets(group, partitions, &current, to, from_file).await
+    }
+
+    /// Like [`Self::plan_offset_reset`], for a caller that has read the group's `current` offsets and selected
+    /// the partitions.
+    pub async fn plan_partition_resets(
+        &mut self,
+        group: &str,
+        partitions: Vec<TopicPartition>,
+        current: &BTreeMap<TopicPartition, i64>,
+        to: &ResetTarget,
+        from_file: Option<&BTreeMap<TopicPartition, i64>>,
+    ) -> Outcome<Vec<OffsetReset>> {
         let starts = self.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
         let ends = self.list_offsets_at(&partitions, OffsetSpec::Latest).await?;
         let since = match to {
@@ -150,7 +163,7 @@ impl Cluster {
         for partition in partitions {
             let of = |map: &BTreeMap<TopicPartition, i64>| map.get(&partition).copied();
             let (start, end) = (of(&starts).unwrap_or(0), of(&ends).unwrap_or(0));
-            let from = of(&current);
+            let from = of(current);
             let requested = match to {
                 ResetTarget::Earliest => start,
                 ResetTarget::Latest => end,

@@ -6,15 +6,13 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use ottla_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use ottla_protocol::messages::streams_group_describe_response::{Member, Topology};
+use ottla_protocol::messages::streams_group_describe_response::{DescribedGroup, Member, Topology};
 use ottla_protocol::messages::{
-    AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, ShareGroupDescribeRequest,
-    StreamsGroupDescribeRequest,
+    AlterShareGroupOffsetsRequest, ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
 };
 
-use crate::admin::groups::{Group, GroupMember};
-use crate::failure::{Outcome, check};
+use crate::admin::groups::{Group, GroupMember, none_if_other_type};
+use crate::failure::{Failure, Outcome, check};
 use crate::partition::{expand, topic_entries};
 use crate::{Cluster, Coordinator, TopicPartition};
 
@@ -56,7 +54,7 @@ impl Cluster {
     }
 
     /// Sets the start offsets of a share group, which must be empty.
-    pub(crate) async fn alter_share_group_offsets(
+    pub async fn alter_share_group_offsets(
         &mut self,
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
@@ -94,14 +92,18 @@ impl Cluster {
         if !self.supports::<ShareGroupDescribeRequest>().await {
             return Ok(None);
         }
+        none_if_other_type(self.require_share_group(id).await)
+    }
+
+    /// Describes a share group. Fails with `GROUP_ID_NOT_FOUND` for a group of another type.
+    pub async fn require_share_group(&mut self, id: &str) -> Outcome<Group> {
         let request =
             ShareGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
         let response =
             self.call_group(id, &request, |r| r.groups.first().map_or(0, |g| g.error_code)).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
-        let Some(found) = response.groups.iter().find(|g| g.error_code == 0) else {
-            return Ok(None);
-        };
+        let found = response.groups.first().ok_or_else(|| no_description(id))?;
+        check(format_args!("group {id}"), found.error_code, found.error_message.as_deref())?;
         let members = found.members.iter().map(|member| {
             let topics = member.assignment.topic_partitions.iter();
             GroupMember {
@@ -114,7 +116,7 @@ impl Cluster {
                 epoch: Some(member.member_epoch),
             }
         });
-        Ok(Some(Group {
+        Ok(Group {
             id: id.to_owned(),
             state: found.group_state.to_string(),
             kind: "share",
@@ -122,7 +124,7 @@ impl Cluster {
             coordinator,
             epochs: Some((found.group_epoch, found.assignment_epoch)),
             members: members.collect(),
-        }))
+        })
     }
 
     /// Describes a streams group; `None` if the id names no such group.
@@ -130,14 +132,28 @@ impl Cluster {
         if !self.supports::<StreamsGroupDescribeRequest>().await {
             return Ok(None);
         }
-        let request =
-            StreamsGroupDescribeRequest { group_ids: vec![id.into()], ..Default::default() };
+        let described = none_if_other_type(self.require_streams_group(id, false).await)?;
+        Ok(described.map(|(group, _)| group))
+    }
+
+    /// Describes a streams group, and also returns the coordinator's description with its topology and tasks.
+    /// Fails with `GROUP_ID_NOT_FOUND` for a group of another type.
+    pub async fn require_streams_group(
+        &mut self,
+        id: &str,
+        include_topology_description: bool,
+    ) -> Outcome<(Group, DescribedGroup)> {
+        let request = StreamsGroupDescribeRequest {
+            group_ids: vec![id.into()],
+            include_topology_description,
+            ..Default::default()
+        };
         let response =
             self.call_group(id, &request, |r| r.groups.first().map_or(0, |g| g.error_code)).await?;
         let coordinator = self.coordinator(Coordinator::Group, id).await?;
-        let found = response.groups.into_iter().find(|group| group.error_code == 0);
-        let Some(found) = found else { return Ok(None) };
-        let topology = found.topology.unwrap_or_default();
+        let found = response.groups.into_iter().next().ok_or_else(|| no_description(id))?;
+        check(format_args!("group {id}"), found.error_code, found.error_message.as_deref())?;
+        let topology = found.topology.clone().unwrap_or_default();
         let members = found.members.iter().map(|member| GroupMember {
             id: member.member_id.to_string(),
             instance: member.instance_id.as_ref().map(ToString::to_string),
@@ -147,7 +163,7 @@ impl Cluster {
             target: None,
             epoch: Some(member.member_epoch),
         });
-        Ok(Some(Group {
+        let group = Group {
             id: id.to_owned(),
             state: found.group_state.to_string(),
             kind: "streams",
@@ -155,37 +171,29 @@ impl Cluster {
             coordinator,
             epochs: Some((found.group_epoch, found.assignment_epoch)),
             members: members.collect(),
-        }))
+        };
+        Ok((group, found))
     }
 
-    /// Returns the start offset and lag of a share group in each partition.
+    /// Returns the start offset and lag of a share group in each partition. Fails if the state of any
+    /// partition is unavailable.
     pub async fn list_share_group_offsets(
         &mut self,
         group: &str,
     ) -> Outcome<BTreeMap<TopicPartition, SharePartitionOffset>> {
-        let wanted = DescribeShareGroupOffsetsRequestGroup {
-            group_id: group.into(),
-            topics: None,
-            ..Default::default()
-        };
-        let request =
-            DescribeShareGroupOffsetsRequest { groups: vec![wanted], ..Default::default() };
-        let response = self
-            .call_group(group, &request, |r| r.groups.first().map_or(0, |g| g.error_code))
-            .await?;
         let mut found = BTreeMap::new();
-        for group in &response.groups {
-            check(format_args!("offsets of group {}", group.group_id), group.error_code, None)?;
-            for topic in &group.topics {
-                for part in topic.partitions.iter().filter(|part| part.start_offset >= 0) {
-                    let lag = Some(part.lag).filter(|lag| *lag >= 0);
-                    let partition = TopicPartition::new(&*topic.topic_name, part.partition_index);
-                    found.insert(partition, SharePartitionOffset { start: part.start_offset, lag });
-                }
+        for (partition, state) in self.describe_share_partitions(group).await? {
+            let state = state?;
+            if let Some(start) = state.start {
+                found.insert(partition, SharePartitionOffset { start, lag: state.lag });
             }
         }
         Ok(found)
     }
+}
+
+fn no_description(group: &str) -> Failure {
+    Failure::Failed(format!("the coordinator returned no description of group {group}"))
 }
 
 /// The input partitions of a streams member's active tasks.

@@ -1,0 +1,157 @@
+//! Membership in a share group, through ShareGroupHeartbeat.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use ottla_protocol::{ByteString, ErrorCode, Uuid};
+use ring::rand;
+
+use super::{PartitionId, ShareSettings, bootstrap_again};
+use crate::failure::{Failure, Outcome, check, failed};
+use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, is_retriable};
+
+/// The member epochs that join and leave the group.
+const JOIN_EPOCH: i32 = 0;
+const LEAVE_EPOCH: i32 = -1;
+/// The longest heartbeat interval of a member without partitions. The first assignment follows the join as
+/// soon as the coordinator has initialized the partitions.
+const UNASSIGNED_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a member tries to leave. Otherwise the coordinator removes it after the session timeout.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Membership {
+    /// The member id, which a share consumer generates itself and keeps when it rejoins.
+    pub(super) id: ByteString,
+    pub(super) assignment: BTreeSet<PartitionId>,
+    epoch: i32,
+    connection: Option<Connection>,
+    next_heartbeat: Instant,
+    /// The start of the current run of failed heartbeats.
+    failing_since: Option<Instant>,
+}
+
+impl Membership {
+    pub(super) fn new() -> Outcome<Self> {
+        let random = rand::generate(&rand::SystemRandom::new())
+            .map_err(|_| failed("failed to get random bytes from the operating system"))?;
+        Ok(Self {
+            id: Uuid::from_random(random.expose()).to_string().into(),
+            assignment: BTreeSet::new(),
+            epoch: JOIN_EPOCH,
+            connection: None,
+            next_heartbeat: Instant::now(),
+            failing_since: None,
+        })
+    }
+
+    /// Sends a heartbeat if one is due. Returns a failure that the next heartbeat retries as `Ok(Some)`.
+    pub(super) async fn heartbeat(
+        &mut self,
+        cluster: &mut Cluster,
+        settings: &ShareSettings,
+    ) -> Outcome<Option<Failure>> {
+        if Instant::now() < self.next_heartbeat {
+            return Ok(None);
+        }
+        let started = Instant::now();
+        match self.call(cluster, settings, self.epoch).await {
+            Ok(response) => self.accept(response),
+            Err(failure) if is_fenced(&failure) => {
+                self.epoch = JOIN_EPOCH;
+                self.assignment.clear();
+            }
+            Err(failure) => {
+                let failing_for = self.failing_since.get_or_insert(started).elapsed();
+                if !is_retriable(&failure) || failing_for >= cluster.target.timeout {
+                    return Err(failure);
+                }
+                self.next_heartbeat = Instant::now() + RETRY_PAUSE;
+                // A coordinator that is still loading is normal on a new cluster.
+                return Ok(matches!(failure, Failure::Unreachable(_)).then_some(failure));
+            }
+        }
+        Ok(None)
+    }
+
+    fn accept(&mut self, response: ShareGroupHeartbeatResponse) {
+        self.failing_since = None;
+        self.epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
+            let topics = assignment.topic_partitions.iter();
+            self.assignment = topics
+                .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
+                .collect();
+        }
+        let mut interval =
+            Duration::from_millis(response.heartbeat_interval_ms.try_into().unwrap_or(0));
+        if self.assignment.is_empty() {
+            interval = interval.min(UNASSIGNED_INTERVAL);
+        }
+        self.next_heartbeat = Instant::now() + interval;
+    }
+
+    /// Leaves the group, so that it does not wait for the session timeout.
+    pub(super) async fn leave(
+        mut self,
+        cluster: &mut Cluster,
+        settings: &ShareSettings,
+    ) -> Outcome {
+        if self.epoch == JOIN_EPOCH {
+            return Ok(());
+        }
+        let deadline = Instant::now() + LEAVE_TIMEOUT;
+        let leave = async || self.call(cluster, settings, LEAVE_EPOCH).await;
+        match crate::retry_until(deadline, leave).await {
+            Err(failure) if !is_fenced(&failure) => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends one heartbeat. After a failure, the next one looks the coordinator up again.
+    async fn call(
+        &mut self,
+        cluster: &mut Cluster,
+        settings: &ShareSettings,
+        member_epoch: i32,
+    ) -> Outcome<ShareGroupHeartbeatResponse> {
+        let group = settings.group.as_str();
+        let request = ShareGroupHeartbeatRequest {
+            group_id: group.into(),
+            member_id: self.id.clone(),
+            member_epoch,
+            rack_id: settings.rack.as_deref().map(Into::into),
+            subscribed_topic_names: (member_epoch == JOIN_EPOCH)
+                .then(|| vec![settings.topic.as_str().into()]),
+            ..Default::default()
+        };
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => connect(cluster, settings).await?,
+        };
+        let response = connection.call(&request, i16::MAX).await?;
+        let what = format_args!("heartbeat to share group {group} failed");
+        check(what, response.error_code, response.error_message.as_deref())?;
+        self.connection = Some(connection);
+        Ok(response)
+    }
+}
+
+/// Finds the group's coordinator and connects to it.
+async fn connect(cluster: &mut Cluster, settings: &ShareSettings) -> Outcome<Connection> {
+    // Refresh the brokers' addresses: the coordinator may have restarted at another one.
+    match cluster.metadata(Some(&[])).await {
+        Err(Failure::Unreachable(_)) => bootstrap_again(cluster).await?,
+        other => drop(other?),
+    }
+    cluster.invalidate_coordinator(Coordinator::Group, &settings.group);
+    let id = cluster.coordinator(Coordinator::Group, &settings.group).await?;
+    let address = cluster.nodes.get(&id).ok_or_else(|| cluster.broker_not_found(id))?;
+    settings.connect(&cluster.target, address).await
+}
+
+/// Whether the coordinator no longer knows the member at its epoch.
+fn is_fenced(failure: &Failure) -> bool {
+    matches!(failure.code(), Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch))
+}

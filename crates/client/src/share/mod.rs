@@ -1,0 +1,383 @@
+//! A share consumer (KIP-932): group membership, one share session per partition leader, and acknowledgements.
+//!
+//! [`ShareConsumer::poll`] acknowledges records only after the sink has flushed them, so delivery is at least
+//! once. Do not cancel a poll: a broker ends a share session when its connection closes.
+
+mod delivery;
+mod membership;
+mod session;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use ottla_protocol::messages::MetadataRequest;
+use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
+use ottla_protocol::messages::share_fetch_response::ShareFetchResponse;
+use ottla_protocol::records::{Record, TimestampType};
+use ottla_protocol::{ByteString, ErrorCode, Uuid};
+
+use self::delivery::Acknowledgements;
+use self::membership::Membership;
+use self::session::Session;
+use crate::consume::Next;
+use crate::failure::{Failure, Outcome, check};
+use crate::{Address, Cluster, Connection, Target, TopicPartition, is_retriable};
+
+/// How long a leader waits for records.
+const WAIT: Duration = Duration::from_millis(500);
+/// The wait while records are arriving. A poll ends with its slowest leader, so an idle leader must not hold
+/// up a busy one.
+const BUSY_WAIT: Duration = Duration::from_millis(10);
+/// The longest wait for one broker. It is well below the default session timeout of 45 s, so that a silent
+/// leader does not cost the membership.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The shortest time between two metadata requests.
+const METADATA_PAUSE: Duration = Duration::from_millis(250);
+/// The number of distinct warnings that are remembered, so that each is reported once.
+const WARNINGS_MAX: usize = 100;
+
+/// A partition as the share protocol names it: topic id and index.
+type PartitionId = (Uuid, i32);
+
+/// What a consumer did with a record, with its wire value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AcknowledgeType {
+    /// The record was processed.
+    Accept = 1,
+    /// The record may be delivered again.
+    Release = 2,
+    /// The record cannot be processed, and is not delivered again.
+    Reject = 3,
+}
+
+/// A record that this member has acquired.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Delivery<'a> {
+    /// The record's partition.
+    pub partition: &'a TopicPartition,
+    /// The record.
+    pub record: &'a Record<'a>,
+    /// The meaning of the record's timestamp.
+    pub timestamp_type: TimestampType,
+    /// How often the group has delivered the record, including this time.
+    pub count: i16,
+}
+
+/// Receives the acquired records.
+pub trait ShareSink {
+    /// Handles one record. After [`Next::Enough`] or an error, the other acquired records stay locked until
+    /// the consumer closes.
+    ///
+    /// # Errors
+    /// The record could not be handled; it is not acknowledged.
+    fn record(&mut self, delivery: &Delivery<'_>) -> Outcome<(AcknowledgeType, Next)>;
+
+    /// Writes out all buffered records. They are acknowledged only afterwards.
+    ///
+    /// # Errors
+    /// The output failed.
+    fn flush(&mut self) -> Outcome;
+
+    /// Reports a failure that the consumer retries, or an acknowledgement that was lost.
+    fn warn(&mut self, failure: &Failure);
+}
+
+/// The settings of a share consumer.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ShareSettings {
+    /// The `group.id`.
+    pub group: String,
+    /// The subscribed topic.
+    pub topic: String,
+    /// The `client.id`.
+    pub client_id: String,
+    /// The `client.rack`.
+    pub rack: Option<String>,
+    /// The `max.poll.records`: how many records to request from each leader.
+    pub records_max: i32,
+    /// Whether `records_max` is strict (`share.acquire.mode=record_limit`), or a leader completes a batch.
+    pub is_record_limit: bool,
+    /// The `allow.auto.create.topics`.
+    pub may_create_topic: bool,
+}
+
+/// A member of a share group that consumes one topic.
+#[derive(Debug)]
+pub struct ShareConsumer {
+    settings: ShareSettings,
+    membership: Membership,
+    /// The leader of each partition that has one, from the latest metadata.
+    leaders: BTreeMap<PartitionId, Address>,
+    metadata_at: Option<Instant>,
+    is_metadata_stale: bool,
+    sessions: BTreeMap<Address, Session>,
+    /// Whether the latest poll acquired records.
+    is_busy: bool,
+    warnings: BTreeSet<String>,
+}
+
+impl ShareSettings {
+    /// The Java client's defaults.
+    #[must_use]
+    pub fn new(group: &str, topic: &str) -> Self {
+        Self {
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            client_id: crate::CLIENT_ID.to_owned(),
+            rack: None,
+            records_max: 500,
+            is_record_limit: false,
+            may_create_topic: true,
+        }
+    }
+
+    /// Opens a connection that belongs to the consumer alone.
+    async fn connect(&self, target: &Target, address: &Address) -> Outcome<Connection> {
+        let timeout = target.timeout.min(REQUEST_TIMEOUT);
+        let mut connection = Connection::open(address, timeout, &target.access).await?;
+        connection.set_client_id(&self.client_id);
+        Ok(connection)
+    }
+}
+
+impl ShareConsumer {
+    /// Creates a consumer, which joins the group in its first poll.
+    pub fn new(settings: ShareSettings) -> Outcome<Self> {
+        Ok(Self {
+            settings,
+            membership: Membership::new()?,
+            leaders: BTreeMap::new(),
+            metadata_at: None,
+            is_metadata_stale: true,
+            sessions: BTreeMap::new(),
+            is_busy: false,
+            warnings: BTreeSet::new(),
+        })
+    }
+
+    /// Sends a heartbeat if one is due, fetches once from every leader, passes the records to `sink` and
+    /// acknowledges them. Unavailable partitions are retried without limit.
+    ///
+    /// # Errors
+    /// A broker rejected a request for good, the coordinator was unavailable for the cluster's timeout, or
+    /// the sink failed. Call [`Self::close`] afterwards.
+    pub async fn poll(
+        &mut self,
+        cluster: &mut Cluster,
+        sink: &mut impl ShareSink,
+    ) -> Outcome<Next> {
+        let is_due = self.metadata_at.is_none_or(|at| at.elapsed() >= METADATA_PAUSE);
+        if self.is_metadata_stale && is_due {
+            let refreshed = self.refresh_metadata(cluster).await;
+            self.tolerate(refreshed, sink)?;
+        }
+        if let Some(failure) = self.membership.heartbeat(cluster, &self.settings).await? {
+            self.tolerate(Err(failure), sink)?;
+        }
+        let responses = self.fetch(&cluster.target, sink).await?;
+        if responses.is_empty() {
+            tokio::time::sleep(METADATA_PAUSE).await;
+        }
+        let mut handled = BTreeMap::new();
+        let next = self.deliver(responses, &mut handled, sink);
+        self.is_busy = !handled.is_empty();
+        sink.flush()?;
+        self.acknowledge(handled, sink).await;
+        next
+    }
+
+    /// Closes the share sessions, which releases unacknowledged records, and leaves the group.
+    pub async fn close(mut self, cluster: &mut Cluster) -> Outcome {
+        for session in std::mem::take(&mut self.sessions).into_values() {
+            session.close().await;
+        }
+        self.membership.leave(cluster, &self.settings).await
+    }
+
+    /// Turns a transient failure into a warning, and requests new metadata.
+    fn tolerate(&mut self, result: Outcome, sink: &mut impl ShareSink) -> Outcome {
+        let Err(failure) = result else { return Ok(()) };
+        if !is_transient(&failure) {
+            return Err(failure);
+        }
+        self.is_metadata_stale = true;
+        if self.warnings.len() >= WARNINGS_MAX {
+            self.warnings.clear();
+        }
+        if self.warnings.insert(failure.to_string()) {
+            sink.warn(&failure);
+        }
+        Ok(())
+    }
+
+    async fn refresh_metadata(&mut self, cluster: &mut Cluster) -> Outcome {
+        let is_first = self.metadata_at.replace(Instant::now()).is_none();
+        let name = Some(ByteString::from(self.settings.topic.as_str()));
+        let request = MetadataRequest {
+            topics: Some(vec![MetadataRequestTopic { name, ..Default::default() }]),
+            allow_auto_topic_creation: self.settings.may_create_topic,
+            ..Default::default()
+        };
+        let response = match cluster.call_any(&request).await {
+            Err(Failure::Unreachable(_)) => {
+                bootstrap_again(cluster).await?;
+                cluster.call_any(&request).await?
+            }
+            response => response?,
+        };
+        let address = |id| {
+            let broker = response.brokers.iter().find(|broker| broker.node_id == id)?;
+            Some(Address { host: broker.host.to_string(), port: broker.port.try_into().ok()? })
+        };
+        self.leaders.clear();
+        for topic in &response.topics {
+            match check(format_args!("topic {}", self.settings.topic), topic.error_code, None) {
+                // The first request may have just created the topic.
+                Err(failure) if is_first && is_transient(&failure) => return Ok(()),
+                other => other?,
+            }
+            self.leaders.extend(topic.partitions.iter().filter_map(|part| {
+                Some(((topic.topic_id, part.partition_index), address(part.leader_id)?))
+            }));
+        }
+        self.is_metadata_stale = false;
+        Ok(())
+    }
+
+    /// Groups the assignment by leader, and closes the sessions with brokers that lead none of it.
+    async fn route(&mut self) -> BTreeMap<Address, BTreeSet<PartitionId>> {
+        let mut routes: BTreeMap<Address, BTreeSet<PartitionId>> = BTreeMap::new();
+        for partition in &self.membership.assignment {
+            match self.leaders.get(partition) {
+                Some(leader) => _ = routes.entry(leader.clone()).or_default().insert(*partition),
+                None => self.is_metadata_stale = true,
+            }
+        }
+        let unused = self.sessions.extract_if(.., |leader, _| !routes.contains_key(leader));
+        for (_, session) in unused.collect::<Vec<_>>() {
+            session.close().await;
+        }
+        routes
+    }
+
+    /// Sends a ShareFetch to every leader, and then reads the responses. A session that fails is dropped.
+    async fn fetch(
+        &mut self,
+        target: &Target,
+        sink: &mut impl ShareSink,
+    ) -> Outcome<Vec<(Address, ShareFetchResponse)>> {
+        let wait = if self.is_busy { BUSY_WAIT } else { WAIT };
+        let (mut sent, mut failures) = (Vec::new(), Vec::new());
+        for (leader, partitions) in self.route().await {
+            let session = self.sessions.remove(&leader);
+            let sending = async {
+                let mut session = match session {
+                    Some(session) => session,
+                    None => {
+                        let connection = self.settings.connect(target, &leader).await?;
+                        Session::new(connection, &self.settings.group, &self.membership.id)
+                    }
+                };
+                let in_flight = session.send_fetch(partitions, &self.settings, wait).await?;
+                Ok((session, in_flight))
+            };
+            match sending.await {
+                Ok((session, in_flight)) => sent.push((leader, session, in_flight)),
+                Err(failure) => failures.push(failure),
+            }
+        }
+        let mut responses = Vec::new();
+        for (leader, mut session, in_flight) in sent {
+            match session.receive_fetch(in_flight).await {
+                Ok(response) => {
+                    self.sessions.insert(leader.clone(), session);
+                    responses.push((leader, response));
+                }
+                Err(failure) => failures.push(failure),
+            }
+        }
+        failures.into_iter().try_for_each(|failure| self.tolerate(Err(failure), sink))?;
+        Ok(responses)
+    }
+
+    /// Passes the acquired records to `sink`, and collects their acknowledgements in `handled`.
+    fn deliver(
+        &mut self,
+        responses: Vec<(Address, ShareFetchResponse)>,
+        handled: &mut BTreeMap<Address, BTreeMap<PartitionId, Acknowledgements>>,
+        sink: &mut impl ShareSink,
+    ) -> Outcome<Next> {
+        for (leader, response) in responses {
+            let parts = (response.responses.iter())
+                .flat_map(|topic| topic.partitions.iter().map(|part| (topic.topic_id, part)));
+            for (topic_id, part) in parts {
+                let partition = TopicPartition::new(&self.settings.topic, part.partition_index);
+                let what = format_args!("failed to fetch from {partition}");
+                self.tolerate(check(what, part.error_code, part.error_message.as_deref()), sink)?;
+                if part.acquired_records.is_empty() {
+                    continue;
+                }
+                let of_leader = handled.entry(leader.clone()).or_default();
+                let done = of_leader.entry((topic_id, part.partition_index)).or_default();
+                if delivery::deliver(&partition, part, done, sink)? == Next::Enough {
+                    return Ok(Next::Enough);
+                }
+            }
+        }
+        Ok(Next::More)
+    }
+
+    /// Sends acknowledgements to the leaders that delivered the records. They cannot be retried elsewhere: a
+    /// new leader or session does not know the acquisition, and delivers the records again.
+    async fn acknowledge(
+        &mut self,
+        handled: BTreeMap<Address, BTreeMap<PartitionId, Acknowledgements>>,
+        sink: &mut impl ShareSink,
+    ) {
+        for (leader, partitions) in handled {
+            let Some(session) = self.sessions.get_mut(&leader) else { continue };
+            let failures = session.acknowledge(partitions, &self.settings.topic).await;
+            let failures = failures.unwrap_or_else(|failure| {
+                self.sessions.remove(&leader);
+                vec![failure]
+            });
+            for failure in failures {
+                self.is_metadata_stale = true;
+                sink.warn(&Failure::Failed(format!(
+                    "failed to acknowledge records, which may be delivered again: {failure}"
+                )));
+            }
+        }
+    }
+}
+
+/// Replaces the cluster's bootstrap broker with any known broker that responds.
+async fn bootstrap_again(cluster: &mut Cluster) -> Outcome {
+    let mut brokers = cluster.addresses();
+    // Try the broker that just failed last.
+    brokers.rotate_left(1);
+    *cluster = Cluster::connect(Target { brokers, ..cluster.target.clone() }).await?;
+    Ok(())
+}
+
+/// Whether new metadata or a new share session can cure a failure.
+fn is_transient(failure: &Failure) -> bool {
+    is_retriable(failure)
+        || matches!(
+            failure.code(),
+            Some(
+                ErrorCode::UnknownTopicOrPartition
+                    | ErrorCode::UnknownTopicId
+                    | ErrorCode::InconsistentTopicId
+                    | ErrorCode::ReplicaNotAvailable
+                    | ErrorCode::RequestTimedOut
+                    | ErrorCode::UnknownServerError
+                    | ErrorCode::FencedStateEpoch
+                    | ErrorCode::ShareSessionNotFound
+                    | ErrorCode::InvalidShareSessionEpoch
+                    | ErrorCode::ShareSessionLimitReached
+            )
+        )
+}
