@@ -54,11 +54,12 @@ Other commands:
   kafka-...    Kafka's command-line tools, also available as symlinks with these names:
                kafka-acls, kafka-broker-api-versions, kafka-client-metrics, kafka-cluster,
                kafka-configs, kafka-console-consumer, kafka-console-producer,
-               kafka-consumer-groups, kafka-consumer-perf-test, kafka-delegation-tokens,
-               kafka-delete-records, kafka-dump-log, kafka-features, kafka-get-offsets,
-               kafka-groups, kafka-leader-election, kafka-log-dirs, kafka-metadata-quorum,
-               kafka-producer-perf-test, kafka-reassign-partitions, kafka-server-start,
-               kafka-server-stop, kafka-storage, kafka-topics, kafka-transactions
+               kafka-console-share-consumer, kafka-consumer-groups, kafka-consumer-perf-test,
+               kafka-delegation-tokens, kafka-delete-records, kafka-dump-log, kafka-features,
+               kafka-get-offsets, kafka-groups, kafka-leader-election, kafka-log-dirs,
+               kafka-metadata-quorum, kafka-producer-perf-test, kafka-reassign-partitions,
+               kafka-server-start, kafka-server-stop, kafka-share-groups, kafka-storage,
+               kafka-streams-groups, kafka-topics, kafka-transactions
 
 Options:
   -h, --help     Print help; see `ottla COMMAND --help` for details

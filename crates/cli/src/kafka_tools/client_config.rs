@@ -8,7 +8,8 @@ use crate::failure::{Failure, Outcome};
 use crate::properties::Properties;
 
 /// Options that name a properties file, older names first.
-const FILES: [&str; 4] = ["admin.config", "consumer.config", "producer.config", "command-config"];
+const FILES: [&str; 5] =
+    ["admin.config", "consumer.config", "consumer-config", "producer.config", "command-config"];
 /// Options that set one `name=value` property.
 const PAIRS: [&str; 4] =
     ["producer-props", "consumer-property", "producer-property", "command-property"];

@@ -106,9 +106,11 @@ fn usage_error(options: &Options) -> Option<String> {
     if options.has("offset") && options.has("from-beginning") {
         return Some("Options from-beginning and offset cannot be specified together.".to_owned());
     }
-    if let Some(error) = options.repeated(&PROPERTIES) {
-        return Some(error);
-    }
+    options.repeated(&PROPERTIES).or_else(|| unknown_formatter(options))
+}
+
+/// Returns an error message if `--formatter` names a class other than the default.
+pub(super) fn unknown_formatter(options: &Options) -> Option<String> {
     let formatter = options.value("formatter").unwrap_or("DefaultMessageFormatter");
     let known = formatter.ends_with("DefaultMessageFormatter");
     (!known).then(|| {
@@ -150,7 +152,7 @@ fn reading(options: &Options, client: &Properties) -> Result<ReadOptions, String
 }
 
 /// The group ID from `--group` or `group.id`, which must agree if both are set.
-fn group(options: &Options, client: &Properties) -> Result<Option<String>, String> {
+pub(super) fn group(options: &Options, client: &Properties) -> Result<Option<String>, String> {
     match (options.value("group"), client.get("group.id")) {
         (Some(one), Some(other)) if one != other => Err(format!(
             "The group ids provided in different places do not match. Detected group ids: '{one}', \
@@ -212,7 +214,7 @@ impl Sink for Printer<'_> {
         if self.left == Some(0) {
             return Ok(Next::Enough);
         }
-        self.out.raw(&self.formatter.line(partition, record, kind)?)?;
+        self.out.raw(&self.formatter.line(partition, record, kind, None)?)?;
         self.out.end_line()?;
         self.count += 1;
         self.left = self.left.map(|left| left - 1);

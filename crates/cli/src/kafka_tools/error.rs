@@ -15,7 +15,7 @@ pub(super) fn with_class(failure: &Failure) -> String {
 }
 
 /// The Java package of Kafka's exceptions.
-const EXCEPTIONS: &str = "org.apache.kafka.common.errors";
+pub(super) const EXCEPTIONS: &str = "org.apache.kafka.common.errors";
 
 /// The failure's message without its class.
 pub(super) fn message_of(failure: &Failure) -> String {

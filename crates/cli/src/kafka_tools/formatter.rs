@@ -95,12 +95,14 @@ impl Formatter {
         })
     }
 
-    /// Formats a record with its separators. The result is empty if no field is selected.
+    /// Formats a record with its separators. The result is empty if no field is selected. Only a share group
+    /// has a `delivery_count`.
     pub(super) fn line(
         &self,
         partition: &TopicPartition,
         record: &Record<'_>,
         kind: TimestampType,
+        delivery_count: Option<i16>,
     ) -> Outcome<Vec<u8>> {
         let mut parts: Vec<Vec<u8>> = Vec::new();
         if self.timestamp {
@@ -117,10 +119,11 @@ impl Formatter {
         if self.offset {
             parts.push(format!("Offset:{}", record.offset).into_bytes());
         }
-        // Kafka's console consumer prints `NOT_PRESENT` for both fields, whatever the batch contains.
         if self.delivery {
-            parts.push(b"Delivery:NOT_PRESENT".to_vec());
+            let count = delivery_count.map_or_else(|| "NOT_PRESENT".to_owned(), |n| n.to_string());
+            parts.push(format!("Delivery:{count}").into_bytes());
         }
+        // Kafka's console consumers print `NOT_PRESENT`, whatever the batch contains.
         if self.epoch {
             parts.push(b"Epoch:NOT_PRESENT".to_vec());
         }
@@ -173,8 +176,12 @@ mod tests {
             headers: Vec::new(),
         };
         let formatter = Formatter::new(&Options::parse(&SPEC, &words).unwrap())?;
-        let line =
-            formatter.line(&TopicPartition::new("t", 0), &record, TimestampType::CreateTime)?;
+        let line = formatter.line(
+            &TopicPartition::new("t", 0),
+            &record,
+            TimestampType::CreateTime,
+            None,
+        )?;
         Ok(String::from_utf8(line).unwrap())
     }
 

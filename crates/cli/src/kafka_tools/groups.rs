@@ -2,6 +2,7 @@
 
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 
+use super::group_tool::{GroupKind, capitalize, group_type};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, exit, invalid, parse, validate, with_cluster};
 use crate::failure::Outcome;
@@ -51,37 +52,25 @@ fn list(options: &Options) -> Outcome {
     with_cluster(options, async |cluster, out| {
         let mut groups = cluster.list_groups().await?;
         groups.retain(|group| is_wanted(group, options, kind.as_deref()));
-        let longest = groups.iter().map(|group| group.group_id.len()).max().unwrap_or(0).max(WIDTH);
-        out.line(&format!("{:<longest$} {:<WIDTH$} {:<WIDTH$}", "GROUP", "TYPE", "PROTOCOL"))?;
+        // All columns have the width of the longest cell.
+        let cells = groups.iter().flat_map(|group| [&group.group_id, &group.protocol_type]);
+        let width = cells.map(|cell| cell.chars().count()).max().unwrap_or(0).max(WIDTH);
+        out.line(&format!("{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL"))?;
         for group in &groups {
-            let (kind, protocol) = (type_of(group), &*group.protocol_type);
-            let kind = kind.get(..1).unwrap_or_default().to_uppercase()
-                + kind.get(1..).unwrap_or_default();
+            let (kind, protocol) = (capitalize(&group_type(group)), &*group.protocol_type);
             let id = &*group.group_id;
-            out.line(&format!("{id:<longest$} {kind:<WIDTH$} {protocol:<WIDTH$} "))?;
+            out.line(&format!("{id:<width$} {kind:<width$} {protocol:<width$} "))?;
         }
         Ok(())
     })
 }
 
-/// The group type in lower case. Older brokers report no type, which means "classic", their only one.
-fn type_of(group: &ListedGroup) -> String {
-    match group.group_type.to_lowercase() {
-        kind if kind.is_empty() => "classic".to_owned(),
-        kind => kind,
-    }
-}
-
 fn is_wanted(group: &ListedGroup, options: &Options, wanted: Option<&str>) -> bool {
-    let kind = type_of(group);
     let of_type = match wanted {
-        Some(wanted) => kind == wanted,
-        None if options.has("share") => kind == "share",
-        None if options.has("streams") => kind == "streams",
-        None if options.has("consumer") => {
-            let plain = ["", "consumer"].contains(&&*group.protocol_type);
-            kind == "consumer" || (kind == "classic" && plain)
-        }
+        Some(wanted) => group_type(group) == wanted,
+        None if options.has("share") => GroupKind::Share.includes(group),
+        None if options.has("streams") => GroupKind::Streams.includes(group),
+        None if options.has("consumer") => GroupKind::Consumer.includes(group),
         None => true,
     };
     of_type && options.value("protocol").is_none_or(|protocol| protocol == &*group.protocol_type)

@@ -13,6 +13,7 @@ mod cluster;
 mod configs;
 mod console_consumer;
 mod console_producer;
+mod console_share_consumer;
 mod consumer_groups;
 mod consumer_perf;
 mod delegation_tokens;
@@ -22,6 +23,7 @@ mod error;
 mod features;
 mod formatter;
 mod get_offsets;
+mod group_tool;
 mod groups;
 mod leader_election;
 mod log_dirs;
@@ -33,7 +35,9 @@ mod reassign;
 mod scram;
 mod server_start;
 mod server_stop;
+mod share_groups;
 mod storage;
+mod streams_groups;
 mod table;
 mod topics;
 mod transactions;
@@ -64,6 +68,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     ("kafka-configs", &configs::SPEC, configs::main),
     ("kafka-console-consumer", &console_consumer::SPEC, console_consumer::main),
     ("kafka-console-producer", &console_producer::SPEC, console_producer::main),
+    ("kafka-console-share-consumer", &console_share_consumer::SPEC, console_share_consumer::main),
     ("kafka-consumer-groups", &consumer_groups::SPEC, consumer_groups::main),
     ("kafka-consumer-perf-test", &consumer_perf::SPEC, consumer_perf::main),
     ("kafka-delegation-tokens", &delegation_tokens::SPEC, delegation_tokens::main),
@@ -79,7 +84,9 @@ pub(crate) const TOOLS: &[Tool] = &[
     ("kafka-reassign-partitions", &reassign::SPEC, reassign::main),
     ("kafka-server-start", &server_start::SPEC, server_start::main),
     ("kafka-server-stop", &server_stop::SPEC, server_stop::main),
+    ("kafka-share-groups", &share_groups::SPEC, share_groups::main),
     ("kafka-storage", &storage::SPEC, storage::main),
+    ("kafka-streams-groups", &streams_groups::SPEC, streams_groups::main),
     ("kafka-topics", &topics::SPEC, topics::main),
     ("kafka-transactions", &transactions::SPEC, transactions::main),
 ];

@@ -1,22 +1,19 @@
 //! `kafka-consumer-groups --describe`.
 
-use super::groups;
+use super::KIND;
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::client::admin::lag::PartitionLag;
 use crate::failure::{Outcome, print_tool_error};
 use crate::io::output::{Out, partition_lists};
+use crate::kafka_tools::group_tool::{MISSING, coordinator_address, or_missing, width};
 use crate::kafka_tools::options::Options;
 
-/// The placeholder for an empty cell.
-const MISSING: &str = "-";
-/// The minimum column width.
-const WIDTH: usize = 15;
 /// The minimum width of an assignment column.
 const ASSIGNMENT_WIDTH: usize = 20;
 
 pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    for name in groups(options, cluster).await? {
+    for name in KIND.select(options, cluster).await? {
         let group = cluster.describe_group(&name).await?;
         if group.state == "Dead" {
             // Brokers before 4.0 report an unknown group as dead.
@@ -32,23 +29,13 @@ pub(super) async fn run(options: &Options, cluster: &mut Cluster, out: &mut Out)
         if options.has("members") {
             members(&group, verbose, out)?;
         } else if options.has("state") {
-            let coordinator = cluster.nodes.get(&group.coordinator);
-            let address = coordinator.map_or_else(String::new, ToString::to_string);
-            state(&group, &address, verbose, out)?;
+            state(&group, &coordinator_address(cluster, &group), verbose, out)?;
         } else {
             let rows = cluster.describe_group_lag(&group).await?;
             offsets(&group, &rows, verbose, out)?;
         }
     }
     Ok(())
-}
-
-fn width(texts: impl IntoIterator<Item: AsRef<str>>) -> usize {
-    texts.into_iter().map(|text| text.as_ref().len()).max().unwrap_or(0).max(WIDTH)
-}
-
-fn or_missing(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| MISSING.to_owned(), |value| value.to_string())
 }
 
 fn offsets(group: &Group, rows: &[PartitionLag], verbose: bool, out: &mut Out) -> Outcome {
@@ -60,7 +47,7 @@ fn offsets(group: &Group, rows: &[PartitionLag], verbose: bool, out: &mut Out) -
     };
     let consumers: Vec<_> = rows.iter().map(|row| member(row, |m| &m.id)).collect();
     let hosts: Vec<_> = rows.iter().map(|row| member(row, |m| &m.host)).collect();
-    let (g, t) = (group.id.len().max(WIDTH), width(rows.iter().map(|row| &row.partition.topic)));
+    let (g, t) = (width([&group.id]), width(rows.iter().map(|row| &row.partition.topic)));
     let (c, h) = (width(&consumers), width(&hosts));
     out.line("")?;
     let mut line = |cells: [&str; 10]| {
@@ -167,7 +154,7 @@ fn assignment(partitions: &[crate::client::TopicPartition]) -> String {
 
 fn state(group: &Group, address: &str, verbose: bool, out: &mut Out) -> Outcome {
     let coordinator = format!("{address}  ({})", group.coordinator);
-    let (g, c) = (group.id.len().max(WIDTH), coordinator.len().max(25));
+    let (g, c) = (width([&group.id]), coordinator.len().max(25));
     out.line("")?;
     let mut line = |cells: [&str; 7]| {
         let [name, coordinator, assignor, state, epoch, target, count] = cells;

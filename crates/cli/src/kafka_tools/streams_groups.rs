@@ -1,0 +1,214 @@
+//! `kafka-streams-groups`.
+
+mod describe;
+mod internal_topics;
+mod topology;
+
+use std::collections::BTreeSet;
+
+use ottla_protocol::messages::streams_group_describe_response::{DescribedGroup, Subtopology};
+
+use super::group_tool::delete::{self, Deletion};
+use super::group_tool::reset::{self, Reset};
+use super::group_tool::{self, ACTIONS, GroupKind, takes_one_of};
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{Exit, error, parse, usage, validate};
+use crate::client::{Cluster, TopicPartition};
+use crate::failure::{Failure, Outcome};
+use crate::io::offsets_file::Offsets;
+use crate::io::output::Out;
+
+const KIND: GroupKind = GroupKind::Streams;
+
+pub(super) const SPEC: Spec = Spec {
+    about: "Lists, describes and deletes streams groups, and resets their offsets.",
+    flags: &[
+        ("all-groups", "All streams groups instead of --group"),
+        ("all-input-topics", "All source topics of the topology instead of --input-topic"),
+        ("delete", "Delete streams groups, which must have no members"),
+        (
+            "delete-all-internal-topics",
+            "With --delete or --reset-offsets --execute: also delete the repartition and changelog topics",
+        ),
+        ("delete-offsets", "Delete the committed offsets of one group in input topics"),
+        ("describe", "Show the lag of the active tasks, or --members, --state or --topology"),
+        ("dry-run", "With --reset-offsets: only show the new offsets"),
+        ("execute", "With --reset-offsets: commit the new offsets"),
+        ("export", "With --reset-offsets: print CSV for --from-file"),
+        ("list", "List streams groups"),
+        ("members", "With --describe: the members and their tasks"),
+        ("offsets", "With --describe: the lag (the default)"),
+        ("reset-offsets", "Reset the offsets of empty groups; needs --dry-run or --execute"),
+        ("to-current", "Reset to the committed offset"),
+        ("to-earliest", "Reset to the log start offset"),
+        ("to-latest", "Reset to the end offset"),
+        ("topology", "With --describe: the topology description, if the broker stores one"),
+        ("verbose", "With --describe: also show epochs, offsets and target assignments"),
+    ],
+    values: &[
+        BOOTSTRAP_SERVER,
+        ("by-duration", "Reset to the first record of this recent period: PnDTnHnMnS"),
+        COMMAND_CONFIG,
+        (
+            "delete-internal-topic",
+            "With --reset-offsets --execute: also delete this topic; may be repeated",
+        ),
+        ("from-file", "Reset to the offsets in a CSV file"),
+        ("group", "The streams group; may be repeated"),
+        ("input-topic", "An input topic, or TOPIC:0,1 for some partitions; may be repeated"),
+        ("shift-by", "Add this number, which may be negative, to the committed offsets"),
+        ("timeout", "The timeout of each operation, in milliseconds"),
+        ("to-datetime", "Reset to the first record at or after a time: YYYY-MM-DDTHH:mm:SS.sss"),
+        ("to-offset", "Reset to this offset"),
+    ],
+    optional: &[(
+        "state",
+        "With --list: show the states, or only groups in these states; with --describe: the state",
+    )],
+};
+
+const SCOPES: [&str; 2] = ["all-input-topics", "input-topic"];
+
+pub(super) fn main(arguments: &[String]) -> Exit {
+    let options = parse(&SPEC, arguments)?;
+    let action = options.action(&ACTIONS).or_else(|error| usage(&SPEC, &error))?;
+    validate(&SPEC, usage_error(&options, action))?;
+    let mut is_complete = true;
+    KIND.run(&options, async |cluster, out| match action {
+        "list" => group_tool::list::run(KIND, &options, cluster, out).await,
+        "describe" => describe::run(&options, cluster, out).await.map(|all| is_complete = all),
+        "delete" => delete_groups(&options, cluster, out).await,
+        "reset-offsets" => reset_offsets(&options, cluster, out).await,
+        _ => delete_offsets(&options, cluster, out).await,
+    })?;
+    if is_complete { Ok(()) } else { Err(1) }
+}
+
+fn usage_error(options: &Options, action: &str) -> Option<String> {
+    let views = ["members", "offsets", "state", "topology"];
+    if let Some(error) = group_tool::usage_error(options, action, &views) {
+        return Some(error);
+    }
+    let has_scope = SCOPES.iter().any(|name| options.has(name));
+    let is_executed_reset = action == "reset-offsets" && options.has("execute");
+    let all_internal = "delete-all-internal-topics";
+    let text = match action {
+        "delete" if has_scope => {
+            "Kafka Streams does not support topic-specific offset deletion from a streams group."
+        }
+        "delete-offsets" if !has_scope || !options.has("group") => {
+            "Option [delete-offsets] takes the [group] and one of these options: \
+             [all-input-topics], [input-topic]"
+        }
+        "reset-offsets" if options.has(all_internal) && !is_executed_reset => {
+            "Option [delete-all-internal-topics] takes [execute] when [reset-offsets] is used."
+        }
+        "list" | "describe" | "delete-offsets" if options.has(all_internal) => {
+            &takes_one_of(all_internal, &["delete", "reset-offsets"])
+        }
+        _ if options.has("delete-internal-topic") && !is_executed_reset => {
+            "Option [delete-internal-topic] takes [reset-offsets] when [execute] is used."
+        }
+        "reset-offsets" => {
+            return reset::missing_mode(options).or_else(|| reset::usage_error(options, SCOPES));
+        }
+        _ if options.has("execute") || options.has("dry-run") => {
+            "Only Option [reset-offsets] accepts [execute] or [dry-run]"
+        }
+        _ => return options.conflict(&[("input-topic", &["list", "describe"])]),
+    };
+    Some(text.to_owned())
+}
+
+async fn delete_groups(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let names = KIND.select(options, cluster).await?;
+    let deletion = Deletion::check(KIND, names, cluster).await?;
+    // Read the topologies first: they are deleted with their groups.
+    let mut internal = Vec::new();
+    if options.has("delete-all-internal-topics") {
+        for group in &deletion.groups {
+            let (_, description) = cluster.require_streams_group(group, false).await?;
+            internal.push((group.clone(), internal_topics::of(&description, out)?));
+        }
+    }
+    let deleted = deletion.run(cluster, out).await?;
+    internal.retain(|(group, topics)| deleted.contains(group) && !topics.is_empty());
+    internal_topics::delete_with_groups(&internal, cluster, out).await
+}
+
+async fn reset_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let mut reset = Reset::new(KIND, options)?;
+    let scopes = group_tool::scopes(options, "input-topic")?;
+    for group in &KIND.select(options, cluster).await? {
+        let description = match cluster.require_streams_group(group, false).await {
+            Ok((_, description)) => Some(description),
+            // Without a topology, only explicit partitions can be reset, and only to a fixed position.
+            Err(failure)
+                if failure.is_not_found()
+                    && !options.has("all-input-topics")
+                    && !reset.is_relative() =>
+            {
+                None
+            }
+            Err(failure) => return Err(nested(failure)),
+        };
+        let state = description.as_ref().map(|found| &*found.group_state);
+        if reset.skip_if_active(group, state, out)? {
+            continue;
+        }
+        let current = reset::committed_offsets(cluster, group).await.map_err(nested)?;
+        let partitions = match &description {
+            Some(found) if options.has("all-input-topics") => input_partitions(found, &current),
+            _ if scopes.is_empty() => Vec::new(),
+            _ => reset::existing_partitions(cluster, &scopes).await?,
+        };
+        if !partitions.iter().all(|partition| current.contains_key(partition)) {
+            let why = format!("One or more topics are not part of the group '{group}'.");
+            reset.skip(group, &why, out)?;
+            continue;
+        }
+        let was_reset = reset.run(group, partitions, &current, cluster, out).await?;
+        if let Some(description) = description.filter(|_| was_reset && options.has("execute")) {
+            internal_topics::delete_after_reset(options, &description, cluster, out).await?;
+        }
+    }
+    reset.print(out)
+}
+
+async fn delete_offsets(options: &Options, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let group = options.value("group").unwrap_or_default();
+    if !options.has("all-input-topics") {
+        let scopes = group_tool::scopes(options, "input-topic")?;
+        return delete::committed_offsets(group, Vec::new(), &scopes, cluster, out).await;
+    }
+    let (_, description) = cluster.require_streams_group(group, false).await.map_err(nested)?;
+    let current = reset::committed_offsets(cluster, group).await.map_err(nested)?;
+    let partitions = input_partitions(&description, &current);
+    delete::committed_offsets(group, partitions, &[], cluster, out).await
+}
+
+fn subtopologies(group: &DescribedGroup) -> impl Iterator<Item = &Subtopology> {
+    group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten())
+}
+
+/// The topics that the application reads, without its repartition topics.
+fn source_topics(group: &DescribedGroup) -> BTreeSet<&str> {
+    subtopologies(group).flat_map(|sub| &sub.source_topics).map(|topic| &**topic).collect()
+}
+
+/// The partitions of the source topics in which the group has committed offsets.
+fn input_partitions(group: &DescribedGroup, committed: &Offsets) -> Vec<TopicPartition> {
+    let topics = source_topics(group);
+    committed.keys().filter(|partition| topics.contains(&*partition.topic)).cloned().collect()
+}
+
+/// Formats a broker's error as Kafka's tool does where it wraps the exception twice.
+fn nested(failure: Failure) -> Failure {
+    match failure {
+        Failure::Refused(_) => Failure::Failed(format!(
+            "java.util.concurrent.ExecutionException: {}",
+            error::with_class(&failure)
+        )),
+        other => other,
+    }
+}
