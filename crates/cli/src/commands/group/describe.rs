@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
+use crate::commands::first_failure;
 use crate::failure::Outcome;
 use crate::io::output::{Out, array, cell, partition_lists, table};
 
@@ -16,15 +17,18 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let mut described = Vec::new();
+    let (mut described, mut failures) = (Vec::new(), Vec::new());
     for name in &args.groups {
-        let group = cluster.describe_any_group(name).await?;
-        if group.state == "Dead" {
-            return Err(group_not_found(name));
+        match cluster.describe_any_group(name).await {
+            Ok(group) if group.state == "Dead" => failures.push(group_not_found(name)),
+            Ok(group) => described.push(value(&group)),
+            Err(failure) => failures.push(failure),
         }
-        described.push(value(&group));
     }
-    out.report_each(&described, text)
+    if !described.is_empty() {
+        out.report_each(&described, text)?;
+    }
+    first_failure(failures)
 }
 
 fn value(group: &Group) -> Value {

@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use super::group_not_found;
 use crate::client::Cluster;
 use crate::client::admin::groups::Group;
-use crate::client::admin::lag::PartitionLag;
-use crate::failure::{Failure, Outcome};
+use crate::client::admin::lag::{GroupLag, PartitionLag};
+use crate::commands::first_failure;
+use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{CLEAR_SCREEN, Format, Out, array, cell, table};
 use crate::runtime::until_signal;
 
@@ -17,7 +18,13 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   ottla group lag                     # all groups
   ottla group lag audit --watch       # refresh every two seconds
-  ottla group lag audit --max 1000    # exit code 1 if the lag exceeds 1000 records";
+  ottla group lag audit --max 1000    # exit code 1 if the lag exceeds 1000 records
+
+If a coordinator or a partition is unavailable, the total lag is shown as unknown, the missing part
+is named on standard error, and the command fails.";
+
+/// The most partitions that an error message names; the output has all of them.
+const NAMED_MAX: usize = 5;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -35,11 +42,22 @@ pub(crate) struct Args {
     max: Option<i64>,
 }
 
+/// The lag of the groups, and what could not be measured.
+#[derive(Default)]
+struct Report {
+    groups: Vec<Value>,
+    failures: Vec<Failure>,
+}
+
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     if !args.watch {
-        let values = fetch_lag(args, cluster).await?;
-        out.report_each(&values, text)?;
-        return check_max_lag(&values, args.max);
+        let Report { groups, mut failures } = fetch_lag(args, cluster).await?;
+        if !groups.is_empty() || failures.is_empty() {
+            out.report_each(&groups, text)?;
+            out.flush()?;
+        }
+        failures.extend(check_max_lag(&groups, args.max).err());
+        return first_failure(failures);
     }
     let every = Duration::try_from_secs_f64(args.interval).map_err(|_| {
         Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
@@ -47,41 +65,84 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let screen = out.format == Format::Table && std::io::stdout().is_terminal();
     until_signal(async {
         loop {
-            let values = fetch_lag(args, cluster).await?;
+            let Report { groups, failures } = fetch_lag(args, cluster).await?;
+            if failures.iter().any(Failure::is_not_found) {
+                return first_failure(failures);
+            }
             if screen {
                 out.raw(CLEAR_SCREEN.as_bytes())?;
             }
-            out.report_each(&values, text)?;
+            out.report_each(&groups, text)?;
             out.flush()?;
+            failures.iter().for_each(|failure| print_error(format_args!("ottla: {failure}")));
             tokio::time::sleep(every).await;
         }
     })
     .await
 }
 
-async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<Value>> {
-    let named = !args.groups.is_empty();
-    let groups = if named {
-        args.groups.clone()
-    } else {
-        let all = cluster.list_groups().await?;
-        all.iter().map(|group| group.group_id.to_string()).collect()
-    };
-    let mut values = Vec::new();
-    for name in groups {
-        let group = cluster.describe_any_group(&name).await?;
-        let rows = cluster.describe_group_lag(&group).await?;
-        if rows.is_empty() && group.state == "Dead" && named {
-            return Err(group_not_found(&name));
-        }
-        values.push(value(&group, &rows));
+async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Report> {
+    let is_named = !args.groups.is_empty();
+    let (mut names, mut report) = (args.groups.clone(), Report::default());
+    if !is_named {
+        let listing = cluster.list_available_groups().await?;
+        names = listing.groups.iter().map(|group| group.group_id.to_string()).collect();
+        report.failures = listing.failures;
     }
-    Ok(values)
+    for name in names {
+        match measure(&name, cluster).await {
+            Ok((group, lag)) => {
+                report.failures.extend(unknown_part(&name, &lag));
+                report.groups.push(value(&group, &lag));
+            }
+            // A listed group may have been deleted since.
+            Err(failure) if failure.is_not_found() => {
+                report.failures.extend(is_named.then_some(failure));
+            }
+            Err(failure) => {
+                let message = format!("the lag of group {name} is unknown: {failure}");
+                report.groups.push(json!({
+                    "group": name, "state": null, "lag": null, "partitions": [],
+                    "error": failure.to_string(),
+                }));
+                report.failures.push(match failure {
+                    Failure::Unreachable(_) => Failure::Unreachable(message),
+                    _ => Failure::Failed(message),
+                });
+            }
+        }
+    }
+    Ok(report)
 }
 
-fn value(group: &Group, rows: &[PartitionLag]) -> Value {
-    let partitions = rows.iter().map(|row| {
-        json!({
+async fn measure(name: &str, cluster: &mut Cluster) -> Outcome<(Group, GroupLag)> {
+    let group = cluster.describe_any_group(name).await?;
+    let lag = cluster.measure_group_lag(&group).await?;
+    if lag.partitions.is_empty() && group.state == "Dead" {
+        return Err(group_not_found(name));
+    }
+    Ok((group, lag))
+}
+
+/// The failure that names the partitions whose lag is unknown, if there are any.
+fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
+    let named = lag.unknown.iter().take(NAMED_MAX);
+    let mut named: Vec<_> = named.map(|(partition, why)| format!("{partition} ({why})")).collect();
+    let count = lag.unknown.len();
+    named.extend((count > NAMED_MAX).then(|| format!("and {} more", count - NAMED_MAX)));
+    (count > 0).then(|| {
+        Failure::Failed(format!(
+            "the lag of group {group} is unknown in {count} partition(s): {}; run `ottla cluster \
+             health`",
+            named.join(", ")
+        ))
+    })
+}
+
+/// If a part of the lag is unknown, `lag` is null, and `known_lag` is the sum of the rest.
+fn value(group: &Group, lag: &GroupLag) -> Value {
+    let partitions = lag.partitions.iter().map(|row| {
+        let mut value = json!({
             "topic": row.partition.topic,
             "partition": row.partition.partition,
             "committed": row.committed.as_ref().map(|committed| committed.offset),
@@ -89,22 +150,39 @@ fn value(group: &Group, rows: &[PartitionLag]) -> Value {
             "lag": row.lag(),
             "client_id": row.member.as_ref().map(|member| member.client_id.as_str()),
             "host": row.member.as_ref().map(|member| member.host.as_str()),
-        })
+        });
+        if let (Some(why), Some(fields)) = (lag.unknown.get(&row.partition), value.as_object_mut())
+        {
+            fields.insert("error".to_owned(), why.as_str().into());
+        }
+        value
     });
-    json!({
+    let known: i64 = lag.partitions.iter().filter_map(PartitionLag::lag).sum();
+    let mut value = json!({
         "group": group.id,
         "state": group.state,
-        "lag": rows.iter().filter_map(PartitionLag::lag).sum::<i64>(),
+        "lag": lag.unknown.is_empty().then_some(known),
         "partitions": partitions.collect::<Vec<_>>(),
-    })
+    });
+    if let (false, Some(fields)) = (lag.unknown.is_empty(), value.as_object_mut()) {
+        fields.insert("known_lag".to_owned(), known.into());
+    }
+    value
 }
 
 fn text(group: &Value) -> String {
     let member = |name| cell(group.get(name));
+    if group.get("error").is_some() {
+        return format!("Group {}: state and lag unknown\n", member("group"));
+    }
     let partitions = array(group, "partitions");
-    let columns = ["topic", "partition", "committed", "end", "lag", "client_id", "host"];
-    let head =
-        format!("Group {}: {}, total lag {}\n", member("group"), member("state"), member("lag"));
+    let mut columns = vec!["topic", "partition", "committed", "end", "lag", "client_id", "host"];
+    let mut total = member("lag");
+    if let Some(known) = group.get("known_lag") {
+        total = format!("unknown (at least {known})");
+        columns.push("error");
+    }
+    let head = format!("Group {}: {}, total lag {total}\n", member("group"), member("state"));
     if partitions.is_empty() { head } else { head + "\n" + &table(&columns, partitions) }
 }
 

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use crate::client::Cluster;
+use crate::commands::first_failure;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::pattern::Pattern;
@@ -21,9 +22,9 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let matches = args.pattern.as_deref().map(Pattern::new).transpose()?;
-    let groups = cluster.list_groups().await?;
+    let listing = cluster.list_available_groups().await?;
     let mut rows = Vec::new();
-    for group in &groups {
+    for group in &listing.groups {
         let is = |wanted: &Option<String>, text: &str| {
             wanted.as_ref().is_none_or(|wanted| text.eq_ignore_ascii_case(wanted))
         };
@@ -39,5 +40,6 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             }));
         }
     }
-    out.rows(&["group", "type", "protocol", "state"], rows)
+    out.rows(&["group", "type", "protocol", "state"], rows)?;
+    first_failure(listing.failures)
 }
