@@ -1,0 +1,70 @@
+//! `ottla top`: the console's overview in a terminal.
+
+mod interactive;
+mod keys;
+mod screen;
+mod snapshot;
+mod table;
+mod terminal;
+mod views;
+
+use std::io::IsTerminal;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use self::snapshot::Snapshot;
+use super::admin_listener::Admin;
+use crate::failure::{Failure, Outcome};
+use crate::io::output::{Format, Out};
+
+pub(crate) const EXAMPLES: &str =
+    "Reads cluster-wide metrics from the console of one node. If the node requires authentication,
+provide a user and password with --client-config, or set OTTLA_CONSOLE_TOKEN to the token from the
+console link in the node's log.
+
+On a terminal, 1 to 6 switch views, ? lists the keys and q quits. Otherwise, or with --once, the
+overview is printed once.
+
+Examples:
+  ottla top
+  ottla top --admin 127.0.0.1:9645
+  ottla top --once -o json";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct TopArgs {
+    /// Admin listener of the node (ottla.admin.listener)
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
+    admin: String,
+    /// Client configuration file with the credentials for the console
+    #[arg(short = 'C', long, env = "OTTLA_CLIENT_CONFIG", value_name = "FILE")]
+    client_config: Option<PathBuf>,
+    /// Refresh interval in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
+    interval: f64,
+    /// Print once and exit
+    #[arg(long)]
+    once: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT")]
+    output: Format,
+}
+
+pub(crate) fn run(args: &TopArgs) -> Outcome {
+    let interval = Duration::try_from_secs_f64(args.interval).map_err(|_| {
+        Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
+    })?;
+    let settings = args.client_config.as_deref().filter(|path| !path.as_os_str().is_empty());
+    let mut console = Admin::new(&args.admin, settings)?;
+    let first = Snapshot::fetch(&mut console)?;
+    let is_screen =
+        std::io::stdout().is_terminal() && std::env::var_os("TERM") != Some("dumb".into());
+    if is_screen && !args.once && args.output == Format::Table {
+        return interactive::run(console, first, interval);
+    }
+    // Fetch again after the interval, because the node needs two samples to compute rates.
+    std::thread::sleep(interval);
+    let snapshot = Snapshot::fetch(&mut console)?;
+    let mut out = Out::new(args.output);
+    out.report(&snapshot.to_json(), || screen::printout(&snapshot))?;
+    out.flush()
+}

@@ -1,0 +1,75 @@
+//! One sample of a cluster, read from a node's console.
+//!
+//! The rows stay JSON: a node of another release may omit a field, and a missing value must not become 0.
+
+use ottla_console::api::Page;
+use serde_json::{Value, from_value};
+
+use crate::commands::admin_listener::Admin;
+use crate::failure::{Outcome, failed};
+use crate::io::output::array;
+
+/// The most rows of each list, which is the console's largest page.
+const ROWS_MAX: usize = 500;
+/// The most clients in JSON and YAML output.
+const JSON_CLIENTS_MAX: usize = 5;
+
+/// The first rows of a list, or the reason why it is unavailable.
+pub(super) type List = Result<Page<Value>, String>;
+
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    pub(super) overview: Value,
+    /// The topics with the highest produce rates.
+    pub(super) topics: List,
+    /// The groups with the highest lag.
+    pub(super) groups: List,
+    /// The connections with the most traffic.
+    pub(super) clients: List,
+}
+
+impl Snapshot {
+    pub(super) fn fetch(console: &mut Admin) -> Outcome<Self> {
+        let overview = console.view("overview")?;
+        if !overview.get("cluster").is_some_and(Value::is_string) {
+            return Err(failed("the server is not an Ottla console"));
+        }
+        // A list may fail alone: for example, only the clients need the Describe permission on the cluster.
+        let mut list = |name: &str, order: &str| {
+            let page = console.view(&format!("{name}?sort={order}&limit={ROWS_MAX}"));
+            from_value(page.map_err(|failure| failure.to_string())?).map_err(|e| e.to_string())
+        };
+        let (topics, groups) = (list("topics", "bytes_in"), list("groups", "lag"));
+        Ok(Self { overview, topics, groups, clients: list("clients", "traffic") })
+    }
+
+    /// The node's own overview, with all its fields whichever release it runs, and the busiest clients.
+    pub(super) fn to_json(&self) -> Value {
+        let mut overview = self.overview.clone();
+        let clients = self.clients.as_ref().ok();
+        let clients: Option<Vec<_>> =
+            clients.map(|page| page.rows.iter().take(JSON_CLIENTS_MAX).cloned().collect());
+        if let Some(fields) = overview.as_object_mut() {
+            fields.insert("clients".to_owned(), clients.into());
+        }
+        overview
+    }
+
+    pub(super) fn nodes(&self) -> &[Value] {
+        array(&self.overview, "nodes")
+    }
+
+    /// The nodes that sent no report, because they are down, silent or not Ottla. Sums omit their share.
+    pub(super) fn unreported_nodes(&self) -> impl Iterator<Item = &Value> {
+        self.nodes().iter().filter(|node| node.get("version").is_none_or(Value::is_null))
+    }
+
+    /// Whether a connection comes from another node, such as a replica fetcher. Ottla uses the node id as
+    /// `client.id`, and Kafka `broker-ID-fetcher-N`. Any client can choose such an id, so this only sorts rows.
+    pub(super) fn is_inter_broker(&self, client: &Value) -> bool {
+        let name = client.get("client_id").and_then(Value::as_str).unwrap_or_default();
+        let fetcher = name.strip_prefix("broker-").and_then(|rest| rest.split_once("-fetcher-"));
+        let id = fetcher.map_or(name, |(id, _)| id).parse::<i64>().ok();
+        id.is_some() && self.nodes().iter().any(|node| node.get("id").and_then(Value::as_i64) == id)
+    }
+}

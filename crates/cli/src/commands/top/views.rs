@@ -1,0 +1,271 @@
+//! The contents of each view, independent of the terminal's size.
+
+use serde_json::Value;
+
+use super::snapshot::{List, Snapshot};
+use super::table::{Cell, Table};
+use crate::client::text::escape;
+use crate::io::output::{array, cell};
+
+/// The lists, in the order of their keys after the overview's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum View {
+    Nodes,
+    Topics,
+    Groups,
+    Clients,
+}
+
+/// A view's table, with a remark on what it leaves out.
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) table: Table,
+    pub(super) remark: Option<String>,
+}
+
+impl View {
+    pub(super) const ALL: [Self; 4] = [Self::Nodes, Self::Topics, Self::Groups, Self::Clients];
+
+    pub(super) const fn title(self) -> &'static str {
+        match self {
+            Self::Nodes => "Nodes",
+            Self::Topics => "Topics",
+            Self::Groups => "Groups",
+            Self::Clients => "Clients",
+        }
+    }
+
+    /// The headings, and how many of them the overview shows.
+    pub(super) const fn headings(self) -> (&'static [&'static str], usize) {
+        match self {
+            Self::Nodes => (
+                &["NODE", "STATE", "LEADERS", "CPU", "REQUESTS/S", "MEMORY", "CONNECTIONS", "RACK"],
+                6,
+            ),
+            Self::Topics => {
+                (&["TOPIC", "RECORDS/S", "IN", "OUT", "SIZE", "PARTITIONS", "OFFLINE"], 4)
+            }
+            Self::Groups => (&["GROUP", "STATE", "LAG", "TYPE", "MEMBERS"], 3),
+            Self::Clients => {
+                (&["CLIENT", "ADDRESS", "SENT", "RECEIVED", "ERROR", "USER", "NODE"], 5)
+            }
+        }
+    }
+
+    /// All rows and columns.
+    pub(super) fn full(self, snapshot: &Snapshot, with_inter_broker: bool) -> Listing {
+        let rows = |list: &'_ List| list.as_ref().map(|page| page.rows.clone()).unwrap_or_default();
+        let (mut rows, mut remark) = match self {
+            Self::Nodes => (snapshot.nodes().to_vec(), None),
+            Self::Topics => (rows(&snapshot.topics), remark(&snapshot.topics, "produce rate")),
+            Self::Groups => (rows(&snapshot.groups), remark(&snapshot.groups, "lag")),
+            Self::Clients => (rows(&snapshot.clients), remark(&snapshot.clients, "traffic")),
+        };
+        if self == Self::Clients && !with_inter_broker {
+            let count = rows.extract_if(.., |client| snapshot.is_inter_broker(client)).count();
+            let hidden = (count > 0).then(|| format!("{count} inter-broker connection(s) hidden"));
+            remark = remark.into_iter().chain(hidden).reduce(|a, b| format!("{a}; {b}"));
+        }
+        Listing { table: self.table(snapshot, &rows), remark }
+    }
+
+    /// The overview's part: the main columns, and only the rows that need attention or have traffic.
+    pub(super) fn summary(self, snapshot: &Snapshot) -> Listing {
+        let mut listing = match (self, &snapshot.groups) {
+            (Self::Nodes, _) => {
+                let mut nodes = snapshot.nodes().to_vec();
+                nodes.sort_by_key(|node| text(node, "state") == Some("up"));
+                Listing { table: self.table(snapshot, &nodes), remark: None }
+            }
+            (Self::Topics, _) => {
+                let table = self.table(snapshot, array(&snapshot.overview, "busiest"));
+                Listing { table, remark: None }
+            }
+            (Self::Groups, groups) => {
+                let all = groups.as_ref().map_or(array(&snapshot.overview, "behind"), |p| &p.rows);
+                let lags = |group: &&Value| number(group, "lag") != Some(0.0) || is_partial(group);
+                let lagging: Vec<_> = all.iter().filter(lags).cloned().collect();
+                Listing { table: self.table(snapshot, &lagging), remark: None }
+            }
+            (Self::Clients, _) => self.full(snapshot, false),
+        };
+        listing.table.headings.truncate(self.headings().1);
+        listing
+    }
+
+    fn table(self, snapshot: &Snapshot, rows: &[Value]) -> Table {
+        let gaps = Gaps::of(snapshot);
+        let row = |row: &Value| match self {
+            Self::Nodes => node_row(row),
+            Self::Topics => topic_row(row, gaps),
+            Self::Groups => group_row(row),
+            Self::Clients => client_row(row, snapshot.is_inter_broker(row)),
+        };
+        let headings = self.headings().0.iter().map(|heading| (*heading).to_owned()).collect();
+        Table { headings, rows: rows.iter().map(row).collect() }
+    }
+}
+
+/// Which sums over the nodes lack a term.
+#[derive(Debug, Clone, Copy)]
+struct Gaps {
+    sizes: bool,
+    /// A node that is down serves no traffic, so rates are complete without it.
+    rates: bool,
+}
+
+impl Gaps {
+    fn of(snapshot: &Snapshot) -> Self {
+        Self {
+            sizes: snapshot.unreported_nodes().next().is_some(),
+            rates: snapshot.unreported_nodes().any(|node| text(node, "state") != Some("down")),
+        }
+    }
+}
+
+/// The cluster's totals, and its traffic.
+pub(super) fn totals(snapshot: &Snapshot) -> [String; 2] {
+    let (overview, gaps) = (&snapshot.overview, Gaps::of(snapshot));
+    let field = |name| cell(overview.get(name));
+    let up = snapshot.nodes().iter().filter(|node| text(node, "state") == Some("up")).count();
+    let brokers = match snapshot.nodes().len() {
+        all if up < all => format!("{up} of {all} brokers up"),
+        _ => format!("{} brokers", field("brokers")),
+    };
+    let groups = Cell::sum(number(overview, "groups"), gaps.rates, whole);
+    let [records, bytes_in, bytes_out] =
+        rates(overview.get("traffic").unwrap_or(&Value::Null), gaps);
+    [
+        format!(
+            "Cluster {}: {brokers}, {} topics, {} groups.",
+            field("cluster"),
+            field("topics"),
+            groups.as_str()
+        ),
+        format!(
+            "In {}, {} records/s; out {}",
+            bytes_in.as_str(),
+            records.as_str(),
+            bytes_out.as_str()
+        ),
+    ]
+}
+
+/// The health issues, critical ones first, and what the sample lacks.
+pub(super) fn issues(snapshot: &Snapshot) -> Vec<String> {
+    let is_critical = |issue: &Value| issue.get("grave") == Some(&Value::Bool(true));
+    let mut issues: Vec<_> = array(&snapshot.overview, "marks").iter().collect();
+    issues.sort_by_key(|issue| !is_critical(issue));
+    let line = |issue: &Value| {
+        let sign = if is_critical(issue) { 'X' } else { '!' };
+        let parts = ["sentence", "remedy"].into_iter().filter_map(|field| text(issue, field));
+        let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+        format!("{sign} {}", escape(&parts.join(" - ")))
+    };
+    let mut lines: Vec<_> = issues.into_iter().map(line).collect();
+    if snapshot.overview.get("may_see_nodes") == Some(&Value::Bool(false)) {
+        lines
+            .push("? Health is unknown: it requires the Describe permission on the cluster".into());
+    }
+    let unreported: Vec<_> = snapshot.unreported_nodes().map(|node| cell(node.get("id"))).collect();
+    if !unreported.is_empty() {
+        let ids = unreported.join(", ");
+        lines.push(format!("? Totals and lists may be incomplete: no report from node {ids}"));
+    }
+    lines
+}
+
+fn remark(list: &List, order: &str) -> Option<String> {
+    match list {
+        Err(why) => Some(format!("unavailable: {}", Cell::text(Some(why)).as_str())),
+        Ok(page) => (page.rows.len() < page.total)
+            .then(|| format!("the top {} of {} by {order}", page.rows.len(), page.total)),
+    }
+}
+
+fn node_row(node: &Value) -> Vec<Cell> {
+    // A node reports 0 if it cannot read its memory usage.
+    let memory = node.get("process").and_then(|process| number(process, "resident_bytes"));
+    vec![
+        Cell::number(number(node, "id"), whole),
+        Cell::text(text(node, "state")),
+        Cell::number(number(node, "leads"), whole),
+        Cell::number(number(node, "cpu"), |cores| format!("{:.1} %", cores * 100.0)),
+        Cell::number(number(node, "requests"), whole),
+        Cell::number(memory.filter(|bytes| *bytes > 0.0), size),
+        Cell::number(number(node, "connections"), whole),
+        Cell::text(text(node, "rack")),
+    ]
+}
+
+fn topic_row(topic: &Value, gaps: Gaps) -> Vec<Cell> {
+    let [records, bytes_in, bytes_out] = rates(topic, gaps);
+    vec![
+        Cell::text(text(topic, "name")),
+        records,
+        bytes_in,
+        bytes_out,
+        Cell::sum(number(topic, "bytes"), gaps.sizes, size),
+        Cell::number(number(topic, "partitions"), whole),
+        Cell::number(number(topic, "leaderless"), whole),
+    ]
+}
+
+fn group_row(group: &Value) -> Vec<Cell> {
+    vec![
+        Cell::text(text(group, "id")),
+        Cell::text(text(group, "state")),
+        Cell::sum(number(group, "lag"), is_partial(group), whole),
+        Cell::text(text(group, "kind")),
+        Cell::number(number(group, "members"), whole),
+    ]
+}
+
+fn client_row(client: &Value, is_inter_broker: bool) -> Vec<Cell> {
+    let suffix = if is_inter_broker { " (broker)" } else { "" };
+    let name = text(client, "client_id").map(|name| format!("{name}{suffix}"));
+    vec![
+        Cell::text(name.as_deref()),
+        Cell::text(text(client, "address")),
+        // Swap sent and received: the node counts from the broker's side, and the table shows the client's.
+        Cell::number(number(client, "received"), size),
+        Cell::number(number(client, "sent"), size),
+        Cell::text(text(client, "error")),
+        Cell::text(text(client, "user")),
+        Cell::number(number(client, "node"), whole),
+    ]
+}
+
+/// Records in, bytes in and bytes out.
+fn rates(traffic: &Value, gaps: Gaps) -> [Cell; 3] {
+    let bytes = |name| Cell::sum(number(traffic, name), gaps.rates, |rate| size(rate) + "/s");
+    let records = Cell::sum(number(traffic, "records_in"), gaps.rates, whole);
+    [records, bytes("bytes_in"), bytes("bytes_out")]
+}
+
+/// Whether a group's lag leaves out partitions.
+fn is_partial(group: &Value) -> bool {
+    number(group, "unknown").is_some_and(|partitions| partitions > 0.0)
+}
+
+fn text<'a>(row: &'a Value, field: &str) -> Option<&'a str> {
+    row.get(field)?.as_str()
+}
+
+fn number(row: &Value, field: &str) -> Option<f64> {
+    row.get(field)?.as_f64()
+}
+
+fn whole(number: f64) -> String {
+    format!("{number:.0}")
+}
+
+fn size(mut number: f64) -> String {
+    for unit in ["B", "KiB", "MiB", "GiB"] {
+        if number < 1024.0 {
+            return format!("{number:.0} {unit}");
+        }
+        number /= 1024.0;
+    }
+    format!("{number:.1} TiB")
+}
