@@ -27,7 +27,11 @@ const GLOBAL_OPTIONS: [&str; 9] = [
 
 /// Parses the command line, and exits the process on a usage error.
 pub(crate) fn parse(words: Vec<OsString>) -> Args {
-    let words = command_first(words);
+    let mut words = command_first(words);
+    // Other CLIs have a `version` command.
+    if let Some(first) = words.get_mut(1).filter(|first| *first == "version") {
+        *first = "--version".into();
+    }
     Args::try_parse_from(&words).unwrap_or_else(|error| exit_with_usage(error, &words))
 }
 

@@ -52,6 +52,10 @@ impl Out {
         Self { is_verbatim: !out.live, ..out }
     }
 
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.live
+    }
+
     /// Prints rows as a table of `columns`, or in full as JSON or YAML.
     pub(crate) fn rows(&mut self, columns: &[&str], rows: Vec<Value>) -> Outcome {
         match self.format {

@@ -52,8 +52,10 @@ enum Command {
         about: Option<Vec<String>>,
     },
     /// Add an allow or deny ACL
+    #[command(visible_alias = "create")]
     Add(AddArgs),
     /// Remove an ACL, or all ACLs of a user
+    #[command(visible_alias = "delete")]
     Remove {
         #[command(flatten)]
         rule: RemoveArgs,

@@ -27,7 +27,7 @@ enum Command {
     #[command(after_help = lag::EXAMPLES)]
     Lag(lag::Args),
     /// Reset the committed offsets of a group
-    #[command(after_help = reset::EXAMPLES)]
+    #[command(after_help = reset::EXAMPLES, visible_alias = "seek")]
     Reset(reset::Args),
     /// Delete groups, or some of their offsets
     Delete(delete::Args),

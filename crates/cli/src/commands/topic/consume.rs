@@ -5,11 +5,12 @@ use ottla_protocol::records::{Record, TimestampType};
 use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{to_json, to_text};
+use crate::io::template::Template;
 use crate::time::parse_time;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -17,6 +18,7 @@ pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic consume orders --from -10           # the last ten records of each partition
   ottla topic consume orders --from 2026-01-31T12:00 -n 1
   ottla topic consume orders -o json > orders.jsonl
+  ottla topic consume orders --format '%k=%v\\n'
   ottla topic consume orders -g audit --follow    # continuously, in a consumer group
 
 With --group, the command joins the consumer group (classic protocol, range assignor) and starts at
@@ -47,6 +49,10 @@ pub(crate) struct Args {
     /// Skip records of open and aborted transactions
     #[arg(long)]
     read_committed: bool,
+    /// Format string: %t topic, %p partition, %o offset, %d timestamp, %k key, %v value, %h headers,
+    /// %K and %V sizes, \n, \t
+    #[arg(long, value_name = "TEMPLATE")]
+    format: Option<Template>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -62,9 +68,16 @@ pub(crate) struct TailArgs {
     /// Skip records of open and aborted transactions
     #[arg(long)]
     read_committed: bool,
+    /// Format string: %t topic, %p partition, %o offset, %d timestamp, %k key, %v value, %h headers,
+    /// %K and %V sizes, \n, \t
+    #[arg(long, value_name = "TEMPLATE")]
+    format: Option<Template>,
 }
 
 pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    if args.format.is_some() && out.format != Format::Table {
+        return Err(Failure::Usage("--format cannot be combined with -o json or yaml".to_owned()));
+    }
     let reading = ReadOptions {
         topics: vec![args.topic],
         partitions: args.partitions,
@@ -76,15 +89,24 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
         },
         group: args.group,
     };
-    let mut printer = Printer { out, left: args.count, progress: Progress::of_count(0) };
+    let mut printer =
+        Printer { out, template: args.format, left: args.count, progress: Progress::of_count(0) };
     read_topics(cluster, &reading, &mut printer).await
 }
 
 pub(crate) async fn tail(args: TailArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let TailArgs { topic, count, partitions, read_committed } = args;
+    let TailArgs { topic, count, partitions, read_committed, format } = args;
     let from = Start::Last(count.into());
-    let args =
-        Args { topic, from, follow: true, count: None, partitions, group: None, read_committed };
+    let args = Args {
+        topic,
+        from,
+        follow: true,
+        count: None,
+        partitions,
+        group: None,
+        read_committed,
+        format,
+    };
     run(args, cluster, out).await
 }
 
@@ -100,6 +122,9 @@ fn start(text: &str) -> Result<Start, String> {
     if let Ok(offset) = text.parse() {
         return Ok(Start::Offset(offset));
     }
+    if text.contains('%') {
+        return Err("-f is short for --from; pass a format string with --format".to_owned());
+    }
     parse_time(text).map(Start::Time).map_err(|_| {
         format!(
             "invalid position {text}; expected earliest, latest, an offset, -COUNT or a \
@@ -110,6 +135,7 @@ fn start(text: &str) -> Result<Start, String> {
 
 struct Printer<'a> {
     out: &'a mut Out,
+    template: Option<Template>,
     left: Option<u64>,
     progress: Progress,
 }
@@ -124,9 +150,12 @@ impl Sink for Printer<'_> {
         if self.left == Some(0) {
             return Ok(Next::Enough);
         }
-        match self.out.format {
-            Format::Table => self.out.line(&to_text(partition, record, kind))?,
-            Format::Json | Format::Yaml => self.out.item(&to_json(partition, record))?,
+        match (&self.template, self.out.format) {
+            (Some(template), _) => {
+                self.out.raw(&template.render(partition, record, self.out.is_terminal()))?;
+            }
+            (None, Format::Table) => self.out.line(&to_text(partition, record, kind))?,
+            (None, Format::Json | Format::Yaml) => self.out.item(&to_json(partition, record))?,
         }
         self.progress.add(1);
         self.left = self.left.map(|left| left - 1);

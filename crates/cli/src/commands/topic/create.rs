@@ -1,22 +1,24 @@
 //! `ottla topic create`.
 
 use ottla_protocol::ErrorCode;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::Cluster;
 use crate::client::admin::topics::NewTopic;
+use crate::commands::first_failure;
 use crate::failure::{Outcome, check};
 use crate::io::input::key_value;
-use crate::io::output::Out;
+use crate::io::output::{Out, cell};
 
 pub(crate) const EXAMPLES: &str = "Examples:
-  ottla topic create orders
+  ottla topic create orders payments
   ottla topic create orders -p 12 -c retention.ms=604800000 -c cleanup.policy=compact";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Topic name: letters, digits, dots, underscores and hyphens
-    topic: String,
+    /// Topic names: letters, digits, dots, underscores and hyphens
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
     /// Number of partitions; the broker's num.partitions by default
     #[arg(short, long, value_name = "COUNT")]
     partitions: Option<i32>,
@@ -35,8 +37,24 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let (mut results, mut failures) = (Vec::new(), Vec::new());
+    for topic in &args.topics {
+        match create(args, topic, cluster).await {
+            Ok(result) => results.push(result),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    match (&results[..], args.topics.len()) {
+        ([], _) => {}
+        ([result], 1) => out.report(result, || text(result))?,
+        _ => out.report_each(&results, text)?,
+    }
+    first_failure(failures)
+}
+
+async fn create(args: &Args, topic: &str, cluster: &mut Cluster) -> Outcome<Value> {
     let new = NewTopic {
-        name: &args.topic,
+        name: topic,
         partitions: args.partitions,
         replicas: args.replicas,
         configs: &args.configs,
@@ -46,7 +64,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let made = cluster.create_topic(&new).await?;
     let there = made.error_code == ErrorCode::TopicAlreadyExists as i16;
     if !(there && args.if_not_exists) {
-        let what = format_args!("topic {}", args.topic);
+        let what = format_args!("topic {topic}");
         check(what, made.error_code, made.error_message.as_deref())?;
     }
     let done = match (there, args.dry_run) {
@@ -54,18 +72,20 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         (false, true) => "would be created",
         (false, false) => "created",
     };
-    let value = json!({
-        "topic": args.topic,
+    Ok(json!({
+        "topic": topic,
         "state": done,
         "topic_id": made.topic_id.to_string(),
         "partitions": made.num_partitions,
         "replicas": made.replication_factor,
-    });
-    out.report(&value, || match there {
-        true => format!("Topic {} already exists.", args.topic),
-        false => format!(
-            "Topic {} {done}: {} partition(s), {} replica(s).",
-            args.topic, made.num_partitions, made.replication_factor
-        ),
-    })
+    }))
+}
+
+fn text(result: &Value) -> String {
+    let [topic, state, partitions, replicas] =
+        ["topic", "state", "partitions", "replicas"].map(|name| cell(result.get(name)));
+    match state.as_str() {
+        "exists" => format!("Topic {topic} already exists."),
+        _ => format!("Topic {topic} {state}: {partitions} partition(s), {replicas} replica(s)."),
+    }
 }

@@ -10,6 +10,7 @@ mod list;
 mod produce;
 mod replicas;
 mod restore;
+mod trim_prefix;
 
 use super::{Common, with_cluster};
 use crate::failure::Outcome;
@@ -26,7 +27,7 @@ pub(crate) struct TopicArgs {
 enum Command {
     /// List topics
     List(list::Args),
-    /// Create a topic
+    /// Create topics
     #[command(after_help = create::EXAMPLES)]
     Create(create::Args),
     /// Show topics with their partitions and settings
@@ -40,6 +41,9 @@ enum Command {
     /// Delete topics and their records
     #[command(after_help = delete::EXAMPLES)]
     Delete(delete::Args),
+    /// Delete the records before an offset
+    #[command(after_help = trim_prefix::EXAMPLES)]
+    TrimPrefix(trim_prefix::Args),
     /// Produce records from arguments or standard input
     #[command(after_help = produce::EXAMPLES)]
     Produce(produce::Args),
@@ -64,6 +68,7 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Alter(args) => alter::run(&args, cluster, out).await,
         Command::Replicas(args) => replicas::run(&args, cluster, out).await,
         Command::Delete(args) => delete::run(&args, cluster, out).await,
+        Command::TrimPrefix(args) => trim_prefix::run(&args, cluster, out).await,
         Command::Produce(args) => produce::run(&args, cluster, out).await,
         Command::Consume(args) => consume::run(args, cluster, out).await,
         Command::Tail(args) => consume::tail(args, cluster, out).await,

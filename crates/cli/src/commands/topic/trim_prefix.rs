@@ -1,0 +1,97 @@
+//! `ottla topic trim-prefix`: deletes the oldest records of a topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+
+use crate::client::admin::offsets::OffsetSpec;
+use crate::client::{Cluster, TopicPartition};
+use crate::commands::first_failure;
+use crate::failure::{Outcome, failed};
+use crate::io::output::Out;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  ottla topic trim-prefix orders --offset 1000 -p 0       # a dry run
+  ottla topic trim-prefix orders --offset end --execute   # delete all records";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    /// Topic name
+    topic: String,
+    /// First offset to keep, or end
+    #[arg(long, value_name = "OFFSET", value_parser = first_kept)]
+    offset: FirstKept,
+    /// Partition to trim; may be repeated; all by default
+    #[arg(
+        short,
+        long = "partition",
+        alias = "partitions",
+        value_name = "NUMBER",
+        value_delimiter = ','
+    )]
+    partitions: Vec<i32>,
+    /// Delete the records; without this flag, only show the new start offsets
+    #[arg(long)]
+    execute: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum FirstKept {
+    Offset(i64),
+    End,
+}
+
+pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let named: BTreeSet<_> =
+        args.partitions.iter().map(|index| TopicPartition::new(&args.topic, *index)).collect();
+    let partitions = match named.is_empty() {
+        true => cluster.partitions_of(std::slice::from_ref(&args.topic)).await?,
+        false => named.into_iter().collect(),
+    };
+    let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
+    let mut targets = BTreeMap::new();
+    for (partition, end) in cluster.list_offsets_at(&partitions, OffsetSpec::Latest).await? {
+        let offset = match args.offset {
+            FirstKept::End => end,
+            FirstKept::Offset(offset) if offset <= end => offset,
+            FirstKept::Offset(offset) => {
+                return Err(failed(format_args!(
+                    "offset {offset} is beyond the end offset {end} of {partition}; nothing was \
+                     deleted; select partitions with --partition, or use --offset end"
+                )));
+            }
+        };
+        let start = starts.get(&partition).copied().unwrap_or(0);
+        targets.insert(partition, offset.max(start));
+    }
+    let results = match args.execute {
+        true => cluster.delete_records(&targets).await?,
+        false => targets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect(),
+    };
+    let (mut rows, mut failures) = (Vec::new(), Vec::new());
+    for (partition, result) in results {
+        match result {
+            Ok(start) => rows.push(json!({
+                "topic": partition.topic,
+                "partition": partition.partition,
+                "from": starts.get(&partition),
+                "to": start,
+            })),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    out.rows(&["topic", "partition", "from", "to"], rows)?;
+    first_failure(failures)?;
+    out.note(match args.execute {
+        true => "\nThe records before the new start offsets were deleted.",
+        false => "\nNothing was deleted: add --execute to move the start offsets.",
+    })
+}
+
+fn first_kept(text: &str) -> Result<FirstKept, String> {
+    match (text, text.parse()) {
+        ("end" | "latest", _) => Ok(FirstKept::End),
+        (_, Ok(offset @ 0..)) => Ok(FirstKept::Offset(offset)),
+        _ => Err("expected an offset of 0 or more, or end".to_owned()),
+    }
+}
