@@ -5,17 +5,22 @@ and whether the exit code is 0. Kafka's tools run one after the other in one JVM
 """
 
 import os
+import pty
 import re
+import select
 import shlex
 import shutil
+import signal
 import subprocess
 import tempfile
+import termios
 import time
 from pathlib import Path
 
 from confluent_kafka import ShareConsumer
 from harness.broker import Broker
 from harness.report import Skip, expect, expect_in, fresh, run_scenarios, scenario, until
+from harness.streams_member import StreamsMember
 from harness.tools import run_in_jvm
 
 # Its own: what is listed and described here nobody else has.
@@ -216,6 +221,156 @@ def a_group_with_a_member_is_described():
     errors = member.communicate(timeout=30)[1]
     expect(member.returncode, 143, f"exit code after SIGTERM; {errors}")
     until("an empty group", lambda: "Empty" in ours(tool, *of, "--state")[0], seconds=10)
+
+
+def all_same(commands, **names):
+    """Compares every line, and reports all that differ."""
+    different = []
+    for line in commands.format(**names).strip().splitlines():
+        try:
+            same(*shlex.split(line), ordered=False)
+        except AssertionError as error:
+            different.append(str(error))
+    expect(different, [], "lines that differ")
+
+
+def share_group(name):
+    """A share group that starts at the earliest offset."""
+    group = fresh(f"command-{name}")
+    ours("kafka-configs", "--alter", "--entity-type", "groups", "--entity-name", group, "--add-config",
+         "share.auto.offset.reset=earliest")
+    return group
+
+
+@scenario
+def share_consumers_release_reject_and_accept():
+    topic, group = create("share-consumer", 1), share_group("share-consumer")
+    produce(topic, ["a:1", "b:2", "c:3"])
+    words = ["kafka-console-share-consumer", "--topic", topic, "--group", group, "--timeout-ms", 30000, "--max-messages", 1,
+             "--command-property", "share.acquire.mode=record_limit", "--command-property", "max.poll.records=1",
+             "--formatter-property", "print.delivery=true", "--formatter-property", "print.offset=true"]
+    for tool, more, want in ((ours, ["--release"], "Offset:0\tDelivery:1\t1\n"), (ours, ["--reject"], "Offset:0\tDelivery:2\t1\n"),
+                             (ours, [], "Offset:1\tDelivery:1\t2\n"), (theirs, [], "Offset:2\tDelivery:1\t3\n")):
+        out, errors, code = tool(*words, *more)
+        expect((out, code), (want, 0), errors)
+        expect_in("Processed a total of 1 messages", errors)
+
+
+# {s} is a share group and {k} a streams group, both with a member; {c} is a consumer group. All read {t}.
+ACTIVE_GROUPS = """
+kafka-groups --list
+kafka-share-groups --list --state stable
+kafka-share-groups --describe --group {s} --verbose
+kafka-share-groups --describe --group {s} --members --verbose
+kafka-share-groups --describe --group {s} --state --verbose
+kafka-share-groups --reset-offsets --group {s} --all-topics --to-latest --execute
+kafka-share-groups --delete-offsets --group {s} --topic {t}
+kafka-share-groups --delete --group {s} --group {k} --group {c}
+kafka-streams-groups --list --state
+kafka-streams-groups --describe --all-groups
+kafka-streams-groups --describe --group {k} --verbose
+kafka-streams-groups --describe --group {k} --members
+kafka-streams-groups --describe --group {k} --members --verbose
+kafka-streams-groups --describe --group {k} --state --verbose
+kafka-streams-groups --describe --group {k} --topology
+kafka-streams-groups --reset-offsets --group {k} --all-input-topics --to-latest --execute
+kafka-streams-groups --delete --group {s} --group {k} --group {c}
+"""
+# The same groups without members.
+EMPTY_GROUPS = """
+kafka-consumer-groups --list --type
+kafka-consumer-groups --describe --all-groups
+kafka-consumer-groups --describe --group {s}
+kafka-consumer-groups --reset-offsets --all-groups --topic {t} --to-earliest --dry-run
+kafka-consumer-groups --reset-offsets --group {s} --all-topics --to-earliest --execute
+kafka-consumer-groups --reset-offsets --group {s} --topic {t}:0 --to-earliest --execute
+kafka-consumer-groups --delete-offsets --group {s} --topic {t}
+kafka-share-groups --describe --group {c}
+kafka-share-groups --describe --all-groups --state
+kafka-share-groups --reset-offsets --group {c} --topic {t}:0 --to-earliest --execute
+kafka-share-groups --reset-offsets --group {s} --topic {t}:7 --to-earliest --dry-run
+kafka-share-groups --reset-offsets --group {s} --topic {t} --to-earliest
+kafka-share-groups --reset-offsets --group {s} --topic {t}:0 --to-offset 1 --execute
+kafka-share-groups --reset-offsets --group {s} --all-topics --to-current --dry-run --export
+kafka-share-groups --describe --group {s}
+kafka-share-groups --delete-offsets --group {c} --topic {t}
+kafka-share-groups --delete-offsets --group {s} --topic no-such
+kafka-streams-groups --describe --group {c}
+kafka-streams-groups --describe --group {k}
+kafka-streams-groups --describe --group {k} --state
+kafka-streams-groups --reset-offsets --group {c} --all-input-topics --to-earliest --execute
+kafka-streams-groups --reset-offsets --group {s} --input-topic {t} --to-earliest --execute
+kafka-streams-groups --reset-offsets --group {k} --input-topic {t}:0 --to-offset 1 --execute
+kafka-streams-groups --reset-offsets --group {k} --all-input-topics --shift-by -1 --dry-run --export
+kafka-streams-groups --delete-offsets --group {k} --input-topic {t}:0
+"""
+
+
+@scenario
+def each_group_tool_handles_its_own_type():
+    topic, share, streams, consumer = create("types", 2), share_group("types-s"), fresh("command-types-k"), fresh("command-types-c")
+    names, changelog = {"t": topic, "s": share, "k": streams, "c": consumer}, f"{streams}-counts-changelog"
+    produce(topic, ["a:1", "b:2", "c:3", "d:4"])
+    for group in (consumer, streams):
+        ours("kafka-consumer-groups", "--reset-offsets", "--group", group, "--topic", topic, "--to-latest", "--execute")
+    app = StreamsMember(NODE, streams, topic, changelog)
+    member = subprocess.Popen([OTTLA, "kafka-console-share-consumer", "--bootstrap-server", NODE.address, "--topic", topic,
+                               "--group", share], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    try:
+        until("tasks", lambda: app.heartbeat() == 0 and "ACTIVE" in ours("kafka-streams-groups", "--describe", "--group", streams,
+                                                                         "--members")[0])
+        until("no lag", lambda: [row.split()[-1] for row in ours("kafka-share-groups", "--describe", "--group", share)[0].splitlines()
+                                 if topic in row.split()] == ["0", "0"])
+        expect(app.heartbeat(), 0, "heartbeat")
+        all_same(ACTIVE_GROUPS, **names)
+    finally:
+        member.terminate()
+    out, errors = member.communicate(timeout=60)
+    expect((sorted(out.split()), member.returncode), (["1", "2", "3", "4"], 143), errors)
+    expect(app.leave(), 0, "leave")
+    all_same(EMPTY_GROUPS, **names)
+    expect_in("Successful", ours("kafka-share-groups", "--delete-offsets", "--group", share, "--topic", topic)[0])
+    expect_in("has no offset information", same("kafka-share-groups", "--describe", "--group", share))
+    expect_in("Successful", ours("kafka-streams-groups", "--delete-offsets", "--group", streams, "--all-input-topics")[0])
+    expect_in(changelog, ours("kafka-topics", "--list")[0])
+    ours("kafka-streams-groups", "--delete", "--all-groups", "--delete-all-internal-topics")
+    expect(changelog in ours("kafka-topics", "--list")[0], False, "the changelog topic exists")
+    ours("kafka-consumer-groups", "--delete", "--all-groups")
+    left = same("kafka-groups", "--list", ordered=False)
+    expect([group in left for group in (share, streams, consumer)], [True, False, False], "groups that are left")
+    expect_in("was successful", ours("kafka-share-groups", "--delete", "--group", share)[0])
+
+
+@scenario
+def top_takes_keys_follows_the_size_and_restores_the_terminal():
+    topic = create("top", 1)
+    for key, code in ((b"q", 0), (b"\x03", 130)):
+        keyboard, terminal = pty.openpty()
+        termios.tcsetwinsize(terminal, (24, 80))
+        mode, seen = termios.tcgetattr(terminal), bytearray()
+        top = subprocess.Popen([OTTLA, "top", "--admin", f"{NODE.host}:{NODE.admin_port}"], stdin=terminal, stdout=terminal,
+                               env={**os.environ, "TERM": "xterm"})
+
+        def shows(text):
+            while select.select([keyboard], [], [], 0)[0]:
+                seen.extend(os.read(keyboard, 65536))
+            return text.encode() in seen
+
+        try:
+            until("the footer", lambda: shows("\x1b[24;1H") and shows("q quit"))
+            expect((shows("\x1b[25;1H"), shows("\n")), (False, False), "output below the last line")
+            termios.tcsetwinsize(terminal, (90, 200))
+            top.send_signal(signal.SIGWINCH)
+            os.write(keyboard, b"3")
+            until("the topics on the larger screen", lambda: shows("\x1b[90;1H") and shows(topic))
+            os.write(keyboard, key)
+            until("the normal screen", lambda: shows("\x1b[?1049l"))
+            expect((top.wait(30), termios.tcgetattr(terminal)), (code, mode), "exit code and terminal mode")
+        finally:
+            top.kill()
+            top.wait()
+            os.close(keyboard)
+            os.close(terminal)
 
 
 def committed(text, topic):
