@@ -57,7 +57,8 @@ impl AdminState {
         let line = |one: &Finding| format!("{}: {}\n", one.cause, one.message_with_remedy());
         let mut lines: Vec<String> = findings.iter().map(line).collect();
         lines.dedup();
-        let lines = lines.concat();
+        let waiting = self.status.waiting.line(|| self.console.may_see_health_issues(peer, head));
+        let lines = waiting + &lines.concat();
         if !is_ready {
             let progress = match self.status.log_loading.get() {
                 Some((open, all)) => format!("starting: {open} of {all} logs are open\n"),
