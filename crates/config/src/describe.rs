@@ -1,11 +1,14 @@
 //! What `DescribeConfigs` answers: every value with its source, synonyms and documentation.
 
 use crate::broker::{BrokerConfig, Settings, Source};
-use crate::def::{KeyDef, UpdateMode};
+use crate::def::{KeyDef, Type, UpdateMode};
 use crate::group;
 use crate::keys::{Kind, find_broker};
 use crate::secrets::is_url_with_credentials;
 use crate::topic;
+
+/// The prefix of the cluster-wide settings in which the CLI records what a reassignment must restore.
+pub const REASSIGNMENT_STATE_PREFIX: &str = "ottla.reassignment.state.";
 
 /// One configuration entry of an answer.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -127,16 +130,38 @@ fn broker_entry(name: &str, value: Option<String>, synonyms: Vec<Synonym>) -> En
     let row = find_broker(name);
     // The first synonym is the effective setting. It has no value if that is a secret.
     let is_secret = synonyms.first().is_some_and(|effective| effective.value.is_none());
-    let sensitive = is_secret || row.is_none_or(KeyDef::sensitive);
+    let sensitive = is_secret || is_sensitive(name, row);
+    let (ty, doc) = row.map(|row| (row.ty, row.doc)).or_else(|| dynamic_only(name)).unzip();
     Entry {
         name: name.to_owned(),
         value: value.filter(|_| !sensitive),
         source: synonyms.first().map_or(Source::Default, |synonym| synonym.source),
         read_only: row.is_none_or(|row| row.update == UpdateMode::ReadOnly),
         sensitive,
-        ty: row.map_or(0, |row| row.ty.wire()),
-        doc: row.map_or("", |row| row.doc),
+        ty: ty.map_or(0, Type::wire),
+        doc: doc.unwrap_or_default(),
         synonyms,
+    }
+}
+
+/// Whether the value of a broker setting is hidden. An unknown setting may be a plug-in's password.
+fn is_sensitive(name: &str, row: Option<&KeyDef>) -> bool {
+    row.map_or_else(|| dynamic_only(name).is_none(), KeyDef::sensitive)
+}
+
+/// The type and documentation of a broker setting that has no row because it can only be set dynamically.
+fn dynamic_only(name: &str) -> Option<(Type, &'static str)> {
+    match name {
+        "leader.replication.throttled.rate" | "follower.replication.throttled.rate" => {
+            Some((Type::Long, "Replication rate of throttled replicas, in bytes per second."))
+        }
+        "replica.alter.log.dirs.io.max.bytes.per.second" => {
+            Some((Type::Long, "Rate of moves between log directories, in bytes per second."))
+        }
+        _ if name.starts_with(REASSIGNMENT_STATE_PREFIX) => {
+            Some((Type::String, "The throttles that a reassignment by the CLI must restore."))
+        }
+        _ => None,
     }
 }
 
@@ -173,7 +198,7 @@ fn broker_synonyms(name: &str, broker: &BrokerConfig) -> Vec<Synonym> {
         Some(row) if !row.synonyms.is_empty() => row.synonyms.to_vec(),
         _ => vec![name],
     };
-    let sensitive = row.is_none_or(KeyDef::sensitive);
+    let sensitive = is_sensitive(name, row);
     let mut all = Vec::new();
     for source in [Source::DynamicBroker, Source::DynamicDefaultBroker, Source::StaticBroker] {
         for spelling in &spellings {

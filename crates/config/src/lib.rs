@@ -34,6 +34,7 @@ pub use alter::{
 pub use broker::{BrokerConfig, PACKAGED, Settings, Source, parse_override};
 pub use client_metrics::{ClientMetricsConfig, Regex, SELECTORS};
 pub use def::{Default, Importance, KeyDef, Support, Type, UpdateMode, Valid};
+pub use describe::REASSIGNMENT_STATE_PREFIX;
 pub use describe::{
     Entry, Synonym, created_topic, describe_broker, describe_broker_defaults,
     describe_client_metrics, describe_group, describe_topic,

@@ -2,9 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::configs::{AlterConfigOp, ConfigResource};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::IncrementalAlterConfigsRequest;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+
+use super::configs::{AlterConfigOp, ConfigResource, ConfigType, DescribeConfigsOptions};
 use super::reassignments::{Assignment, PartitionReassignment};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, check};
 use crate::{Cluster, TopicPartition};
 
 /// The broker settings that limit the leader and the follower side of replication.
@@ -16,7 +22,84 @@ pub const REPLICA_KEYS: [&str; 2] =
 /// The broker setting that limits moves between log directories.
 pub const LOG_DIR_RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
+/// The config source of a value that is set on the topic.
+const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+
+/// A change to one of a topic's [`REPLICA_KEYS`]. The controller applies it to the current list, so it keeps
+/// the entries that others add at the same time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ListEdit {
+    /// Adds these `partition:broker` entries.
+    Append(BTreeSet<String>),
+    /// Removes these entries.
+    Subtract(BTreeSet<String>),
+    /// Removes the setting.
+    Delete,
+}
+
 impl Cluster {
+    /// Returns the entries of each topic's [`REPLICA_KEYS`]; `None` for a key that is not set. Omits deleted
+    /// topics.
+    pub async fn throttled_replicas(
+        &mut self,
+        topics: &[String],
+    ) -> Outcome<BTreeMap<String, [Option<BTreeSet<String>>; 2]>> {
+        let resources: Vec<_> = topics.iter().map(|name| ConfigResource::topic(name)).collect();
+        let options = DescribeConfigsOptions { keys: Some(&REPLICA_KEYS), ..Default::default() };
+        let mut found = BTreeMap::new();
+        for result in self.describe_configs(&resources, options).await? {
+            if result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+                continue;
+            }
+            let (name, message) = (&result.resource_name, result.error_message.as_deref());
+            check(format_args!("topic {name}"), result.error_code, message)?;
+            let list = |key: &str| {
+                let mut set = result.configs.iter();
+                let set = set.find(|c| *c.name == *key && c.config_source == DYNAMIC_TOPIC_CONFIG)?;
+                let entries = set.value.as_deref().unwrap_or_default().split(',').map(str::trim);
+                Some(entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect())
+            };
+            found.insert(name.to_string(), REPLICA_KEYS.map(list));
+        }
+        Ok(found)
+    }
+
+    /// Edits the [`REPLICA_KEYS`] of topics in one request. Skips deleted topics.
+    pub async fn edit_throttled_replicas(
+        &mut self,
+        edits: &BTreeMap<String, [Option<ListEdit>; 2]>,
+    ) -> Outcome {
+        let config = |(key, edit): (&str, &Option<ListEdit>)| {
+            let joined = |entries: &BTreeSet<String>| {
+                Some(Vec::from_iter(entries.iter().map(String::as_str)).join(",").into())
+            };
+            let (config_operation, value) = match edit.as_ref()? {
+                ListEdit::Delete => (1, None),
+                ListEdit::Append(entries) => (2, joined(entries)),
+                ListEdit::Subtract(entries) => (3, joined(entries)),
+            };
+            Some(AlterableConfig { name: key.into(), config_operation, value, ..Default::default() })
+        };
+        let resources = edits.iter().map(|(topic, edits)| AlterConfigsResource {
+            resource_type: ConfigType::Topic as i8,
+            resource_name: topic.as_str().into(),
+            configs: REPLICA_KEYS.into_iter().zip(edits).filter_map(config).collect(),
+            ..Default::default()
+        });
+        let resources: Vec<_> = resources.filter(|topic| !topic.configs.is_empty()).collect();
+        if resources.is_empty() {
+            return Ok(());
+        }
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        let mut results = self.call_controller(&request, i16::MAX).await?.responses;
+        results.retain(|result| result.error_code != ErrorCode::UnknownTopicOrPartition.code());
+        results.iter().try_for_each(|result| {
+            let (name, message) = (&result.resource_name, result.error_message.as_deref());
+            check(format_args!("topic {name}"), result.error_code, message)
+        })
+    }
+
     /// Limits replication to `rate` bytes per second for the `ongoing` reassignments, and for the new ones
     /// that move partitions from `current` to `wanted`.
     pub async fn set_replication_throttles(
@@ -36,7 +119,8 @@ impl Cluster {
         self.set_throttle_rate(throttled.brokers, rate).await
     }
 
-    /// Sets the rate for throttled replicas on brokers. Skips unreachable brokers, which replicate nothing.
+    /// Sets the rate for throttled replicas on brokers. Skips fenced and unreachable brokers, which
+    /// replicate nothing.
     pub async fn set_throttle_rate(
         &mut self,
         brokers: impl IntoIterator<Item = i32>,
@@ -45,7 +129,7 @@ impl Cluster {
         let ops = RATE_KEYS.map(|key| AlterConfigOp::Set(key.to_owned(), rate.to_string()));
         for broker in brokers {
             match self.incremental_alter_configs(&ConfigResource::broker(broker), &ops).await {
-                Err(Failure::Unreachable(_)) => {}
+                Err(Failure::Unreachable(_) | Failure::NotFound(_)) => {}
                 result => result?,
             }
         }
