@@ -46,7 +46,7 @@ pub(crate) fn with_connection(
     block_on(async {
         let mut cluster = Cluster::connect(target).await?;
         let result = work(&mut cluster, &mut out).await;
-        out.flush()?;
-        result
+        // A closed output exits with 0, so it must not replace a failure.
+        result.and(out.flush())
     })?
 }

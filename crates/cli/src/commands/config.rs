@@ -66,6 +66,9 @@ enum Command {
         /// Settings to apply
         #[arg(required = true, value_name = "KEY=VALUE", value_parser = key_value)]
         settings: Vec<(String, String)>,
+        /// Raise min.insync.replicas even if partitions have fewer replicas in sync
+        #[arg(long)]
+        allow_below_min_isr: bool,
     },
     /// Reset settings to their defaults
     Unset {
@@ -130,9 +133,12 @@ pub(crate) fn run(args: ConfigArgs) -> Outcome {
             }
         }
         Command::Get { kind, name, keys } => get(kind, &name, &keys, cluster, out).await,
-        Command::Set { kind, name, settings } => {
+        Command::Set { kind, name, settings, allow_below_min_isr } => {
             let changes: Vec<_> =
                 settings.into_iter().map(|(key, value)| AlterConfigOp::Set(key, value)).collect();
+            if !allow_below_min_isr {
+                super::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
+            }
             change(kind, &name, &changes, cluster, out).await
         }
         Command::Unset { kind, name, keys } => {

@@ -11,6 +11,7 @@ pub(crate) mod health;
 pub(crate) mod log;
 pub(crate) mod manual;
 pub(crate) mod migrate;
+mod min_isr;
 pub(crate) mod quota;
 pub(crate) mod secure;
 pub(crate) mod storage;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use ottla_protocol::Uuid;
 use ottla_protocol::messages::add_raft_voter_request::Listener;
 use ottla_protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
+use ottla_protocol::{ErrorCode, Uuid};
 use ottla_server::{Options as Configuration, RealDisk};
 use ottla_storage::dirs::MetaProperties;
 
@@ -13,7 +13,7 @@ use super::options::{
 };
 use super::table::tabs;
 use super::{Exit, exit, invalid, join_with, parse, usage, with_cluster};
-use crate::client::Address;
+use crate::client::{Address, Cluster};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 use crate::time::now_millis;
@@ -198,8 +198,27 @@ fn add(options: &Options) -> Outcome {
         return print(&format!("DRY RUN of adding {what}"));
     }
     with_cluster(options, async |cluster, out| {
-        cluster.add_raft_voter(id, directory, listeners).await?;
-        out.line(&format!("Added {what}"))
+        match cluster.add_raft_voter(id, directory, listeners).await {
+            Err(Failure::Refused(mut error)) if error.code == ErrorCode::DuplicateVoter.code() => {
+                error.message = stale_voter(cluster, id, directory).await.or(error.message);
+                Err(Failure::Refused(error))
+            }
+            added => added.and_then(|()| out.line(&format!("Added {what}"))),
+        }
+    })
+}
+
+/// Explains a duplicate voter whose directory differs from the new one, as after the loss of a disk.
+async fn stale_voter(cluster: &mut Cluster, id: i32, directory: Uuid) -> Option<String> {
+    let voters = cluster.describe_quorum_if_supported().await.ok()??.current_voters;
+    let old = voters.iter().find(|voter| voter.replica_id == id)?.replica_directory_id;
+    (old != directory && old != Uuid::ZERO).then(|| {
+        format!(
+            "node {id} was not added: the quorum still has a voter {id} with directory id {old}, \
+             but this node's is {directory}. If that directory is lost, run `ottla cluster \
+             replace-disk` on this node, or `remove-controller --controller-id {id} \
+             --controller-directory-id {old}` and then add-controller again"
+        )
     })
 }
 

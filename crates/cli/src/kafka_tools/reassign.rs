@@ -159,9 +159,16 @@ fn replicas_of(assignment: &Assignment) -> impl Iterator<Item = Replica> {
     })
 }
 
-/// The current log directories of an assignment's replicas.
+/// The current log directories of an assignment's replicas. Omits a dead broker, also before it is fenced.
 async fn directories(cluster: &mut Cluster, assignment: &Assignment) -> Outcome<Directories> {
-    let found = cluster.describe_replica_log_dirs(replicas_of(assignment)).await?;
+    let mut found = BTreeMap::new();
+    for broker in BTreeSet::from_iter(assignment.values().flatten()) {
+        let replicas = replicas_of(assignment).filter(|replica| replica.broker == *broker);
+        match cluster.describe_replica_log_dirs(replicas).await {
+            Err(Failure::Unreachable(_)) => {}
+            dirs => found.extend(dirs?),
+        }
+    }
     Ok(found.into_iter().filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect())
 }
 

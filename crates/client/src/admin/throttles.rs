@@ -56,7 +56,8 @@ impl Cluster {
             check(format_args!("topic {name}"), result.error_code, message)?;
             let list = |key: &str| {
                 let mut set = result.configs.iter();
-                let set = set.find(|c| *c.name == *key && c.config_source == DYNAMIC_TOPIC_CONFIG)?;
+                let set =
+                    set.find(|c| *c.name == *key && c.config_source == DYNAMIC_TOPIC_CONFIG)?;
                 let entries = set.value.as_deref().unwrap_or_default().split(',').map(str::trim);
                 Some(entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect())
             };
@@ -79,7 +80,12 @@ impl Cluster {
                 ListEdit::Append(entries) => (2, joined(entries)),
                 ListEdit::Subtract(entries) => (3, joined(entries)),
             };
-            Some(AlterableConfig { name: key.into(), config_operation, value, ..Default::default() })
+            Some(AlterableConfig {
+                name: key.into(),
+                config_operation,
+                value,
+                ..Default::default()
+            })
         };
         let resources = edits.iter().map(|(topic, edits)| AlterConfigsResource {
             resource_type: ConfigType::Topic as i8,

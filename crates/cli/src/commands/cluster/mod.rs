@@ -1,9 +1,16 @@
-//! `ottla cluster`: inspects the cluster, and drains, balances and removes nodes.
+//! `ottla cluster`: inspects the cluster, and drains, balances, repairs and removes nodes.
 
+mod cordon;
 pub(super) mod health;
 mod info;
-mod reassign;
+pub(super) mod messages;
+pub(super) mod reassign;
 mod remove;
+mod replace_disk;
+pub(super) mod requests;
+mod voters;
+
+use ottla_planner::Goal;
 
 use super::{Common, with_cluster};
 use crate::failure::Outcome;
@@ -23,37 +30,50 @@ enum Command {
     /// Report offline and under-replicated partitions, and which nodes are safe to stop
     #[command(after_help = health::EXAMPLES)]
     Health(health::Args),
-    /// Reassign all replicas away from a broker to decommission it
+    /// Cordon a broker and reassign all its replicas, also if it is dead
     #[command(after_help = reassign::EXAMPLES)]
     Drain {
-        /// Broker ID
-        node: i32,
+        /// Broker IDs
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<i32>,
         #[command(flatten)]
         how: reassign::Args,
     },
-    /// Reassign replicas to balance them across brokers
+    /// Let a drained broker receive new replicas again
+    #[command(after_help = cordon::EXAMPLES)]
+    Uncordon {
+        /// Broker ID
+        node: i32,
+    },
+    /// Balance replicas and preferred leaders across brokers and racks
     #[command(after_help = reassign::EXAMPLES)]
     Balance(reassign::Args),
     /// Unregister a decommissioned node and remove it from the controller quorum
     #[command(after_help = remove::EXAMPLES)]
-    Remove {
-        /// Node ID
-        node: i32,
-    },
+    Remove(remove::Args),
+    /// Format a node's new disk, and restore its vote and its replicas
+    #[command(after_help = replace_disk::EXAMPLES)]
+    ReplaceDisk(replace_disk::Args),
 }
 
 pub(crate) fn run(args: ClusterArgs) -> Outcome {
     match args.command {
         Command::Info => with_cluster(&args.common, info::run),
         Command::Health(health) => health::run(&health, &args.common),
-        Command::Drain { node, how } => with_cluster(&args.common, async |cluster, out| {
-            reassign::run(reassign::Goal::Drained(node), &how, cluster, out).await
+        Command::Drain { nodes, how } => with_cluster(&args.common, async |cluster, out| {
+            reassign::run(Goal::Drain(nodes.into_iter().collect()), &how, cluster, out).await
+        }),
+        Command::Uncordon { node } => with_cluster(&args.common, async |cluster, out| {
+            cordon::uncordon(node, cluster, out).await
         }),
         Command::Balance(how) => with_cluster(&args.common, async |cluster, out| {
-            reassign::run(reassign::Goal::Balanced, &how, cluster, out).await
+            reassign::run(Goal::Balance, &how, cluster, out).await
         }),
-        Command::Remove { node } => {
-            with_cluster(&args.common, async |cluster, out| remove::run(node, cluster, out).await)
-        }
+        Command::Remove(remove) => with_cluster(&args.common, async |cluster, out| {
+            remove::run(&remove, cluster, out).await
+        }),
+        Command::ReplaceDisk(replace) => with_cluster(&args.common, async |cluster, out| {
+            replace_disk::run(&replace, cluster, out).await
+        }),
     }
 }

@@ -1,7 +1,12 @@
 //! `ottla cluster remove`: unregisters a decommissioned node and removes it from the controller quorum.
 
+use ottla_protocol::ErrorCode;
+
+use super::cordon;
+use super::messages::warn;
+use super::requests::retry;
+use super::voters::{Member, Quorum};
 use crate::client::Cluster;
-use crate::client::admin::cluster::EndpointType;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -12,40 +17,135 @@ Examples:
   ottla cluster drain 3 --execute && systemctl stop ottla    # run on node 3
   ottla cluster remove 3";
 
-pub(super) async fn run(node: i32, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let fail = |why: String| Err(Failure::Failed(why));
-    let response = cluster.describe_cluster(EndpointType::Broker, true).await?;
-    let broker = response.brokers.iter().find(|broker| broker.broker_id == node);
-    if broker.is_some_and(|broker| !broker.is_fenced) {
-        return fail(format!(
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Node ID
+    node: i32,
+    /// Remove a dedicated controller that is still running, as when going from two voters to one
+    #[arg(long)]
+    allow_running: bool,
+    /// Remove the voter even if the remaining running voters are no majority
+    #[arg(long)]
+    allow_quorum_loss: bool,
+}
+
+pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    let node = args.node;
+    let quorum = Quorum::observe(cluster, node).await?;
+    let topics = retry(cluster, async |c| c.all_topics().await).await?;
+    if cluster.nodes.contains_key(&node) {
+        return Err(Failure::Failed(format!(
             "node {node} is still running; stop it first, or, if it just stopped, wait a few \
              seconds for the controller to fence it"
-        ));
+        )));
     }
-    let topics = cluster.all_topics().await?;
     let parts = topics.iter().flat_map(|topic| &topic.partitions);
     let replicas = parts.filter(|part| part.replica_nodes.contains(&node)).count();
     if replicas > 0 {
-        return fail(format!(
+        return Err(Failure::Failed(format!(
             "node {node} still has replicas of {replicas} partition(s); reassign them with \
              `ottla cluster drain {node} --execute`"
-        ));
+        )));
     }
-    let quorum = cluster.describe_quorum_if_supported().await?;
-    let voters = quorum.map(|quorum| quorum.current_voters).unwrap_or_default();
-    let voter = voters.iter().find(|voter| voter.replica_id == node);
+    let voter = quorum.voter(node);
     if let Some(voter) = voter {
-        cluster.remove_raft_voter(node, voter.replica_directory_id).await?;
+        check_voter(args, &quorum, voter).map_err(Failure::Failed)?;
+        remove_voter(cluster, voter).await?;
+        let left = quorum.voters.len() - 1;
         out.line(&format!(
-            "Removed node {node} from the controller quorum; {} voter(s) remain.",
-            voters.len() - 1
+            "Removed node {node} from the controller quorum; {left} voter(s) remain."
         ))?;
     }
-    if broker.is_some() {
-        cluster.unregister_broker(node).await?;
-    }
-    match (voter, broker) {
-        (None, None) => Err(Failure::NotFound(format!("node {node} does not exist"))),
+    match (voter, unregister(node, cluster).await?) {
+        (None, false) => Err(Failure::NotFound(format!("node {node} does not exist"))),
         _ => out.line(&format!("Removed node {node}.")),
+    }
+}
+
+/// Rejects the removal of a voter if it is impossible or puts the quorum at risk.
+fn check_voter(args: &Args, quorum: &Quorum, voter: Member) -> Result<(), String> {
+    let node = voter.id;
+    if quorum.voters.len() == 1 {
+        return Err(format!("node {node} is the only voter; add another controller first"));
+    }
+    if quorum.is_static() {
+        return Err(format!(
+            "node {node} is a voter of a static quorum (controller.quorum.voters), which cannot \
+             change. While all voters run, make it dynamic with `ottla kafka-features upgrade \
+             --feature kraft.version=1`; `ottla kafka-cluster unregister --id {node}` removes only \
+             the broker"
+        ));
+    }
+    if !args.allow_quorum_loss {
+        quorum.check_majority_without(node, quorum.voters.len() - 1).map_err(|why| {
+            format!("{why}; start or remove the stopped voters first, or add --allow-quorum-loss")
+        })?;
+    }
+    if quorum.is_running(node) && !args.allow_running {
+        return Err(format!("node {node} is still running; stop it first, or add --allow-running"));
+    }
+    Ok(())
+}
+
+/// Removes a voter. A repeated request finds it already removed.
+pub(super) async fn remove_voter(cluster: &mut Cluster, voter: Member) -> Outcome {
+    match retry(cluster, async |c| c.remove_raft_voter(voter.id, voter.directory).await).await {
+        Err(failure) if failure.code() == Some(ErrorCode::VoterNotFound) => {
+            let quorum = retry(cluster, async |c| c.describe_quorum_if_supported().await).await?;
+            let mut voters = quorum.iter().flat_map(|quorum| &quorum.current_voters);
+            let remains = voters.any(|one| one.replica_directory_id == voter.directory);
+            if remains { Err(failure) } else { Ok(()) }
+        }
+        done => done,
+    }
+}
+
+/// Clears a broker's cordon, which would outlive its registration, and unregisters it. Returns whether it was
+/// registered.
+async fn unregister(node: i32, cluster: &mut Cluster) -> Outcome<bool> {
+    let is_listed = retry(cluster, async |c| c.list_fenced_brokers().await).await?.contains(&node);
+    if is_listed && !cordon::clear(node, cluster).await? {
+        warn(&format!(
+            "the controller listener did not accept this client, so a cordon of broker {node} \
+             remains; if you reuse the id, run `ottla cluster uncordon {node}` once it runs"
+        ));
+    }
+    // Brokers before Kafka 4.0 do not list fenced brokers, so only the controller can tell.
+    match retry(cluster, async |c| c.unregister_broker(node).await).await {
+        Err(failure) if failure.code() == Some(ErrorCode::BrokerIdNotRegistered) => Ok(is_listed),
+        done => done.map(|()| true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_voter_is_removed_only_if_the_quorum_survives_or_the_user_allows_it() {
+        let dynamic = ottla_server::random_uuid();
+        // Node 1 is removed. The flags are --allow-running and --allow-quorum-loss.
+        for (running, directory, flags, want) in [
+            (&[false, true, true][..], dynamic, [false, false], None),
+            (&[true, true, true], dynamic, [false, true], Some("still running")),
+            (&[true, true], dynamic, [true, false], None),
+            (&[true, true, false], dynamic, [true, false], Some("only 1 of 2 voters")),
+            (&[true, true, false], dynamic, [true, true], None),
+            (&[true], dynamic, [true, true], Some("the only voter")),
+            (&[false, true, true], Uuid::ZERO, [true, true], Some("static quorum")),
+        ] {
+            let member =
+                |(id, &is_running)| Member { id, directory, is_running, is_caught_up: is_running };
+            let voters: Vec<_> = (1..).zip(running).map(member).collect();
+            let quorum = Quorum { voters, observers: Vec::new() };
+            let args = Args { node: 1, allow_running: flags[0], allow_quorum_loss: flags[1] };
+            match (check_voter(&args, &quorum, quorum.voters[0]), want) {
+                (Ok(()), None) => {}
+                (Err(error), Some(want)) if error.contains(want) => {}
+                (found, _) => panic!("{running:?} {flags:?}: {found:?}"),
+            }
+        }
     }
 }

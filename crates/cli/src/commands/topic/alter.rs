@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
+use crate::commands::min_isr;
 use crate::failure::{Failure, Outcome};
 use crate::io::input::key_value;
 use crate::io::output::Out;
@@ -27,6 +28,9 @@ pub(crate) struct Args {
     /// Topic setting to reset to its default; may be repeated
     #[arg(short, long, value_name = "KEY")]
     unset: Vec<String>,
+    /// Raise min.insync.replicas even if partitions have fewer replicas in sync
+    #[arg(long)]
+    allow_below_min_isr: bool,
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
@@ -40,6 +44,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         ));
     }
     cluster.topic(&args.topic).await?;
+    if !args.allow_below_min_isr {
+        min_isr::check(cluster, &ConfigResource::topic(&args.topic), &changes).await?;
+    }
     if !changes.is_empty() {
         cluster.incremental_alter_configs(&ConfigResource::topic(&args.topic), &changes).await?;
     }

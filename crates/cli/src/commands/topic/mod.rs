@@ -34,7 +34,7 @@ enum Command {
     /// Add partitions or change topic settings
     #[command(after_help = alter::EXAMPLES)]
     Alter(alter::Args),
-    /// Increase the replication factor
+    /// Raise or lower the replication factor
     #[command(after_help = replicas::EXAMPLES)]
     Replicas(replicas::Args),
     /// Delete topics and their records

@@ -1,205 +1,142 @@
-//! `ottla cluster drain` and `ottla cluster balance`: reassign replicas, a few partitions at a time.
+//! `ottla cluster drain` and `ottla cluster balance`, and the executor that they share with `ottla topic
+//! replicas`.
 //!
-//! Each step is planned from the cluster's current state, so the command can be interrupted and run again,
-//! and it continues when a broker fails. `kafka-reassign-partitions --list` shows the same reassignments.
+//! [`survey`] reads the cluster, [`job`] plans with `ottla_planner`, and [`executor`] applies the plan in
+//! batches. A plan depends only on the cluster's state, so the next run resumes an interrupted one. [`journal`]
+//! records in the cluster what [`throttles`] changed, so that the next run can also restore that.
 
-mod plan;
-mod throttle;
+mod adaptive;
+mod batch;
+mod executor;
+mod job;
+mod journal;
+mod leaders;
+mod progress;
+mod survey;
+mod throttles;
+mod undo;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::json;
+use ottla_planner::{Change, Goal, Layout};
+use serde_json::{Value, json};
 
-use self::plan::{Layout, Move, Placement};
-use self::throttle::AdaptiveThrottle;
-use crate::client::admin::cluster::EndpointType;
-use crate::client::admin::log_dirs::logs_in;
-use crate::client::{Cluster, TopicPartition};
+pub(crate) use self::executor::execute;
+pub(crate) use self::job::Job;
+pub(crate) use self::survey::Status;
+use self::survey::View;
+use super::messages::{list, say};
+use crate::client::Cluster;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out, show_bytes};
-use crate::runtime::until_signal;
+use crate::time::parse_timeout;
 
 pub(super) const EXAMPLES: &str = "\
 Without --execute, the command only shows the plan. With --execute, it reassigns a few partitions
-at a time and returns when all are complete. If it is interrupted or fails, run it again to resume.
-`ottla cluster balance` also moves replicas back to a drained broker.
+at a time, and exits with 0 only when it has verified the result. An interrupt cancels the moves in
+progress and restores the throttles; run the command again to resume. A drained broker stays
+cordoned until `ottla cluster uncordon`.
 
 Examples:
   ottla cluster drain 3 --execute --rate 50000000
   ottla cluster balance";
 
-/// The interval between polls of ongoing reassignments.
-const PAUSE: Duration = Duration::from_secs(1);
+const COLUMNS: [&str; 7] = ["topic", "partition", "from", "to", "bytes", "kind", "new_replicas"];
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("rate", |rate| rate.requires("execute")))]
 pub(super) struct Args {
     /// Run the reassignment instead of only showing the plan
     #[arg(long)]
     execute: bool,
-    /// Number of partitions to reassign concurrently
-    #[arg(long, value_name = "NUMBER", default_value_t = 5)]
-    at_a_time: usize,
-    /// Replication throttle per broker in bytes per second; by default, the rate adapts to keep the
-    /// brokers responsive
-    #[arg(long, value_name = "BYTES", requires = "execute")]
-    rate: Option<i64>,
+    #[command(flatten)]
+    options: Options,
 }
 
-/// The target state of a reassignment.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Goal {
-    /// This broker holds no replicas.
-    Drained(i32),
-    /// All brokers hold about the same amount of data.
-    Balanced,
+/// The options of every command that reassigns partitions.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(crate) struct Options {
+    /// Number of partitions to reassign concurrently [default: 5, or up to 100 nearly empty ones]
+    #[arg(long, value_name = "NUMBER")]
+    at_a_time: Option<usize>,
+    /// Replication throttle per broker in bytes per second; by default, the rate adapts to keep the
+    /// brokers responsive
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
+    rate: Option<i64>,
+    /// Give up if the new replicas get no closer to their leaders for this long
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = parse_timeout)]
+    stall_timeout: Duration,
+    /// Reassign the other partitions even if some are blocked; the exit code is still 1
+    #[arg(long)]
+    allow_partial: bool,
+    /// Let partitions span fewer racks because a broker is down, cordoned or full
+    #[arg(long)]
+    allow_rack_loss: bool,
 }
 
 pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let moves = plan(goal, &current_layout(cluster).await?)?;
-    show(&moves, out)?;
-    if moves.is_empty() {
-        return out.note("No partitions need to be reassigned.");
+    let job = Job { goal, options: args.options.clone(), wait: None };
+    let view = View::take(cluster, &job.goal).await?;
+    if let Goal::Drain(brokers) = &job.goal {
+        check_known(brokers, &view.layout)?;
     }
-    if !args.execute {
-        return out.note("\nNothing was reassigned: add --execute to apply this plan.");
-    }
-    let mut topics = BTreeSet::new();
-    let moved = until_signal(execute_plan(goal, args, cluster, out, &mut topics)).await;
-    if moved.is_err() {
-        // Drop the connections: an interrupted request may have left a partly read response on one.
-        cluster.disconnect();
-    }
-    if !topics.is_empty() {
-        let brokers = cluster.clear_broker_throttles().await;
-        brokers.and(cluster.clear_topic_throttles(&Vec::from_iter(topics)).await)?;
-    }
-    moved?;
-    out.note("Done.")
-}
-
-/// Reassigns partitions in small batches until the goal is reached.
-async fn execute_plan(
-    goal: Goal,
-    args: &Args,
-    cluster: &mut Cluster,
-    out: &mut Out,
-    topics: &mut BTreeSet<String>,
-) -> Outcome {
-    let mut throttle: Option<AdaptiveThrottle> = None;
-    loop {
-        let layout = current_layout(cluster).await?;
-        let ongoing = cluster.list_partition_reassignments().await?;
-        // Cancel reassignments to brokers that are down; a later step plans those partitions again.
-        let is_lost = |id: &i32| !layout.brokers.contains_key(id);
-        let lost = ongoing.iter().filter(|(_, one)| one.adding.iter().any(is_lost));
-        let lost: BTreeMap<_, _> = lost.map(|(partition, _)| (partition.clone(), None)).collect();
-        if !lost.is_empty() {
-            first_rejection(cluster.alter_partition_reassignments(&lost, true).await?)?;
-            continue;
-        }
-        if !ongoing.is_empty() {
-            tokio::time::sleep(PAUSE).await;
-            let moving: Vec<_> = ongoing.into_keys().collect();
-            if let Some(throttle) = &mut throttle
-                && let Some(rate) = throttle.next(cluster, &moving).await?
-            {
-                cluster.set_throttle_rate(layout.brokers.into_keys(), rate).await?;
-            }
-            continue;
-        }
-        let moves = plan(goal, &layout)?;
-        if moves.is_empty() {
-            return Ok(());
-        }
-        let mut wanted: BTreeMap<TopicPartition, Vec<i32>> = BTreeMap::new();
-        for one in &moves {
-            let now =
-                layout.partitions.get(&one.partition).map(|placement| placement.replicas.clone());
-            if wanted.len() >= args.at_a_time.max(1) && !wanted.contains_key(&one.partition) {
-                break;
-            }
-            let replicas = wanted.entry(one.partition.clone()).or_insert(now.unwrap_or_default());
-            for id in replicas.iter_mut().filter(|id| **id == one.from) {
-                *id = one.to;
-            }
-        }
-        out.note(&format!("Reassigning {} of {} partitions.", wanted.len(), moves.len()))?;
-        let moving: Vec<_> = wanted.keys().cloned().collect();
-        let rate = match (args.rate, &throttle) {
-            (Some(rate), _) => rate,
-            (None, Some(throttle)) => throttle.rate,
-            (None, None) => throttle.insert(AdaptiveThrottle::new(cluster, &moving).await?).rate,
-        };
-        let current = wanted.keys().filter_map(|partition| {
-            let placement = layout.partitions.get(partition)?;
-            Some((partition.clone(), placement.replicas.clone()))
-        });
-        topics.extend(wanted.keys().map(|partition| partition.topic.clone()));
-        cluster.set_replication_throttles(&ongoing, &wanted, &current.collect(), rate).await?;
-        let wanted = wanted.into_iter().map(|(partition, ids)| (partition, Some(ids))).collect();
-        first_rejection(cluster.alter_partition_reassignments(&wanted, false).await?)?;
-    }
-}
-
-fn first_rejection(all: Vec<(TopicPartition, Failure)>) -> Outcome {
-    all.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
-}
-
-fn plan(goal: Goal, layout: &Layout) -> Outcome<Vec<Move>> {
-    match goal {
-        Goal::Balanced => Ok(layout.clone().balance()),
-        Goal::Drained(node) => layout.clone().drain(node).map_err(|partition| {
-            let replicas = layout.partitions.get(&partition).map_or(0, |p| p.replicas.len());
-            Failure::Failed(format!(
-                "{partition} has {replicas} replicas, and too few brokers would remain without \
-                 node {node}; add a broker first, or lower the replication factor with `ottla \
-                 kafka-reassign-partitions`"
-            ))
-        }),
-    }
-}
-
-fn show(moves: &[Move], out: &mut Out) -> Outcome {
-    let is_table = out.format == Format::Table;
-    if moves.is_empty() && is_table {
+    let review = job.review(&view);
+    let shown = show(&review.changes, out).and_then(|()| out.flush());
+    if args.execute {
+        execute(&job, cluster, out).await?;
+        let is_idle = review.changes.is_empty() && review.awaited.is_empty();
+        say(out, if is_idle { "No partitions need to be reassigned." } else { "Done." });
         return Ok(());
     }
-    let rows = moves.iter().map(|one| {
-        let bytes = if is_table { json!(show_bytes(one.bytes)) } else { json!(one.bytes) };
-        json!({
-            "topic": one.partition.topic, "partition": one.partition.partition,
-            "from": one.from, "to": one.to, "bytes": bytes,
-        })
-    });
-    out.rows(&["topic", "partition", "from", "to", "bytes"], rows.collect())
+    review.report(&view)?;
+    journal::warn_of_records(cluster).await;
+    shown?;
+    out.note(&match (review.changes.len(), review.awaited.len()) {
+        (0, 0) => "No partitions need to be reassigned.".to_owned(),
+        (0, ongoing) => format!("{ongoing} reassignment(s) in progress must complete first."),
+        _ => "\nNothing was reassigned: add --execute to apply this plan.".to_owned(),
+    })
 }
 
-/// Fetches the current replica placement and sizes.
-async fn current_layout(cluster: &mut Cluster) -> Outcome<Layout> {
-    let topics = cluster.all_topics().await?;
-    let response = cluster.describe_cluster(EndpointType::Broker, false).await?;
-    let mut layout = Layout::default();
-    let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
-    for broker in response.brokers.iter().filter(|broker| !broker.is_fenced) {
-        // Leave out a broker that does not respond, so that no replicas are moved to it.
-        let Ok(response) = cluster.describe_log_dirs(broker.broker_id, None).await else {
-            continue;
-        };
-        layout.brokers.insert(broker.broker_id, broker.rack.as_ref().map(ToString::to_string));
-        let logs = response.results.iter().flat_map(logs_in);
-        for (partition, log) in logs.filter(|(_, log)| !log.is_future_key) {
-            let size = sizes.entry(partition).or_default();
-            *size = (*size).max(u64::try_from(log.partition_size).unwrap_or(0));
-        }
+/// Plans `job` without changing anything. Prints its warnings, and fails if partitions are blocked.
+pub(crate) async fn check(job: &Job, cluster: &mut Cluster) -> Outcome {
+    let view = View::take(cluster, &job.goal).await?;
+    job.review(&view).report(&view)
+}
+
+/// Rejects a broker that is neither registered nor assigned any replica.
+fn check_known(brokers: &BTreeSet<i32>, layout: &Layout) -> Outcome {
+    let is_assigned = |id| layout.partitions.iter().any(|one| one.replicas.contains(id));
+    match brokers.iter().find(|id| !layout.brokers.contains_key(id) && !is_assigned(id)) {
+        Some(id) => Err(Failure::NotFound(format!(
+            "broker {id} does not exist; known brokers: {}",
+            list(layout.brokers.keys())
+        ))),
+        None => Ok(()),
     }
-    for topic in topics {
-        let name = topic.name.as_deref().unwrap_or_default();
-        for part in topic.partitions {
-            let partition = TopicPartition::new(name, part.partition_index);
-            let bytes = sizes.get(&partition).copied().unwrap_or(0);
-            layout.partitions.insert(partition, Placement { replicas: part.replica_nodes, bytes });
-        }
+}
+
+fn show(changes: &[Change], out: &mut Out) -> Outcome {
+    let is_table = out.format == Format::Table;
+    if changes.is_empty() && is_table {
+        return Ok(());
     }
-    Ok(layout)
+    out.rows(&COLUMNS, changes.iter().flat_map(|change| rows(change, is_table)).collect())
+}
+
+/// One row per moved replica, or one for the preferred leader if no replica moves.
+fn rows(change: &Change, is_table: bool) -> Vec<Value> {
+    let row = |kind: &str, from: Option<i32>, to: Option<i32>, bytes: u64| {
+        let bytes = if is_table { json!(show_bytes(bytes)) } else { json!(bytes) };
+        json!({
+            "topic": &*change.topic, "partition": change.index, "from": from, "to": to,
+            "bytes": bytes, "kind": kind, "replicas": change.from, "new_replicas": change.to,
+        })
+    };
+    if batch::is_reorder(change) {
+        return vec![row("leader", change.from.first().copied(), change.to.first().copied(), 0)];
+    }
+    let moves = change.removing().zip(change.adding());
+    moves.map(|(from, to)| row("replica", Some(from), Some(to), change.bytes)).collect()
 }

@@ -1,0 +1,78 @@
+//! Ends a run: cancels its moves and restores the throttles, or says what remains.
+
+use ottla_planner::Change;
+
+use super::Run;
+use crate::commands::cluster::messages::{list, warn};
+use crate::commands::cluster::reassign::job::name;
+use crate::commands::cluster::reassign::journal::Mode;
+use crate::commands::cluster::reassign::survey::Status;
+use crate::failure::Outcome;
+
+impl Run<'_> {
+    /// Cancels this run's moves, restores the throttles and says so. The throttles stay while a move does.
+    pub(super) async fn clean_up(&mut self, has_failed: bool) -> Outcome {
+        let journal = &mut self.throttles.journal;
+        if journal.mode == Mode::Lost {
+            journal.undo = Default::default();
+        }
+        if journal.mode == Mode::Claiming || journal.undo.is_empty() {
+            return journal.release(self.cluster).await;
+        }
+        journal.save(self.cluster).await?;
+        let (cancelled, remaining) = self.cancel_own_moves().await?;
+        if !remaining.is_empty() {
+            warn(&format!(
+                "the reassignment of {} {}continues, and its throttle stays; {}",
+                list(remaining.iter().map(name)),
+                if self.keeps_moves { "" } else { "could not be cancelled and " },
+                self.how_to_restore()
+            ));
+            return self.throttles.journal.release(self.cluster).await;
+        }
+        self.throttles.journal.undo.moves.clear();
+        self.throttles.remove_entries(self.cluster).await?;
+        self.throttles.restore_rates(self.cluster).await?;
+        self.throttles.journal.release(self.cluster).await?;
+        if has_failed {
+            warn(&format!(
+                "cancelled {cancelled} reassignment(s) in progress and restored the throttles; \
+                 completed moves stay, and the same command resumes"
+            ));
+        }
+        let unrestored = &self.throttles.journal.undo.rates;
+        if !unrestored.is_empty() {
+            warn(&format!(
+                "the throttle rate of broker {} is not restored, because it is down; when it runs \
+                 again, {}",
+                list(unrestored.keys()),
+                self.how_to_restore()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of cancelled moves, and the moves that continue.
+    async fn cancel_own_moves(&mut self) -> Outcome<(usize, Vec<Change>)> {
+        let own = self.own_moves_now().await?;
+        if own.is_empty() || self.keeps_moves {
+            return Ok((0, own));
+        }
+        let rejected = self.alter(&own.iter().map(|one| (name(one), None)).collect()).await?;
+        Ok((own.len().saturating_sub(rejected.len()), self.own_moves_now().await?))
+    }
+
+    async fn own_moves_now(&mut self) -> Outcome<Vec<Change>> {
+        let status = Status::take(self.cluster, Some(&[])).await?;
+        Ok(self.own_moves(&status))
+    }
+
+    pub(super) fn how_to_restore(&self) -> &'static str {
+        match self.throttles.journal.mode {
+            Mode::Memory => "restore the throttles with the commands printed above",
+            _ => {
+                "repeat this command, or run any other reassignment command, to restore the throttles"
+            }
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! Plans a goal, and decides which of the planned changes may run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_planner::{BrokerState, Change, Goal, Layout, Obstacle, Partition};
+
+use super::Options;
+use super::survey::{View, target, topics_of};
+use crate::client::TopicPartition;
+use crate::client::admin::reassignments::Assignment;
+use crate::commands::cluster::messages::{list, warn};
+use crate::failure::{Failure, Outcome};
+
+/// A goal, and how to reach it.
+#[derive(Debug)]
+pub(crate) struct Job {
+    pub(crate) goal: Goal,
+    pub(crate) options: Options,
+    /// After this time the command exits and leaves its current moves running.
+    pub(crate) wait: Option<Duration>,
+}
+
+/// A plan, split by what can happen now. The goal is reached when only warnings remain.
+#[derive(Debug, Default)]
+pub(super) struct Review {
+    pub(super) changes: Vec<Change>,
+    /// The targets of the ongoing reassignments that the goal depends on.
+    pub(super) awaited: Assignment,
+    pub(super) warnings: Vec<String>,
+    blocked: BTreeMap<Reason, Vec<TopicPartition>>,
+    /// The topics that the goal may concern, but that this client may not describe.
+    denied: Vec<String>,
+}
+
+/// Why partitions are blocked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reason {
+    Planner(Obstacle),
+    /// A drain leaves only this many brokers for the replicas.
+    BrokersLeft(usize),
+    /// The controller would wait for this broker, which is down, before it completes the change.
+    WaitsFor(i32),
+    /// The change loses a rack only because this broker cannot take or keep the replica.
+    RackOf(i32),
+}
+
+impl Job {
+    pub(super) fn review(&self, view: &View) -> Review {
+        let mut review = Review::default();
+        let layout = &view.layout;
+        let plan = ottla_planner::plan(layout, &self.goal);
+        for blocked in plan.blocked {
+            if let Some(reason) = self.reason(blocked.obstacle, layout) {
+                review.block(reason, TopicPartition::new(&*blocked.topic, blocked.index));
+            }
+        }
+        let min_isr = min_isr_by_topic(layout);
+        let (mut narrowed, mut postponed) = (Vec::new(), Vec::new());
+        for change in plan.changes {
+            let min_isr = min_isr.get(&*change.topic).copied().unwrap_or(1);
+            let is_up = |id| layout.state(id) != BrokerState::Down;
+            let rack = self.unused_rack(layout, &change).filter(|_| !self.options.allow_rack_loss);
+            match (waits_for(&change.from, &change.to, min_isr, is_up), rack) {
+                (Some(_), _) if self.goal == Goal::Balance => postponed.push(name(&change)),
+                (Some(broker), _) => review.block(Reason::WaitsFor(broker), name(&change)),
+                (None, Some(broker)) => review.block(Reason::RackOf(broker), name(&change)),
+                (None, None) => {
+                    narrowed.extend(change.loses_rack.then(|| name(&change)));
+                    review.changes.push(change);
+                }
+            }
+        }
+        review.warn_of(
+            &narrowed,
+            "will span fewer racks, because the lost rack has no eligible broker",
+        );
+        review.warn_of(&postponed, "will stay in place, because too few replicas are running");
+        if self.goal == Goal::Balance {
+            review.warn_of_dead_brokers(layout);
+        }
+        for (partition, ongoing) in &view.status.ongoing {
+            if self.concerns(partition, &ongoing.replicas) {
+                review.awaited.insert(partition.clone(), target(ongoing));
+            }
+        }
+        let denied = view.denied.iter().filter(|(_, hosts)| match &self.goal {
+            // A broker that is down cannot report which topics it stores.
+            Goal::Drain(ids) => {
+                ids.iter().any(|id| hosts.contains(id) || layout.state(*id) == BrokerState::Down)
+            }
+            _ => true,
+        });
+        review.denied = denied.map(|(topic, _)| topic.clone()).collect();
+        review
+    }
+
+    /// Whether this job drains the broker.
+    pub(super) fn drains(&self, broker: i32) -> bool {
+        matches!(&self.goal, Goal::Drain(brokers) if brokers.contains(&broker))
+    }
+
+    fn concerns(&self, partition: &TopicPartition, replicas: &[i32]) -> bool {
+        match &self.goal {
+            Goal::Drain(_) => replicas.iter().any(|id| self.drains(*id)),
+            Goal::ReplicationFactor { topics, .. } => topics.contains(&partition.topic),
+            _ => true,
+        }
+    }
+
+    /// Groups an obstacle with those that have the same remedy; `None` if waiting removes it.
+    fn reason(&self, obstacle: Obstacle, layout: &Layout) -> Option<Reason> {
+        Some(match obstacle {
+            Obstacle::Reassigning => return None,
+            Obstacle::DiskSpace { .. } => Reason::Planner(Obstacle::DiskSpace { bytes: 0 }),
+            Obstacle::TooFewBrokers { .. } if matches!(self.goal, Goal::Drain(_)) => {
+                let others = layout.brokers.iter().filter(|(id, _)| !self.drains(**id));
+                let left = others.filter(|(_, broker)| broker.state == BrokerState::Available);
+                Reason::BrokersLeft(left.count())
+            }
+            other => Reason::Planner(other),
+        })
+    }
+
+    /// For a change that loses a rack, a broker that would avoid the loss if it were eligible.
+    fn unused_rack(&self, layout: &Layout, change: &Change) -> Option<i32> {
+        let is_used = |id: i32| change.to.iter().any(|to| layout.rack(*to) == layout.rack(id));
+        let mut brokers = layout.brokers.keys().copied();
+        change.loses_rack.then(|| brokers.find(|id| !self.drains(*id) && !is_used(*id)))?
+    }
+}
+
+impl Review {
+    pub(super) fn is_blocked(&self) -> bool {
+        !self.blocked.is_empty() || !self.denied.is_empty()
+    }
+
+    /// Prints the warnings and the blocked partitions of a plan that is only shown.
+    pub(super) fn report(&self, view: &View) -> Outcome {
+        self.warnings.iter().for_each(|warning| warn(warning));
+        match self.is_blocked() {
+            true => Err(self.reject(view, "nothing was changed")),
+            false => Ok(()),
+        }
+    }
+
+    /// Prints the blocked partitions with their remedies, and returns the command's failure.
+    pub(super) fn reject(&self, view: &View, consequence: &str) -> Failure {
+        self.problems(&view.layout).iter().for_each(|problem| warn(problem));
+        let what = match self.blocked.values().map(Vec::len).sum() {
+            0 => format!("{} topic(s)", self.denied.len()),
+            count => format!("{count} partition(s)"),
+        };
+        Failure::Failed(format!("{what} cannot be reassigned; {consequence}"))
+    }
+
+    fn problems(&self, layout: &Layout) -> Vec<String> {
+        let blocked = self.blocked.iter();
+        let mut problems: Vec<_> = blocked
+            .map(|(reason, all)| format!("{}: {}", list(all), reason.explain(layout, all)))
+            .collect();
+        if !self.denied.is_empty() {
+            problems.push(format!(
+                "{}: this user may not describe the topic; grant it Describe, DescribeConfigs and \
+                 AlterConfigs on all topics",
+                list(&self.denied)
+            ));
+        }
+        problems
+    }
+
+    fn block(&mut self, reason: Reason, partition: TopicPartition) {
+        self.blocked.entry(reason).or_default().push(partition);
+    }
+
+    fn warn_of(&mut self, partitions: &[TopicPartition], what: &str) {
+        if !partitions.is_empty() {
+            let count = partitions.len();
+            self.warnings.push(format!("{count} partition(s) {what}: {}", list(partitions)));
+        }
+    }
+
+    fn warn_of_dead_brokers(&mut self, layout: &Layout) {
+        let mut replicas: BTreeMap<i32, usize> = BTreeMap::new();
+        let assigned = layout.partitions.iter().flat_map(|partition| &partition.replicas);
+        for id in assigned.filter(|id| layout.state(**id) == BrokerState::Down) {
+            *replicas.entry(*id).or_default() += 1;
+        }
+        self.warnings.extend(replicas.iter().map(|(id, count)| {
+            format!(
+                "broker {id} is down, and its {count} replica(s) stay on it; if it will not return, \
+                 run `ottla cluster drain {id} --execute`"
+            )
+        }));
+    }
+}
+
+impl Reason {
+    /// The reason and the remedy for `partitions`.
+    fn explain(self, layout: &Layout, partitions: &[TopicPartition]) -> String {
+        let topics = topics_of(partitions).join(" ");
+        match self {
+            Self::BrokersLeft(0) => {
+                "no other broker is running and uncordoned; add, start or uncordon one".to_owned()
+            }
+            Self::BrokersLeft(left) => format!(
+                "only {left} other broker(s) are running and uncordoned, too few for the replicas; \
+                 add, start or uncordon a broker, or lower the replication factor with `ottla topic \
+                 replicas {left} {topics}`"
+            ),
+            Self::WaitsFor(id) => format!(
+                "the reassignment cannot complete while broker {id} is down; start it, or include \
+                 it in `ottla cluster drain`"
+            ),
+            Self::RackOf(id) => {
+                let (state, remedy) = match layout.state(id) {
+                    BrokerState::Down => ("is down", "start it".to_owned()),
+                    BrokerState::Cordoned => (
+                        "is cordoned or has no online log directory",
+                        format!("run `ottla cluster uncordon {id}`"),
+                    ),
+                    BrokerState::Available => {
+                        ("lacks disk space or is out of sync", "free space or wait".to_owned())
+                    }
+                };
+                format!(
+                    "the replicas would span fewer racks, because broker {id} in rack {} {state}; \
+                     {remedy}, or add --allow-rack-loss",
+                    layout.rack(id).unwrap_or("(none)")
+                )
+            }
+            Self::Planner(Obstacle::DiskSpace { .. }) => {
+                "no eligible broker has enough disk space; free some, or add a broker".to_owned()
+            }
+            Self::Planner(obstacle @ Obstacle::Offline) => format!(
+                "{obstacle}; start a broker that holds an in-sync replica, or accept data loss with \
+                 `ottla kafka-leader-election --election-type unclean` or by deleting the topic"
+            ),
+            Self::Planner(obstacle @ Obstacle::MinIsr { remaining, .. }) => format!(
+                "{obstacle}; wait for the replicas to catch up, run `ottla topic alter TOPIC -c \
+                 min.insync.replicas={remaining}` first, or add --allow-below-min-isr"
+            ),
+            Self::Planner(obstacle) => format!("{obstacle}; add, start or uncordon a broker"),
+        }
+    }
+}
+
+pub(super) fn name(change: &Change) -> TopicPartition {
+    TopicPartition::new(&*change.topic, change.index)
+}
+
+pub(super) fn min_isr_by_topic(layout: &Layout) -> BTreeMap<String, usize> {
+    let first = |partition: &&Partition| partition.index == 0;
+    layout.partitions.iter().filter(first).map(|one| (one.topic.to_string(), one.min_isr)).collect()
+}
+
+/// The dead broker, if any, without which the controller does not complete a reassignment (KIP-455). The added
+/// replicas must be in sync; the other target replicas only if the factor shrinks or min ISR needs them.
+pub(super) fn waits_for(
+    from: &[i32],
+    to: &[i32],
+    min_isr: usize,
+    is_up: impl Fn(i32) -> bool,
+) -> Option<i32> {
+    let (up, down): (Vec<i32>, Vec<i32>) = to.iter().partition(|id| is_up(**id));
+    let is_reorder = BTreeSet::from_iter(from) == BTreeSet::from_iter(to);
+    let needs_all = !is_reorder && (to.len() < from.len() || up.len() < min_isr);
+    let added = down.iter().find(|id| !from.contains(id));
+    added.or(down.first().filter(|_| needs_all)).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_planner::{Broker, Disk};
+
+    use super::*;
+
+    /// Brokers 1, 2 and so on in `racks`, and one partition of topic `t` with min ISR 2.
+    fn view(racks: &str, replicas: &[i32], states: &[(i32, BrokerState)]) -> View {
+        let mut view = View::default();
+        for (id, rack) in (1..).zip(racks.chars()) {
+            let state = states.iter().find(|(one, _)| *one == id).map(|(_, state)| *state);
+            let (rack, state) = (Some(rack.to_string()), state.unwrap_or_default());
+            view.layout.brokers.insert(id, Broker { rack, state, disks: Vec::new() });
+        }
+        let (replicas, isr) = (replicas.to_vec(), replicas.to_vec());
+        let partition = Partition { topic: "t".into(), replicas, isr, ..Default::default() };
+        view.layout.partitions.push(Partition { min_isr: 2, bytes: 1 << 20, ..partition });
+        view
+    }
+
+    fn drain(broker: i32) -> Job {
+        Job { goal: Goal::Drain([broker].into()), options: Options::default(), wait: None }
+    }
+
+    fn problem(job: &Job, view: &View) -> String {
+        job.review(view).problems(&view.layout).concat()
+    }
+
+    #[test]
+    fn an_avoidable_loss_of_a_rack_is_blocked_and_an_unavoidable_one_is_a_warning() {
+        let mut full = view("abcac", &[1, 2, 3], &[]);
+        full.layout.brokers.get_mut(&5).unwrap().disks =
+            vec![Disk { total_bytes: 9, free_bytes: 9 }];
+        for (view, want) in [
+            (view("abcac", &[1, 2, 3], &[(5, BrokerState::Down)]), "5 in rack c is down"),
+            (view("abcac", &[1, 2, 3], &[(5, BrokerState::Cordoned)]), "cluster uncordon 5"),
+            (full, "lacks disk space"),
+        ] {
+            let mut job = drain(3);
+            assert!(problem(&job, &view).contains(want), "{want}");
+            assert_eq!(job.review(&view).changes, []);
+            job.options.allow_rack_loss = true;
+            assert_eq!(job.review(&view).changes[0].to, [1, 2, 4]);
+        }
+        let review = drain(3).review(&view("abca", &[1, 2, 3], &[]));
+        assert!(!review.is_blocked() && review.warnings[0].contains("fewer racks"), "{review:?}");
+    }
+
+    #[test]
+    fn a_change_that_the_controller_would_never_complete_is_blocked() {
+        let stuck = view("aaa", &[1, 2], &[(2, BrokerState::Down)]);
+        assert!(problem(&drain(1), &stuck).starts_with("t-0: the reassignment cannot complete"));
+        assert!(!drain(2).review(&stuck).is_blocked());
+        let is_up = |id| id != 2;
+        assert_eq!(waits_for(&[1, 2, 3], &[1, 2, 4], 2, is_up), None);
+        assert_eq!(waits_for(&[1, 2, 3], &[1, 2], 1, is_up), Some(2));
+        assert_eq!(waits_for(&[1, 3], &[1, 2], 1, is_up), Some(2));
+        assert_eq!(waits_for(&[1, 2], &[2, 1], 2, is_up), None);
+    }
+
+    #[test]
+    fn a_topic_that_acls_hide_blocks_the_drain_of_its_brokers() {
+        let mut view = view("aaaa", &[1, 2], &[(4, BrokerState::Down)]);
+        view.denied.insert("secret".to_owned(), [3].into());
+        assert_eq!([2, 3, 4].map(|id| drain(id).review(&view).is_blocked()), [false, true, true]);
+    }
+}
