@@ -1,6 +1,7 @@
 //! A node in this process, and the binary run against it.
 #![allow(dead_code, reason = "each test file uses a part")]
 
+pub(crate) mod racks;
 pub(crate) mod trio;
 
 use std::io::{BufRead, BufReader, Lines, Read, Write};

@@ -16,6 +16,7 @@ use crate::commands::min_isr;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
+use crate::runtime::until_signal;
 use crate::time::parse_timeout;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -108,7 +109,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let started = Instant::now();
     reassign::execute(&job, cluster, out).await?;
     let timeout = args.wait.map_or(IN_SYNC_TIMEOUT, |wait| wait.saturating_sub(started.elapsed()));
-    let down = in_sync(&names, timeout, cluster).await?;
+    let down = until_signal(in_sync(&names, timeout, cluster)).await?;
     // Raise `min.insync.replicas` last: while the new replicas catch up, a higher value would reject writes.
     for step in &steps {
         if let Some([_, to]) = step.min_isr {

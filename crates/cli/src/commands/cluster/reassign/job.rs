@@ -49,24 +49,29 @@ impl Job {
     pub(super) fn review(&self, view: &View) -> Review {
         let mut review = Review::default();
         let layout = &view.layout;
-        let plan = ottla_planner::plan(layout, &self.goal);
+        let plan = match self.goal {
+            Goal::Balance => ottla_planner::plan(&review.without_stuck(layout), &self.goal),
+            _ => ottla_planner::plan(layout, &self.goal),
+        };
         for blocked in plan.blocked {
             if let Some(reason) = self.reason(blocked.obstacle, layout) {
                 review.block(reason, TopicPartition::new(&*blocked.topic, blocked.index));
             }
         }
         let min_isr = min_isr_by_topic(layout);
-        let (mut narrowed, mut postponed) = (Vec::new(), Vec::new());
+        let (mut narrowed, mut crowded) = (Vec::new(), Vec::new());
         for change in plan.changes {
             let min_isr = min_isr.get(&*change.topic).copied().unwrap_or(1);
             let is_up = |id| layout.state(id) != BrokerState::Down;
-            let rack = self.unused_rack(layout, &change).filter(|_| !self.options.allow_rack_loss);
+            let unused = self.unused_rack(layout, &change);
+            let rack = unused.filter(|_| change.loses_rack && !self.options.allow_rack_loss);
             match (waits_for(&change.from, &change.to, min_isr, is_up), rack) {
-                (Some(_), _) if self.goal == Goal::Balance => postponed.push(name(&change)),
                 (Some(broker), _) => review.block(Reason::WaitsFor(broker), name(&change)),
                 (None, Some(broker)) => review.block(Reason::RackOf(broker), name(&change)),
                 (None, None) => {
                     narrowed.extend(change.loses_rack.then(|| name(&change)));
+                    let grows = change.to.len() > change.from.len();
+                    crowded.extend(unused.filter(|_| grows).map(|_| name(&change)));
                     review.changes.push(change);
                 }
             }
@@ -75,7 +80,11 @@ impl Job {
             &narrowed,
             "will span fewer racks, because the lost rack has no eligible broker",
         );
-        review.warn_of(&postponed, "will stay in place, because too few replicas are running");
+        review.warn_of(
+            &crowded,
+            "will have several replicas in one rack, because another rack has no eligible broker; \
+             run `ottla cluster balance` when it has one",
+        );
         if self.goal == Goal::Balance {
             review.warn_of_dead_brokers(layout);
         }
@@ -122,11 +131,11 @@ impl Job {
         })
     }
 
-    /// For a change that loses a rack, a broker that would avoid the loss if it were eligible.
+    /// For a change whose replicas share a rack, a broker in a rack that they leave unused.
     fn unused_rack(&self, layout: &Layout, change: &Change) -> Option<i32> {
-        let is_used = |id: i32| change.to.iter().any(|to| layout.rack(*to) == layout.rack(id));
-        let mut brokers = layout.brokers.keys().copied();
-        change.loses_rack.then(|| brokers.find(|id| !self.drains(*id) && !is_used(*id)))?
+        let racks: BTreeSet<_> = change.to.iter().map(|id| layout.rack(*id)).collect();
+        let is_unused = |id: &i32| !self.drains(*id) && !racks.contains(&layout.rack(*id));
+        (racks.len() < change.to.len()).then(|| layout.brokers.keys().copied().find(is_unused))?
     }
 }
 
@@ -178,6 +187,21 @@ impl Review {
             let count = partitions.len();
             self.warnings.push(format!("{count} partition(s) {what}: {}", list(partitions)));
         }
+    }
+
+    /// Returns a layout in which the planner leaves alone the partitions whose moves would wait for a dead
+    /// broker, and warns of them.
+    fn without_stuck(&mut self, layout: &Layout) -> Layout {
+        let (mut movable, mut stuck) = (layout.clone(), Vec::new());
+        for partition in &mut movable.partitions {
+            let up = partition.replicas.iter().filter(|id| layout.state(**id) != BrokerState::Down);
+            if up.count() < partition.min_isr.min(partition.replicas.len()) {
+                partition.is_reassigning = true;
+                stuck.push(TopicPartition::new(&*partition.topic, partition.index));
+            }
+        }
+        self.warn_of(&stuck, "stay in place, because too few of their replicas are running");
+        movable
     }
 
     fn warn_of_dead_brokers(&mut self, layout: &Layout) {
@@ -315,6 +339,16 @@ mod tests {
         }
         let review = drain(3).review(&view("abca", &[1, 2, 3], &[]));
         assert!(!review.is_blocked() && review.warnings[0].contains("fewer racks"), "{review:?}");
+    }
+
+    #[test]
+    fn new_replicas_that_miss_a_dead_rack_are_a_warning() {
+        let topics = ["t".to_owned()].into();
+        let goal = Goal::ReplicationFactor { topics, count: 3, allow_below_min_isr: false };
+        let job = Job { goal, ..drain(0) };
+        let review = job.review(&view("abca", &[1, 2], &[(3, BrokerState::Down)]));
+        assert!(review.warnings.concat().contains("several replicas in one rack"), "{review:?}");
+        assert!(job.review(&view("abca", &[1, 2], &[])).warnings.is_empty());
     }
 
     #[test]

@@ -13,7 +13,6 @@ use crate::io::output::show_bytes;
 /// The sizes of the new replicas of some ongoing reassignments, at one time.
 #[derive(Debug, Default)]
 pub(super) struct Sample {
-    copied_bytes: u64,
     pub(super) remaining_bytes: u64,
     /// What keeps a reassignment from completing, regardless of the rate.
     fault: Option<String>,
@@ -22,8 +21,8 @@ pub(super) struct Sample {
 /// The progress of one batch.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// The sample with the fewest remaining bytes, and its time.
-    best: Option<Sample>,
+    /// The fewest remaining bytes so far, and their time.
+    lowest: Option<u64>,
     improved: Instant,
 }
 
@@ -51,7 +50,6 @@ impl Sample {
         for (name, ongoing, part) in moves {
             let size = |id: i32| sizes.get(&(id, name.clone())).copied();
             for copied in ongoing.adding.iter().map(|id| size(*id).unwrap_or(0)) {
-                sample.copied_bytes += copied;
                 sample.remaining_bytes += size(part.leader_id).unwrap_or(0).saturating_sub(copied);
             }
             let mut lagging = target(ongoing);
@@ -76,23 +74,22 @@ impl Sample {
 
 impl Progress {
     pub(super) fn new() -> Self {
-        Self { best: None, improved: Instant::now() }
+        Self { lowest: None, improved: Instant::now() }
     }
 
     /// Notes a sample, and returns for how long the remaining bytes have not reached a new low.
     pub(super) fn observe(&mut self, sample: &Sample, now: Instant) -> Duration {
         // A leader that did not respond counts as empty, which must not set a low that no later sample beats.
-        let is_valid = sample.remaining_bytes > 0;
-        let is_lower = |best: &Sample| sample.remaining_bytes < best.remaining_bytes;
-        if is_valid && self.best.as_ref().is_none_or(is_lower) {
-            (self.best, self.improved) = (Some(Sample { fault: None, ..*sample }), now);
+        let remaining = sample.remaining_bytes;
+        if remaining > 0 && self.lowest.is_none_or(|lowest| remaining < lowest) {
+            (self.lowest, self.improved) = (Some(remaining), now);
         }
         now.saturating_duration_since(self.improved)
     }
 
-    /// Whether replicas were copied since the last low, so that only the producers can have kept them behind.
+    /// Whether the new replicas fall further behind, although nothing but the rate holds them back.
     pub(super) fn is_outpaced(&self, sample: &Sample) -> bool {
-        self.best.as_ref().is_some_and(|best| sample.copied_bytes > best.copied_bytes)
+        sample.fault.is_none() && self.lowest.is_some_and(|lowest| sample.remaining_bytes > lowest)
     }
 
     /// The reason for a stall and its remedy. `rate` is this run's throttle, if it applies.
@@ -120,15 +117,15 @@ mod tests {
     #[test]
     fn copying_slower_than_the_producers_is_a_stall() {
         let (mut progress, start) = (Progress::new(), Instant::now());
-        let mut observe = |seconds, copied_bytes, remaining_bytes| {
-            let sample = Sample { copied_bytes, remaining_bytes, fault: None };
+        let mut observe = |seconds, remaining_bytes| {
+            let sample = Sample { remaining_bytes, fault: None };
             let stalled = progress.observe(&sample, start + Duration::from_secs(seconds));
             (stalled.as_secs(), progress.explain(&sample, Some(10)).contains("producers write"))
         };
-        assert_eq!(observe(2, 0, 900), (0, false));
-        assert_eq!(observe(4, 0, 0), (2, false));
-        assert_eq!(observe(6, 100, 800), (0, false));
-        assert_eq!(observe(8, 100, 850), (2, false));
-        assert_eq!(observe(60, 700, 5000), (54, true));
+        assert_eq!(observe(2, 900), (0, false));
+        assert_eq!(observe(4, 0), (2, false));
+        assert_eq!(observe(6, 800), (0, false));
+        assert_eq!(observe(8, 800), (2, false));
+        assert_eq!(observe(60, 5000), (54, true));
     }
 }

@@ -1,5 +1,7 @@
 //! Ends a run: cancels its moves and restores the throttles, or says what remains.
 
+use std::collections::BTreeSet;
+
 use ottla_planner::Change;
 
 use super::Run;
@@ -59,7 +61,13 @@ impl Run<'_> {
             return Ok((0, own));
         }
         let rejected = self.alter(&own.iter().map(|one| (name(one), None)).collect()).await?;
-        Ok((own.len().saturating_sub(rejected.len()), self.own_moves_now().await?))
+        // A cancellation keeps the order of the target, which may prefer another leader.
+        let mut cancelled = BTreeSet::from_iter(own.iter().map(name));
+        cancelled.retain(|one| rejected.iter().all(|(name, _)| name != one));
+        let before = self.changed.iter().filter(|(name, _)| cancelled.contains(name));
+        let before = before.map(|(name, from)| (name.clone(), Some(from.clone()))).collect();
+        self.alter(&before).await?;
+        Ok((cancelled.len(), self.own_moves_now().await?))
     }
 
     async fn own_moves_now(&mut self) -> Outcome<Vec<Change>> {

@@ -39,7 +39,7 @@ pub(crate) async fn execute(job: &Job, cluster: &mut Cluster, out: &mut Out) -> 
         adaptive: None,
         brokers: BTreeSet::new(),
         min_isr: BTreeMap::new(),
-        changed: BTreeSet::new(),
+        changed: BTreeMap::new(),
         completed: 0,
         disturbance: None,
         warned: BTreeSet::new(),
@@ -70,8 +70,8 @@ struct Run<'a> {
     /// The running brokers that take part in the current batch.
     brokers: BTreeSet<i32>,
     min_isr: BTreeMap<String, usize>,
-    /// The partitions that this run submitted.
-    changed: BTreeSet<TopicPartition>,
+    /// The partitions that this run reassigned, each with its replicas before the latest change.
+    changed: Assignment,
     /// The number of reassignments that completed, including those of others that the run waited for.
     completed: usize,
     /// Why the current plan is out of date.
@@ -160,7 +160,7 @@ impl Run<'_> {
 
     async fn finish(&mut self, review: &Review, view: &View) -> Outcome {
         let (is_balance, changed) = (self.job.goal == Goal::Balance, &self.changed);
-        leaders::elect(self.cluster, &view.layout, |one| is_balance || changed.contains(one))
+        leaders::elect(self.cluster, &view.layout, |one| is_balance || changed.contains_key(one))
             .await?;
         match review.is_blocked() {
             true => Err(review.reject(view, "all others are in place")),
@@ -220,7 +220,7 @@ impl Run<'_> {
     /// Throttles a batch, submits it if it is new, and waits for it.
     async fn run_batch(&mut self, batch: &[Change], view: &View, is_new: bool) -> Outcome {
         let mut targets: Assignment = batch.iter().map(|one| (name(one), one.to.clone())).collect();
-        self.changed.extend(targets.keys().cloned());
+        self.changed.extend(batch.iter().map(|one| (name(one), one.from.clone())));
         self.brokers.clear();
         if !batch.iter().all(batch::is_reorder) {
             self.throttles.journal.undo.moves.clone_from(&targets);
