@@ -48,8 +48,8 @@ use self::cleaner::Cleaner;
 use self::moves::{FutureReplica, Moves};
 use self::open::Postponed;
 use self::recovery::RecoveryState;
-use self::storage_report::ReportState;
 use self::scrub::Scrubber;
+use self::storage_report::ReportState;
 use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 

@@ -182,7 +182,9 @@ pub(super) fn show(findings: &[Finding], out: &mut Out) -> Outcome {
     }
     out.line("")?;
     let mut shown = BTreeSet::new();
-    let advice = findings.iter().filter_map(|one| Some((one.cause.as_deref().unwrap_or(one.check), one.advice?)));
+    let advice = findings
+        .iter()
+        .filter_map(|one| Some((one.cause.as_deref().unwrap_or(one.check), one.advice?)));
     let mut advice = advice.filter(|pair| shown.insert(*pair));
     advice.try_for_each(|(check, advice)| out.line(&format!("{check}: {advice}")))
 }

@@ -89,7 +89,13 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
         },
         group: args.group,
     };
-    let mut printer = Printer { out, template: args.format, left: args.count, progress: Progress::of_count(0), jumps: 0 };
+    let mut printer = Printer {
+        out,
+        template: args.format,
+        left: args.count,
+        progress: Progress::of_count(0),
+        jumps: 0,
+    };
     read_topics(cluster, &reading, &mut printer).await?;
     // A group's committed offset may have been out of range from the start, which is not a failure.
     if printer.jumps > 0 && reading.stop == Stop::AtEnds && reading.group.is_none() {
