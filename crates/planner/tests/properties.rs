@@ -19,8 +19,8 @@ fn random_layout(rng: &mut Rng, is_healthy: bool) -> Layout {
     let (brokers, racks) = (1 + rng.below(9), rng.below(5));
     let is_faulty = |rng: &mut Rng, one_in: u64| !is_healthy && rng.below(one_in) == 0;
     for id in 1..=brokers {
-        let mut broker = Broker::default();
-        broker.rack = (racks > 0).then(|| rng.below(racks).to_string());
+        let rack = (racks > 0).then(|| rng.below(racks).to_string());
+        let mut broker = Broker { rack, ..Broker::default() };
         if is_faulty(rng, 4) {
             broker.state = [BrokerState::Down, BrokerState::Cordoned][rng.below(2) as usize];
         }

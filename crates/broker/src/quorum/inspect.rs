@@ -9,7 +9,7 @@ use ottla_protocol::records::batches;
 use ottla_storage::dirs::METADATA_LOG;
 use ottla_storage::{Disk, OpenMode};
 
-use super::{QuorumError, divergence, snapshot};
+use super::{QuorumError, divergence, snapshot, state_file};
 
 /// The size of one read, which must exceed the 8 MiB of the largest metadata batch.
 const READ_BYTES: u64 = 16 << 20;
@@ -24,6 +24,7 @@ pub fn stored_image(disk: &dyn Disk, metadata_dir: &Path) -> Result<Image, Quoru
         return Ok(Image::default());
     }
     divergence::check(disk, &dir)?;
+    state_file::check(disk, &dir)?;
     let newest = snapshot::list(disk, &dir)?.pop();
     let newest = newest.map(|id| snapshot::load(disk, &dir, id)).transpose()?;
     // The records of the bootstrap snapshot count only once a leader has appended them to the log.

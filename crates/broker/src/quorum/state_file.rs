@@ -43,6 +43,11 @@ pub(super) fn recover(
     Ok(state)
 }
 
+/// Fails where [`recover`] would, without changing a file.
+pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
+    [QUORUM_STATE, BACKUP].into_iter().try_for_each(|name| read(disk, &dir.join(name)).map(drop))
+}
+
 /// Replaces `quorum-state` durably. The backup comes first, so it has every vote that another node knows of.
 /// A node that shares no elections with others passes `has_peers = false` and saves two fsyncs.
 pub(super) fn write(

@@ -39,13 +39,17 @@ impl Cluster {
             );
             return check(format_args!("{items} may be missing"), topic.error_code, Some(&message));
         }
-        let offline = topic.partitions.iter().filter(|part| part.leader_id < 0);
+        let offline =
+            topic.partitions.iter().filter(|part| !self.nodes.contains_key(&part.leader_id));
         let offline: Vec<_> = offline.map(|part| part.partition_index).collect();
         if offline.is_empty() {
             return Ok(());
         }
-        let message = format!("partition(s) {} of {name} have no leader", list(offline));
-        let what = format_args!("failed to list the {items} whose coordinator is down");
+        let message = format!(
+            "partition(s) {} of {name} are offline and have no leader; run `ottla cluster health`",
+            list(offline)
+        );
+        let what = format_args!("{items} may be missing");
         check(what, ErrorCode::CoordinatorNotAvailable.code(), Some(&message))
     }
 

@@ -45,6 +45,7 @@ pub trait Host: Send + Sync + 'static {
     fn history(&self) -> Option<&crate::History> {
         None
     }
+
     /// The cache through which consumer lag is measured. Without one, every report measures anew.
     fn lag_cache(&self) -> Option<&LagCache> {
         None

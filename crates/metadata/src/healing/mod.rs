@@ -171,11 +171,10 @@ impl Healer {
             return None;
         }
         if !down.is_empty() {
+            // Wait for every broker that is down: a reassignment that keeps a replica there may never complete.
             let is_dead =
                 |since: &Monotonic| now.since(self.last_paused.max(*since)) >= settings.delay;
-            let dead: BTreeSet<i32> =
-                down.iter().filter(|(_, since)| is_dead(since)).map(|(id, _)| *id).collect();
-            return (!dead.is_empty()).then_some(Goal::Drain(dead));
+            return down.values().all(is_dead).then(|| Goal::Drain(down.into_keys().collect()));
         }
         let open = step.image.brokers().filter(|broker| broker.is_active() && !is_cordoned(broker));
         let new = open.map(|broker| broker.id.0).filter(|id| !step.ledger.filled.contains(id));
