@@ -107,9 +107,9 @@ def settings_and_diagnosis(site):
     site.run(site.block("ACLS", "Managing ACLs") + "ottla acl add alice write topic orders\n", status=0)
     site.run(site.block("CONFIGURATION", "Retention and compaction") + site.block("CONFIGURATION", "Quotas"))
     health, doctor, bundle = site.block("TROUBLESHOOTING", "Troubleshooting", log=("FILE", str(site.home(1) / "log"))).splitlines()
-    site.run(health, status=int(site.dead is not None))
-    for report in (site.run(health, status=None), site.run(doctor, status=None)) if site.dead else ():
-        expect(bool(re.search(rf"\b{site.dead}\b", report)), True, f"{report}\nnames the dead node:")
+    for command in (health, doctor):
+        report = site.run(command, status=int(site.dead is not None))
+        expect_in({None: "", 5: "broker-down", 13: "voter-down"}[site.dead], report)
     site.run(bundle, status=0 if site.dead is None else None)
     site.run(site.block("OPERATIONS", "Increase partitions"))
 
