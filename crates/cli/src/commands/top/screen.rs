@@ -403,6 +403,18 @@ mod tests {
     }
 
     #[test]
+    fn missing_groups_are_marked_and_an_issue_names_its_node_and_one_remedy() {
+        let issue = json!({"sentence": "Disk full. Free space", "remedy": "Free space", "node": 2});
+        let overview = json!({"groups": 5, "unavailable_coordinators": 3, "marks": [issue]});
+        let sample = Snapshot { overview, ..snapshot() };
+        let missing = "Groups may be missing: 3 coordinator partition(s) are unavailable";
+        let want = ["! node 2: Disk full. Free space".to_owned(), format!("? {missing}")];
+        assert_eq!(views::issues(&sample), want);
+        assert!(views::totals(&sample)[0].ends_with(">=5 groups."));
+        assert_eq!(View::Groups.full(&sample, false).remark.as_deref(), Some(missing));
+    }
+
+    #[test]
     fn keys_sort_scroll_pause_and_reveal_brokers() {
         let mut screen = Screen::new(snapshot());
         let lines = after(&mut screen, "3ss");

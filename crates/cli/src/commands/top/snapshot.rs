@@ -64,6 +64,11 @@ impl Snapshot {
         self.nodes().iter().filter(|node| node.get("version").is_none_or(Value::is_null))
     }
 
+    /// The partitions of `__consumer_offsets` that are offline or loading. No list has their groups.
+    pub(super) fn unavailable_coordinators(&self) -> u64 {
+        self.overview.get("unavailable_coordinators").and_then(Value::as_u64).unwrap_or(0)
+    }
+
     /// Whether a connection comes from another node, such as a replica fetcher. Ottla uses the node id as
     /// `client.id`, and Kafka `broker-ID-fetcher-N`. Any client can choose such an id, so this only sorts rows.
     pub(super) fn is_inter_broker(&self, client: &Value) -> bool {

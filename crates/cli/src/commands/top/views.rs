@@ -66,6 +66,11 @@ impl View {
             let hidden = (count > 0).then(|| format!("{count} inter-broker connection(s) hidden"));
             remark = remark.into_iter().chain(hidden).reduce(|a, b| format!("{a}; {b}"));
         }
+        if self == Self::Groups {
+            let unavailable = snapshot.unavailable_coordinators();
+            let missing = (unavailable > 0).then(|| missing_groups(unavailable));
+            remark = missing.into_iter().chain(remark).reduce(|a, b| format!("{a}; {b}"));
+        }
         Listing { table: self.table(snapshot, &rows), remark }
     }
 
@@ -132,7 +137,8 @@ pub(super) fn totals(snapshot: &Snapshot) -> [String; 2] {
         all if up < all => format!("{up} of {all} brokers up"),
         _ => format!("{} brokers", field("brokers")),
     };
-    let groups = Cell::sum(number(overview, "groups"), gaps.rates, whole);
+    let lacks_groups = gaps.rates || snapshot.unavailable_coordinators() > 0;
+    let groups = Cell::sum(number(overview, "groups"), lacks_groups, whole);
     let [records, bytes_in, bytes_out] =
         rates(overview.get("traffic").unwrap_or(&Value::Null), gaps);
     [
@@ -158,9 +164,9 @@ pub(super) fn issues(snapshot: &Snapshot) -> Vec<String> {
     issues.sort_by_key(|issue| !is_critical(issue));
     let line = |issue: &Value| {
         let sign = if is_critical(issue) { 'X' } else { '!' };
-        let parts = ["sentence", "remedy"].into_iter().filter_map(|field| text(issue, field));
-        let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
-        format!("{sign} {}", escape(&parts.join(" - ")))
+        // The sentence includes the remedy, but not the node of a node-local issue.
+        let node = number(issue, "node").map(|id| format!("node {id:.0}: ")).unwrap_or_default();
+        format!("{sign} {node}{}", escape(text(issue, "sentence").unwrap_or_default()))
     };
     let mut lines: Vec<_> = issues.into_iter().map(line).collect();
     if snapshot.overview.get("may_see_nodes") == Some(&Value::Bool(false)) {
@@ -172,7 +178,15 @@ pub(super) fn issues(snapshot: &Snapshot) -> Vec<String> {
         let ids = unreported.join(", ");
         lines.push(format!("? Totals and lists may be incomplete: no report from node {ids}"));
     }
+    let unavailable = snapshot.unavailable_coordinators();
+    if unavailable > 0 {
+        lines.push(format!("? {}", missing_groups(unavailable)));
+    }
     lines
+}
+
+fn missing_groups(unavailable: u64) -> String {
+    format!("Groups may be missing: {unavailable} coordinator partition(s) are unavailable")
 }
 
 fn remark(list: &List, order: &str) -> Option<String> {
