@@ -157,7 +157,7 @@ fn value(group: &Group, lag: &GroupLag) -> Value {
         }
         value
     });
-    let known: i64 = lag.partitions.iter().filter_map(PartitionLag::lag).sum();
+    let known = total(&lag.partitions);
     let mut value = json!({
         "group": group.id,
         "state": group.state,
@@ -168,6 +168,12 @@ fn value(group: &Group, lag: &GroupLag) -> Value {
         fields.insert("known_lag".to_owned(), known.into());
     }
     value
+}
+
+/// Sums the known lags. An offset beyond the end does not cancel out the lag of other partitions.
+fn total(partitions: &[PartitionLag]) -> i64 {
+    let lags = partitions.iter().filter_map(PartitionLag::lag);
+    lags.map(|records| records.max(0)).fold(0, i64::saturating_add)
 }
 
 fn text(group: &Value) -> String {
@@ -194,4 +200,27 @@ fn check_max_lag(groups: &[Value], max: Option<i64>) -> Outcome {
     Err(Failure::Failed(format!(
         "group {name} has a lag of {lag} records, above the maximum of {max}"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::TopicPartition;
+    use crate::client::admin::groups::CommittedOffset;
+
+    #[test]
+    fn an_offset_beyond_the_end_does_not_hide_the_lag_of_other_partitions() {
+        let row = |(index, offset)| PartitionLag {
+            partition: TopicPartition::new("t", index),
+            committed: Some(CommittedOffset {
+                offset,
+                leader_epoch: None,
+                metadata: String::new(),
+            }),
+            end: Some(18),
+            member: None,
+            told_lag: None,
+        };
+        assert_eq!(total(&[(0, 2), (1, i64::MAX), (2, i64::MAX), (3, 17)].map(row)), 17);
+    }
 }
