@@ -114,10 +114,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space in {{ $labels.directory }}"
       - alert: OttlaCertificateEnds
-        expr: ottla_certificate_days < 14 and on (instance) ottla_troubles{cause="certificate"} > 0
+        expr: (ottla_certificate_days >= 0) < 14 and on (instance) ottla_troubles{cause="certificate"} > 0
         labels: {severity: warning, cause: certificate}
         annotations:
           summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} expires in {{ $value }} days"
+      - alert: OttlaCertificateExpired
+        expr: ottla_certificate_days < 0
+        labels: {severity: critical, cause: certificate}
+        annotations:
+          summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} has expired, and clients reject it"
       - alert: OttlaGroupBehind
         expr: max by (consumergroup) (kafka_consumergroup_lag_seconds) > 600
         for: 10m

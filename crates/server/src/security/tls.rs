@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::Broker;
+use ottla_broker::observability::health::EXPIRED_SUFFIX;
 use ottla_client::java;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_net::ListenerTls;
@@ -197,7 +198,11 @@ impl TlsKeys {
                 )
             });
             broker.report_certificate(listener, message);
-            broker.report_certificate(&format!("{listener} (expiry)"), entry.expiry_warning());
+            let has_expired = entry.days_to_expiry().is_some_and(|days| days < 0);
+            let warning = entry.expiry_warning();
+            let (expiring, expired) = if has_expired { (None, warning) } else { (warning, None) };
+            broker.report_certificate(&format!("{listener}{EXPIRED_SUFFIX}"), expired);
+            broker.report_certificate(&format!("{listener} (expiry)"), expiring);
         }
     }
 

@@ -26,6 +26,9 @@ const SUBJECTS_MAX: usize = 10;
 /// The subject that aggregates the issues beyond [`SUBJECTS_MAX`].
 const OTHERS: &str = "others";
 
+/// Ends the subject of a [`Cause::Certificate`] issue once the certificate has expired, which is critical.
+pub const EXPIRED_SUFFIX: &str = " (expired)";
+
 /// The length at which client-supplied text is truncated in a message.
 const TEXT_CHARS_MAX: usize = 80;
 
@@ -47,9 +50,12 @@ pub struct HealthIssue {
 
 impl HealthIssue {
     /// Whether the issue blocks clients, which makes `ottla doctor` fail. A missing coordinator topic is only
-    /// a warning until a client needs it.
+    /// a warning until a client needs it, and a certificate until it expires.
     #[must_use]
     pub fn is_critical(&self) -> bool {
+        if self.cause == Cause::Certificate {
+            return self.subject.ends_with(EXPIRED_SUFFIX);
+        }
         self.cause.is_critical() && (self.cause != Cause::CoordinatorTopic || self.count > 0)
     }
 
@@ -292,6 +298,16 @@ mod tests {
             registry.upsert(Cause::Version, "x", 1, at(0), String::new).is_some(),
             "another cause"
         );
+    }
+
+    #[test]
+    fn a_certificate_is_critical_once_it_has_expired() {
+        let issues = HealthIssues::default();
+        for subject in ["A (expiry)".to_owned(), format!("B{EXPIRED_SUFFIX}")] {
+            issues.update_certificate(&subject, Some(String::new()), at(0));
+        }
+        let critical: Vec<_> = issues.all().iter().map(HealthIssue::is_critical).collect();
+        assert_eq!(critical, [false, true]);
     }
 
     #[test]
