@@ -129,3 +129,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Consumer lag of group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }}; the console shows the cause"
+      # Unknown lag has no series, so OttlaGroupBehind cannot fire for it.
+      - alert: OttlaGroupLagUnknown
+        expr: sum(ottla_consumergroup_lag_unknown_partitions) by (consumergroup) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Consumer lag of group {{ $labels.consumergroup }} is unknown in {{ $value }} partitions; `ottla group lag` names them"
+      - alert: OttlaGroupCoordinatorsUnavailable
+        expr: sum(ottla_group_coordinators_unavailable) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of __consumer_offsets are offline or loading; their groups cannot commit and have no lag series"

@@ -407,6 +407,7 @@ def dashboard_and_alerts_are_about_figures_that_exist():
     commit(node, "counters", {("figures", 0): 5})
     docs = install.HOME.parent / "docs" / "monitoring"
     subprocess.run(["promtool", "check", "rules", docs / "alerts.yaml"], check=True, capture_output=True)
+    subprocess.run(["promtool", "test", "rules", Path(__file__).with_name("alert-rules.yaml")], check=True)
     [port] = free_ports(1)
     with tempfile.TemporaryDirectory() as folder:
         config = Path(folder) / "prometheus.yml"
