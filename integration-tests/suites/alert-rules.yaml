@@ -1,7 +1,8 @@
 # Unit tests of the alert rules that no injected failure lasts long enough to fire, for `promtool test rules`.
 rule_files: [../../docs/monitoring/alerts.yaml]
 tests:
-  - input_series:
+  - interval: 1m
+    input_series:
       - {series: 'ottla_consumergroup_lag_unknown_partitions{consumergroup="a",topic="t"}', values: 2x10}
       - {series: 'ottla_consumergroup_lag_unknown_partitions{consumergroup="b",topic="t"}', values: 0x10}
       - {series: 'ottla_group_coordinators_unavailable{instance="1"}', values: 1x10}
@@ -10,11 +11,25 @@ tests:
       - {series: 'ottla_certificate_days{instance="2",listener="A"}', values: 3x10}
       - {series: 'ottla_troubles{instance="1",cause="certificate"}', values: 1x10}
       - {series: 'ottla_troubles{instance="2",cause="certificate"}', values: 1x10}
-    promql_expr_test:
-      - expr: count(ALERTS{alertstate="firing",alertname!="OttlaTrouble"}) by (alertname, consumergroup, instance)
+    alert_rule_test:
+      - alertname: OttlaGroupLagUnknown
         eval_time: 6m
-        exp_samples:
-          - {labels: '{alertname="OttlaGroupLagUnknown",consumergroup="a"}', value: 1}
-          - {labels: '{alertname="OttlaGroupCoordinatorsUnavailable"}', value: 1}
-          - {labels: '{alertname="OttlaCertificateExpired",instance="1"}', value: 1}
-          - {labels: '{alertname="OttlaCertificateEnds",instance="2"}', value: 1}
+        exp_alerts:
+          - exp_labels: {severity: warning, consumergroup: a}
+            exp_annotations: {summary: "Consumer lag of group a is unknown in 2 partitions; `ottla group lag` names them"}
+      - alertname: OttlaGroupCoordinatorsUnavailable
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: 1 partitions of __consumer_offsets are offline or loading; their groups cannot commit and have no lag series
+      - alertname: OttlaCertificateExpired
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, cause: certificate, instance: "1", listener: A}
+            exp_annotations: {summary: "The certificate of A at 1 has expired, and clients reject it"}
+      - alertname: OttlaCertificateEnds
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, cause: certificate, instance: "2", listener: A}
+            exp_annotations: {summary: "The certificate of A at 2 expires in 3 days"}
