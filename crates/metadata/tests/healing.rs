@@ -263,3 +263,21 @@ fn a_new_broker_is_filled_once_within_the_limit_on_moves() {
     healing.wait(10 * DELAY_SECONDS);
     assert_eq!(healing.cluster.next, offset, "an operator's later placement stays");
 }
+
+#[test]
+fn a_move_that_waits_for_a_dead_replica_replaces_that_replica() {
+    let mut healing = Healing::new(2, &[&[1, 2][..]; 6]);
+    healing.cluster.configure("min.insync.replicas", "2");
+    healing.set("", "ottla.self.healing.moves.max", "1");
+    healing.wait(10);
+    healing.start(3);
+    healing.wait(10);
+    let source = healing.partitions().find_map(|state| state.removing.first()).unwrap().0;
+    let dead = 3 - source;
+    healing.kill(dead);
+    healing.catch_up();
+    assert_eq!(healing.adding(), [3], "the move would end below min ISR");
+    healing.wait(DELAY_SECONDS + 10);
+    healing.complete();
+    assert_eq!([dead, source, 3].map(|id| healing.replicas_on(id)), [0, 6, 6]);
+}

@@ -196,6 +196,9 @@ impl Healer {
         now: Monotonic,
         result: &mut HealingStep,
     ) {
+        if let Goal::Drain(dead) = &goal {
+            step.redirect_moves(dead);
+        }
         let is_current = |(planned, until): &(Goal, Monotonic)| *planned == goal && now < *until;
         if !self.planned.as_ref().is_some_and(is_current) {
             self.changes.clear();

@@ -84,6 +84,29 @@ impl<'a> Step<'a> {
         self.moves() < before
     }
 
+    /// Completes the moves that wait only for a replica on a `dead` broker, by removing that replica instead of
+    /// the planned one. Such a move would otherwise stay below min ISR, and occupy its slot, forever.
+    pub(super) fn redirect_moves(&mut self, dead: &BTreeSet<i32>) {
+        for one in self.ledger.moves.clone() {
+            let Some(topic) = self.image.topic_by_id(one.topic) else { continue };
+            let Some(state) = topic.partition(one.partition) else { continue };
+            let has_copied = state.adding.iter().all(|id| state.isr.contains(id));
+            let mut target = raw_ids(&state.replicas);
+            target.retain(|id| !state.removing.contains(&BrokerId(*id)));
+            let lost = target.iter().copied().find(|id| dead.contains(id));
+            let source = state.removing.iter().find(|id| state.isr.contains(id));
+            let Some((lost, source)) = lost.zip(source).filter(|_| has_copied) else { continue };
+            target.retain(|id| *id != lost);
+            target.push(source.0);
+            let redirected =
+                reassign(&self.image, self.config, topic, one.partition, Some(&target), false);
+            if let Ok(record) = redirected {
+                self.ledger.filled.remove(&lost);
+                self.push(record);
+            }
+        }
+    }
+
     /// Starts a planned reassignment, unless the partition or its destinations have changed since the plan.
     /// Returns whether it did.
     pub(super) fn start(&mut self, change: &Change) -> bool {
