@@ -281,3 +281,15 @@ fn a_move_that_waits_for_a_dead_replica_replaces_that_replica() {
     healing.complete();
     assert_eq!([dead, source, 3].map(|id| healing.replicas_on(id)), [0, 6, 6]);
 }
+
+#[test]
+fn a_throttle_list_that_a_client_replaces_is_restored() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    healing.kill(3);
+    healing.wait(DELAY_SECONDS + 10);
+    healing.cluster.configure(THROTTLED, "7:7");
+    healing.wait(2);
+    assert_eq!(healing.throttles(), ["t=7:7,0:2", "2=52428800"]);
+    healing.complete();
+    assert_eq!(healing.throttles(), ["t=7:7"]);
+}

@@ -76,7 +76,9 @@ impl<'a> Step<'a> {
             });
             let has_ended = state.is_none() || (must_cancel && self.cancel(one));
             if !has_ended {
-                self.ledger.moves.push(one);
+                // A client that replaces the topic's configuration removes the throttle.
+                let owns_throttle = self.set_throttled(one, true) || one.owns_throttle;
+                self.ledger.moves.push(Move { owns_throttle, ..one });
             } else if one.owns_throttle {
                 self.set_throttled(one, false);
             }
