@@ -293,3 +293,16 @@ fn a_throttle_list_that_a_client_replaces_is_restored() {
     healing.complete();
     assert_eq!(healing.throttles(), ["t=7:7"]);
 }
+
+#[test]
+fn a_rate_that_a_tool_overrides_and_restores_is_still_removed() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    healing.kill(3);
+    healing.wait(DELAY_SECONDS + 10);
+    healing.set("2", RATE, "1000");
+    healing.complete();
+    assert_eq!(healing.throttles(), ["2=1000"]);
+    healing.set("2", RATE, "52428800");
+    healing.wait(10);
+    assert_eq!(healing.throttles(), Vec::<String>::new());
+}

@@ -156,6 +156,9 @@ impl<'a> Step<'a> {
             let has_default =
                 self.image.config_value(&ConfigResource::default_broker(), RATE).is_some();
             if !is_own && (current.is_some() || has_default) {
+                // A tool that overrides the rate, such as `ottla cluster drain`, restores it when it ends.
+                let overridden = owned.get(&id).filter(|_| current.is_some());
+                self.ledger.rates.extend(overridden.map(|rate| (id, *rate)));
                 continue;
             }
             let wanted = destinations.contains(&id).then_some(settings.rate);
