@@ -306,3 +306,17 @@ fn a_rate_that_a_tool_overrides_and_restores_is_still_removed() {
     healing.wait(10);
     assert_eq!(healing.throttles(), Vec::<String>::new());
 }
+
+#[test]
+fn cordoning_a_broker_cancels_the_moves_to_it() {
+    let mut healing = Healing::new(2, &[&[1, 2][..]; 6]);
+    healing.wait(10);
+    healing.start(3);
+    healing.wait(10);
+    assert_eq!(healing.adding(), [3; 4]);
+    let cordoned_log_dirs = Some(vec![common::dir(3)]);
+    let heartbeat = healing.cluster.heartbeat(3);
+    healing.cluster.run(m::BrokerHeartbeatRequest { cordoned_log_dirs, ..heartbeat });
+    healing.wait(10);
+    assert_eq!((healing.replicas_on(3), healing.throttles()), (0, Vec::new()));
+}

@@ -125,9 +125,11 @@ impl Healer {
         let down = known.filter(|id| !image.is_alive(*id));
         self.down_since = down.map(|id| (id, *self.down_since.get(&id).unwrap_or(&now))).collect();
         let has_expired = |since: &Monotonic| now.since(*since) >= settings.delay;
-        let is_gone =
-            |id| image.broker(id).is_none() || self.down_since.get(&id).is_some_and(has_expired);
-        if step.settle_moves(|destination| !settings.is_enabled || is_gone(destination))
+        let is_closed = |id| {
+            image.broker(id).is_none_or(is_cordoned)
+                || self.down_since.get(&id).is_some_and(has_expired)
+        };
+        if step.settle_moves(|destination| !settings.is_enabled || is_closed(destination))
             && self.changes.is_empty()
         {
             self.planned = None;
