@@ -320,3 +320,17 @@ fn cordoning_a_broker_cancels_the_moves_to_it() {
     healing.wait(10);
     assert_eq!((healing.replicas_on(3), healing.throttles()), (0, Vec::new()));
 }
+
+#[test]
+fn throttles_are_released_after_a_client_deletes_the_stored_state() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    healing.kill(3);
+    healing.wait(DELAY_SECONDS + 10);
+    assert_eq!(healing.adding(), [2]);
+    // AlterConfigs deletes every setting that the request omits.
+    let keys = ["ottla.self.healing.enable", "ottla.self.healing.state"];
+    let cluster_wide = ConfigResource::new(ConfigResource::BROKER, "");
+    healing.cluster.append(&keys.map(|key| cluster_wide.to_record(key, None)));
+    healing.wait(2);
+    assert_eq!((healing.adding(), healing.throttles()), (Vec::new(), Vec::new()));
+}

@@ -69,6 +69,8 @@ pub(crate) struct Healer {
     planned: Option<(Goal, Monotonic)>,
     changes: VecDeque<Change>,
     reports: Reports,
+    /// The ledger after the last step. AlterConfigs deletes the stored one with all settings that it omits.
+    ledger: Option<Ledger>,
     warning: Option<String>,
 }
 
@@ -97,7 +99,8 @@ impl Healer {
             .find_map(|resource| image.config_value(resource, "ottla.self.healing.enable"));
         let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
         let is_enabled = value.map_or_else(|| config.broker.get(enable), is_true);
-        if is_enabled || Ledger::exists(image) { self.next_step } else { Monotonic::NEVER }
+        let has_ledger = self.ledger.is_some() || Ledger::exists(image);
+        if is_enabled || has_ledger { self.next_step } else { Monotonic::NEVER }
     }
 
     /// Takes the storage report of a heartbeat, and requests one in the response if a plan waits for it.
@@ -120,7 +123,7 @@ impl Healer {
     ) -> HealingStep {
         let settings = Settings::of(image, config);
         let holders = replica_holders(image);
-        let mut step = Step::new(image, config, &holders);
+        let mut step = Step::new(image, config, &holders, self.ledger.take());
         let known = image.brokers().map(|broker| broker.id).chain(holders.iter().copied());
         let down = known.filter(|id| !image.is_alive(*id));
         self.down_since = down.map(|id| (id, *self.down_since.get(&id).unwrap_or(&now))).collect();
@@ -145,7 +148,7 @@ impl Healer {
         let is_busy = step.moves() > 0 || self.reports.is_collecting() || !self.changes.is_empty();
         let idle = (settings.delay / 10).clamp(BUSY_INTERVAL, IDLE_INTERVAL);
         self.next_step = now.plus(if is_busy { BUSY_INTERVAL } else { idle });
-        result.records = step.finish(settings);
+        (result.records, self.ledger) = step.finish(settings);
         result
     }
 

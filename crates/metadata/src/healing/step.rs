@@ -30,15 +30,17 @@ pub(super) struct Step<'a> {
 
 impl<'a> Step<'a> {
     /// `holders` are the brokers with replicas. When self-healing is first enabled, the others count as new.
+    /// `previous` is the ledger of the last step, which applies if a client has deleted the stored one.
     pub(super) fn new(
         image: &Image,
         config: &'a ControllerConfig,
         holders: &BTreeSet<BrokerId>,
+        previous: Option<Ledger>,
     ) -> Self {
         let stored = Ledger::read(image);
         let first =
             || Ledger { filled: holders.iter().map(|id| id.0).collect(), ..Ledger::default() };
-        let mut ledger = stored.clone().unwrap_or_else(first);
+        let mut ledger = stored.clone().or(previous).unwrap_or_else(first);
         // A decommissioned broker is new again when it returns or is uncordoned.
         ledger.filled.retain(|id| {
             let is_open = image.broker(BrokerId(*id)).is_some_and(|broker| !is_cordoned(broker));
@@ -143,8 +145,8 @@ impl<'a> Step<'a> {
         true
     }
 
-    /// Sets and removes the throttle rates, stores the ledger, and returns all records.
-    pub(super) fn finish(mut self, settings: Settings) -> Vec<VersionedRecord> {
+    /// Sets and removes the throttle rates, stores the ledger, and returns all records and that ledger.
+    pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedRecord>, Option<Ledger>) {
         let moved = std::mem::take(&mut self.records);
         let destinations: BTreeSet<_> =
             self.ledger.moves.iter().map(|one| one.destination).collect();
@@ -169,11 +171,11 @@ impl<'a> Step<'a> {
             }
         }
         self.records.extend(moved);
-        let ledger = (settings.is_enabled || self.moves() > 0).then_some(&self.ledger);
-        if ledger != self.stored.as_ref() {
-            self.records.push(Ledger::record(ledger));
+        let ledger = (settings.is_enabled || self.moves() > 0).then_some(self.ledger);
+        if ledger != self.stored {
+            self.records.push(Ledger::record(ledger.as_ref()));
         }
-        self.records
+        (self.records, ledger)
     }
 
     /// Cancels a move. That fails while only the new replicas are in sync.
