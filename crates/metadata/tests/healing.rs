@@ -334,3 +334,18 @@ fn throttles_are_released_after_a_client_deletes_the_stored_state() {
     healing.wait(2);
     assert_eq!((healing.adding(), healing.throttles()), (Vec::new(), Vec::new()));
 }
+
+#[test]
+fn a_reassignment_that_keeps_a_dead_broker_is_reported() {
+    use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+    let mut healing = Healing::new(4, &[&[1, 2]]);
+    let partition = ReassignablePartition { replicas: Some(vec![2, 3]), ..Default::default() };
+    let topic =
+        ReassignableTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
+    healing
+        .cluster
+        .run(m::AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() });
+    healing.kill(2);
+    healing.wait(2 * DELAY_SECONDS);
+    assert!(matches!(&healing.warnings[..], [one] if one.contains("t-0: another reassignment")));
+}

@@ -215,7 +215,7 @@ impl Healer {
             };
             let plan = ottla_planner::plan(&layout, &goal);
             let is_settled = layout.partitions.iter().all(|one| !one.is_reassigning);
-            self.report_plan(&goal, &plan, result);
+            self.report_plan(&goal, &plan, step.moves() > 0, result);
             if let Goal::Fill { brokers, .. } = &goal
                 && plan.changes.is_empty()
                 && is_settled
@@ -242,7 +242,8 @@ impl Healer {
         }
     }
 
-    fn report_plan(&mut self, goal: &Goal, plan: &Plan, result: &mut HealingStep) {
+    /// While self-healing `is_moving`, the reassignments in its way may be its own, and are no reason to warn.
+    fn report_plan(&mut self, goal: &Goal, plan: &Plan, is_moving: bool, result: &mut HealingStep) {
         let task = match goal {
             Goal::Drain(brokers) => {
                 format!("replace the replicas of dead broker(s) {:?}", Vec::from_iter(brokers))
@@ -263,8 +264,10 @@ impl Healer {
                 .events
                 .push(format!("self-healing reassigns {count} partition(s) to {task}{racks}"));
         }
-        let mut stuck =
-            plan.blocked.iter().filter(|one| one.obstacle != ottla_planner::Obstacle::Reassigning);
+        let mut stuck = plan
+            .blocked
+            .iter()
+            .filter(|one| !is_moving || one.obstacle != ottla_planner::Obstacle::Reassigning);
         if let Some(first) = stuck.next() {
             let warning = format!(
                 "self-healing cannot {task} in {} partition(s), such as {}-{}: {}",
