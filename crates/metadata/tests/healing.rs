@@ -349,3 +349,20 @@ fn a_reassignment_that_keeps_a_dead_broker_is_reported() {
     healing.wait(2 * DELAY_SECONDS);
     assert!(matches!(&healing.warnings[..], [one] if one.contains("t-0: another reassignment")));
 }
+
+#[test]
+fn a_blocked_plan_is_repeated_less_often_in_a_large_cluster() {
+    let mut healing = Healing::new(2, &[&[1, 2]]);
+    healing.cluster.create("u", &vec![&[1][..]; 5000]);
+    healing.wait(10);
+    healing.kill(2);
+    while healing.warnings.is_empty() {
+        assert!(healing.cluster.millis < 1_000_000, "no plan is made");
+        healing.wait(1);
+    }
+    healing.start(3);
+    healing.wait(19);
+    assert_eq!(healing.adding(), NOBODY);
+    healing.wait(20);
+    assert_eq!(healing.adding(), [3]);
+}

@@ -20,7 +20,7 @@ use self::ledger::Ledger;
 use self::reports::Reports;
 use self::step::Step;
 use crate::controller::ControllerConfig;
-use crate::image::{ConfigResource, Image};
+use crate::image::{ConfigResource, Image, Provenance};
 use crate::placement::is_cordoned;
 use crate::record::VersionedRecord;
 use crate::rules::effective_broker;
@@ -30,7 +30,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// A plan is dropped at this age, because its sizes and disk space are out of date.
 const PLAN_LIFETIME: Duration = Duration::from_secs(300);
-/// The pause after a plan without changes, unless the goal changes or a move ends.
+/// The pause after a plan without changes, unless the goal changes or a move ends. It grows by a millisecond per
+/// partition, because the controller handles no requests while it plans.
 const REPLAN_BACKOFF: Duration = Duration::from_secs(15);
 /// The most moves in a plan that fills brokers, and the most reassignments that one step submits.
 const CHANGES_MAX: usize = 1000;
@@ -69,6 +70,8 @@ pub(crate) struct Healer {
     planned: Option<(Goal, Monotonic)>,
     changes: VecDeque<Change>,
     reports: Reports,
+    /// The result of [`replica_holders`], which visits every partition, and the image that it is valid for.
+    holders: Option<(Provenance, BTreeSet<BrokerId>)>,
     /// The ledger after the last step. AlterConfigs deletes the stored one with all settings that it omits.
     ledger: Option<Ledger>,
     warning: Option<String>,
@@ -122,7 +125,9 @@ impl Healer {
         now: Monotonic,
     ) -> HealingStep {
         let settings = Settings::of(image, config);
-        let holders = replica_holders(image);
+        let cached = self.holders.take().filter(|(at, _)| *at == image.provenance());
+        let holders = cached.map_or_else(|| replica_holders(image), |(_, holders)| holders);
+        self.holders = Some((image.provenance(), holders.clone()));
         let mut step = Step::new(image, config, &holders, self.ledger.take());
         let known = image.brokers().map(|broker| broker.id).chain(holders.iter().copied());
         let down = known.filter(|id| !image.is_alive(*id));
@@ -225,7 +230,8 @@ impl Healer {
                     |id: &&i32| layout.state(**id) == ottla_planner::BrokerState::Available;
                 step.ledger.filled.extend(brokers.iter().filter(is_planned));
             }
-            let lifetime = if plan.changes.is_empty() { REPLAN_BACKOFF } else { PLAN_LIFETIME };
+            let backoff = REPLAN_BACKOFF + Duration::from_millis(layout.partitions.len() as u64);
+            let lifetime = if plan.changes.is_empty() { backoff } else { PLAN_LIFETIME };
             self.planned = Some((goal, now.plus(lifetime)));
             self.changes = plan.changes.into();
         }
