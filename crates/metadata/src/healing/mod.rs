@@ -20,7 +20,7 @@ use self::ledger::Ledger;
 use self::reports::Reports;
 use self::step::Step;
 use crate::controller::ControllerConfig;
-use crate::image::{ConfigResource, Image};
+use crate::image::{ConfigResource, Image, Provenance};
 use crate::placement::is_cordoned;
 use crate::record::VersionedRecord;
 use crate::rules::effective_broker;
@@ -30,7 +30,8 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// A plan is dropped at this age, because its sizes and disk space are out of date.
 const PLAN_LIFETIME: Duration = Duration::from_secs(300);
-/// The pause after a plan without changes, unless the goal changes or a move ends.
+/// The pause after a plan without changes, unless the goal changes or a move ends. It grows by a millisecond per
+/// partition, because the controller handles no requests while it plans.
 const REPLAN_BACKOFF: Duration = Duration::from_secs(15);
 /// The most moves in a plan that fills brokers, and the most reassignments that one step submits.
 const CHANGES_MAX: usize = 1000;
@@ -69,6 +70,10 @@ pub(crate) struct Healer {
     planned: Option<(Goal, Monotonic)>,
     changes: VecDeque<Change>,
     reports: Reports,
+    /// The result of [`replica_holders`], which visits every partition, and the image that it is valid for.
+    holders: Option<(Provenance, BTreeSet<BrokerId>)>,
+    /// The ledger after the last step. AlterConfigs deletes the stored one with all settings that it omits.
+    ledger: Option<Ledger>,
     warning: Option<String>,
 }
 
@@ -97,7 +102,8 @@ impl Healer {
             .find_map(|resource| image.config_value(resource, "ottla.self.healing.enable"));
         let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
         let is_enabled = value.map_or_else(|| config.broker.get(enable), is_true);
-        if is_enabled || Ledger::exists(image) { self.next_step } else { Monotonic::NEVER }
+        let has_ledger = self.ledger.is_some() || Ledger::exists(image);
+        if is_enabled || has_ledger { self.next_step } else { Monotonic::NEVER }
     }
 
     /// Takes the storage report of a heartbeat, and requests one in the response if a plan waits for it.
@@ -119,15 +125,19 @@ impl Healer {
         now: Monotonic,
     ) -> HealingStep {
         let settings = Settings::of(image, config);
-        let holders = replica_holders(image);
-        let mut step = Step::new(image, config, &holders);
+        let cached = self.holders.take().filter(|(at, _)| *at == image.provenance());
+        let holders = cached.map_or_else(|| replica_holders(image), |(_, holders)| holders);
+        self.holders = Some((image.provenance(), holders.clone()));
+        let mut step = Step::new(image, config, &holders, self.ledger.take());
         let known = image.brokers().map(|broker| broker.id).chain(holders.iter().copied());
         let down = known.filter(|id| !image.is_alive(*id));
         self.down_since = down.map(|id| (id, *self.down_since.get(&id).unwrap_or(&now))).collect();
         let has_expired = |since: &Monotonic| now.since(*since) >= settings.delay;
-        let is_gone =
-            |id| image.broker(id).is_none() || self.down_since.get(&id).is_some_and(has_expired);
-        if step.settle_moves(|destination| !settings.is_enabled || is_gone(destination))
+        let is_closed = |id| {
+            image.broker(id).is_none_or(is_cordoned)
+                || self.down_since.get(&id).is_some_and(has_expired)
+        };
+        if step.settle_moves(|destination| !settings.is_enabled || is_closed(destination))
             && self.changes.is_empty()
         {
             self.planned = None;
@@ -143,7 +153,7 @@ impl Healer {
         let is_busy = step.moves() > 0 || self.reports.is_collecting() || !self.changes.is_empty();
         let idle = (settings.delay / 10).clamp(BUSY_INTERVAL, IDLE_INTERVAL);
         self.next_step = now.plus(if is_busy { BUSY_INTERVAL } else { idle });
-        result.records = step.finish(settings);
+        (result.records, self.ledger) = step.finish(settings);
         result
     }
 
@@ -196,6 +206,9 @@ impl Healer {
         now: Monotonic,
         result: &mut HealingStep,
     ) {
+        if let Goal::Drain(dead) = &goal {
+            step.redirect_moves(dead);
+        }
         let is_current = |(planned, until): &(Goal, Monotonic)| *planned == goal && now < *until;
         if !self.planned.as_ref().is_some_and(is_current) {
             self.changes.clear();
@@ -207,7 +220,7 @@ impl Healer {
             };
             let plan = ottla_planner::plan(&layout, &goal);
             let is_settled = layout.partitions.iter().all(|one| !one.is_reassigning);
-            self.report_plan(&goal, &plan, result);
+            self.report_plan(&goal, &plan, step.moves() > 0, result);
             if let Goal::Fill { brokers, .. } = &goal
                 && plan.changes.is_empty()
                 && is_settled
@@ -217,7 +230,8 @@ impl Healer {
                     |id: &&i32| layout.state(**id) == ottla_planner::BrokerState::Available;
                 step.ledger.filled.extend(brokers.iter().filter(is_planned));
             }
-            let lifetime = if plan.changes.is_empty() { REPLAN_BACKOFF } else { PLAN_LIFETIME };
+            let backoff = REPLAN_BACKOFF + Duration::from_millis(layout.partitions.len() as u64);
+            let lifetime = if plan.changes.is_empty() { backoff } else { PLAN_LIFETIME };
             self.planned = Some((goal, now.plus(lifetime)));
             self.changes = plan.changes.into();
         }
@@ -234,7 +248,8 @@ impl Healer {
         }
     }
 
-    fn report_plan(&mut self, goal: &Goal, plan: &Plan, result: &mut HealingStep) {
+    /// While self-healing `is_moving`, the reassignments in its way may be its own, and are no reason to warn.
+    fn report_plan(&mut self, goal: &Goal, plan: &Plan, is_moving: bool, result: &mut HealingStep) {
         let task = match goal {
             Goal::Drain(brokers) => {
                 format!("replace the replicas of dead broker(s) {:?}", Vec::from_iter(brokers))
@@ -255,8 +270,10 @@ impl Healer {
                 .events
                 .push(format!("self-healing reassigns {count} partition(s) to {task}{racks}"));
         }
-        let mut stuck =
-            plan.blocked.iter().filter(|one| one.obstacle != ottla_planner::Obstacle::Reassigning);
+        let mut stuck = plan
+            .blocked
+            .iter()
+            .filter(|one| !is_moving || one.obstacle != ottla_planner::Obstacle::Reassigning);
         if let Some(first) = stuck.next() {
             let warning = format!(
                 "self-healing cannot {task} in {} partition(s), such as {}-{}: {}",

@@ -30,15 +30,17 @@ pub(super) struct Step<'a> {
 
 impl<'a> Step<'a> {
     /// `holders` are the brokers with replicas. When self-healing is first enabled, the others count as new.
+    /// `previous` is the ledger of the last step, which applies if a client has deleted the stored one.
     pub(super) fn new(
         image: &Image,
         config: &'a ControllerConfig,
         holders: &BTreeSet<BrokerId>,
+        previous: Option<Ledger>,
     ) -> Self {
         let stored = Ledger::read(image);
         let first =
             || Ledger { filled: holders.iter().map(|id| id.0).collect(), ..Ledger::default() };
-        let mut ledger = stored.clone().unwrap_or_else(first);
+        let mut ledger = stored.clone().or(previous).unwrap_or_else(first);
         // A decommissioned broker is new again when it returns or is uncordoned.
         ledger.filled.retain(|id| {
             let is_open = image.broker(BrokerId(*id)).is_some_and(|broker| !is_cordoned(broker));
@@ -76,12 +78,37 @@ impl<'a> Step<'a> {
             });
             let has_ended = state.is_none() || (must_cancel && self.cancel(one));
             if !has_ended {
-                self.ledger.moves.push(one);
+                // A client that replaces the topic's configuration removes the throttle.
+                let owns_throttle = self.set_throttled(one, true) || one.owns_throttle;
+                self.ledger.moves.push(Move { owns_throttle, ..one });
             } else if one.owns_throttle {
                 self.set_throttled(one, false);
             }
         }
         self.moves() < before
+    }
+
+    /// Completes the moves that wait only for a replica on a `dead` broker, by removing that replica instead of
+    /// the planned one. Such a move would otherwise stay below min ISR, and occupy its slot, forever.
+    pub(super) fn redirect_moves(&mut self, dead: &BTreeSet<i32>) {
+        for one in self.ledger.moves.clone() {
+            let Some(topic) = self.image.topic_by_id(one.topic) else { continue };
+            let Some(state) = topic.partition(one.partition) else { continue };
+            let has_copied = state.adding.iter().all(|id| state.isr.contains(id));
+            let mut target = raw_ids(&state.replicas);
+            target.retain(|id| !state.removing.contains(&BrokerId(*id)));
+            let lost = target.iter().copied().find(|id| dead.contains(id));
+            let source = state.removing.iter().find(|id| state.isr.contains(id));
+            let Some((lost, source)) = lost.zip(source).filter(|_| has_copied) else { continue };
+            target.retain(|id| *id != lost);
+            target.push(source.0);
+            let redirected =
+                reassign(&self.image, self.config, topic, one.partition, Some(&target), false);
+            if let Ok(record) = redirected {
+                self.ledger.filled.remove(&lost);
+                self.push(record);
+            }
+        }
     }
 
     /// Starts a planned reassignment, unless the partition or its destinations have changed since the plan.
@@ -118,8 +145,8 @@ impl<'a> Step<'a> {
         true
     }
 
-    /// Sets and removes the throttle rates, stores the ledger, and returns all records.
-    pub(super) fn finish(mut self, settings: Settings) -> Vec<VersionedRecord> {
+    /// Sets and removes the throttle rates, stores the ledger, and returns all records and that ledger.
+    pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedRecord>, Option<Ledger>) {
         let moved = std::mem::take(&mut self.records);
         let destinations: BTreeSet<_> =
             self.ledger.moves.iter().map(|one| one.destination).collect();
@@ -131,6 +158,9 @@ impl<'a> Step<'a> {
             let has_default =
                 self.image.config_value(&ConfigResource::default_broker(), RATE).is_some();
             if !is_own && (current.is_some() || has_default) {
+                // A tool that overrides the rate, such as `ottla cluster drain`, restores it when it ends.
+                let overridden = owned.get(&id).filter(|_| current.is_some());
+                self.ledger.rates.extend(overridden.map(|rate| (id, *rate)));
                 continue;
             }
             let wanted = destinations.contains(&id).then_some(settings.rate);
@@ -141,11 +171,11 @@ impl<'a> Step<'a> {
             }
         }
         self.records.extend(moved);
-        let ledger = (settings.is_enabled || self.moves() > 0).then_some(&self.ledger);
-        if ledger != self.stored.as_ref() {
-            self.records.push(Ledger::record(ledger));
+        let ledger = (settings.is_enabled || self.moves() > 0).then_some(self.ledger);
+        if ledger != self.stored {
+            self.records.push(Ledger::record(ledger.as_ref()));
         }
-        self.records
+        (self.records, ledger)
     }
 
     /// Cancels a move. That fails while only the new replicas are in sync.
