@@ -40,6 +40,7 @@ class Registry(Service):
     requests: ClassVar = []
     SCHEMAS: ClassVar = {
         "/schemas/ids/1": avro_record("A", "B", "B"),
+        "/schemas/ids/1000000": {"schema": '{"type": "array", "items": ' * 122 + '"int"' + "}" * 122},
         "/subjects/B/versions/1": avro_record("B", "C", "C"),
         "/subjects/C/versions/1?deleted=true": avro_record("C", "long"),
         f"/schemas/guids/{GUID}": {"schemaType": "PROTOBUF",
@@ -205,6 +206,13 @@ def schemas_are_found_by_id_or_header_and_numbers_cause_few_requests():
     expect(len(Registry.requests) < 20, True, f"few requests in {Registry.requests}")
     page = request("described", search="absent", key_decoder="registry")
     expect((page["records"], page["undecoded"] > 0), ([], True))
+
+
+@scenario
+def the_deepest_avro_schema_fits_the_stack():
+    create("deep")
+    write("deep", [{"value": struct.pack(">bib", 0, 1_000_000, 0)}])
+    expect(request("deep")["records"][0]["value"]["text"], "[]")
 
 
 @scenario

@@ -28,6 +28,8 @@ use crate::server::NodeStatus;
 
 /// The threads for console requests and scrapes. The console limits its own, so that one is left for a scrape.
 const BLOCKING_THREADS_MAX: usize = 20;
+/// Their stack size. In a debug build, the default is too small to parse the deepest valid Avro schema.
+const BLOCKING_STACK_BYTES: usize = 8 << 20;
 
 /// The running admin listener. Dropping it stops the listener.
 pub(crate) struct AdminListener {
@@ -113,6 +115,7 @@ fn run(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .thread_name("ottla-console")
         .max_blocking_threads(BLOCKING_THREADS_MAX)
+        .thread_stack_size(BLOCKING_STACK_BYTES)
         .enable_all()
         .build()?;
     runtime.block_on(async {

@@ -11,6 +11,7 @@ mod protobuf;
 mod protobuf_imports;
 mod protobuf_json;
 mod protobuf_limits;
+mod protobuf_nesting;
 mod registry;
 #[cfg(test)]
 mod samples;

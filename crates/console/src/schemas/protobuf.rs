@@ -6,7 +6,7 @@ use prost_reflect::{DescriptorPool, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 
-use super::{protobuf_imports, protobuf_json};
+use super::{protobuf_imports, protobuf_json, protobuf_nesting};
 
 /// The file name under which the schema is compiled, next to the files that it imports.
 const ROOT_FILE: &str = "ottla/record-schema.proto";
@@ -36,6 +36,7 @@ impl Schema {
         let declared = words.clone().zip(words.skip(1)).filter(|(word, _)| *word == "message");
         let declared = declared.map(|(_, name)| name.to_owned()).collect();
         parts.insert(0, (ROOT_FILE.to_owned(), schema));
+        parts.iter().try_for_each(|(name, text)| protobuf_nesting::check(name, text))?;
         parts.extend(protobuf_imports::files());
         let mut files = ChainFileResolver::new();
         files.add(Files(parts));
@@ -121,6 +122,19 @@ mod tests {
     fn read(body: &str, record: &[u8]) -> String {
         let schema = Schema::new(format!("syntax = 'proto3'; {body}"), Vec::new());
         schema.and_then(|schema| schema.read(record)).unwrap_or_else(|error| error)
+    }
+
+    #[test]
+    fn a_deeply_nested_option_is_rejected_before_it_overflows_the_stack() {
+        let types = "import 'google/protobuf/descriptor.proto'; message R { R a = 1; }
+            extend google.protobuf.MessageOptions { R x = 5000; }";
+        for option in [
+            format!("= {}{{}}{}", "{a:".repeat(20_000), "}".repeat(20_000)),
+            format!("{} = {{}}", ".a".repeat(20_000)),
+        ] {
+            let error = read(&format!("{types} message A {{ option (x){option}; }}"), b"\0");
+            assert!(error.contains("nests more than 50 levels"), "{error}");
+        }
     }
 
     #[test]
