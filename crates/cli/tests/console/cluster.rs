@@ -90,6 +90,7 @@ fn administer([first, second, third]: [Node; 3]) -> [Node; 2] {
         session.ok("POST topics", &json!({"name": "short-lived", "replication_factor": 2}));
         session.ok("DELETE topics/short-lived", &json!({"confirm": "short-lived"}));
         ["0", "1"].iter().for_each(|partition| produce(&second, "split", partition));
+        session.ok("POST topics/split/messages", &json!({"value": "v", "partition": 1}));
         session.ok("POST topics/split/purge", &json!({"confirm": "split"}));
         assert_eq!(session.get("topics/split/messages")["records"], json!([]));
         assert_eq!(session.get("quorum")["leader"], 1);

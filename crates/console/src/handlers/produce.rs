@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
+use ottla_client::failure::Failure;
 use ottla_client::produce::{Producer, ProducerConfig};
+use ottla_client::{Cluster as Kafka, Target};
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{Compression, Record, RecordHeader};
 use serde::Deserialize;
@@ -29,6 +31,14 @@ pub(super) async fn write(ctx: Context<'_>, topic: &str) -> Handled<Produced> {
 
 async fn produce(ctx: Context<'_>, topic: &str, draft: Draft) -> Handled<Produced> {
     let mut kafka = ctx.kafka().await?;
+    // The producer asks its bootstrap server for a producer id, which a dedicated controller cannot assign.
+    if !ctx.console.cluster.broker.config().is_broker() {
+        let brokers: Vec<_> = kafka.nodes.values().cloned().collect();
+        if brokers.is_empty() {
+            return Err(Failure::Unreachable("no broker is running".to_owned()).into());
+        }
+        kafka = Kafka::connect(Target { brokers, ..kafka.target.clone() }).await?;
+    }
     let bytes = |text: &String| Cow::Owned(text.clone().into_bytes());
     let header = |(key, value): &(String, String)| RecordHeader {
         key: bytes(key),
