@@ -19,6 +19,8 @@ pub(super) async fn delete(ctx: Context<'_>, id: &str) -> Handled<Changed> {
         parsed?;
         check_length("the group id", id)?;
         check_confirmed(body.confirm.as_deref(), id)?;
+        // A coordinator that runs Apache Kafka sees this node's principal instead of the caller's.
+        ctx.check(Operation::Delete, Resource::Group(id))?;
         ctx.kafka().await?.delete_group(id).await.map_err(rejection)?;
         ctx.console.cluster.forget_groups();
         Ok(format!("Deleted group {id}."))
