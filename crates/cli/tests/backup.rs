@@ -507,6 +507,21 @@ fn check_hidden_items(trio: &Trio, home: &Path) {
     deny("describe-configs topic spread", &["the settings of topic spread"]);
     deny("describe group readers", &["group readers: "]);
     deny("describe cluster", &["topics may be missing", "groups may be missing"]);
+    // Wildcard ACLs are enough without Describe on the cluster.
+    let acls =
+        ["read topic *", "describe-configs topic *", "describe group *", "describe cluster --deny"];
+    for acl in acls {
+        trio.ok(&format!("acl add * {acl}"));
+    }
+    until("a backup with wildcard ACLs", || {
+        let done = back_up("");
+        done.code == 0
+            && done.err.contains("any topics that")
+            && done.err.contains("any groups that")
+    });
+    for acl in acls {
+        trio.ok(&format!("acl remove * {acl}"));
+    }
     until("a complete backup", || back_up("").code == 0);
     assert_done(&trio.ask("acl remove * --deny --execute"), 2, &["--deny"]);
 }

@@ -3,11 +3,19 @@
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
-use ottla_protocol::messages::{DescribeClusterRequest, MetadataRequest};
+use ottla_protocol::messages::{
+    DescribeClusterRequest, DescribeGroupsRequest, DescribeGroupsResponse,
+    DescribeTransactionsRequest, MetadataRequest,
+};
 use ottla_security::Operation;
 
 use crate::failure::{Outcome, check};
 use crate::{Cluster, Coordinator};
+
+/// A resource name that only a wildcard ACL matches.
+const PROBE: &str = "-wildcard-acl-probe";
+/// The last version of DescribeGroups that returns the authorized operations for an unknown group.
+const DESCRIBE_GROUPS_MAX: i16 = 5;
 
 impl Cluster {
     /// Checks that every group, or every transactional id, has a coordinator that can list it.
@@ -62,6 +70,42 @@ impl Cluster {
         let response = self.call_any(&request).await?;
         check("DescribeCluster", response.error_code, response.error_message.as_deref())?;
         Ok(allows(response.cluster_authorized_operations, Operation::Describe))
+    }
+
+    /// Whether a wildcard ACL allows the user to describe groups, so that only a Deny ACL can hide one. False if
+    /// that is unknown.
+    pub async fn has_group_wildcard(&mut self) -> bool {
+        let request = DescribeGroupsRequest {
+            groups: vec![PROBE.into()],
+            include_authorized_operations: true,
+            ..Default::default()
+        };
+        let code = |r: &DescribeGroupsResponse| r.groups.first().map_or(0, |g| g.error_code);
+        let (kind, max) = (Coordinator::Group, DESCRIBE_GROUPS_MAX);
+        let Ok(response) = self.call_coordinator(kind, PROBE, &request, max, code).await else {
+            return false;
+        };
+        let operations = response.groups.first().map_or(0, |group| group.authorized_operations);
+        if !allows(operations, Operation::Delete) {
+            return allows(operations, Operation::Describe);
+        }
+        // `allow.everyone.if.no.acl.found` also allows every operation, but hides the groups that have ACLs.
+        // A denial on another unknown resource rules that setting out.
+        let request = DescribeTransactionsRequest {
+            transactional_ids: vec![PROBE.into()],
+            ..Default::default()
+        };
+        let Ok(response) = self.call_any(&request).await else { return false };
+        let denied = ErrorCode::TransactionalIdAuthorizationFailed.code();
+        response.transaction_states.iter().any(|state| state.error_code == denied)
+    }
+
+    /// Like [`Self::has_group_wildcard`], for both topics and groups.
+    pub async fn has_topic_and_group_wildcards(&mut self) -> bool {
+        let Ok(response) = self.metadata(Some(&[PROBE.to_owned()])).await else { return false };
+        let unknown = ErrorCode::UnknownTopicOrPartition.code();
+        response.topics.iter().any(|topic| topic.error_code == unknown)
+            && self.has_group_wildcard().await
     }
 
     /// Returns those of the topics that the user may describe but not read.

@@ -6,7 +6,7 @@ use std::time::Instant;
 use ottla_protocol::ErrorCode;
 
 use super::manifest::{Group, GroupOffset, Manifest};
-use super::topics::Source;
+use super::topics::{Source, report_hidden};
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::{Cluster, Coordinator, TopicPartition, retry_until};
 use crate::commands::storage::manifest::warn;
@@ -55,11 +55,7 @@ pub(super) async fn fetch(
 /// Lists the group ids, each with whether it names a share group.
 async fn list(cluster: &mut Cluster, skipped: &mut Vec<String>) -> Outcome<BTreeMap<String, bool>> {
     if !cluster.may_describe_cluster().await? {
-        skipped.push(
-            "groups may be missing: without Describe on the cluster, the user sees only the groups \
-             that ACLs allow"
-                .to_owned(),
-        );
+        report_hidden("groups", cluster.has_group_wildcard().await, skipped);
     }
     // List twice: a group can move to a broker that has already responded, and a broker that has just died
     // fails the listing until the metadata drops it.

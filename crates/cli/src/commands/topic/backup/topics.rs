@@ -9,6 +9,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::manifest::Topic;
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::{Cluster, topic_names, topic_not_found};
+use crate::commands::storage::manifest::warn;
 use crate::failure::{Failure, Outcome, check};
 
 /// A topic to back up.
@@ -53,16 +54,28 @@ fn denied(topic: &str, operation: &str) -> String {
     format!("topic {topic}: the user is denied {operation} (TOPIC_AUTHORIZATION_FAILED)")
 }
 
+/// Reports that ACLs may hide `items` from a user without Describe on the cluster. With a wildcard ACL, only an
+/// explicit Deny hides one, so the backup goes on.
+pub(super) fn report_hidden(items: &str, has_wildcard: bool, skipped: &mut Vec<String>) {
+    if has_wildcard {
+        warn(&[format!(
+            "the backup omits any {items} that a Deny ACL hides from the user; allow Describe on \
+             the cluster to have that checked"
+        )]);
+    } else {
+        skipped.push(format!(
+            "{items} may be missing: without Describe on the cluster, the user sees only the \
+             {items} that ACLs allow"
+        ));
+    }
+}
+
 /// The names of all non-internal topics. Metadata omits those that the user may not describe, so this also
 /// lists the brokers' logs.
 async fn all_names(cluster: &mut Cluster, skipped: &mut Vec<String>) -> Outcome<BTreeSet<String>> {
     let mut names = BTreeSet::from_iter(topic_names(&cluster.all_topics().await?));
     if !cluster.may_describe_cluster().await? {
-        skipped.push(
-            "topics may be missing: without Describe on the cluster, the user sees only the topics \
-             that ACLs allow"
-                .to_owned(),
-        );
+        report_hidden("topics", cluster.has_topic_and_group_wildcards().await, skipped);
     } else {
         // Only ACLs hide topics, so a broker that has just died must not fail the backup here.
         for broker in cluster.nodes.clone().into_keys() {
