@@ -266,6 +266,11 @@ fn a_storage_restore_names_each_defect_and_writes_nothing() {
     assert_done(&attempt(&back_up(&second)), 1, &["the node's orders-1/", "is corrupt"]);
     ok(&format!("{} --allow-incomplete", back_up(&second)));
     assert_done(&attempt(&format!("{} --verify-only", restore(&second))), 0, &["orders-1/"]);
+
+    // The node's checkpoint shows that the replica is lost, and not too new to have a log.
+    fs::write(source.dir.join("recovery-point-offset-checkpoint"), "0\n1\norders 0 0\n").unwrap();
+    fs::rename(source.dir.join("orders-0"), home.join("moved")).unwrap();
+    assert_done(&attempt(&back_up(&home.join("third"))), 1, &["(see log.dirs): orders-0"]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `ottla storage backup`: copies a node's log directories to a backup directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use ottla_server::{RealDisk, all_dirs};
 use ottla_storage::checkpoint;
-use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG, MetaProperties, parse_dir_name};
+use ottla_storage::dirs::{
+    META_PROPERTIES, METADATA_LOG, MetaProperties, log_dir_name, parse_dir_name,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -223,7 +225,13 @@ fn missing_logs(sources: &[Source], logs: &[Log]) -> Outcome<Option<String>> {
     };
     let image = replicas::replay(&source.target.join(METADATA_LOG), log)?;
     let ids: Vec<_> = sources.iter().filter_map(|source| source.identity.directory_id).collect();
-    let missing = replicas::missing(&image, source.identity.node_id, &ids, logs);
+    let mut checkpointed = BTreeSet::new();
+    for Source { path, .. } in sources {
+        let points = checkpoint::read(&RealDisk::default(), path, checkpoint::RECOVERY_POINT);
+        let offsets = points.map_err(failed)?.offsets;
+        checkpointed.extend(offsets.into_keys().map(|(topic, index)| log_dir_name(&topic, index)));
+    }
+    let missing = replicas::missing(&image, source.identity.node_id, &ids, &checkpointed, logs);
     Ok((!missing.is_empty()).then(|| {
         format!(
             "{} of the node's replicas are in none of the backed-up directories (see log.dirs): {}",

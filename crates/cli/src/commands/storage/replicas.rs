@@ -52,12 +52,13 @@ fn apply(image: &mut Image, path: &Path, start: i64) -> Outcome {
     Ok(())
 }
 
-/// The names of the node's replicas that are not among `logs`, and that may be outside of `directories`. A
-/// replica that is assigned to one of `directories` is too new to have a log.
+/// The names of the node's replicas that are not among `logs`, and that may be outside of `directories` or are
+/// in `checkpointed`, the logs that the node once had. Any other replica is too new to have a log.
 pub(super) fn missing(
     image: &Image,
     node: BrokerId,
     directories: &[Uuid],
+    checkpointed: &BTreeSet<String>,
     logs: &[Log],
 ) -> Vec<String> {
     let is_elsewhere =
@@ -71,7 +72,9 @@ pub(super) fn missing(
             let name = log_dir_name(&topic.name, index);
             let may_be_elsewhere =
                 has_others || partition.directories.get(at).is_some_and(is_elsewhere);
-            if may_be_elsewhere && !present.contains(name.as_str()) {
+            if (may_be_elsewhere || checkpointed.contains(&name))
+                && !present.contains(name.as_str())
+            {
                 missing.push(name);
             }
         }
