@@ -245,6 +245,10 @@ fn settings_are_listed_set_and_unset() {
     assert_eq!(code, 1);
     assert!(error.contains("no.such") && error.contains("(INVALID_CONFIG)"), "{error}");
     assert_eq!(fails(&format!("config get topic {topic} no.such")).0, 4);
+    assert_eq!(fails(&format!("config unset topic {topic} max.message.bytes no.such")).0, 4);
+    assert_eq!(json(&format!("config list topic {topic}"))[0]["key"], "max.message.bytes");
+    // A known setting that is not set is no error, so a script can repeat the command.
+    ok(&format!("config unset topic {topic} retention.ms"));
     assert!(json("config list broker 1").to_string().contains("listeners"));
     assert_eq!(fails("config list broker 7").0, 4);
 }

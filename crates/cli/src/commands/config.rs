@@ -1,6 +1,8 @@
 //! `ottla config`: shows and changes the configuration of topics, brokers and other resources.
 
 use clap::{Subcommand, ValueEnum};
+use ottla_config::Kind;
+use ottla_config::keys::find_broker;
 use serde_json::{Value, json};
 
 use super::{Common, with_cluster};
@@ -142,6 +144,7 @@ pub(crate) fn run(args: ConfigArgs) -> Outcome {
             change(kind, &name, &changes, cluster, out).await
         }
         Command::Unset { kind, name, keys } => {
+            check_known(kind, &name, &keys, cluster).await?;
             let changes: Vec<_> = keys.into_iter().map(AlterConfigOp::Delete).collect();
             change(kind, &name, &changes, cluster, out).await
         }
@@ -169,6 +172,30 @@ async fn get(
         rows.push(row(entry));
     }
     out.rows(&["key", "value", "source", "read_only"], rows)
+}
+
+/// Fails if a key is neither a known setting nor one that the resource has. Brokers accept the deletion of any
+/// key, so a misspelled one would leave the intended setting in place.
+async fn check_known(kind: TypeArg, name: &str, keys: &[String], cluster: &mut Cluster) -> Outcome {
+    let is_known = |key: &str| match kind {
+        TypeArg::Topic => Kind::Topic.find(key).is_some(),
+        TypeArg::Broker => find_broker(key).is_some(),
+        TypeArg::ClientMetrics => Kind::ClientMetrics.find(key).is_some(),
+        TypeArg::Group => Kind::Group.find(key).is_some(),
+        // The broker rejects an unknown logger.
+        TypeArg::BrokerLogger => true,
+    };
+    let resource = kind.resource(name);
+    for key in keys.iter().filter(|key| !is_known(key)) {
+        let entries = cluster.describe_config(&resource, false).await?;
+        if !entries.iter().any(|entry| entry.name == *key) {
+            return Err(Failure::NotFound(format!(
+                "{resource} has no setting {key}, so nothing was changed; run `ottla config list` \
+                 to list its settings"
+            )));
+        }
+    }
+    Ok(())
 }
 
 async fn change(
