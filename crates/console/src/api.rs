@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::Process;
+pub use crate::compat::{HealthIssue, Overview};
 
 /// One page of a list.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -27,7 +28,8 @@ pub struct Page<T> {
 /// `GET overview`. It covers only the topics and groups that the caller may describe.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Overview {
+#[non_exhaustive]
+pub struct ClusterOverview {
     pub cluster: String,
     /// The node that responds.
     pub node: i32,
@@ -35,7 +37,7 @@ pub struct Overview {
     /// Whether the caller has Describe on the cluster. If not, `health_issues` and `nodes` are empty.
     pub may_see_nodes: bool,
     #[serde(rename = "marks")]
-    pub health_issues: Vec<HealthIssue>,
+    pub health_issues: Vec<HealthFinding>,
     /// `healthy`, or the highest severity in `health_issues`; `unknown` without `may_see_nodes`.
     pub status: String,
     pub nodes: Vec<Node>,
@@ -57,7 +59,8 @@ pub struct Overview {
 /// A health issue of the cluster or of one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct HealthIssue {
+#[non_exhaustive]
+pub struct HealthFinding {
     /// Whether the issue makes client requests fail.
     #[serde(rename = "grave")]
     pub critical: bool,

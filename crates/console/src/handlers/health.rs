@@ -9,7 +9,7 @@ use ottla_health::{
 use ottla_metadata::{Image, PartitionImage};
 use ottla_protocol::ids::BrokerId;
 
-use crate::api::{Controller, HealthIssue};
+use crate::api::{Controller, HealthFinding};
 use crate::cluster::{ByNode, Cluster, ReportError};
 use crate::reports::node::NodeReport;
 
@@ -97,8 +97,8 @@ pub(super) fn assess(mut state: ClusterState, is_visible: impl Fn(&str) -> bool)
     ottla_health::assess(&state)
 }
 
-pub(super) fn issue(finding: &Finding) -> HealthIssue {
-    HealthIssue {
+pub(super) fn issue(finding: &Finding) -> HealthFinding {
+    HealthFinding {
         critical: finding.severity == Severity::Critical,
         message: finding.message_with_remedy(),
         node: finding.local_node(),

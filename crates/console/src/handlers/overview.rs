@@ -4,12 +4,12 @@ use ottla_health::Assessment;
 use ottla_security::{Operation, Resource};
 
 use super::{Context, Handled, groups, health, nodes, topics};
-use crate::api::{Overview, Topic, Traffic};
+use crate::api::{ClusterOverview, Topic, Traffic};
 
 /// The length limit of the overview's list of topics, and of its list of groups.
 const LISTED_MAX: usize = 5;
 
-pub(super) async fn get(ctx: Context<'_>) -> Handled<Overview> {
+pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
     let cluster = &ctx.console.cluster;
     let image = cluster.broker.image();
     let may_see_nodes = ctx.may(Operation::Describe, Resource::Cluster);
@@ -39,7 +39,7 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<Overview> {
     let group_count = groups.len();
     groups.retain(|group| group.lag > 0 || group.unknown_lag_partitions > 0);
     groups.sort_by_key(|group| std::cmp::Reverse((group.unknown_lag_partitions > 0, group.lag)));
-    Ok(Overview {
+    Ok(ClusterOverview {
         cluster: cluster.broker.cluster_id().to_owned(),
         node: cluster.broker.node_id().0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
