@@ -320,6 +320,24 @@ fn a_controller_that_is_not_active_says_so_on_the_envelope() {
 }
 
 #[test]
+fn each_broker_changes_its_loggers_and_checks_settings_against_its_own_files() {
+    let nodes = Trio::start("own-settings", "");
+    nodes.ok("cluster health --wait");
+    for id in IDS {
+        nodes.ok(&format!("config set broker-logger {id} root=DEBUG"));
+        nodes.ok(&format!("config set broker-logger {id} root=INFO"));
+        let cordon = |owner: usize| {
+            let dir = nodes.config(owner).with_extension("").join("b");
+            nodes.ask(&format!("config set broker {id} cordoned.log.dirs={}", dir.display()))
+        };
+        let (own, foreign) = (cordon(id), cordon(id % 3 + 1));
+        assert_eq!(own.code, 0, "broker {id}: {}", own.err);
+        assert!(foreign.err.contains("not in log.dirs"), "broker {id}: {}", foreign.err);
+        nodes.ok(&format!("config set broker {id} log.cleaner.backoff.ms=9000"));
+    }
+}
+
+#[test]
 fn every_controller_names_the_active_one() {
     let nodes = Trio::start("controllers", "");
     nodes.ok("cluster health --wait=2m");

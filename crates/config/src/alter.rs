@@ -130,6 +130,27 @@ pub fn apply_broker(
     changes: &[Change<'_>],
     current: &BrokerConfig,
 ) -> Result<Delta, AlterError> {
+    apply_to_layer(layer, changes, current, true)
+}
+
+/// Like [`apply_broker`], for the settings of a broker whose file `current` does not hold. That broker checks
+/// `cordoned.log.dirs` against its own `log.dirs`.
+///
+/// # Errors
+/// As [`apply_broker`].
+pub fn apply_other_broker(
+    changes: &[Change<'_>],
+    current: &BrokerConfig,
+) -> Result<Delta, AlterError> {
+    apply_to_layer(BrokerLayer::OneBroker, changes, current, false)
+}
+
+fn apply_to_layer(
+    layer: BrokerLayer,
+    changes: &[Change<'_>],
+    current: &BrokerConfig,
+    has_own_file: bool,
+) -> Result<Delta, AlterError> {
     let source = match layer {
         BrokerLayer::OneBroker => crate::Source::DynamicBroker,
         BrokerLayer::AllBrokers => crate::Source::DynamicDefaultBroker,
@@ -146,9 +167,11 @@ pub fn apply_broker(
         BrokerLayer::AllBrokers => current.layer(crate::Source::DynamicBroker),
     };
     let other = other.cloned().unwrap_or_default();
+    let mut checked = after.clone();
+    checked.retain(|name, text| has_own_file || name != "cordoned.log.dirs" || text.contains('*'));
     let candidate = match layer {
-        BrokerLayer::OneBroker => current.with_dynamic(other, after.clone()),
-        BrokerLayer::AllBrokers => current.with_dynamic(after.clone(), other),
+        BrokerLayer::OneBroker => current.with_dynamic(other, checked),
+        BrokerLayer::AllBrokers => current.with_dynamic(checked, other),
     };
     let (candidate, warnings) = candidate;
     let provided = current.provided().without_credentials();

@@ -29,7 +29,8 @@ mod topic;
 mod value;
 
 pub use alter::{
-    BrokerLayer, Change, Delta, Operation, apply, apply_broker, for_new_topic, replace, validate,
+    BrokerLayer, Change, Delta, Operation, apply, apply_broker, apply_other_broker, for_new_topic,
+    replace, validate,
 };
 pub use broker::{BrokerConfig, PACKAGED, Settings, Source, parse_override};
 pub use client_metrics::{ClientMetricsConfig, Regex, SELECTORS};

@@ -117,10 +117,7 @@ pub enum QuorumError {
     #[error("failed to truncate a failed change from the metadata log: {0}")]
     NotTakenBack(#[source] StorageError),
     /// `quorum-state` is unreadable.
-    #[error(
-        "{path}: {reason}; this file records the node's votes: restore it, and do not delete it if \
-         the quorum has several voters"
-    )]
+    #[error("{path}: {reason}")]
     QuorumState {
         /// The path of `quorum-state`.
         path: PathBuf,

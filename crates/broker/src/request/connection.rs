@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::ApiKey;
+use ottla_protocol::codec::Decoder;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use ottla_runtime::wait::{Waiter, Wake};
 use ottla_security::sasl::Login;
@@ -489,6 +490,8 @@ impl Connection {
         let mut context = Context::new(&self.broker, &self.info, &request, now, &waiter.0);
         context.burst = self.burst.as_ref();
         context.count_request();
+        let stays_local = |body: &Decoder| (request.row.stays_local)(&context, body.clone());
+        let forwarded = forwarded.filter(|_| !body.as_ref().is_some_and(stays_local));
         let reply = match (forwarded, body) {
             (Some(frame), _) => Ok(forward(&context, frame)),
             (None, Some(body)) => (request.row.run)(&context, body),

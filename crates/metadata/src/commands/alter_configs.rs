@@ -14,6 +14,7 @@ use ottla_security::jaas::Section;
 
 use super::{Env, Run, append_item, count, invalid};
 use crate::command::ApiError;
+use crate::healing::LEDGER_KEY;
 use crate::image::ConfigResource;
 use crate::image::convert::text;
 use crate::record::VersionedRecord;
@@ -156,7 +157,10 @@ fn alter(
         }
         Target::Broker(layer, resource, id) => {
             let broker = effective_broker(&env.config.broker, env.image, id);
-            let delta = ottla_config::apply_broker(layer, changes, &broker)?;
+            let delta = match id == env.config.node_id {
+                true => ottla_config::apply_broker(layer, changes, &broker)?,
+                false => ottla_config::apply_other_broker(changes, &broker)?,
+            };
             check_login_modules(&delta)?;
             records(env, &resource, &delta)
         }
@@ -191,7 +195,8 @@ fn replace(
                 existing.keys().filter(|name| !settings.iter().any(|(given, _)| given == name));
             // With ELR the cluster's value must exist, so leaving it out does not remove it.
             let gone = gone.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
-            let gone: Vec<String> = gone.cloned().collect();
+            // Self-healing needs its ledger to undo its throttles.
+            let gone: Vec<String> = gone.filter(|name| *name != LEDGER_KEY).cloned().collect();
             let mut changes: Vec<Change<'_>> = Vec::new();
             for name in &gone {
                 changes.push(Change { name, operation: Operation::Delete, value: None });

@@ -12,7 +12,7 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use crate::image::{ConfigResource, Image};
 use crate::record::VersionedRecord;
 
-const KEY: &str = "ottla.self.healing.state";
+pub(crate) const KEY: &str = "ottla.self.healing.state";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ledger {

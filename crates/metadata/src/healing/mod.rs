@@ -16,6 +16,7 @@ use ottla_planner::{Change, Goal, Plan};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
+pub(crate) use self::ledger::KEY as LEDGER_KEY;
 use self::ledger::Ledger;
 use self::reports::Reports;
 use self::step::Step;

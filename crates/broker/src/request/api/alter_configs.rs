@@ -1,10 +1,11 @@
 //! AlterConfigs (KIP-133): replaces the whole dynamic configuration of a resource.
 
 use ottla_metadata::ConfigResource;
+use ottla_protocol::codec::Decoder;
 use ottla_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use ottla_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::{Handler, Operation, Reply, Rule, config_resource};
+use super::{Handler, Operation, Reply, Rule, config_resource, limits};
 use crate::request::context::Context;
 
 pub(super) struct AlterConfigs;
@@ -21,4 +22,14 @@ impl Handler for AlterConfigs {
             is_broker.then(|| config_resource::check_static_sasl(ctx, names))?.err().map(Err)
         })
     }
+}
+
+/// Whether the request has only broker settings that this broker rejects.
+pub(super) fn stays_local(ctx: &Context<'_>, body: Decoder) -> bool {
+    let Ok((request, _)) = limits::decode::<AlterConfigsRequest>(ctx, body) else { return false };
+    config_resource::stays_local(ctx, &request.resources, |resource| {
+        let names = resource.configs.iter().map(|config| &*config.name);
+        config_resource::applies_here(ctx, resource.resource_type, &resource.resource_name)
+            && config_resource::check_static_sasl(ctx, names).is_err()
+    })
 }

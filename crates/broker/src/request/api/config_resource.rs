@@ -77,6 +77,24 @@ pub(super) fn is_this_broker(ctx: &Context<'_>, name: &str) -> Result<(), Resour
     Err((ErrorCode::InvalidRequest, Some(message)))
 }
 
+/// Whether a broker must respond to an alter request itself, because `is_local` holds for each resource: it names
+/// the broker's loggers, or settings that fail a check for which the controller lacks the files.
+pub(super) fn stays_local<R>(
+    ctx: &Context<'_>,
+    resources: &[R],
+    is_local: impl Fn(&R) -> bool,
+) -> bool {
+    // A broker has three resources: its loggers, its own settings and the default of all brokers.
+    (1..=3).contains(&resources.len())
+        && ctx.authorize_quietly(Operation::AlterConfigs, Resource::Cluster)
+        && resources.iter().all(is_local)
+}
+
+/// Whether a resource holds settings that this node applies: its own, or the default of all brokers.
+pub(super) fn applies_here(ctx: &Context<'_>, kind: i8, name: &str) -> bool {
+    kind == ConfigResource::BROKER && (name.is_empty() || is_this_broker(ctx, name).is_ok())
+}
+
 /// Fails with INVALID_REQUEST for broker settings that this node's SASL listeners would ignore.
 pub(super) fn check_static_sasl<'a>(
     ctx: &Context<'_>,

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use ottla_config::{Operation as Change, Source, keys};
 use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::codec::Decoder;
 use ottla_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use ottla_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::config_resource::{self, BROKER_LOGGER, ResourceError};
-use super::{Handler, Operation, Reply, Rule};
+use super::{Handler, Operation, Reply, Rule, limits};
 use crate::observability::audit::BROKER;
 use crate::observability::loggers;
 use crate::request::context::Context;
@@ -31,14 +32,53 @@ impl Handler for IncrementalAlterConfigs {
         config_resource::alter!(ctx, request, IncrementalAlterConfigsResponse, |resource| {
             match resource.resource_type {
                 BROKER_LOGGER => Some(alter_loggers(ctx, resource, validate_only)),
-                ConfigResource::BROKER => check_sasl(ctx, resource)
-                    .and_then(|()| check_keys(ctx, resource))
-                    .err()
-                    .map(Err),
+                ConfigResource::BROKER => check_broker(ctx, resource).err().map(Err),
                 _ => None,
             }
         })
     }
+}
+
+/// Whether the request has only log levels, and broker settings that this broker rejects.
+pub(super) fn stays_local(ctx: &Context<'_>, body: Decoder) -> bool {
+    let decoded = limits::decode::<IncrementalAlterConfigsRequest>(ctx, body);
+    let Ok((request, _)) = decoded else { return false };
+    config_resource::stays_local(ctx, &request.resources, |resource| {
+        let applies =
+            config_resource::applies_here(ctx, resource.resource_type, &resource.resource_name);
+        resource.resource_type == BROKER_LOGGER || (applies && check_broker(ctx, resource).is_err())
+    })
+}
+
+/// Checks broker settings against this node's listeners and files. A controller has no other broker's files.
+fn check_broker(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), ResourceError> {
+    check_sasl(ctx, resource)?;
+    if !config_resource::applies_here(ctx, resource.resource_type, &resource.resource_name) {
+        return Ok(());
+    }
+    check_cordoned_dirs(ctx, resource)?;
+    check_keys(ctx, resource)
+}
+
+/// Rejects a cordoned directory that is not in this broker's `log.dirs`.
+fn check_cordoned_dirs(
+    ctx: &Context<'_>,
+    resource: &AlterConfigsResource,
+) -> Result<(), ResourceError> {
+    let added = resource.configs.iter().filter(|change| {
+        let operation = Change::from_wire(change.config_operation);
+        change.name == "cordoned.log.dirs"
+            && matches!(operation, Some(Change::Set | Change::Append))
+    });
+    let mut dirs =
+        added.filter_map(|change| change.value.as_deref()).flat_map(|list| list.split(','));
+    let config = ctx.cache.config();
+    let is_known =
+        |dir: &str| matches!(dir, "" | "*") || config.log_dirs().iter().any(|own| own == dir);
+    dirs.find(|dir| !is_known(dir.trim())).map_or(Ok(()), |dir| {
+        let message = format!("cordoned.log.dirs contains {dir}, which is not in log.dirs");
+        Err((ErrorCode::InvalidRequest, Some(message)))
+    })
 }
 
 /// Rejects writes to static SASL settings. Deleting a stored one is allowed.

@@ -288,6 +288,8 @@ pub struct Row {
     pub(super) items_max: usize,
     /// Encodes a response with only an error code; `None` if the API has no top-level error code.
     pub(super) error_response: fn(&Context<'_>, ErrorCode) -> Option<Response>,
+    /// Whether the broker handles this request itself, although its API is forwarded.
+    pub(super) stays_local: fn(&Context<'_>, Decoder) -> bool,
     /// Decodes, handles and encodes one request.
     pub(super) run: Run,
 }
@@ -322,6 +324,7 @@ impl Row {
             pipelined: false,
             throttle: Throttle::Request,
             forwarded: false,
+            stays_local: |_, _| false,
             items_max: limits::ITEMS_MAX,
             error_response: encode_error::<R::Response>,
             run,
@@ -368,6 +371,11 @@ impl Row {
         self
     }
 
+    const fn forwarded_unless(mut self, stays_local: fn(&Context<'_>, Decoder) -> bool) -> Self {
+        self.stays_local = stays_local;
+        self.forwarded()
+    }
+
     const fn pipelined(mut self) -> Self {
         self.pipelined = true;
         self
@@ -412,7 +420,7 @@ pub static TABLE: &[Row] = &[
     Row::of::<create_acls::CreateAcls>().forwarded().items_max(50_000),
     Row::of::<delete_acls::DeleteAcls>().forwarded().items_max(10_000),
     describe_configs::row(),
-    Row::of::<alter_configs::AlterConfigs>().forwarded(),
+    Row::of::<alter_configs::AlterConfigs>().forwarded_unless(alter_configs::stays_local),
     Row::of::<alter_replica_log_dirs::AlterReplicaLogDirs>(),
     Row::of::<describe_log_dirs::DescribeLogDirs>(),
     Row::of::<sasl_authenticate::SaslAuthenticate>(),
@@ -423,7 +431,8 @@ pub static TABLE: &[Row] = &[
     Row::of::<describe_delegation_token::DescribeDelegationToken>().items_max(1_000),
     Row::of::<delete_groups::DeleteGroups>(),
     Row::of::<elect_leaders::ElectLeaders>().forwarded(),
-    Row::of::<incremental_alter_configs::IncrementalAlterConfigs>().forwarded(),
+    Row::of::<incremental_alter_configs::IncrementalAlterConfigs>()
+        .forwarded_unless(incremental_alter_configs::stays_local),
     Row::of::<alter_partition_reassignments::AlterPartitionReassignments>()
         .forwarded()
         .items_max(500_000),
