@@ -120,7 +120,11 @@ fn topics_of_a_node_that_was_alone_get_more_replicas() {
         again.as_array().unwrap().iter().map(|row| row[name].as_u64()).collect::<Vec<_>>()
     };
     assert_eq!(counts("replicas"), [Some(3), Some(3), Some(1)]);
-    assert_eq!(counts("new_replicas"), [Some(2); 3]);
+    assert_eq!(counts("new_replicas"), [Some(3), Some(3), Some(2)]);
+    assert_eq!(
+        members(&described(&nodes, "__transaction_state"), "replicas"),
+        members(&after, "replicas")
+    );
     assert_eq!(counts("new_min_isr"), [None; 3]);
     let done = nodes.ask("topic replicas 4 orders");
     assert_eq!(

@@ -130,11 +130,14 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     nodes.ok("cluster remove 5");
 
     // The remedy for too few brokers works, and a partial job fails.
-    assert_has(&nodes.exits(1, "cluster drain 3 4 --execute"), "`ottla topic replicas 2 orders`");
+    assert_has(
+        &nodes.exits(1, "cluster drain 3 4 --execute"),
+        "`ottla topic replicas 2 orders --decrease`",
+    );
     nodes.exits(1, "cluster drain 3 4 --execute --allow-partial");
     assert!(replicas(&nodes, "pair")[0].iter().all(|id| *id < 3) && count(&nodes, 3) == 10);
-    assert_has(&nodes.exits(1, "topic replicas 1 orders"), "--allow-below-min-isr");
-    nodes.ok("topic replicas 2 orders");
+    assert_has(&nodes.exits(1, "topic replicas 1 orders --decrease"), "--allow-below-min-isr");
+    nodes.ok("topic replicas 2 orders --decrease");
     nodes.ok("cluster drain 3 4 --execute");
     assert_eq!([1, 2].map(|id| count(&nodes, id)), [10, 10]);
     assert_eq!(nodes.ok("topic consume orders").lines().count(), 3);

@@ -23,7 +23,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   ottla topic replicas 3 --internal --dry-run    # show the plan
   ottla topic replicas 3 --internal              # after adding brokers to a single node
   ottla topic replicas 3 orders payments
-  ottla topic replicas 2 orders                  # also removes replicas";
+  ottla topic replicas 2 orders --decrease       # also removes replicas";
 
 const COLUMNS: [&str; 6] =
     ["topic", "partitions", "replicas", "new_replicas", "min_isr", "new_min_isr"];
@@ -35,7 +35,7 @@ const IN_SYNC_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Target replication factor; partitions with more replicas lose some
+    /// Target replication factor; partitions with more replicas keep them, unless --decrease is given
     #[arg(value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     count: u16,
     /// Topic names
@@ -47,6 +47,9 @@ pub(crate) struct Args {
     /// 2 for three or more replicas.
     #[arg(short, long)]
     internal: bool,
+    /// Remove replicas from partitions that have more than COUNT
+    #[arg(long)]
+    decrease: bool,
     /// Only show the plan
     #[arg(long)]
     dry_run: bool,
@@ -92,11 +95,12 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let count = usize::from(args.count);
     check_brokers(cluster, &topics, count)?;
-    let steps = steps(cluster, &topics, count).await?;
+    let steps = steps(cluster, &topics, count, args.decrease).await?;
     let names: Vec<_> = steps.iter().map(|step| step.topic.clone()).collect();
     let (topics, allow_below_min_isr) = (names.iter().cloned().collect(), args.allow_below_min_isr);
     let goal = Goal::ReplicationFactor { topics, count, allow_below_min_isr };
-    let job = Job { goal, options: args.options.clone(), wait: args.wait };
+    let job =
+        Job { goal, options: args.options.clone(), wait: args.wait, may_decrease: args.decrease };
     let is_table = out.format == Format::Table;
     let mut shown = Ok(());
     if is_table || args.dry_run {
@@ -172,12 +176,15 @@ async fn steps(
     cluster: &mut Cluster,
     topics: &[MetadataResponseTopic],
     count: usize,
+    may_decrease: bool,
 ) -> Outcome<Vec<Step>> {
     let mut steps = Vec::new();
     for topic in topics {
         let name = topic.name.as_deref().unwrap_or_default();
         let replicas = topic.partitions.iter().map(|part| part.replica_nodes.len());
-        let replicas = [replicas.filter(|now| *now != count).min().unwrap_or(count), count];
+        let lowest = replicas.filter(|now| !may_decrease || *now != count).min().unwrap_or(count);
+        let target = if may_decrease { count } else { count.max(lowest) };
+        let replicas = [lowest, target];
         let partitions = topic.partitions.len();
         let mut step = Step { topic: name.to_owned(), partitions, replicas, min_isr: None };
         if topic.is_internal {
@@ -185,7 +192,7 @@ async fn steps(
             let mut own = settings.iter().filter(|entry| entry.is_set(ConfigType::Topic));
             let own = own.find(|entry| entry.name == MIN_ISR);
             let own = own.and_then(|entry| entry.value.as_ref()?.parse().ok());
-            let wanted = internal_min_isr(count);
+            let wanted = internal_min_isr(target);
             step.min_isr = own.filter(|own| *own < wanted).map(|own| [own, wanted]);
         }
         steps.push(step);

@@ -19,6 +19,8 @@ pub(crate) struct Job {
     pub(crate) options: Options,
     /// After this time the command exits and leaves its current moves running.
     pub(crate) wait: Option<Duration>,
+    /// Whether partitions with more replicas than the goal's replication factor lose some.
+    pub(crate) may_decrease: bool,
 }
 
 /// A plan, split by what can happen now. The goal is reached when only warnings remain.
@@ -51,6 +53,9 @@ impl Job {
         let layout = &view.layout;
         let plan = match self.goal {
             Goal::Balance => ottla_planner::plan(&review.without_stuck(layout), &self.goal),
+            Goal::ReplicationFactor { count, .. } if !self.may_decrease => {
+                ottla_planner::plan(&self.without_larger(layout, count, &mut review), &self.goal)
+            }
             _ => ottla_planner::plan(layout, &self.goal),
         };
         for blocked in plan.blocked {
@@ -102,6 +107,24 @@ impl Job {
         });
         review.denied = denied.map(|(topic, _)| topic.clone()).collect();
         review
+    }
+
+    /// Returns a layout in which the planner leaves alone the partitions with more than `count` replicas, and
+    /// warns of them.
+    fn without_larger(&self, layout: &Layout, count: usize, review: &mut Review) -> Layout {
+        let (mut movable, mut larger) = (layout.clone(), Vec::new());
+        for partition in &mut movable.partitions {
+            let name = TopicPartition::new(&*partition.topic, partition.index);
+            if partition.replicas.len() > count && self.concerns(&name, &partition.replicas) {
+                partition.is_reassigning = true;
+                larger.push(name);
+            }
+        }
+        review.warn_of(
+            &larger,
+            &format!("keep more than {count} replica(s) unless you add --decrease"),
+        );
+        movable
     }
 
     /// Whether this job drains the broker.
@@ -230,7 +253,7 @@ impl Reason {
             Self::BrokersLeft(left) => format!(
                 "only {left} other broker(s) are running and uncordoned, too few for the replicas; \
                  add, start or uncordon a broker, or lower the replication factor with `ottla topic \
-                 replicas {left} {topics}`"
+                 replicas {left} {topics} --decrease`"
             ),
             Self::WaitsFor(id) => format!(
                 "the reassignment cannot complete while broker {id} is down; start it, or include \
@@ -314,7 +337,12 @@ mod tests {
     }
 
     fn drain(broker: i32) -> Job {
-        Job { goal: Goal::Drain([broker].into()), options: Options::default(), wait: None }
+        Job {
+            goal: Goal::Drain([broker].into()),
+            options: Options::default(),
+            wait: None,
+            may_decrease: false,
+        }
     }
 
     fn problem(job: &Job, view: &View) -> String {
@@ -349,6 +377,18 @@ mod tests {
         let review = job.review(&view("abca", &[1, 2], &[(3, BrokerState::Down)]));
         assert!(review.warnings.concat().contains("several replicas in one rack"), "{review:?}");
         assert!(job.review(&view("abca", &[1, 2], &[])).warnings.is_empty());
+    }
+
+    #[test]
+    fn replicas_are_removed_only_on_request() {
+        let topics = ["t".to_owned()].into();
+        let goal = Goal::ReplicationFactor { topics, count: 2, allow_below_min_isr: false };
+        let (mut job, view) = (Job { goal, ..drain(0) }, view("abc", &[1, 2, 3], &[]));
+        let review = job.review(&view);
+        assert!(review.changes.is_empty() && !review.is_blocked(), "{review:?}");
+        assert!(review.warnings.concat().contains("--decrease"), "{review:?}");
+        job.may_decrease = true;
+        assert_eq!(job.review(&view).changes[0].to.len(), 2);
     }
 
     #[test]

@@ -76,7 +76,7 @@ pub(crate) struct Options {
 }
 
 pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let job = Job { goal, options: args.options.clone(), wait: None };
+    let job = Job { goal, options: args.options.clone(), wait: None, may_decrease: false };
     let view = View::take(cluster, &job.goal).await?;
     if let Goal::Drain(brokers) = &job.goal {
         check_known(brokers, &view.layout)?;
