@@ -11,6 +11,7 @@ mod support;
 use rustix::process::Signal;
 use serde_json::Value;
 use support::racks::Racks;
+use support::trio::Trio;
 use support::{run_command, until};
 
 const BOTH: &str = "broker,controller";
@@ -212,6 +213,33 @@ fn throttles_are_restored_however_a_drain_ends() {
     nodes.await_ready(2);
     await_restored(&nodes);
     assert_eq!(nodes.ok("topic consume orders").lines().count(), 30);
+}
+
+#[test]
+fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
+    let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                    allow.everyone.if.no.acl.found=true\n";
+    let nodes = Trio::start("reassign-acls", settings);
+    nodes.ok("cluster health --wait=2m");
+    for (topic, operations) in [("shown", "describe,describe-configs"), ("hidden", "describe")] {
+        nodes.ok(&format!("topic create {topic} -p 1 -r 1"));
+        nodes.ok(&format!("acl add ANONYMOUS {operations} topic {topic}"));
+    }
+    for id in 1..=3 {
+        let line = format!("config list topic hidden -b {}", nodes.address(id));
+        until("the ACLs", || nodes.ask(&line).err.contains("TOPIC_AUTHORIZATION_FAILED"));
+    }
+    nodes.ok("cluster balance");
+    let done = nodes.ask("topic replicas 2 shown --rate 1000000");
+    assert_eq!(done.code, 1);
+    assert_has(&done.err, "--rate requires AlterConfigs");
+    assert!(!done.err.contains("failed to clean up"), "{}", done.err);
+    let done = nodes.ask("topic replicas 2 shown hidden");
+    assert_eq!(done.code, 0, "{}", done.err);
+    assert_has(&done.err, "topic hidden, so its moves run unthrottled");
+    assert_has(&done.err, "topic shown, so its moves run unthrottled");
+    // Without min.insync.replicas, removing a replica is not known to be safe.
+    assert_has(&nodes.ask("topic replicas 1 hidden --decrease").err, "TOPIC_AUTHORIZATION_FAILED");
 }
 
 #[test]

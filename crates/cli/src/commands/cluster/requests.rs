@@ -70,6 +70,11 @@ pub(crate) fn is_transient(failure: &Failure) -> bool {
     is_retriable(failure) || failure.code() == Some(ErrorCode::RequestTimedOut)
 }
 
+/// Whether ACLs denied an operation on a topic.
+pub(crate) fn is_topic_denied(failure: &Failure) -> bool {
+    failure.code() == Some(ErrorCode::TopicAuthorizationFailed)
+}
+
 /// Connects to the active controller's listener with this client's settings.
 async fn active_controller(cluster: &mut Cluster) -> Outcome<Cluster> {
     let (quorum, nodes) = cluster.describe_metadata_quorum().await?.unwrap_or_default();

@@ -77,7 +77,7 @@ pub(crate) struct Options {
 
 pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let job = Job { goal, options: args.options.clone(), wait: None, may_decrease: false };
-    let view = View::take(cluster, &job.goal).await?;
+    let view = View::take(cluster, &job).await?;
     if let Goal::Drain(brokers) = &job.goal {
         check_known(brokers, &view.layout)?;
     }
@@ -101,7 +101,7 @@ pub(super) async fn run(goal: Goal, args: &Args, cluster: &mut Cluster, out: &mu
 
 /// Plans `job` without changing anything. Prints its warnings, and fails if partitions are blocked.
 pub(crate) async fn check(job: &Job, cluster: &mut Cluster) -> Outcome {
-    let view = View::take(cluster, &job.goal).await?;
+    let view = View::take(cluster, job).await?;
     job.review(&view).report(&view)
 }
 

@@ -9,11 +9,12 @@ use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
 use ottla_protocol::messages::{DescribeClusterRequest, DescribeLogDirsResponse};
 
+use super::Job;
 use crate::client::admin::cluster::EndpointType;
 use crate::client::admin::log_dirs::logs_in;
 use crate::client::admin::reassignments::PartitionReassignment;
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::cluster::requests::{probe, retry};
+use crate::commands::cluster::requests::{is_topic_denied, probe, retry};
 use crate::failure::{Outcome, check};
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -59,7 +60,7 @@ impl Status {
 }
 
 impl View {
-    pub(super) async fn take(cluster: &mut Cluster, goal: &Goal) -> Outcome<Self> {
+    pub(super) async fn take(cluster: &mut Cluster, job: &Job) -> Outcome<Self> {
         let mut layout = Layout { brokers: brokers(cluster).await?, partitions: Vec::new() };
         let mut sizes: BTreeMap<TopicPartition, u64> = BTreeMap::new();
         let mut stored: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
@@ -85,12 +86,16 @@ impl View {
         }
         let mut names = topics_of(status.partitions.keys());
         stored.retain(|topic, _| names.binary_search(topic).is_err());
-        if let Goal::ReplicationFactor { topics, .. } = goal {
+        if let Goal::ReplicationFactor { topics, .. } = &job.goal {
             names.retain(|name| topics.contains(name));
             stored.clear();
         }
         let settings = retry(cluster, async |c| c.topic_config_values(&names, &[MIN_ISR]).await);
-        let settings = settings.await?;
+        let settings = match settings.await {
+            // Only a lower replication factor can shrink the ISR. Other moves at worst stall without the value.
+            Err(failure) if is_topic_denied(&failure) && !job.may_decrease => BTreeMap::new(),
+            settings => settings?,
+        };
         for (name, part) in &status.partitions {
             let ongoing = status.ongoing.get(name);
             let min_isr = settings.get(&name.topic).and_then(|all| all.get(MIN_ISR)?.parse().ok());

@@ -15,7 +15,7 @@ use crate::client::admin::throttles::{ListEdit, RATE_KEYS, REPLICA_KEYS};
 use crate::client::text::shell_word;
 use crate::commands::cluster::cordon::DYNAMIC_BROKER_CONFIG;
 use crate::commands::cluster::messages::warn;
-use crate::commands::cluster::requests::{alter_broker, probe, retry};
+use crate::commands::cluster::requests::{alter_broker, is_topic_denied, probe, retry};
 use crate::failure::{Outcome, check};
 
 type Entries = BTreeSet<String>;
@@ -42,13 +42,39 @@ impl Throttles {
         Self { journal: Journal::new(), applied: BTreeMap::new(), announced: BTreeSet::new() }
     }
 
-    /// Saves the journal, and lists the sources and the new replicas of `changes` as throttled.
+    /// Saves the journal, and lists the sources and the new replicas of `changes` as throttled. Returns the
+    /// topics whose configuration ACLs deny this user.
     pub(super) async fn add_entries(
         &mut self,
         cluster: &mut Cluster,
         changes: &[Change],
+    ) -> Outcome<Vec<String>> {
+        let (wanted, mut before) = (entries_of(changes), self.journal.undo.lists.clone());
+        let mut denied = Vec::new();
+        match self.append(cluster, wanted.clone()).await {
+            Err(failure) if is_topic_denied(&failure) => {}
+            done => return done.map(|()| denied),
+        }
+        // The failure names only the first such topic.
+        for (topic, entries) in wanted {
+            match self.append(cluster, BTreeMap::from([(topic.clone(), entries)])).await {
+                Err(failure) if is_topic_denied(&failure) => {
+                    // Nothing was added, and the attempt to remove it would fail the cleanup.
+                    self.journal.undo.lists.remove(&topic);
+                    self.journal.undo.lists.extend(before.remove_entry(&topic));
+                    denied.push(topic);
+                }
+                done => done?,
+            }
+        }
+        Ok(denied)
+    }
+
+    async fn append(
+        &mut self,
+        cluster: &mut Cluster,
+        wanted: BTreeMap<String, [Entries; 2]>,
     ) -> Outcome {
-        let wanted = entries_of(changes);
         let topics: Vec<_> = wanted.keys().cloned().collect();
         let mut current = retry(cluster, async |c| c.throttled_replicas(&topics).await).await?;
         let mut edits = BTreeMap::new();

@@ -88,7 +88,7 @@ impl Run<'_> {
         let mut sizes = BTreeMap::new();
         let mut idle_rounds = 0;
         for round in 0..ROUNDS_MAX {
-            let mut view = View::take(self.cluster, &self.job.goal).await?;
+            let mut view = View::take(self.cluster, self.job).await?;
             self.throttles.journal.renew(self.cluster).await?;
             if self.job.goal == Goal::Balance {
                 keep_sizes(&mut view, &mut sizes);
@@ -257,7 +257,22 @@ impl Run<'_> {
             let silent = self.throttles.set_rate(self.cluster, &self.brokers, rate).await?;
             self.disturbance = silent.first().map(|id| format!("broker {id} does not respond"));
         }
-        self.throttles.add_entries(self.cluster, batch).await
+        let denied = self.throttles.add_entries(self.cluster, batch).await?;
+        if !denied.is_empty() && self.job.options.rate.is_some() {
+            return Err(Failure::Failed(format!(
+                "--rate requires AlterConfigs on the topics, which this user lacks on {}",
+                list(&denied)
+            )));
+        }
+        for topic in denied {
+            let text = format!(
+                "this user lacks AlterConfigs on topic {topic}, so its moves run unthrottled"
+            );
+            if self.warned.insert(text.clone()) {
+                warn(&text);
+            }
+        }
+        Ok(())
     }
 
     fn rate(&self) -> Option<i64> {
