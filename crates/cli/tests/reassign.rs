@@ -124,6 +124,7 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     for raise in ["topic alter orders -c", "config set topic orders"] {
         assert_has(&nodes.exits(1, &format!("{raise} min.insync.replicas=3")), "would stop writes");
     }
+    an_inherited_min_isr_is_checked_too(&nodes);
     kafkas_tool_moves_a_replica_off_the_dead_broker(&nodes);
     assert_has(&nodes.exits(1, "cluster remove 5"), "still has replicas");
     assert_has(&nodes.ok("cluster drain 5 --execute"), "Cordoned broker 5");
@@ -147,6 +148,19 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     nodes.run(5);
     nodes.await_ready(5);
     assert!(!nodes.ok("config list broker 5").contains("cordoned"));
+}
+
+fn an_inherited_min_isr_is_checked_too(nodes: &Racks) {
+    let set_default = |value: &str| {
+        nodes.ok(&format!("config set broker default min.insync.replicas={value}"));
+        let get = "config get broker 1 min.insync.replicas";
+        until("the default", || nodes.json(get)[0]["value"] == value);
+    };
+    set_default("3");
+    for unset in ["topic alter orders --unset", "config unset topic orders"] {
+        assert_has(&nodes.exits(1, &format!("{unset} min.insync.replicas")), "would stop writes");
+    }
+    set_default("1");
 }
 
 fn kafkas_tool_moves_a_replica_off_the_dead_broker(nodes: &Racks) {

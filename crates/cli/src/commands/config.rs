@@ -80,6 +80,9 @@ enum Command {
         /// Setting names
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
+        /// Reset min.insync.replicas even if partitions have fewer replicas in sync than the default
+        #[arg(long)]
+        allow_below_min_isr: bool,
     },
 }
 
@@ -141,8 +144,11 @@ pub(crate) fn run(args: ConfigArgs) -> Outcome {
             }
             change(kind, &name, &changes, cluster, out).await
         }
-        Command::Unset { kind, name, keys } => {
+        Command::Unset { kind, name, keys, allow_below_min_isr } => {
             let changes: Vec<_> = keys.into_iter().map(AlterConfigOp::Delete).collect();
+            if !allow_below_min_isr {
+                super::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
+            }
             change(kind, &name, &changes, cluster, out).await
         }
     })
