@@ -257,6 +257,21 @@ fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
 }
 
 #[test]
+fn the_disk_of_the_last_replica_in_sync_is_not_replaced_silently() {
+    let mut nodes = Racks::start("last-isr", &[(BOTH, "a"), ("broker", "a"), ("broker", "a")]);
+    nodes.ok("kafka-topics --create --topic orders --replica-assignment 3:2");
+    nodes.kill(2);
+    await_fenced(&nodes, 2);
+    nodes.ok("topic produce orders a");
+    nodes.kill(3);
+    std::fs::remove_dir_all(nodes.path("3")).unwrap();
+    let line = format!("cluster replace-disk --config {} --start false", nodes.config(3));
+    assert_has(&nodes.exits(1, &line), "no in-sync replica of orders-0 is running");
+    assert!(!nodes.path("3").exists());
+    assert_has(&nodes.exits(1, &format!("{line} --allow-data-loss")), "Formatted");
+}
+
+#[test]
 fn a_lost_disk_is_replaced_and_no_removal_costs_the_quorum() {
     let layout = [(BOTH, "a"), (BOTH, "b"), ("controller", "c"), ("broker", "c")];
     let mut nodes = Racks::start("disks", &layout);

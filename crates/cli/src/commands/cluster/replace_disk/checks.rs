@@ -28,14 +28,18 @@ pub(super) async fn before_format(
     let topics = retry(cluster, async |c| c.all_topics().await).await?;
     let mut is_member = quorum.voter(node).is_some();
     is_member |= retry(cluster, async |c| c.list_fenced_brokers().await).await?.contains(&node);
-    let mut unreplicated = Vec::new();
+    let (mut unreplicated, mut leaderless) = (Vec::new(), Vec::new());
     for topic in &topics {
         for part in topic.partitions.iter().filter(|part| part.replica_nodes.contains(&node)) {
             is_member = true;
             let name =
                 format!("{}-{}", topic.name.as_deref().unwrap_or_default(), part.partition_index);
             let survives = config.log_dirs().iter().any(|dir| Path::new(dir).join(&name).is_dir());
-            unreplicated.extend((part.replica_nodes.len() == 1 && !survives).then_some(name));
+            if !survives && part.replica_nodes.len() == 1 {
+                unreplicated.push(name);
+            } else if !survives && part.leader_id < 0 {
+                leaderless.push(name);
+            }
         }
     }
     if !is_member {
@@ -56,6 +60,19 @@ pub(super) async fn before_format(
             )));
         }
         warn(&format!("{what}, so they start empty"));
+    }
+    if !leaderless.is_empty() {
+        let what = format!(
+            "no in-sync replica of {} is running, so the lost disk may hold the only copy of their \
+             latest records",
+            list(&leaderless)
+        );
+        if !args.allow_data_loss {
+            return Err(Failure::Failed(format!(
+                "{what}; start their other brokers, mount or restore that disk, or add --allow-data-loss"
+            )));
+        }
+        warn(&what);
     }
     Ok(())
 }

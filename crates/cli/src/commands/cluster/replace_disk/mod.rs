@@ -46,7 +46,7 @@ pub(super) struct Args {
     /// Timeout for each wait: until the node has joined, and until its replicas are in sync
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_timeout)]
     wait: Duration,
-    /// Continue even if partitions had their only replica on the lost disk
+    /// Continue even if partitions had their only replica, or their only in-sync one, on the lost disk
     #[arg(long)]
     allow_data_loss: bool,
 }
