@@ -232,7 +232,12 @@ fn throttles_are_restored_however_a_drain_ends() {
 #[test]
 fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
     let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-                    allow.everyone.if.no.acl.found=true\n";
+                    allow.everyone.if.no.acl.found=true\nsuper.users=User:node\n\
+                    listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
+                    sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
+                    listener.name.controller.plain.sasl.jaas.config=\
+                    org.apache.kafka.common.security.plain.PlainLoginModule required \
+                    username=\"node\" password=\"pw\" user_node=\"pw\";\n";
     let nodes = Trio::start("reassign-acls", settings);
     nodes.ok("cluster health --wait=2m");
     for (topic, operations) in [("shown", "describe,describe-configs"), ("hidden", "describe")] {
