@@ -157,7 +157,7 @@ def reassignments(site):
     site.run(site.block("OPERATIONS", "Partition reassignment and rebalancing"))
     site.expect_racks()
     expect(site.replicas_on(NEW_BROKER) > 0, True, "the new broker has replicas:")
-    site.run("ottla topic replicas 2 orders")
+    site.run("ottla topic replicas 2 orders --decrease")
     site.run(site.block("OPERATIONS", "Change the replication factor"))
     site.run(site.block("OPERATIONS", "Expand one node to three"))
     expect({len(replicas) for replicas in site.partitions().values()}, {3})

@@ -38,6 +38,11 @@ fn lag_behind_a_dead_node_is_named_and_fails_the_command() {
     nodes.kill(coordinators[2].as_u64().unwrap() as usize);
     until("the offline partitions", || nodes.ask("group list").err.contains("are offline"));
 
+    let topic = nodes.ask("topic describe orders -o json --timeout-ms 2000");
+    let partitions = parse(&topic.out)[0]["partitions"].as_array().unwrap().clone();
+    let known = partitions.iter().filter(|partition| partition["end_offset"] == 2);
+    assert_eq!((topic.code, partitions.len(), known.count()), (1, 3, 2), "{}", topic.err);
+
     let listed = nodes.ask("group list -o json");
     assert_eq!((listed.code, parse(&listed.out).as_array().unwrap().len()), (1, 2));
     let all = nodes.ask("group lag --max 100 -o json");

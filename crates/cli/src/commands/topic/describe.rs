@@ -20,7 +20,13 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let topics = cluster.topics(&args.topics).await?;
-    let partitions = cluster.partitions_of(&args.topics).await?;
+    let (mut partitions, mut offline) = (Vec::new(), Vec::new());
+    for (topic, name) in topics.iter().zip(&args.topics) {
+        for part in &topic.partitions {
+            let list = if part.leader_id < 0 { &mut offline } else { &mut partitions };
+            list.push(TopicPartition::new(name, part.partition_index));
+        }
+    }
     let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
     let ends = cluster.list_offsets_at(&partitions, OffsetSpec::Latest).await?;
     let mut described = Vec::new();
@@ -31,7 +37,13 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             own.map(|entry| (entry.name.clone(), entry.value.clone().into())).collect();
         described.push(value(topic, &starts, &ends, settings));
     }
-    out.report_each(&described, text)
+    out.report_each(&described, text)?;
+    let Some(first) = offline.first() else { return Ok(()) };
+    Err(crate::failed(format!(
+        "the offsets of {} partition(s) without a leader, such as {first}, are unknown; run `ottla \
+         cluster health`",
+        offline.len()
+    )))
 }
 
 fn value(
