@@ -114,13 +114,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space in {{ $labels.directory }}"
       - alert: OttlaCertificateEnds
-        expr: ottla_certificate_days < 14 and on (instance) ottla_troubles{cause="certificate"} > 0
+        expr: (ottla_certificate_days >= 0) < 14 and on (instance) ottla_troubles{cause="certificate"} > 0
         labels: {severity: warning, cause: certificate}
         annotations:
           summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} expires in {{ $value }} days"
+      - alert: OttlaCertificateExpired
+        expr: ottla_certificate_days < 0
+        labels: {severity: critical, cause: certificate}
+        annotations:
+          summary: "The certificate of {{ $labels.listener }} at {{ $labels.instance }} has expired, and clients reject it"
       - alert: OttlaGroupBehind
         expr: max by (consumergroup) (kafka_consumergroup_lag_seconds) > 600
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "Consumer lag of group {{ $labels.consumergroup }} is {{ $value | humanizeDuration }}; the console shows the cause"
+      # Unknown lag has no series, so OttlaGroupBehind cannot fire for it.
+      - alert: OttlaGroupLagUnknown
+        expr: sum(ottla_consumergroup_lag_unknown_partitions) by (consumergroup) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Consumer lag of group {{ $labels.consumergroup }} is unknown in {{ $value }} partitions; `ottla group lag` names them"
+      - alert: OttlaGroupCoordinatorsUnavailable
+        expr: sum(ottla_group_coordinators_unavailable) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of __consumer_offsets are offline or loading; their groups cannot commit and have no lag series"

@@ -266,6 +266,11 @@ fn a_storage_restore_names_each_defect_and_writes_nothing() {
     assert_done(&attempt(&back_up(&second)), 1, &["the node's orders-1/", "is corrupt"]);
     ok(&format!("{} --allow-incomplete", back_up(&second)));
     assert_done(&attempt(&format!("{} --verify-only", restore(&second))), 0, &["orders-1/"]);
+
+    // The node's checkpoint shows that the replica is lost, and not too new to have a log.
+    fs::write(source.dir.join("recovery-point-offset-checkpoint"), "0\n1\norders 0 0\n").unwrap();
+    fs::rename(source.dir.join("orders-0"), home.join("moved")).unwrap();
+    assert_done(&attempt(&back_up(&home.join("third"))), 1, &["(see log.dirs): orders-0"]);
 }
 
 #[test]
@@ -507,6 +512,21 @@ fn check_hidden_items(trio: &Trio, home: &Path) {
     deny("describe-configs topic spread", &["the settings of topic spread"]);
     deny("describe group readers", &["group readers: "]);
     deny("describe cluster", &["topics may be missing", "groups may be missing"]);
+    // Wildcard ACLs are enough without Describe on the cluster.
+    let acls =
+        ["read topic *", "describe-configs topic *", "describe group *", "describe cluster --deny"];
+    for acl in acls {
+        trio.ok(&format!("acl add * {acl}"));
+    }
+    until("a backup with wildcard ACLs", || {
+        let done = back_up("");
+        done.code == 0
+            && done.err.contains("any topics that")
+            && done.err.contains("any groups that")
+    });
+    for acl in acls {
+        trio.ok(&format!("acl remove * {acl}"));
+    }
     until("a complete backup", || back_up("").code == 0);
     assert_done(&trio.ask("acl remove * --deny --execute"), 2, &["--deny"]);
 }

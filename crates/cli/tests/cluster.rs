@@ -120,7 +120,11 @@ fn topics_of_a_node_that_was_alone_get_more_replicas() {
         again.as_array().unwrap().iter().map(|row| row[name].as_u64()).collect::<Vec<_>>()
     };
     assert_eq!(counts("replicas"), [Some(3), Some(3), Some(1)]);
-    assert_eq!(counts("new_replicas"), [Some(2); 3]);
+    assert_eq!(counts("new_replicas"), [Some(3), Some(3), Some(2)]);
+    assert_eq!(
+        members(&described(&nodes, "__transaction_state"), "replicas"),
+        members(&after, "replicas")
+    );
     assert_eq!(counts("new_min_isr"), [None; 3]);
     let done = nodes.ask("topic replicas 4 orders");
     assert_eq!(
@@ -317,6 +321,24 @@ fn a_controller_that_is_not_active_says_so_on_the_envelope() {
     codes.sort_unstable();
     let not_active = ErrorCode::NotController.code();
     assert_eq!(codes, [0, not_active, not_active]);
+}
+
+#[test]
+fn each_broker_changes_its_loggers_and_checks_settings_against_its_own_files() {
+    let nodes = Trio::start("own-settings", "");
+    nodes.ok("cluster health --wait");
+    for id in IDS {
+        nodes.ok(&format!("config set broker-logger {id} root=DEBUG"));
+        nodes.ok(&format!("config set broker-logger {id} root=INFO"));
+        let cordon = |owner: usize| {
+            let dir = nodes.config(owner).with_extension("").join("b");
+            nodes.ask(&format!("config set broker {id} cordoned.log.dirs={}", dir.display()))
+        };
+        let (own, foreign) = (cordon(id), cordon(id % 3 + 1));
+        assert_eq!(own.code, 0, "broker {id}: {}", own.err);
+        assert!(foreign.err.contains("not in log.dirs"), "broker {id}: {}", foreign.err);
+        nodes.ok(&format!("config set broker {id} log.cleaner.backoff.ms=9000"));
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod support;
 use rustix::process::Signal;
 use serde_json::Value;
 use support::racks::Racks;
+use support::trio::Trio;
 use support::{run_command, until};
 
 const BOTH: &str = "broker,controller";
@@ -123,6 +124,7 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     for raise in ["topic alter orders -c", "config set topic orders"] {
         assert_has(&nodes.exits(1, &format!("{raise} min.insync.replicas=3")), "would stop writes");
     }
+    an_inherited_min_isr_is_checked_too(&nodes);
     kafkas_tool_moves_a_replica_off_the_dead_broker(&nodes);
     assert_has(&nodes.exits(1, "cluster remove 5"), "still has replicas");
     assert_has(&nodes.ok("cluster drain 5 --execute"), "Cordoned broker 5");
@@ -130,11 +132,14 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     nodes.ok("cluster remove 5");
 
     // The remedy for too few brokers works, and a partial job fails.
-    assert_has(&nodes.exits(1, "cluster drain 3 4 --execute"), "`ottla topic replicas 2 orders`");
+    assert_has(
+        &nodes.exits(1, "cluster drain 3 4 --execute"),
+        "`ottla topic replicas 2 orders --decrease`",
+    );
     nodes.exits(1, "cluster drain 3 4 --execute --allow-partial");
     assert!(replicas(&nodes, "pair")[0].iter().all(|id| *id < 3) && count(&nodes, 3) == 10);
-    assert_has(&nodes.exits(1, "topic replicas 1 orders"), "--allow-below-min-isr");
-    nodes.ok("topic replicas 2 orders");
+    assert_has(&nodes.exits(1, "topic replicas 1 orders --decrease"), "--allow-below-min-isr");
+    nodes.ok("topic replicas 2 orders --decrease");
     nodes.ok("cluster drain 3 4 --execute");
     assert_eq!([1, 2].map(|id| count(&nodes, id)), [10, 10]);
     assert_eq!(nodes.ok("topic consume orders").lines().count(), 3);
@@ -143,6 +148,19 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     nodes.run(5);
     nodes.await_ready(5);
     assert!(!nodes.ok("config list broker 5").contains("cordoned"));
+}
+
+fn an_inherited_min_isr_is_checked_too(nodes: &Racks) {
+    let set_default = |value: &str| {
+        nodes.ok(&format!("config set broker default min.insync.replicas={value}"));
+        let get = "config get broker 1 min.insync.replicas";
+        until("the default", || nodes.json(get)[0]["value"] == value);
+    };
+    set_default("3");
+    for unset in ["topic alter orders --unset", "config unset topic orders"] {
+        assert_has(&nodes.exits(1, &format!("{unset} min.insync.replicas")), "would stop writes");
+    }
+    set_default("1");
 }
 
 fn kafkas_tool_moves_a_replica_off_the_dead_broker(nodes: &Racks) {
@@ -209,6 +227,53 @@ fn throttles_are_restored_however_a_drain_ends() {
     nodes.await_ready(2);
     await_restored(&nodes);
     assert_eq!(nodes.ok("topic consume orders").lines().count(), 30);
+}
+
+#[test]
+fn a_user_without_access_to_topic_configs_plans_and_adds_replicas() {
+    let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                    allow.everyone.if.no.acl.found=true\nsuper.users=User:node\n\
+                    listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT\n\
+                    sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.controller.protocol=PLAIN\n\
+                    listener.name.controller.plain.sasl.jaas.config=\
+                    org.apache.kafka.common.security.plain.PlainLoginModule required \
+                    username=\"node\" password=\"pw\" user_node=\"pw\";\n";
+    let nodes = Trio::start("reassign-acls", settings);
+    nodes.ok("cluster health --wait=2m");
+    for (topic, operations) in [("shown", "describe,describe-configs"), ("hidden", "describe")] {
+        nodes.ok(&format!("topic create {topic} -p 1 -r 1"));
+        nodes.ok(&format!("acl add ANONYMOUS {operations} topic {topic}"));
+    }
+    for id in 1..=3 {
+        let line = format!("config list topic hidden -b {}", nodes.address(id));
+        until("the ACLs", || nodes.ask(&line).err.contains("TOPIC_AUTHORIZATION_FAILED"));
+    }
+    nodes.ok("cluster balance");
+    let done = nodes.ask("topic replicas 2 shown --rate 1000000");
+    assert_eq!(done.code, 1);
+    assert_has(&done.err, "--rate requires AlterConfigs");
+    assert!(!done.err.contains("failed to clean up"), "{}", done.err);
+    let done = nodes.ask("topic replicas 2 shown hidden");
+    assert_eq!(done.code, 0, "{}", done.err);
+    assert_has(&done.err, "topic hidden, so its moves run unthrottled");
+    assert_has(&done.err, "topic shown, so its moves run unthrottled");
+    // Without min.insync.replicas, removing a replica is not known to be safe.
+    assert_has(&nodes.ask("topic replicas 1 hidden --decrease").err, "TOPIC_AUTHORIZATION_FAILED");
+}
+
+#[test]
+fn the_disk_of_the_last_replica_in_sync_is_not_replaced_silently() {
+    let mut nodes = Racks::start("last-isr", &[(BOTH, "a"), ("broker", "a"), ("broker", "a")]);
+    nodes.ok("kafka-topics --create --topic orders --replica-assignment 3:2");
+    nodes.kill(2);
+    await_fenced(&nodes, 2);
+    nodes.ok("topic produce orders a");
+    nodes.kill(3);
+    std::fs::remove_dir_all(nodes.path("3")).unwrap();
+    let line = format!("cluster replace-disk --config {} --start false", nodes.config(3));
+    assert_has(&nodes.exits(1, &line), "no in-sync replica of orders-0 is running");
+    assert!(!nodes.path("3").exists());
+    assert_has(&nodes.exits(1, &format!("{line} --allow-data-loss")), "Formatted");
 }
 
 #[test]

@@ -263,3 +263,106 @@ fn a_new_broker_is_filled_once_within_the_limit_on_moves() {
     healing.wait(10 * DELAY_SECONDS);
     assert_eq!(healing.cluster.next, offset, "an operator's later placement stays");
 }
+
+#[test]
+fn a_move_that_waits_for_a_dead_replica_replaces_that_replica() {
+    let mut healing = Healing::new(2, &[&[1, 2][..]; 6]);
+    healing.cluster.configure("min.insync.replicas", "2");
+    healing.set("", "ottla.self.healing.moves.max", "1");
+    healing.wait(10);
+    healing.start(3);
+    healing.wait(10);
+    let source = healing.partitions().find_map(|state| state.removing.first()).unwrap().0;
+    let dead = 3 - source;
+    healing.kill(dead);
+    healing.catch_up();
+    assert_eq!(healing.adding(), [3], "the move would end below min ISR");
+    healing.wait(DELAY_SECONDS + 10);
+    healing.complete();
+    assert_eq!([dead, source, 3].map(|id| healing.replicas_on(id)), [0, 6, 6]);
+}
+
+#[test]
+fn a_throttle_list_that_a_client_replaces_is_restored() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    healing.kill(3);
+    healing.wait(DELAY_SECONDS + 10);
+    healing.cluster.configure(THROTTLED, "7:7");
+    healing.wait(2);
+    assert_eq!(healing.throttles(), ["t=7:7,0:2", "2=52428800"]);
+    healing.complete();
+    assert_eq!(healing.throttles(), ["t=7:7"]);
+}
+
+#[test]
+fn a_rate_that_a_tool_overrides_and_restores_is_still_removed() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    healing.kill(3);
+    healing.wait(DELAY_SECONDS + 10);
+    healing.set("2", RATE, "1000");
+    healing.complete();
+    assert_eq!(healing.throttles(), ["2=1000"]);
+    healing.set("2", RATE, "52428800");
+    healing.wait(10);
+    assert_eq!(healing.throttles(), Vec::<String>::new());
+}
+
+#[test]
+fn cordoning_a_broker_cancels_the_moves_to_it() {
+    let mut healing = Healing::new(2, &[&[1, 2][..]; 6]);
+    healing.wait(10);
+    healing.start(3);
+    healing.wait(10);
+    assert_eq!(healing.adding(), [3; 4]);
+    let cordoned_log_dirs = Some(vec![common::dir(3)]);
+    let heartbeat = healing.cluster.heartbeat(3);
+    healing.cluster.run(m::BrokerHeartbeatRequest { cordoned_log_dirs, ..heartbeat });
+    healing.wait(10);
+    assert_eq!((healing.replicas_on(3), healing.throttles()), (0, Vec::new()));
+}
+
+#[test]
+fn throttles_are_released_after_a_client_deletes_the_stored_state() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    healing.kill(3);
+    healing.wait(DELAY_SECONDS + 10);
+    assert_eq!(healing.adding(), [2]);
+    // AlterConfigs deletes every setting that the request omits.
+    let keys = ["ottla.self.healing.enable", "ottla.self.healing.state"];
+    let cluster_wide = ConfigResource::new(ConfigResource::BROKER, "");
+    healing.cluster.append(&keys.map(|key| cluster_wide.to_record(key, None)));
+    healing.wait(2);
+    assert_eq!((healing.adding(), healing.throttles()), (Vec::new(), Vec::new()));
+}
+
+#[test]
+fn a_reassignment_that_keeps_a_dead_broker_is_reported() {
+    use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+    let mut healing = Healing::new(4, &[&[1, 2]]);
+    let partition = ReassignablePartition { replicas: Some(vec![2, 3]), ..Default::default() };
+    let topic =
+        ReassignableTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
+    healing
+        .cluster
+        .run(m::AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() });
+    healing.kill(2);
+    healing.wait(2 * DELAY_SECONDS);
+    assert!(matches!(&healing.warnings[..], [one] if one.contains("t-0: another reassignment")));
+}
+
+#[test]
+fn a_blocked_plan_is_repeated_less_often_in_a_large_cluster() {
+    let mut healing = Healing::new(2, &[&[1, 2]]);
+    healing.cluster.create("u", &vec![&[1][..]; 5000]);
+    healing.wait(10);
+    healing.kill(2);
+    while healing.warnings.is_empty() {
+        assert!(healing.cluster.millis < 1_000_000, "no plan is made");
+        healing.wait(1);
+    }
+    healing.start(3);
+    healing.wait(19);
+    assert_eq!(healing.adding(), NOBODY);
+    healing.wait(20);
+    assert_eq!(healing.adding(), [3]);
+}

@@ -1,6 +1,8 @@
 //! `ottla config`: shows and changes the configuration of topics, brokers and other resources.
 
 use clap::{Subcommand, ValueEnum};
+use ottla_config::Kind;
+use ottla_config::keys::find_broker;
 use serde_json::{Value, json};
 
 use super::{Common, with_cluster};
@@ -80,6 +82,9 @@ enum Command {
         /// Setting names
         #[arg(required = true, value_name = "KEY")]
         keys: Vec<String>,
+        /// Reset min.insync.replicas even if partitions have fewer replicas in sync than the default
+        #[arg(long)]
+        allow_below_min_isr: bool,
     },
 }
 
@@ -141,8 +146,12 @@ pub(crate) fn run(args: ConfigArgs) -> Outcome {
             }
             change(kind, &name, &changes, cluster, out).await
         }
-        Command::Unset { kind, name, keys } => {
+        Command::Unset { kind, name, keys, allow_below_min_isr } => {
+            check_known(kind, &name, &keys, cluster).await?;
             let changes: Vec<_> = keys.into_iter().map(AlterConfigOp::Delete).collect();
+            if !allow_below_min_isr {
+                super::min_isr::check(cluster, &kind.resource(&name), &changes).await?;
+            }
             change(kind, &name, &changes, cluster, out).await
         }
     })
@@ -169,6 +178,30 @@ async fn get(
         rows.push(row(entry));
     }
     out.rows(&["key", "value", "source", "read_only"], rows)
+}
+
+/// Fails if a key is neither a known setting nor one that the resource has. Brokers accept the deletion of any
+/// key, so a misspelled one would leave the intended setting in place.
+async fn check_known(kind: TypeArg, name: &str, keys: &[String], cluster: &mut Cluster) -> Outcome {
+    let is_known = |key: &str| match kind {
+        TypeArg::Topic => Kind::Topic.find(key).is_some(),
+        TypeArg::Broker => find_broker(key).is_some(),
+        TypeArg::ClientMetrics => Kind::ClientMetrics.find(key).is_some(),
+        TypeArg::Group => Kind::Group.find(key).is_some(),
+        // The broker rejects an unknown logger.
+        TypeArg::BrokerLogger => true,
+    };
+    let resource = kind.resource(name);
+    for key in keys.iter().filter(|key| !is_known(key)) {
+        let entries = cluster.describe_config(&resource, false).await?;
+        if !entries.iter().any(|entry| entry.name == *key) {
+            return Err(Failure::NotFound(format!(
+                "{resource} has no setting {key}, so nothing was changed; run `ottla config list` \
+                 to list its settings"
+            )));
+        }
+    }
+    Ok(())
 }
 
 async fn change(
