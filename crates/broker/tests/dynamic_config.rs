@@ -228,6 +228,16 @@ const OF_NODE: &[(&str, &str, &str)] = &[
     ("ottla.log.scrub.interval.ms", "1000", "the scrubber, between passes"),
 ];
 
+/// Settings of the active controller, which `metadata/tests/healing.rs` changes while it runs.
+const OF_SELF_HEALING: &[&str] = &[
+    "ottla.self.healing.enable",
+    "ottla.self.healing.delay.ms",
+    "ottla.self.healing.dead.brokers.max",
+    "ottla.self.healing.bytes.per.second",
+    "ottla.self.healing.moves.max",
+    "ottla.self.healing.state",
+];
+
 /// Settings of the listeners.
 const OF_CONNECTIONS: &[(&str, &str)] = &[
     ("max.connections", "51"),
@@ -365,6 +375,7 @@ fn the_tables_have_every_setting_that_may_change_and_has_a_reader() {
         .chain(names(OF_ALL_TOPICS))
         .chain(OF_NODE.iter().map(|row| row.0))
         .chain(OF_CONNECTIONS.iter().map(|row| row.0))
+        .chain(OF_SELF_HEALING.iter().copied())
         .chain(
             [TESTED_ALONE, REFUSED, OF_OTHER_GROUPS, OF_DEAD_LETTERS, OF_KEYS, OF_LOG_IN].concat(),
         );

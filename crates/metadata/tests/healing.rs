@@ -188,6 +188,20 @@ fn nothing_moves_while_several_brokers_are_down() {
 }
 
 #[test]
+fn two_dead_brokers_are_replaced_at_the_configured_rate_if_the_limit_allows_it() {
+    let mut healing = Healing::new(4, &[&[1, 3], &[2, 4]]);
+    healing.set("", "ottla.self.healing.dead.brokers.max", "2");
+    healing.set("", "ottla.self.healing.bytes.per.second", "777");
+    healing.kill(3);
+    healing.wait(DELAY_SECONDS / 2);
+    healing.kill(4);
+    healing.wait(DELAY_SECONDS - 1);
+    assert_eq!(healing.adding(), NOBODY, "the second broker may still return");
+    healing.wait(10);
+    assert_eq!(healing.throttles(), ["t=0:2,1:1", "1=777", "2=777"]);
+}
+
+#[test]
 fn a_new_controller_releases_only_the_throttles_that_self_healing_set() {
     let mut healing = Healing::new(3, &[&[1, 3], &[2, 3]]);
     healing.cluster.configure(THROTTLED, "0:2,7:7");
