@@ -14,6 +14,8 @@ mod protobuf_imports;
 mod protobuf_json;
 #[path = "../../crates/console/src/schemas/protobuf_limits.rs"]
 mod protobuf_limits;
+#[path = "../../crates/console/src/schemas/protobuf_nesting.rs"]
+mod protobuf_nesting;
 #[path = "../../crates/console/src/schemas/samples.rs"]
 mod samples;
 
