@@ -119,7 +119,8 @@ def restarts(site):
     guarded = 11 if site.dead in CONTROLLERS else 1
     nodes = [guarded, *(node for node in BROKERS + CONTROLLERS if node != guarded)]
     is_degraded = site.dead is not None
-    site.run_or_refuse(site.block("OPERATIONS", "Rolling restart", nodes=("in 1 2 3", "in " + " ".join(map(str, nodes)))), is_degraded, guarded)
+    rolling = site.block("OPERATIONS", "Rolling restart", nodes=("in 1 2 3", "in " + " ".join(map(str, nodes))))
+    site.run_or_refuse(rolling, is_degraded, guarded)
     site.run(site.block("OPERATIONS", "Rolling restart", 1), status=None if site.dead in BROKERS else 0)
     site.run_or_refuse(site.block("UPGRADING", "Rolling upgrade", node=(r"node 1\b", f"node {guarded}")), is_degraded, guarded)
     check, doctor = site.block("MIGRATION", "Prepare", address=("kafka-1", "10.0.0.1"),
@@ -158,6 +159,7 @@ def reassignments(site):
     site.expect_racks()
     expect(site.replicas_on(NEW_BROKER) > 0, True, "the new broker has replicas:")
     site.run("ottla topic replicas 2 orders --decrease")
+    expect(len(site.partitions()["orders", 0]), 2, "replicas after the decrease:")
     site.run(site.block("OPERATIONS", "Change the replication factor"))
     site.run(site.block("OPERATIONS", "Expand one node to three"))
     expect({len(replicas) for replicas in site.partitions().values()}, {3})
@@ -213,8 +215,9 @@ def quorum_loss(site):
                         repeat=("^ottla cluster health", "ottla cluster health --wait")), on=11)
     expect(site.voters(), [11])
     # The partition has a leader, so the election must change nothing.
-    expect_in("already elected", site.run(site.block("FAILOVER", "Offline partitions and unclean recovery", address=("--bootstrap-server HOST:9092", "$KAFKA"),
-                                                     partition=("T --partition N", "orders --partition 1"))))
+    election = site.block("FAILOVER", "Offline partitions and unclean recovery", address=("--bootstrap-server HOST:9092", "$KAFKA"),
+                          partition=("T --partition N", "orders --partition 1"))
+    expect_in("already elected", site.run(election))
 
 
 @scenarios("every-procedure-works-or-refuses-and-loses-nothing-with", ["all-nodes-up", "a-dead-broker", "a-dead-controller"])
@@ -224,15 +227,16 @@ def procedures(condition):
         try:
             site.set_up()
             address = ",".join(f"10.0.0.{broker}:9092" for broker in BROKERS)
-            security = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(site.workstation / "ca.pem"), "sasl.mechanism": "SCRAM-SHA-512",
-                        "sasl.username": "alice", "sasl.password": (site.workstation / "alice.password").read_text().strip()}
+            security = {"security.protocol": "SASL_SSL", "ssl.ca.location": str(site.workstation / "ca.pem"),
+                        "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "alice",
+                        "sasl.password": (site.workstation / "alice.password").read_text().strip()}
             site.dead = {"a-dead-broker": 5, "a-dead-controller": 13}.get(condition)
             if site.dead:
                 site.kill_and_wait(site.dead)
             # This step withdraws alice's permission for a moment, so the load starts after it.
             settings_and_diagnosis(site)
-            loads = {topic: [accounted.Load(number, address, topic, PARTITIONS, pause=1.0, security=security) for number in range(PARTITIONS)]
-                     for topic in TOPICS}
+            loads = {topic: [accounted.Load(number, address, topic, PARTITIONS, pause=1.0, security=security)
+                             for number in range(PARTITIONS)] for topic in TOPICS}
             for step in (restarts, backups, reassignments, lambda site: replace_disk(site, 2), decommission, change_controllers,
                          self_healing, quorum_loss):
                 step(site)
