@@ -67,8 +67,10 @@ def full_disk(node: Node) -> Iterator[None]:
     except OSError as error:
         if error.errno != errno.ENOSPC:
             raise
-    yield
-    filler.unlink()
+    try:
+        yield
+    finally:
+        filler.unlink()
 
 
 @contextmanager

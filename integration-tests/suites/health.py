@@ -89,11 +89,11 @@ def by_doctor():
     return {row["cause"] for row in rows if row["cause"]}
 
 
-def all_name(*causes, controller=None):
-    """Waits until every observer names exactly these causes."""
+def all_name(*causes, controller=None, self_reported=()):
+    """Waits until every observer names exactly these causes. The failed node's own metrics may add `self_reported`."""
     controller = controller or next(node for node in CLUSTER.controllers if node.running())
     # Prometheus also fails to scrape a node that is dead or frozen.
-    scraped = {"node-unresponsive"} if causes else set()
+    scraped = {"node-unresponsive", *self_reported} if causes else set()
     observers = {
         "the alerts": lambda: by_alerts() - scraped,
         "a broker's console": lambda: {mark["cause"] for mark in overview(WITNESS)["marks"]},
@@ -235,7 +235,8 @@ def low_disk_space_on_a_controller():
 def a_full_disk_that_makes_its_broker_withdraw():
     # The new partitions need more than the rest of the metadata log's last page.
     with faults.full_disk(SECOND), topic_on("wide", *[(WITNESS,)] * 100):
-        all_name("disk-full", "disk-low", "broker-down", "under-replicated")
+        # After a few seconds, the broker notices that its own metadata has fallen behind.
+        all_name("disk-full", "disk-low", "broker-down", "under-replicated", self_reported=["metadata-stale"])
 
 
 @failure

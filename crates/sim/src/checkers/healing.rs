@@ -8,6 +8,7 @@ use ottla_protocol::ids::BrokerId;
 
 use super::invariants::describe;
 use crate::driver::Simulation;
+use crate::model::RECREATED;
 use crate::time::SECOND;
 use crate::violation::{Violation, ViolationKind};
 use crate::workload::Activity;
@@ -71,7 +72,10 @@ impl Simulation {
                 && partition.leader().is_some()
                 && !image.is_alive(dead)
         };
-        partitions(image).find(is_repairable).map_or(Ok(()), |partition| {
+        // A new topic can get a replica on the dead broker at any time, for the sake of its rack.
+        let lasting = image.topics().filter(|topic| &*topic.name != RECREATED);
+        let mut partitions = lasting.flat_map(|topic| topic.partitions()).map(|(_, state)| state);
+        partitions.find(is_repairable).map_or(Ok(()), |partition| {
             let message =
                 format!("broker {dead} is down since {} ms: {}", since / 1000, describe(partition));
             Err(ViolationKind::WrongHealing.with(message))
