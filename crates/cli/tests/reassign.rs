@@ -134,7 +134,7 @@ fn balance_and_drain_keep_racks_and_work_with_a_dead_broker() {
     // The remedy for too few brokers works, and a partial job fails.
     assert_has(
         &nodes.exits(1, "cluster drain 3 4 --execute"),
-        "`ottla topic replicas 2 orders --decrease`",
+        "lower the replication factor of orders to 2",
     );
     nodes.exits(1, "cluster drain 3 4 --execute --allow-partial");
     assert!(replicas(&nodes, "pair")[0].iter().all(|id| *id < 3) && count(&nodes, 3) == 10);

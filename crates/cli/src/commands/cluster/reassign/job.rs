@@ -252,8 +252,8 @@ impl Reason {
             }
             Self::BrokersLeft(left) => format!(
                 "only {left} other broker(s) are running and uncordoned, too few for the replicas; \
-                 add, start or uncordon a broker, or lower the replication factor with `ottla topic \
-                 replicas {left} {topics} --decrease`"
+                 add, start or uncordon a broker, or lower the replication factor of {topics} to {left} \
+                 (docs/OPERATIONS.md#change-the-replication-factor)"
             ),
             Self::WaitsFor(id) => format!(
                 "the reassignment cannot complete while broker {id} is down; start it, or include \
