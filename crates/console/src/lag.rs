@@ -30,7 +30,7 @@ const LEADER_TIMEOUT_MS: i64 = 3000;
 /// The pause between timestamp lookups that wait for the disk.
 const DISK_POLL: Duration = Duration::from_millis(5);
 
-/// What to measure.
+/// The level of detail of a lag measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
     /// The lag in records.

@@ -12,7 +12,7 @@ pub struct Cause {
     pub name: &'static str,
     /// The lowest severity of a finding with this cause.
     pub severity: Severity,
-    /// What to do, with the section of the manual.
+    /// The remedy, with the section of the manual.
     pub remedy: &'static str,
 }
 

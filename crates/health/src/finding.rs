@@ -42,9 +42,9 @@ pub struct Finding {
     pub partitions: Vec<PartitionName>,
     /// The number of affected partitions.
     pub partition_count: usize,
-    /// What is wrong.
+    /// The description of the problem.
     pub message: String,
-    /// What to do, with the section of the manual.
+    /// The remedy, with the section of the manual.
     pub remedy: &'static str,
     /// The node-local issue behind the finding; `None` for a finding about the cluster.
     pub issue: Option<Issue>,

@@ -1,4 +1,4 @@
-//! What only a node itself knows about its health, and the form in which it tells others.
+//! A node's local health issues, and the format in which it reports them.
 //!
 //! Nodes and CLIs of different releases exchange these types as JSON: a field may be added, but not renamed.
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{NodeReport, Partition, Quorum, Voter};
 
-/// What a collector has found out about a cluster.
+/// The state of a cluster, as far as a collector could read it.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterState {
     /// Every broker, running or not, and every voter.

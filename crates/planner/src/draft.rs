@@ -33,7 +33,7 @@ pub(crate) struct Item<'a> {
     pub(crate) weight: u64,
 }
 
-/// What the target assignment puts on one broker.
+/// One broker's load under the target assignment.
 #[derive(Debug, Default)]
 struct Load {
     weights: BTreeMap<Class, u64>,

@@ -1,4 +1,4 @@
-//! What the planner is asked for, and what it returns.
+//! The planner's goals and results.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

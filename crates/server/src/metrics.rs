@@ -36,7 +36,7 @@ const SERIES_MAX: usize = 10_000;
 /// The `partition` label of a series that sums what [`SERIES_MAX`] leaves out.
 const OTHER: &str = "other";
 
-/// What scrapes read besides the broker, and what they keep from one to the next.
+/// The sources that scrapes read besides the broker, and the state that they keep between scrapes.
 pub(crate) struct ScrapeState {
     pub(crate) lag: LagCache,
     rates: Mutex<RateWindow>,

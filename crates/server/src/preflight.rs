@@ -31,7 +31,7 @@ use crate::security::sasl;
 use crate::security::tls::{self, TlsKeys};
 use crate::{admin, logging};
 
-/// What the checks can see.
+/// The information that is available to the checks.
 #[derive(Clone, Copy)]
 enum Scope<'a> {
     /// The node starts now. The checks stop at the first failure.
@@ -42,7 +42,7 @@ enum Scope<'a> {
     Described { cluster: &'a Settings, broker: &'a Settings },
 }
 
-/// What the checks have loaded and bound for a starting node.
+/// The resources that the checks have loaded and bound for a starting node.
 pub(crate) struct Prepared {
     pub(crate) keys: Arc<TlsKeys>,
     pub(crate) bound: Bindings,

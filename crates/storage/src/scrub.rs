@@ -71,7 +71,7 @@ pub struct CorruptBatch {
     pub last_offset: Offset,
     /// The segment's file.
     pub path: PathBuf,
-    /// What is wrong.
+    /// The description of the corruption.
     pub reason: String,
     /// Whether the disk returned an error instead of wrong bytes.
     pub is_unreadable: bool,

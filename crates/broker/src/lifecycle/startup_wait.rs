@@ -17,7 +17,7 @@ pub struct StartupWait {
     pub detail: String,
 }
 
-/// What a node that has not caught up knows about the quorum.
+/// The quorum's state, as seen by a node that has not caught up.
 struct QuorumView {
     cluster_id: String,
     /// The controller listener that this node connects to.
@@ -67,7 +67,7 @@ pub(crate) fn rejection_advice(error: ErrorCode) -> &'static str {
 }
 
 impl NodeLifecycle {
-    /// What this node needs from the controllers to finish its startup; `None` if nothing.
+    /// The reason why this node's startup waits for the controllers; `None` if it does not wait.
     pub(crate) fn startup_wait(&self) -> Option<StartupWait> {
         let Some(broker) = &self.broker else {
             return (!self.quorum.has_caught_up()).then(|| self.quorum_view().explain());

@@ -139,7 +139,7 @@ impl Racks {
         self.exits(0, line)
     }
 
-    /// What a command prints as JSON; null if it prints none.
+    /// A command's JSON output; null if it prints none.
     pub(crate) fn json(&self, line: &str) -> Value {
         serde_json::from_str(&self.ask(&format!("{line} -o json")).out).unwrap_or_default()
     }

@@ -22,7 +22,7 @@ pub(crate) fn producer(id: Option<&str>) -> (i64, i16) {
         transaction_timeout_ms: 60_000,
         ..Default::default()
     };
-    // The coordinator's log is made by whoever looks for the coordinator first.
+    // The first FindCoordinator request creates the coordinator's topic.
     if let Some(id) = id {
         let find = FindCoordinatorRequest { key: id.into(), key_type: 1, ..Default::default() };
         until("a coordinator", || call(3, &find).error_code == 0);

@@ -18,7 +18,7 @@ use crate::{Connection, TopicPartition};
 /// The first version of DescribeLogDirs with tagged fields.
 const TAGGED_FIELDS_FROM: i16 = 2;
 
-/// What a broker tells about its own health.
+/// A broker's report on its own health.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct BrokerHealth {

@@ -10,7 +10,7 @@ use ottla_protocol::messages::{DeleteShareGroupOffsetsRequest, DescribeShareGrou
 use crate::failure::{Outcome, check};
 use crate::{Cluster, TopicPartition};
 
-/// What a share group's coordinator reports about one partition.
+/// One partition's state, as a share group's coordinator reports it.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct SharePartitionState {

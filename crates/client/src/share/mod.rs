@@ -39,7 +39,7 @@ const WARNINGS_MAX: usize = 100;
 /// A partition as the share protocol names it: topic id and index.
 type PartitionId = (Uuid, i32);
 
-/// What a consumer did with a record, with its wire value.
+/// A consumer's acknowledgement of a record, with its wire value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AcknowledgeType {
     /// The record was processed.

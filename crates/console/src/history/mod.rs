@@ -33,7 +33,7 @@ pub(crate) struct HistoryReport {
     samples: Vec<Sample>,
 }
 
-/// What a broker measured in one interval.
+/// A broker's measurements for one interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Sample {

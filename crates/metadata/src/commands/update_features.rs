@@ -19,7 +19,7 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-/// What the validation of one feature needs to know about the whole request.
+/// The parts of the whole request on which the validation of one feature depends.
 #[derive(Clone, Copy)]
 struct Proposal {
     /// The level of metadata.version after the request.

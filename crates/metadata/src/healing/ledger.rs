@@ -1,4 +1,4 @@
-//! What self-healing must remember across a controller failover.
+//! The state of self-healing that survives a controller failover.
 //!
 //! The ledger is the value of a cluster-wide dynamic setting, so Kafka nodes and earlier releases carry it along.
 //! It is a list of entries, separated by spaces: `filled:BROKER`, `rate:BROKER:BYTES_PER_SECOND` and

@@ -43,7 +43,7 @@ const CHANGES_MAX: usize = 1000;
 pub struct HealingStep {
     /// The records to append, atomically.
     pub records: Vec<VersionedRecord>,
-    /// What the step began or completed, for the log.
+    /// Log messages about the plans that the step began.
     pub events: Vec<String>,
     /// Why self-healing cannot proceed, if that has changed since the last step.
     pub warning: Option<String>,

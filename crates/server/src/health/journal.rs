@@ -55,7 +55,7 @@ fn key(finding: &Finding) -> (String, String) {
     (finding.cause.clone(), subject(finding))
 }
 
-/// What a finding is about. It stays the same while the finding's counts change.
+/// The subject of a finding. It stays the same while the finding's counts change.
 pub(crate) fn subject(finding: &Finding) -> String {
     match (&finding.issue, &finding.nodes[..], finding.partitions.first()) {
         (Some(issue), ..) => issue.subject.clone(),

@@ -17,7 +17,7 @@ pub struct Check {
     pub message: String,
 }
 
-/// What a [`Check`] says about a start.
+/// The verdict of a [`Check`] on a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Nothing that the check covers prevents the start.

@@ -63,7 +63,7 @@ struct LoadedKeys {
     settings: Settings,
 }
 
-/// What this node does with a TLS listener.
+/// The ways in which this node uses a TLS listener.
 #[derive(Clone, Copy)]
 struct Usage<'a> {
     listener: &'a str,

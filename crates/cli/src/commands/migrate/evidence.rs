@@ -20,7 +20,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopped node stays down while the quorum cannot be observed. The quorum may need the node.
 const BLIND_MAX: Duration = Duration::from_secs(20);
 
-/// What the quorum leader reports about the node at one moment, in milliseconds on the leader's clock.
+/// The quorum leader's view of the node at one moment, in milliseconds on the leader's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Sample {
     epoch: i32,

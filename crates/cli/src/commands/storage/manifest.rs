@@ -1,4 +1,4 @@
-//! What both kinds of backup share: the manifest file, and the handling of skipped and corrupt items.
+//! Shared by storage and topic backups: the manifest file, and the handling of skipped and corrupt items.
 //!
 //! A manifest is a JSON object. It is written last and atomically, so a backup without it is incomplete.
 //! Manifests without a `version` have only counts; version 2 adds `files`, `skipped` and `checksum`.

@@ -10,7 +10,7 @@ use ottla_protocol::records::{BatchView, LegacyMessage, MAGIC_END, entry_bounds,
 use super::files::Listing;
 use crate::logdump::segment::Entries;
 
-/// What the batches of a backup hold.
+/// The result of scanning a backup's batches.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
     /// The number of records in each log, including aborted records and control records.

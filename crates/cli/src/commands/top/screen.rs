@@ -1,4 +1,4 @@
-//! What the keys have selected, and its layout for a terminal size. Nothing here does I/O.
+//! The selected view, and its layout for a terminal size. Nothing here does I/O.
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 

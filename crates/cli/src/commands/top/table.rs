@@ -19,7 +19,7 @@ pub(super) struct Cell {
     key: Key,
 }
 
-/// What a cell is sorted by.
+/// A cell's sort key.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Key {
     Text,

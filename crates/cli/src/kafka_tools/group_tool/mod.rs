@@ -1,4 +1,4 @@
-//! What `kafka-consumer-groups`, `kafka-share-groups` and `kafka-streams-groups` share: option checks, the
+//! Shared by `kafka-consumer-groups`, `kafka-share-groups` and `kafka-streams-groups`: option checks, the
 //! selection of groups by type, and error reports.
 
 pub(super) mod delete;

@@ -13,7 +13,7 @@ use ottla_protocol::records::{
 /// The size limit of a decompressed batch. It is low because the console shares the broker's memory.
 const INFLATED_BYTES_MAX: u64 = if cfg!(test) { 64 << 10 } else { 32 << 20 };
 
-/// What a reader sees of a batch.
+/// The part of a batch that is visible to a reader.
 pub(super) enum Entry<'a> {
     Record(&'a Record<'a>),
     /// The rest of a batch that exceeds [`INFLATED_BYTES_MAX`], from this offset on. The offset does not

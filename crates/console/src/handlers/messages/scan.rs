@@ -1,4 +1,4 @@
-//! What forward and backward scans share: the limits of a request, its results, and fetching.
+//! Shared by forward and backward scans: the limits of a request, its results, and fetching.
 
 use std::collections::BTreeMap;
 

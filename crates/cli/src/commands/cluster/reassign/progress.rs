@@ -14,7 +14,7 @@ use crate::io::output::show_bytes;
 #[derive(Debug, Default)]
 pub(super) struct Sample {
     pub(super) remaining_bytes: u64,
-    /// What keeps a reassignment from completing, regardless of the rate.
+    /// A fault that keeps a reassignment from completing, regardless of the rate.
     fault: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! What a run must restore or cancel, and its JSON form in the journal.
+//! The throttles and moves that a run must undo, and their JSON form in the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub(super) struct SavedRates {
     pub(super) written: BTreeSet<String>,
 }
 
-/// What a run added to one list of throttled replicas.
+/// The entries that a run added to one list of throttled replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct AddedEntries {
     pub(super) entries: BTreeSet<String>,

@@ -51,7 +51,7 @@ pub(super) struct Args {
     allow_data_loss: bool,
 }
 
-/// What the quorum needs next from a controller with a new metadata directory.
+/// The next step in making a controller with a new metadata directory a voter.
 #[derive(Debug)]
 enum Step {
     Wait,

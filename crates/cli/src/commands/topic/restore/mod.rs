@@ -78,7 +78,7 @@ struct Restore<'a> {
     finished: usize,
     /// Whether the next topic may exist.
     has_begun: bool,
-    /// What could not be restored, apart from `failed_groups`.
+    /// The items that could not be restored, apart from `failed_groups`.
     problems: Vec<String>,
     /// Why groups were not restored, by group id.
     failed_groups: BTreeMap<&'a str, Failure>,
@@ -285,7 +285,7 @@ impl<'a> Restore<'a> {
         })
     }
 
-    /// What an unfinished restore has left in the cluster, and how to continue.
+    /// Describes the state in which an unfinished restore left the cluster, and how to continue.
     fn describe_state(&self) -> Vec<String> {
         if !self.args.only_groups.is_empty() {
             return vec!["some offsets may not be restored; run the command again".to_owned()];

@@ -23,7 +23,7 @@ pub(super) struct Backup {
     pub(super) defects: Vec<String>,
 }
 
-/// What a segment holds before its first defect.
+/// The contents of a segment before its first defect.
 #[derive(Debug, Default)]
 struct Contents {
     records: u64,

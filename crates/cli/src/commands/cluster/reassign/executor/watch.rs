@@ -60,7 +60,7 @@ impl Run<'_> {
     }
 
     /// Drops the partitions that need no more waiting. Returns whether the controller and the broker's metadata
-    /// agree on all others; with `is_overdue`, a disagreement means that somebody else changed the partition.
+    /// agree on all others; with `is_overdue`, a disagreement means that another client changed the partition.
     fn settle(
         &mut self,
         pending: &mut Assignment,
