@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{ClusterState, Partition, PartitionName, Quorum, Voter};
 
-/// What stopping one node would cost.
+/// The effect that stopping one node would have on partitions and the quorum.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct StopImpact {
     /// Partitions whose only replica is on this node.

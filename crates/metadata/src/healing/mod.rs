@@ -73,7 +73,7 @@ pub(crate) struct Healer {
     reports: Reports,
     /// The result of [`replica_holders`], which visits every partition, and the image that it is valid for.
     holders: Option<(Provenance, BTreeSet<BrokerId>)>,
-    /// The ledger after the last step. AlterConfigs deletes the stored one with all settings that it omits.
+    /// The ledger after the last step. It applies if a client deletes the stored one.
     ledger: Option<Ledger>,
     warning: Option<String>,
 }

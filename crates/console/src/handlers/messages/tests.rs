@@ -31,7 +31,7 @@ struct Log {
     batches: BTreeMap<i64, Vec<u8>>,
     /// The first offset and producer of each aborted transaction, by the offset of its marker.
     aborted: BTreeMap<i64, (i64, i64)>,
-    /// What a `read_committed` search for "needle" must find.
+    /// The records that a `read_committed` search for "needle" must find.
     matches: Vec<Key>,
 }
 

@@ -155,7 +155,7 @@ impl Journal {
                 Failure::Failed("no broker shows the state of the other reassignment".to_owned())
             })?;
             for (key, record) in now.iter().filter(|(key, now)| others.get(*key) != Some(now)) {
-                // Of two commands that are both still claiming, the one with the lower key goes on.
+                // If two commands try to take the lock at once, the one with the lower key wins.
                 let is_ahead = record.get("active") == Some(&json!(true)) || *key < self.key;
                 if let Some(owner) = live_owner(record).filter(|_| is_ahead) {
                     return Err(Failure::Failed(format!(
