@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
 use ottla_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
-use ottla_protocol::messages::{DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest};
+use ottla_protocol::messages::{
+    DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse,
+};
 
 use crate::failure::{Outcome, check};
 use crate::{Cluster, TopicPartition};
@@ -23,12 +26,11 @@ pub struct SharePartitionState {
 }
 
 impl Cluster {
-    /// Returns a share group's state in each of its partitions, or the reason why that state is unavailable.
-    /// Omits the partitions of deleted topics.
-    pub async fn describe_share_partitions(
+    /// Sends DescribeShareGroupOffsets for all of a group's topics to its coordinator.
+    pub(super) async fn request_share_group_offsets(
         &mut self,
         group: &str,
-    ) -> Outcome<BTreeMap<TopicPartition, Outcome<SharePartitionState>>> {
+    ) -> Outcome<DescribeShareGroupOffsetsResponse> {
         let wanted = DescribeShareGroupOffsetsRequestGroup {
             group_id: group.into(),
             topics: None,
@@ -36,9 +38,16 @@ impl Cluster {
         };
         let request =
             DescribeShareGroupOffsetsRequest { groups: vec![wanted], ..Default::default() };
-        let response = self
-            .call_group(group, &request, |r| r.groups.first().map_or(0, |g| g.error_code))
-            .await?;
+        self.call_group(group, &request, |r| r.groups.first().map_or(0, |g| g.error_code)).await
+    }
+
+    /// Returns a share group's state in each of its partitions, or the reason why that state is unavailable.
+    /// Omits the partitions of deleted topics.
+    pub async fn describe_share_partitions(
+        &mut self,
+        group: &str,
+    ) -> Outcome<BTreeMap<TopicPartition, Outcome<SharePartitionState>>> {
+        let response = self.request_share_group_offsets(group).await?;
         let mut found = BTreeMap::new();
         for described in &response.groups {
             let what = format_args!("offsets of group {group}");

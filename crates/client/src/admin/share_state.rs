@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use ottla_protocol::messages::ReadShareGroupStateRequest;
 use ottla_protocol::messages::read_share_group_state_request::{PartitionData, ReadStateData};
 use ottla_protocol::messages::read_share_group_state_response::StateBatch;
-use ottla_protocol::messages::{DescribeShareGroupOffsetsRequest, ReadShareGroupStateRequest};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::failure::{Outcome, check};
@@ -52,16 +51,7 @@ impl Cluster {
         group: &str,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Outcome<BTreeMap<TopicPartition, SharePosition>> {
-        let wanted = DescribeShareGroupOffsetsRequestGroup {
-            group_id: group.into(),
-            topics: None,
-            ..Default::default()
-        };
-        let request =
-            DescribeShareGroupOffsetsRequest { groups: vec![wanted], ..Default::default() };
-        let response = self
-            .call_group(group, &request, |r| r.groups.first().map_or(0, |g| g.error_code))
-            .await?;
+        let response = self.request_share_group_offsets(group).await?;
         let (mut positions, mut names) = (BTreeMap::new(), BTreeMap::new());
         let mut read = ReadShareGroupStateRequest { group_id: group.into(), ..Default::default() };
         for found in &response.groups {
