@@ -4,7 +4,7 @@ import itertools
 import os
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -12,8 +12,8 @@ from harness import install
 from harness.broker import free_ports
 from harness.cluster import Cluster, Node
 
-from suite import OUTPUT, machine, probe
-from suite.results import KINDS
+from suite import OUTPUT, BenchmarkError, machine, probe
+from suite.link import Link
 
 # The flags of Kafka's kafka-server-start.sh and kafka-run-class.sh.
 JVM_FLAGS = ["-Xms1G", "-Xmx1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35",
@@ -57,11 +57,14 @@ class ProductionNode(Node):
 class Deployment(Cluster):
     """Nodes of one kind, each of which is a broker and a controller."""
 
-    def __init__(self, kind: str, size: int) -> None:
+    def __init__(self, kind: str, size: int, overrides: Mapping[str, str]) -> None:
         replicas = str(min(2, size))
         settings = {**DEFAULTS, **PROMPT_DELETION[kind], "min.insync.replicas": replicas, "transaction.state.log.min.isr": replicas}
-        super().__init__([kind] * size, [], settings | (PACKAGED if kind == "kafka" else {}))
+        super().__init__([kind] * size, [], {**settings, **(PACKAGED if kind == "kafka" else {}), **overrides})
         self.kind, self.tls_address = kind, ""
+        self.link: Link | None = None
+        self.inter_node_ports: list[int] = []
+        self.shared_topics: dict[str, str] = {}
         self.certificate = self.directory / "certificate.pem"
         nodes = [ProductionNode(self, node.id, kind, node.roles, (node.port, node.controller_port)) for node in self.nodes]
         self.nodes = self.brokers = self.controllers = list(nodes)
@@ -70,38 +73,93 @@ class Deployment(Cluster):
     def pids(self) -> list[int]:
         return [node.pid for node in self.nodes if node.running()]
 
+    @property
+    def helpers(self) -> list[int]:
+        """Processes that serve the brokers, and count neither as broker CPU time nor as noise."""
+        return [self.link.process.pid] if self.link else []
+
+    def controller_last(self) -> list[Node]:
+        """The nodes, with the active controller at the end."""
+        controller = self.leader()
+        if controller is None:
+            raise BenchmarkError("failed to find the active controller")
+        return sorted(self.nodes, key=lambda node: node.id == controller)
+
+    def add_listener(self, node: Node, name: str, protocol: str) -> int:
+        """Returns the port of the new listener."""
+        taken = {*self.inter_node_ports, *(port for one in self.nodes for port in (one.port, one.controller_port))}
+        port: int = next(port for port in free_ports(len(taken) + 1) if port not in taken)
+        properties = node.properties()
+        node.settings |= {key: f"{properties[key]},{name}://{node.host}:{port}" for key in ("listeners", "advertised.listeners")}
+        node.settings["listener.security.protocol.map"] = f"{properties['listener.security.protocol.map']},{name}:{protocol}"
+        return port
+
+    def add_inter_broker_listener(self, link: Link | None) -> None:
+        """Separates the traffic between nodes from that of clients, so that the link can delay it."""
+        for node in self.nodes:
+            self.inter_node_ports += [self.add_listener(node, "REPLICATION", "PLAINTEXT"), node.controller_port]
+            node.settings["inter.broker.listener.name"] = "REPLICATION"
+        self.link = link
+        if link:
+            for port in self.inter_node_ports:
+                link.add_port(port)
+
     def add_tls_listener(self) -> None:
         """Adds a listener with a self-signed certificate to the first node."""
         node, key, keystore = self.nodes[0], self.directory / "key.pem", self.directory / "keystore.pem"
         subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=benchmark", "-addext",
                         f"subjectAltName=IP:{node.host}", "-keyout", key, "-out", self.certificate], check=True, capture_output=True)
         keystore.write_text(key.read_text() + self.certificate.read_text())
-        port = next(port for port in free_ports(3) if port not in (node.port, node.controller_port))
-        self.tls_address = f"{node.host}:{port}"
-        properties = node.properties()
-        node.settings |= {name: f"{properties[name]},SSL://{self.tls_address}" for name in ("listeners", "advertised.listeners")}
-        node.settings |= {"listener.security.protocol.map": properties["listener.security.protocol.map"] + ",SSL:SSL",
-                          "ssl.keystore.type": "PEM", "ssl.keystore.location": str(keystore)}
+        self.tls_address = f"{node.host}:{self.add_listener(node, 'SSL', 'SSL')}"
+        node.settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": str(keystore)}
 
     def start_all(self) -> None:
         self.start()
         probe.wait_for("all brokers to register", lambda: all(
             len(probe.metadata(node.address, [])[0]) == len(self.nodes) for node in self.nodes))
 
+    def create_topic(self, partitions: int, replicas: Sequence[int], config: Mapping[str, object] | None = None) -> str:
+        name = f"bench-{next(_topic_numbers)}"
+        probe.create_topics(self.nodes[0].address, {name: partitions}, len(self.nodes), replicas, config)
+        probe.wait_for("every broker to know the topic", lambda: all(
+            probe.is_served(node.address, {name: partitions}) for node in self.nodes))
+        return name
+
+    def shared_topic(self, partitions: int, replicas: Sequence[int] = (), config: Mapping[str, object] | None = None,
+                     fill: Callable[[str], None] = lambda _: None) -> str:
+        """A topic that workloads with the same arguments reuse until `delete_shared_topics`. The first use calls `fill`."""
+        key = repr((partitions, replicas, config or {}))
+        if key not in self.shared_topics:
+            name = self.create_topic(partitions, replicas, config)
+            # Leaders respond before the followers have created their logs.
+            probe.wait_for("all replicas", lambda: sum(
+                len(list(node.data.glob(f"{name}-*"))) for node in self.nodes) == partitions * len(replicas or self.nodes))
+            fill(name)
+            self.shared_topics[key] = name
+            self.settle()
+        return self.shared_topics[key]
+
+    def delete_shared_topics(self) -> None:
+        if self.shared_topics:
+            while self.shared_topics:
+                probe.delete_topic(self.nodes[0].address, self.shared_topics.popitem()[1])
+            probe.wait_for("the deletion of the topics", lambda: not self.has_topic_data())
+            self.settle()
+
     @contextmanager
     def topic(self, partitions: int, replicas: Sequence[int] = ()) -> Iterator[str]:
         """A new topic with a replica on every node, which is deleted after the `with` block."""
-        name, address = f"bench-{next(_topic_numbers)}", self.nodes[0].address
-        probe.create_topics(address, {name: partitions}, len(self.nodes), replicas)
-        probe.wait_for("every broker to know the topic", lambda: all(
-            probe.is_served(node.address, {name: partitions}) for node in self.nodes))
+        name = self.create_topic(partitions, replicas)
         try:
             yield name
         finally:
-            probe.delete_topic(address, name)
+            probe.delete_topic(self.nodes[0].address, name)
 
-    def has_topic_data(self) -> bool:
-        return any(name.startswith(("bench-", "ottla-bench-")) for node in self.nodes for name in os.listdir(node.data))
+    def has_topic_data(self, *ignored: str) -> bool:
+        """Whether a node has a directory of a benchmark's topic, other than the shared and the ignored topics."""
+        shared = tuple(f"{name}-" for name in (*self.shared_topics.values(), *ignored))
+        return any(name.startswith(("bench-", "ottla-bench-")) and not name.startswith(shared)
+                   for node in self.nodes for name in os.listdir(node.data))
 
     def settle(self) -> None:
         """Waits up to 20 s for deletions and other background work, which would disturb the next measurement."""
@@ -118,9 +176,9 @@ class Deployment(Cluster):
 
 
 @contextmanager
-def deployment(kind: str, size: int, name: str) -> Iterator[Deployment]:
+def deployment(kind: str, size: int, name: str, settings: Mapping[str, str] | None = None) -> Iterator[Deployment]:
     """A deployment that is not started yet. Its logs are kept under `name`, and everything else is removed."""
-    nodes = Deployment(kind, size)
+    nodes = Deployment(kind, size, settings or {})
     try:
         yield nodes
     finally:
@@ -132,12 +190,15 @@ def deployment(kind: str, size: int, name: str) -> Iterator[Deployment]:
 
 
 @contextmanager
-def both(size: int, name: str, tls: bool = False) -> Iterator[dict[str, Deployment]]:
-    """Running deployments of Ottla and Kafka, by kind."""
+def running(kinds: Sequence[str], size: int, name: str, settings: Mapping[str, str] | None = None,
+            configure: Callable[[Deployment], None] = lambda _: None) -> Iterator[dict[str, Deployment]]:
+    """Running deployments, by kind."""
     with ExitStack() as stack:
-        sides = {kind: stack.enter_context(deployment(kind, size, name)) for kind in KINDS}
-        for side in sides.values():
-            if tls:
-                side.add_tls_listener()
+        sides = {}
+        # A deployment starts before the next one looks for free ports.
+        for kind in kinds:
+            side = sides[kind] = stack.enter_context(deployment(kind, size, name, settings))
+            configure(side)
             side.start_all()
+            print(f"{kind} runs at {side.address} with pids {','.join(map(str, side.pids))}", flush=True)
         yield sides

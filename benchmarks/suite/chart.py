@@ -5,9 +5,9 @@ from html import escape
 
 from suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Figure, Results, ratio_text
 
-WIDTH, MARGIN, ROW = 900, 16, 19
+WIDTH, MARGIN, ROW = 1000, 16, 19
 # The columns of the workload and of the plot.
-WORKLOAD_X, LEFT, RIGHT = 178, 560, 850
+WORKLOAD_X, LEFT, RIGHT = 178, 660, 950
 AHEAD, NOT_AHEAD, INK, MUTED, GRID = "#2166ac", "#e08214", "#1f2328", "#59636e", "#d8dee4"
 
 # The title of the section, the figure and its ratio.
@@ -57,13 +57,13 @@ def panel(category: str, bars: list[Bar], top: float) -> list[str]:
 def render(results: Results) -> str:
     title = f"Ottla relative to Apache Kafka {results.versions['Apache Kafka']}" + (" (smoke test)" if results.smoke else "")
     shapes = [text(MARGIN, 30, title, size=18, weight="bold"),
-              text(MARGIN, 50, "Ottla's median divided by Kafka's, on logarithmic scales. Kafka is 1.", fill=MUTED),
+              text(MARGIN, 50, "Ottla's median divided by Kafka's, on logarithmic scales, without ties. Kafka is 1.", fill=MUTED),
               rectangle(LEFT, 40, 12, 12, AHEAD), text(LEFT + 18, 50, "Ottla is ahead"),
               rectangle(LEFT + 130, 40, 12, 12, NOT_AHEAD), text(LEFT + 148, 50, "Ottla is not ahead")]
     top = 86
     for category in (CPU, THROUGHPUT, LATENCY, RESOURCES):
         bars = [(section.title, figure, ratio) for section in results.sections.values() for figure in section.figures
-                if figure.category == category and (ratio := figure.ratio())]
+                if figure.category == category and not figure.is_tie() and (ratio := figure.ratio())]
         if bars:
             shapes += panel(category, bars, top)
             top += ROW * len(bars) + 42

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from suite import BenchmarkError, brokers, machine, schedule, setup
 from suite.brokers import Deployment
 from suite.results import CPU, LATENCY, THROUGHPUT, Sample, Section
-from suite.schedule import Plan
+from suite.schedule import Plan, Workload
 
 SECONDS = 2
 MEMBERS = 200
@@ -59,8 +59,11 @@ class Groups:
                 Sample(str(self), "initial rebalance s", LATENCY, assigned, meter.noise)]
 
 
+WORKLOADS: list[Workload] = [Transactions(), Groups()]
+
+
 def coordinators(section: Section, plan: Plan) -> None:
-    with brokers.both(1, "coordinators") as sides:
-        schedule.warm_up(section, sides["kafka"], [Transactions()], plan, passes=1, seconds=20)
-        schedule.warm_up(section, sides["kafka"], [Groups()], plan, passes=3, seconds=15)
-        schedule.measure(section, sides, [Transactions(), Groups()], plan)
+    with brokers.running(plan.kinds, 1, "coordinators") as sides:
+        schedule.warm_up(section, sides, [Transactions()], plan, passes=1, seconds=20)
+        schedule.warm_up(section, sides, [Groups()], plan, passes=3, seconds=15)
+        schedule.measure(section, sides, WORKLOADS, plan)

@@ -8,6 +8,7 @@ from suite import brokers, machine, probe, schedule
 from suite.results import RESOURCES, Sample, Section
 from suite.schedule import Plan
 
+NAME = "Startup, idle memory and restart"
 PARTITIONS_PER_TOPIC = 100
 IDLE_SECONDS = 2
 
@@ -50,6 +51,4 @@ def footprint(section: Section, plan: Plan) -> None:
             with brokers.deployment(kind, 1, "footprint") as side:
                 machine.touch_memory(plan.mib(512))
                 samples = one_round(side.nodes[0], plan)
-            schedule.log(f"round {index}, {kind}", samples)
-            for sample in samples:
-                section.add(kind, sample)
+            schedule.record(section, f"round {index}, {kind}", kind, samples)

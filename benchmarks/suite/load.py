@@ -1,10 +1,14 @@
-"""The sections that produce and consume with librdkafka: one node and three nodes."""
+"""The sections that produce and consume on one node and on three nodes, mostly with librdkafka."""
 
 import time
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from suite import BenchmarkError, brokers, kbench, machine, probe, schedule
+from harness.cluster import Node
+
+from suite import BenchmarkError, brokers, generator, kbench, machine, probe, schedule
 from suite.brokers import Deployment
+from suite.generator import Traffic
 from suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Section
 from suite.schedule import Plan, Workload
 
@@ -16,7 +20,7 @@ FAILOVER_RATE = 1000
 
 
 def run_client(side: Deployment, client: kbench.Client) -> tuple[dict[str, float], machine.Meter]:
-    with machine.Meter(side.pids, [client.pid]) as meter:
+    with machine.Meter(side.pids, [client.pid, *side.helpers]) as meter:
         return client.finish(), meter
 
 
@@ -86,6 +90,31 @@ class Latency:
                 Sample(self.name, "p99 ms", LATENCY, result["p99_ms"], meter.noise)]
 
 
+class LatencyBesideBulk:
+    """Measures a fixed rate while another client writes a topic at full speed, and from that topic's deletion onwards."""
+
+    MIB, AFTER_SECONDS = 256, 3
+
+    def __str__(self) -> str:
+        return "linger.ms=5 beside bulk writes and topic deletion"
+
+    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+        with side.topic(1) as live, ExitStack() as bulk:
+            client = bulk.enter_context(kbench.start("produce", side.address, bulk.enter_context(side.topic(3)), "-p", 3,
+                                                     "-n", int(plan.mib(self.MIB) * 1024)))
+            machine.touch_memory(1.25 * plan.mib(self.MIB) * len(side.nodes))
+            with generator.start(side, live, Traffic(LATENCY_RATE, group=False, producer={"linger.ms": 5})) as running:
+                with running.phase([client.pid]):
+                    client.finish()
+                with running.phase():
+                    bulk.close()
+                    time.sleep(plan.window_seconds(self.AFTER_SECONDS))
+                    probe.wait_for("the deletion", lambda: not side.has_topic_data(live))
+                during, after = running.finish()
+        return [during.sample("linger.ms=5 during bulk writes", "p99 ms", LATENCY, during.p99_ms),
+                after.sample("linger.ms=5 after bulk writes, with topic deletion", "p99 ms", LATENCY, after.p99_ms)]
+
+
 class Memory:
     def __str__(self) -> str:
         return "Memory after the workloads"
@@ -103,10 +132,7 @@ class Failover:
         return "Failover after SIGKILL of the leader"
 
     def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
-        controller = side.leader()
-        if controller is None:
-            raise BenchmarkError("failed to find the active controller")
-        victim, *survivors = sorted(side.nodes, key=lambda node: node.id == controller)
+        victim, *survivors = side.controller_last()
         with side.topic(1, [node.id for node in (victim, *survivors)]) as topic:
             def partition() -> probe.Partition:
                 return probe.metadata(survivors[0].address, [topic])[1][0]
@@ -131,6 +157,40 @@ class Failover:
         return [Sample(str(self), "longest gap ms", RESOURCES, result["max_gap_ms"], meter.noise)]
 
 
+@dataclass
+class Freeze:
+    """Stops a partition leader with SIGSTOP, so that its connections stay open and nothing responds."""
+
+    is_controller: bool
+
+    def __str__(self) -> str:
+        return "Failover after SIGSTOP of the leader" + " and active controller" * self.is_controller
+
+    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+        victim, *survivors = order = side.controller_last()[::-1 if self.is_controller else 1]
+        with side.topic(1, [node.id for node in order]) as topic, generator.start(side, topic, IMPATIENT) as running:
+            def partition(node: Node) -> probe.Partition:
+                return probe.metadata(node.address, [topic])[1][0]
+
+            if partition(survivors[0]).leader != victim.id:
+                raise BenchmarkError(f"failed to place the partition leader on node {victim.id}")
+            try:
+                with running.phase():
+                    victim.pause()
+                    probe.wait_for("a new leader", lambda: partition(survivors[0]).leader not in (-1, victim.id))
+                    running.await_delivery()
+                phase, = running.finish()
+            finally:
+                victim.resume()
+            probe.wait_for("the resumed node to rejoin the ISR", lambda: all(
+                partition(node).leader != victim.id and len(partition(node).isr) == len(order) for node in order))
+        return [phase.sample(str(self), "longest gap ms", RESOURCES, phase.max_gap_ms)]
+
+
+# A frozen leader sends no error, so a client with default settings waits for request.timeout.ms (30 s) before it looks for a
+# new leader, whatever the cluster does. These clients notice a new leader within about a second.
+SHORT_TIMEOUTS = {"request.timeout.ms": 1000, "metadata.max.age.ms": 250, "retry.backoff.max.ms": 100}
+IMPATIENT = Traffic(200, group=False, producer=SHORT_TIMEOUTS, consumer=SHORT_TIMEOUTS)
 # The short queue drains quickly when the producer reaches its time limit.
 SMALL_BATCHES = {"batch.size": 16_384, "queue.buffering.max.kbytes": 2048}
 LATENCIES = [Latency("Single records, linger.ms=0", 0), Latency("5,000 records/s, linger.ms=5", 5)]
@@ -142,6 +202,7 @@ ONE_NODE: list[Workload] = [
     Throughput("100 B records", 128, record_bytes=100),
     Throughput("lz4", 384, producer={"compression.type": "lz4"}),
     Throughput("16 partitions", 512, partitions=16),
+    Throughput("16 partitions, 100 B records", 128, partitions=16, record_bytes=100),
     Throughput("TLS", 384, tls=True, consume=True),
 ]
 MANY_PARTITIONS = Throughput("1,000 partitions", 256, partitions=1000, round_robin=True, consume=True, warm_up_repeats=3)
@@ -149,19 +210,24 @@ THREE_NODES: list[Workload] = [
     *LATENCIES,
     Throughput("1 MB batches", 256),
     Throughput("16 KiB batches", 64, producer=SMALL_BATCHES),
+    LatencyBesideBulk(),
 ]
+FREEZES: list[Workload] = [Freeze(is_controller=False), Freeze(is_controller=True)]
+ALL_ONE_NODE: list[Workload] = [*ONE_NODE, MANY_PARTITIONS, Memory()]
+ALL_THREE_NODES: list[Workload] = [*THREE_NODES, Memory(), *FREEZES, Failover()]
 
 
 def one_node(section: Section, plan: Plan) -> None:
-    with brokers.both(1, "one-node", tls=True) as sides:
-        schedule.warm_up(section, sides["kafka"], ONE_NODE, plan, passes=3, seconds=75)
-        schedule.warm_up(section, sides["kafka"], [MANY_PARTITIONS], plan, passes=1, seconds=0)
-        schedule.measure(section, sides, [*ONE_NODE, MANY_PARTITIONS, Memory()], plan)
+    with brokers.running(plan.kinds, 1, "one-node", configure=Deployment.add_tls_listener) as sides:
+        schedule.warm_up(section, sides, ONE_NODE, plan, passes=3, seconds=75)
+        schedule.warm_up(section, sides, [MANY_PARTITIONS], plan, passes=1, seconds=0)
+        schedule.measure(section, sides, ALL_ONE_NODE, plan)
 
 
 def three_nodes(section: Section, plan: Plan) -> None:
-    with brokers.both(3, "three-nodes") as sides:
-        schedule.warm_up(section, sides["kafka"], THREE_NODES, plan, passes=5, seconds=120)
+    with brokers.running(plan.kinds, 3, "three-nodes") as sides:
+        schedule.warm_up(section, sides, THREE_NODES, plan, passes=4, seconds=120)
         schedule.measure(section, sides, [*THREE_NODES, Memory()], plan)
+        schedule.measure(section, sides, FREEZES, plan)
         # Failover comes last, because it replaces warm JVMs with cold ones.
         schedule.measure(section, sides, [Failover()], plan)

@@ -37,6 +37,23 @@ def rss_mib(pids: Iterable[int]) -> float:
     return sum(mib(f"/proc/{pid}/status", "VmRSS") for pid in pids)
 
 
+def descriptors(pids: Iterable[int]) -> int:
+    return sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in pids)
+
+
+def disk_read_bytes(pids: Iterable[int]) -> int:
+    """The bytes that the processes read from storage and not from the page cache."""
+    return sum(int(field(f"/proc/{pid}/io", "read_bytes")) for pid in pids)
+
+
+def evict(files: Iterable[Path]) -> None:
+    """Removes the files from the page cache. Only pages that are on disk can be removed."""
+    for path in files:
+        with open(path, "rb") as file:
+            os.fsync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 class Meter:
     """Measures a `with` block: its duration, the CPU time of the brokers, and the noise.
 

@@ -3,7 +3,7 @@
 from statistics import median
 
 from suite import BenchmarkError
-from suite.results import KINDS, MARGIN, THROUGHPUT, Figure, Results, Section, number, ratio_text
+from suite.results import GROWTH_MAX, KINDS, MARGIN, SUSTAINED, THROUGHPUT, Figure, Results, Section, number, ratio_text
 
 BEGIN = "<!-- BEGIN GENERATED: benchmarks/report rewrites everything up to the end marker. -->"
 END = "<!-- END GENERATED -->"
@@ -46,17 +46,41 @@ def section_blocks(section: Section) -> list[str]:
         blocks.append("**This section is incomplete:** a workload failed.")
     rows, previous = [], ""
     for figure in section.figures:
+        ratio = "tie" if figure.is_tie() else ratio_text(figure.ratio())
         rows.append([figure.workload if figure.workload != previous else "", metric(figure),
-                     *(spread(figure.values[kind]) for kind in KINDS), ratio_text(figure.ratio()) + (" †" if is_noisy(figure) else "")])
+                     *(spread(figure.values[kind]) for kind in KINDS), ratio + (" †" if is_noisy(figure) else "")])
         previous = figure.workload
-    return [*blocks, table(["Workload", "Metric", "Ottla", "Kafka", "Ratio"], rows)] if rows else blocks
+    if rows:
+        blocks.append(table(["Workload", "Metric", "Ottla", "Kafka", "Ratio"], rows))
+    growths = [[scaling.name, f"growth of {scaling.metric}", *(ratio_text(section.growth(scaling, kind)) for kind in KINDS)]
+               for scaling in section.scalings if section.growth(scaling, "ottla")]
+    return [*blocks, table(["Change", "Metric", "Ottla", "Kafka"], growths)] if growths else blocks
+
+
+def case(section: Section, figure: Figure, verdict: str) -> str:
+    return f"- {section.title}: {figure.workload}, {metric(figure)}: ratio {ratio_text(figure.ratio())}, {verdict}."
+
+
+def missed_targets(results: Results) -> list[str]:
+    sections = [section for section in results.sections.values() if section.has_targets]
+    if not sections:
+        return []
+    cases = [case(section, figure, missed) for section in sections for figure in section.figures if (missed := figure.missed_target())]
+    cases += [f"- {section.title}: {scaling.name.lower()} multiply {scaling.metric} by {ratio_text(growth)}."
+              for section in sections for scaling in section.scalings if (growth := section.growth(scaling, "ottla") or 0) > GROWTH_MAX]
+    cases += [f"- {section.title}: the section is incomplete." for section in sections
+              if section.errors or not all(figure.ratio() for figure in section.figures)]
+    rule = ("Under production conditions and sustained load, the targets are at least Kafka's throughput, no higher latency and at most "
+            "half of its CPU time. Ten times the clients or partitions should at most double the CPU time per request.")
+    return ["### Where Ottla misses its targets", rule, "\n".join(cases) or "Ottla meets every target in this run."]
 
 
 def not_ahead(results: Results) -> list[str]:
-    cases = [f"- {section.title}: {figure.workload}, {metric(figure)}: ratio {ratio_text(figure.ratio())}, {figure.shortfall()}."
-             for section in results.sections.values() for figure in section.figures if figure.shortfall()]
-    rule = f"Ottla counts as ahead if its median is better by at least {MARGIN - 1:.0%} and the two ranges do not overlap."
-    return ["### Where Ottla is not ahead", rule, "\n".join(cases) or "Ottla is ahead in every figure of this run."]
+    cases = [case(section, figure, shortfall)
+             for section in results.sections.values() for figure in section.figures if (shortfall := figure.shortfall())]
+    rule = (f"Ottla counts as ahead if its median is better by at least {MARGIN - 1:.0%} and the two ranges do not overlap. "
+            f"A fixed rate of which both brokers deliver at least {SUSTAINED:.0%} is a tie, and is not listed.")
+    return ["### Where Ottla is not ahead", rule, "\n".join(cases) or "Ottla is ahead or tied in every figure of this run."]
 
 
 def render(results: Results) -> str:
@@ -69,7 +93,7 @@ def render(results: Results) -> str:
         blocks[-1] += f" A † marks a figure with a median noise above {NOISY_CORES} cores."
     for section in results.sections.values():
         blocks += section_blocks(section)
-    return "\n\n".join([*blocks, *not_ahead(results)])
+    return "\n\n".join([*blocks, *missed_targets(results), *not_ahead(results)])
 
 
 def rewrite(page: str, results: Results) -> str:

@@ -3,7 +3,7 @@
 import socket
 import struct
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from harness.broker import request
@@ -11,6 +11,8 @@ from harness.broker import request
 from suite import BenchmarkError
 
 LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 2, 3, 19, 20
+OFFSET_COMMIT, OFFSET_FETCH, FIND_COORDINATOR, ELECT_LEADERS, ALTER_PARTITION_REASSIGNMENTS = 8, 9, 10, 43, 45
+COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, ELECTION_NOT_NEEDED = 14, 15, 16, 84
 TIMEOUT_SECONDS = 120
 
 
@@ -19,6 +21,7 @@ class Partition:
     topic: str
     index: int
     leader: int
+    replicas: list[int]
     isr: list[int]
 
 
@@ -34,6 +37,18 @@ class Reader:
 
     def string(self) -> str:
         size = max(0, self.integer(2))
+        self.position += size
+        return self.data[self.position - size:self.position].decode()
+
+    def compact_length(self) -> int:
+        """The length of a compact string or array, which is 0 for null."""
+        value = shift = 0
+        while (byte := self.integer(1)) < 0:
+            value, shift = value | (byte & 0x7F) << shift, shift + 7
+        return max(0, (value | byte << shift) - 1)
+
+    def compact_string(self) -> str:
+        size = self.compact_length()
         self.position += size
         return self.data[self.position - size:self.position].decode()
 
@@ -57,6 +72,12 @@ def array(elements: Iterable[bytes]) -> bytes:
     return int32(len(encoded)) + b"".join(encoded)
 
 
+def compact(elements: Iterable[bytes]) -> bytes:
+    """A compact array of at most 126 elements, whose length takes one byte."""
+    encoded = list(elements)
+    return struct.pack(">b", len(encoded) + 1) + b"".join(encoded)
+
+
 def call(address: str, api_key: int, version: int, body: bytes) -> Reader:
     host, port = address.rsplit(":", 1)
     with socket.create_connection((host, int(port)), TIMEOUT_SECONDS) as connection:
@@ -75,8 +96,8 @@ def metadata(address: str, topics: Iterable[str]) -> tuple[dict[int, str], list[
     for _ in response.elements():
         _error, topic, _internal = response.integer(2), response.string(), response.integer(1)
         for _ in response.elements():
-            _error, index, leader, _replicas = response.integer(2), response.integer(), response.integer(), response.integers()
-            partitions.append(Partition(topic, index, leader, response.integers()))
+            _error, index, leader, replicas = response.integer(2), response.integer(), response.integer(), response.integers()
+            partitions.append(Partition(topic, index, leader, replicas, response.integers()))
     return brokers, partitions
 
 
@@ -116,13 +137,16 @@ def wait_for(what: str, condition: Callable[[], object]) -> None:
     raise BenchmarkError(f"timed out after {TIMEOUT_SECONDS} s waiting for {what}{cause}")
 
 
-def create_topics(address: str, topics: dict[str, int], replication_factor: int, replicas: Sequence[int] = ()) -> None:
+def create_topics(address: str, topics: dict[str, int], replication_factor: int, replicas: Sequence[int] = (),
+                  config: Mapping[str, object] | None = None) -> None:
     """Creates topics (name: partitions) and waits until they are served. `replicas` assigns every partition explicitly."""
+    configs = array(string(name) + string(str(value)) for name, value in (config or {}).items())
+
     def encode(name: str, partitions: int) -> bytes:
         if replicas:
             assignment = array(int32(index) + array(map(int32, replicas)) for index in range(partitions))
-            return string(name) + struct.pack(">ih", -1, -1) + assignment + array([])
-        return string(name) + struct.pack(">ih", partitions, replication_factor) + array([]) + array([])
+            return string(name) + struct.pack(">ih", -1, -1) + assignment + configs
+        return string(name) + struct.pack(">ih", partitions, replication_factor) + array([]) + configs
 
     response = call(address, CREATE_TOPICS, 2, array(encode(*topic) for topic in topics.items()) + int32(60_000) + b"\0")
     _throttle = response.integer()
@@ -138,3 +162,64 @@ def delete_topic(address: str, name: str) -> None:
     _throttle, _count, _name, error = response.integer(), response.integer(), response.string(), response.integer(2)
     if error:
         raise BenchmarkError(f"failed to delete topic {name}: error code {error}")
+
+
+def reassign(address: str, topic: str, partitions: Iterable[int], replicas: Sequence[int]) -> None:
+    """Starts to reassign each of the partitions to the same replicas."""
+    no_tags = b"\0"
+    assignments = compact(int32(index) + compact(map(int32, replicas)) + no_tags for index in partitions)
+    name = compact(bytes([byte]) for byte in topic.encode())
+    response = call(address, ALTER_PARTITION_REASSIGNMENTS, 0, no_tags + int32(60_000) + compact([name + assignments + no_tags]) + no_tags)
+    _tags, _throttle = response.integer(1), response.integer()
+    errors = [(response.integer(2), response.compact_string())]
+    if response.compact_length():
+        response.compact_string()
+        for _ in range(response.compact_length()):
+            _index, error, message, _tags = response.integer(), response.integer(2), response.compact_string(), response.integer(1)
+            errors.append((error, message))
+    for error, message in errors:
+        if error:
+            raise BenchmarkError(f"failed to reassign topic {topic} to {replicas}: error code {error} {message}")
+
+
+def elect_preferred(address: str, topic: str, partition: int) -> None:
+    response = call(address, ELECT_LEADERS, 1, b"\0" + array([string(topic) + array([int32(partition)])]) + int32(60_000))
+    _throttle, error = response.integer(), response.integer(2)
+    if not error:
+        _topics, _name, _partitions, _index = response.integer(), response.string(), response.integer(), response.integer()
+        error = response.integer(2)
+    if error not in (0, ELECTION_NOT_NEEDED):
+        raise BenchmarkError(f"failed to elect the preferred leader of {topic}-{partition}: error code {error}")
+
+
+def has_coordinator(address: str, group: str) -> bool:
+    """The first call makes the broker create the offsets topic."""
+    return call(address, FIND_COORDINATOR, 0, string(group)).integer(2) == 0
+
+
+def commit_offsets(address: str, group: str, topic: str, offsets: Sequence[int]) -> None:
+    """Commits an offset for each partition, for a group without members."""
+    partitions = array(struct.pack(">iqh", index, offset, 0) for index, offset in enumerate(offsets))
+    response = call(address, OFFSET_COMMIT, 5, string(group) + int32(-1) + string("") + array([string(topic) + partitions]))
+    _throttle, _topics, _name = response.integer(), response.integer(), response.string()
+    for _ in response.elements():
+        index, error = response.integer(), response.integer(2)
+        if error:
+            raise BenchmarkError(f"failed to commit the offset of {topic}-{index} for group {group}: error code {error}")
+
+
+def fetch_offsets(address: str, group: str, topic: str, partitions: int) -> list[int] | None:
+    """The committed offset of each partition, or None unless the broker is the group's coordinator and has loaded it."""
+    response = call(address, OFFSET_FETCH, 2, string(group) + array([string(topic) + array(map(int32, range(partitions)))]))
+    offsets = {}
+    for _ in response.elements():
+        response.string()
+        for _ in response.elements():
+            index, offset, _metadata, _error = response.integer(), response.integer(8), response.string(), response.integer(2)
+            offsets[index] = offset
+    error = response.integer(2)
+    if error in (COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR):
+        return None
+    if error:
+        raise BenchmarkError(f"failed to fetch the offsets of group {group}: error code {error}")
+    return [offsets.get(index, -1) for index in range(partitions)]

@@ -3,7 +3,7 @@
 import time
 import traceback
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from suite.brokers import Deployment
 from suite.results import KINDS, Sample, Section, number
@@ -13,7 +13,19 @@ from suite.results import KINDS, Sample, Section, number
 class Plan:
     rounds: int
     smoke: bool
+    kinds: Sequence[str] = KINDS
+    # A workload runs if its name contains one of these, or if there are none.
+    substrings: Sequence[str] = ()
+    # The duration of the sustained section, and of a measurement at a fixed rate if it is not the workload's own.
+    minutes: float = 10
+    window: float | None = None
     warming_up: bool = False
+
+    def selects(self, workload: object) -> bool:
+        return not self.substrings or any(substring.lower() in str(workload).lower() for substring in self.substrings)
+
+    def select(self, workloads: Sequence["Workload"]) -> list["Workload"]:
+        return [workload for workload in workloads if self.selects(workload)]
 
     def mib(self, full: float) -> float:
         """The amount of data for a workload."""
@@ -22,9 +34,13 @@ class Plan:
     def seconds(self, full: float) -> float:
         return 0.3 if self.smoke else full
 
+    def window_seconds(self, full: float) -> float:
+        """The duration of a measurement with the Java clients."""
+        return self.window or (1 if self.smoke else full)
+
     def turns(self) -> list[Sequence[str]]:
         """The order of the brokers in each round. They take turns going first."""
-        return [KINDS[::-1] if index % 2 else KINDS for index in range(self.rounds)]
+        return [self.kinds[::-1] if index % 2 else self.kinds for index in range(self.rounds)]
 
 
 Workload = Callable[[Deployment, Plan], list[Sample]]
@@ -37,16 +53,32 @@ def log(prefix: str, samples: list[Sample]) -> None:
         print(f"{time.strftime('%H:%M:%S')} {prefix}, {workload}: {values}; noise {own[0].noise:.2f}", flush=True)
 
 
-def warm_up(section: Section, kafka: Deployment, workloads: Sequence[Workload], plan: Plan, passes: int, seconds: float) -> None:
+def record(section: Section, prefix: str, kind: str, samples: list[Sample]) -> None:
+    log(prefix, samples)
+    for sample in samples:
+        section.add(kind, sample)
+
+
+def warm_up(section: Section, sides: dict[str, Deployment], workloads: Sequence[Workload], plan: Plan, passes: int, seconds: float) -> None:
     """Runs all workloads on Kafka for at least `passes` passes and at least `seconds`.
 
     The minimum is fixed because the JIT compiler improves in steps: a rule that stops at the first plateau stops too early.
     """
+    kafka, workloads = sides.get("kafka"), plan.select(workloads)
+    if kafka is None or not workloads:
+        return
     if plan.smoke:
-        workloads, passes, seconds = workloads[:1], 1, 0
+        workloads, passes, seconds = workloads[:1], min(passes, 1), 0
     start, done = time.monotonic(), 0
     while done < passes * len(workloads) or time.monotonic() - start < seconds:
-        samples = workloads[done % len(workloads)](kafka, Plan(plan.rounds, plan.smoke, warming_up=True))
+        workload = workloads[done % len(workloads)]
+        try:
+            samples = workload(kafka, replace(plan, warming_up=True))
+        except Exception as error:  # The other workloads still produce results.
+            traceback.print_exc()
+            section.errors.append(f"{workload} on kafka, warm-up: {error}")
+            samples = []
+            time.sleep(1)
         log(f"warm-up {done // len(workloads) + 1}", samples)
         for sample in samples:
             section.warm_up.setdefault(f"{sample.workload}: {sample.metric}", []).append(sample.value)
@@ -57,7 +89,7 @@ def warm_up(section: Section, kafka: Deployment, workloads: Sequence[Workload], 
 
 def measure(section: Section, sides: dict[str, Deployment], workloads: Sequence[Workload], plan: Plan) -> None:
     """Runs each workload on both brokers in every round. A workload that fails is recorded and dropped."""
-    remaining = list(workloads)
+    remaining = plan.select(workloads)
     for index, kinds in enumerate(plan.turns(), 1):
         for workload in list(remaining):
             for kind in kinds:
@@ -70,6 +102,4 @@ def measure(section: Section, sides: dict[str, Deployment], workloads: Sequence[
                     break
                 finally:
                     sides[kind].settle()
-                log(f"round {index}, {kind}", samples)
-                for sample in samples:
-                    section.add(kind, sample)
+                record(section, f"round {index}, {kind}", kind, samples)

@@ -354,6 +354,7 @@ PARTS = {
     "rust-image": install_rust_image,
     "tools": lambda: resolve_jars("tools"),
     "kafka": lambda: resolve_jars("broker"),
+    "kafka-clients": lambda: resolve_jars("clients"),
     "java": install_java,
     "streams": install_streams,
     "connect": lambda: resolve_jars("connect"),

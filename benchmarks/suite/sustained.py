@@ -1,0 +1,110 @@
+"""The section that runs minutes of load with segment rolling, retention and compaction, on both clusters at the same time."""
+
+import time
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from suite import BenchmarkError, brokers, generator, machine, probe, schedule
+from suite.brokers import Deployment
+from suite.generator import RECORD_BYTES, Phase, Traffic
+from suite.results import CPU, LATENCY, RESOURCES, Sample, Section
+from suite.schedule import Plan
+
+NAME = "Sustained load"
+PARTITIONS = 3
+EXPIRING, COMPACTED = Traffic(2000), Traffic(200, keys=300)
+# Retention and compaction reach their steady state during the warm-up.
+WARM_UP_SECONDS, RETENTION_SECONDS, CHECK_SECONDS = 60, 30, 5
+# The consumer must see every record before compaction removes it.
+COMPACTION_LAG_SECONDS = 10
+SMOKE_SECONDS = 5
+
+
+@dataclass
+class Run:
+    """The two loads of one cluster."""
+
+    side: Deployment
+    expiring_topic: str
+    compacted_topic: str
+    expiring: generator.Load
+    compacted: generator.Load
+    started: float
+
+    @staticmethod
+    def start(side: Deployment, plan: Plan, stack: ExitStack) -> "Run":
+        expiring = side.shared_topic(PARTITIONS, config={
+            "segment.bytes": (1 if plan.smoke else 8) * machine.MIB,
+            "retention.ms": 1000 * (SMOKE_SECONDS if plan.smoke else RETENTION_SECONDS)})
+        compacted = side.shared_topic(PARTITIONS, config={
+            "cleanup.policy": "compact", "segment.ms": 1000 * (2 if plan.smoke else 10),
+            "min.compaction.lag.ms": 1000 * (SMOKE_SECONDS if plan.smoke else COMPACTION_LAG_SECONDS)})
+        return Run(side, expiring, compacted, stack.enter_context(generator.start(side, expiring, EXPIRING)),
+                   stack.enter_context(generator.start(side, compacted, COMPACTED)), time.monotonic())
+
+    def resources(self, when: str) -> list[Sample]:
+        workload = f"{NAME}, at the {when}"
+        return [Sample(workload, "RSS MiB", RESOURCES, machine.rss_mib(self.side.pids), 0),
+                Sample(workload, "descriptors", RESOURCES, machine.descriptors(self.side.pids), 0)]
+
+    def missing_work(self) -> str | None:
+        """Names a replica whose files show no rolling, retention or compaction."""
+        written = (time.monotonic() - self.started) * COMPACTED.rate * RECORD_BYTES / PARTITIONS
+        for node in self.side.nodes:
+            for index in range(PARTITIONS):
+                expiring, compacted = (segments(node.data / f"{topic}-{index}") for topic in (self.expiring_topic, self.compacted_topic))
+                if len(expiring) < 2 or len(compacted) < 2:
+                    return f"node {node.id} did not roll the segments of partition {index}"
+                if 0 in expiring:
+                    return f"node {node.id} did not delete the first segment of partition {index}"
+                if sum(compacted.values()) > 0.6 * written:
+                    return f"node {node.id} did not compact partition {index}: {sum(compacted.values())} of {written:.0f} bytes remain"
+        return None
+
+
+def segments(directory: Path) -> dict[int, int]:
+    """The sizes of the segments, by base offset."""
+    sizes = {}
+    for file in directory.glob("*.log"):
+        with suppress(FileNotFoundError):
+            sizes[int(file.stem)] = file.stat().st_size
+    return sizes
+
+
+def samples(expiring: Phase, compacted: Phase) -> list[Sample]:
+    found = [expiring.sample(NAME, "CPU µs/record", CPU, 1e6 * expiring.meter.cpu / max(1, expiring.records + compacted.records))]
+    for workload, phase in ((f"{NAME}, topic with retention", expiring), (f"{NAME}, compacted topic", compacted)):
+        found += [phase.throughput(workload), phase.sample(workload, "p99 ms", LATENCY, phase.p99_ms),
+                  phase.sample(workload, "p99.9 ms", LATENCY, phase.p999_ms)]
+    return found
+
+
+def sustained(section: Section, plan: Plan) -> None:
+    section.has_targets = True
+    check_ms = str(1000 * (1 if plan.smoke else CHECK_SECONDS))
+    settings = {"log.retention.check.interval.ms": check_ms, "log.cleaner.backoff.ms": check_ms, "log.initial.task.delay.ms": "1000"}
+    with ExitStack() as stack:
+        sides = stack.enter_context(brokers.running(plan.kinds, 3, "sustained", settings))
+        runs = [Run.start(side, plan, stack) for side in sides.values()]
+        time.sleep(plan.seconds(WARM_UP_SECONDS))
+        section.warm_up_seconds = plan.seconds(WARM_UP_SECONDS) if "kafka" in sides else 0
+        at_start = [run.resources("start") for run in runs]
+        # The rounds are consecutive parts of one run.
+        for index in range(1, plan.rounds + 1):
+            with ExitStack() as phases:
+                for run in runs:
+                    others = [pid for other in runs if other is not run for pid in other.side.pids]
+                    phases.enter_context(run.expiring.phase(others))
+                    phases.enter_context(run.compacted.phase(others))
+                time.sleep(SMOKE_SECONDS if plan.smoke else 60 * plan.minutes / plan.rounds)
+            print(f"{time.strftime('%H:%M:%S')} part {index} of {plan.rounds} is done", flush=True)
+        at_end = [run.resources("end") for run in runs]
+        if plan.smoke:
+            with suppress(BenchmarkError):
+                probe.wait_for("retention and compaction", lambda: not any(run.missing_work() for run in runs))
+        section.errors += [f"{NAME} on {run.side.kind}: {missing}" for run in runs if (missing := run.missing_work())]
+        for run, start, end in zip(runs, at_start, at_end):
+            parts = [samples(*pair) for pair in zip(run.expiring.finish(), run.compacted.finish())]
+            for label, part in [*((f"part {index}", part) for index, part in enumerate(parts, 1)), ("resources", start + end)]:
+                schedule.record(section, f"{label}, {run.side.kind}", run.side.kind, part)
