@@ -3,7 +3,7 @@
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from suite import BenchmarkError, brokers, generator, kbench, link, load, machine, offsets, probe, schedule
 from suite.brokers import Deployment
@@ -11,7 +11,7 @@ from suite.generator import RECORD_BYTES, Phase, Traffic
 from suite.results import CPU, LATENCY, THROUGHPUT, Sample, Scaling, Section
 from suite.schedule import Plan, Workload
 
-SECONDS = 5
+SECONDS, WARM_UP_SECONDS = 5, 130
 # Enough keys to reach every partition.
 KEYS = 100_000
 CPU_PER_REQUEST = "CPU µs/request"
@@ -155,7 +155,7 @@ class Rebuild:
 
 DEFAULTS = FixedRate("Java clients at their defaults", 12, Traffic(4000, producers=2, consumers=2))
 TRANSACTIONS = FixedRate("32 transactional producers", 12, Traffic(
-    500, producers=32, keys=KEYS, transaction_records=5, consumer={"isolation.level": "read_committed"}))
+    320, producers=32, keys=KEYS, transaction_records=5, consumer={"isolation.level": "read_committed"}))
 FLUSH = FixedRate("flush.messages=1", 6, Traffic(1000, producers=2), topic_config={"flush.messages": 1})
 SMALL, MANY_PARTITIONS, MANY_CLIENTS = many_clients(20, 100), many_clients(20, 1000), many_clients(200, 1000)
 
@@ -169,7 +169,7 @@ class Stage:
 
 
 STAGES = [
-    Stage([DEFAULTS, TRANSACTIONS, FLUSH], warm_up_passes=4),
+    Stage([DEFAULTS, TRANSACTIONS, FLUSH], warm_up_passes=0),
     Stage([SMALL], warm_up_passes=1),
     Stage([MANY_PARTITIONS, MANY_CLIENTS], warm_up_passes=1),
     Stage([ColdRead(), Rebuild()], warm_up_passes=1),
@@ -194,6 +194,8 @@ def conditions(section: Section, plan: Plan) -> None:
                 section.errors.append(str(error))
         sides = stack.enter_context(brokers.running(
             plan.kinds, 3, "conditions", SETTINGS, lambda side: side.add_inter_broker_listener(network)))
+        # Kafka gets this warm-up whichever workloads are selected.
+        schedule.warm_up(section, sides, STAGES[0].workloads, replace(plan, substrings=()), passes=3, seconds=WARM_UP_SECONDS)
         for stage in STAGES:
             schedule.warm_up(section, sides, stage.workloads, plan, passes=stage.warm_up_passes, seconds=0)
             schedule.measure(section, sides, stage.workloads, plan)

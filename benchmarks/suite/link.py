@@ -108,6 +108,8 @@ def namespace() -> Iterator[Link]:
         link = Link(process)
         link.ip("link", "set", "lo", "up")
         link.ip("link", "set", DEVICE, "mtu", MTU, "txqueuelen", 10_000, "up")
+        # With no IPv4 address except loopback, getaddrinfo(AI_ADDRCONFIG) fails for 127.0.0.1, and librdkafka cannot connect.
+        link.ip("address", "add", "192.0.2.1/32", "dev", DEVICE)
         # The rules for the ports must precede the rule for local addresses.
         link.ip("rule", "add", "preference", 20, "lookup", "local")
         link.ip("rule", "delete", "preference", 0)
