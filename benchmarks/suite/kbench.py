@@ -67,6 +67,9 @@ class Client:
     def finish(self) -> dict[str, float]:
         """Sends a signal and waits for the result."""
         self.signal()
+        return self.result()
+
+    def result(self) -> dict[str, float]:
         return dict(json.loads(self.read_line()))
 
 

@@ -9,7 +9,7 @@ from harness.cluster import Node
 from suite import BenchmarkError, brokers, generator, kbench, machine, probe, schedule
 from suite.brokers import Deployment
 from suite.generator import Traffic
-from suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Section
+from suite.results import CPU, LATENCY, RESOURCES, THROUGHPUT, Sample, Scaling, Section
 from suite.schedule import Plan, Workload
 
 # A producer stops early after this long, which bounds the duration of a run. A warm-up needs all of its data.
@@ -68,6 +68,30 @@ class Throughput:
         workload, gigabytes = f"{verb}, {self.name}", result["records"] * self.record_bytes / 1e9
         return [Sample(workload, "CPU s/GB", CPU, meter.cpu / gigabytes, meter.noise),
                 Sample(workload, "MB/s", THROUGHPUT, 1000 * gigabytes / result["seconds"], meter.noise)]
+
+
+@dataclass
+class Cores:
+    """Four producers write small batches as fast as possible to a broker that may use only some of the cores."""
+
+    cores: int
+    PRODUCERS, MIB = 4, 64
+
+    def __str__(self) -> str:
+        return f"Produce, four clients, broker on {self.cores} core" + "s" * (self.cores > 1)
+
+    def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
+        with side.topic(self.PRODUCERS) as topic, machine.pinned(side.pids, self.cores), ExitStack() as stack:
+            arguments = ["-p", self.PRODUCERS, "-n", int(plan.mib(self.MIB) * 1024), "-d", 1]
+            clients = [stack.enter_context(kbench.start("produce", side.address, topic, *arguments, producer=SMALL_BATCHES))
+                       for _ in range(self.PRODUCERS)]
+            machine.touch_memory(1.25 * plan.mib(self.MIB) * self.PRODUCERS)
+            with machine.Meter(side.pids, [client.pid for client in clients]) as meter:
+                for client in clients:
+                    client.signal()
+                gigabytes = sum(client.result()["records"] for client in clients) * 1024 / 1e9
+        return [Sample(str(self), "CPU s/GB", CPU, meter.cpu / gigabytes, meter.noise),
+                Sample(str(self), "MB/s", THROUGHPUT, 1000 * gigabytes / meter.seconds, meter.noise)]
 
 
 @dataclass
@@ -213,11 +237,12 @@ THREE_NODES: list[Workload] = [
     LatencyBesideBulk(),
 ]
 FREEZES: list[Workload] = [Freeze(is_controller=False), Freeze(is_controller=True)]
-ALL_ONE_NODE: list[Workload] = [*ONE_NODE, MANY_PARTITIONS, Memory()]
+ALL_ONE_NODE: list[Workload] = [*ONE_NODE, Cores(1), Cores(2), MANY_PARTITIONS, Memory()]
 ALL_THREE_NODES: list[Workload] = [*THREE_NODES, Memory(), *FREEZES, Failover()]
 
 
 def one_node(section: Section, plan: Plan) -> None:
+    section.scalings = [Scaling("One core to two", metric, str(Cores(1)), str(Cores(2))) for metric in ("MB/s", "CPU s/GB")]
     with brokers.running(plan.kinds, 1, "one-node", configure=Deployment.add_tls_listener) as sides:
         schedule.warm_up(section, sides, ONE_NODE, plan, passes=3, seconds=75)
         schedule.warm_up(section, sides, [MANY_PARTITIONS], plan, passes=1, seconds=0)

@@ -5,8 +5,11 @@ import platform
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from suite import BenchmarkError
 
 MIB = 1 << 20
 
@@ -52,6 +55,24 @@ def evict(files: Iterable[Path]) -> None:
         with open(path, "rb") as file:
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+@contextmanager
+def pinned(pids: Sequence[int], cores: int) -> Iterator[None]:
+    """Restricts every thread of the processes to the first `cores` cores during the `with` block."""
+    def allow(allowed: list[int]) -> None:
+        for thread in (int(name) for pid in pids for name in os.listdir(f"/proc/{pid}/task")):
+            with suppress(ProcessLookupError):
+                os.sched_setaffinity(thread, allowed)
+
+    available = sorted(os.sched_getaffinity(0))
+    if len(available) < cores:
+        raise BenchmarkError(f"failed to run a broker on {cores} cores: {len(available)} are available")
+    try:
+        allow(available[:cores])
+        yield
+    finally:
+        allow(available)
 
 
 class Meter:

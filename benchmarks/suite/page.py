@@ -52,7 +52,7 @@ def section_blocks(section: Section) -> list[str]:
         previous = figure.workload
     if rows:
         blocks.append(table(["Workload", "Metric", "Ottla", "Kafka", "Ratio"], rows))
-    growths = [[scaling.name, f"growth of {scaling.metric}", *(ratio_text(section.growth(scaling, kind)) for kind in KINDS)]
+    growths = [[scaling.name, f"factor in {scaling.metric}", *(ratio_text(section.growth(scaling, kind)) for kind in KINDS)]
                for scaling in section.scalings if section.growth(scaling, "ottla")]
     return [*blocks, table(["Change", "Metric", "Ottla", "Kafka"], growths)] if growths else blocks
 
