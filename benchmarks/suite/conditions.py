@@ -36,8 +36,10 @@ class FixedRate:
     def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
         topic = side.shared_topic(self.partitions, config=self.topic_config)
         seconds = plan.window_seconds(self.seconds)
-        with generator.start(side, topic, self.traffic) as running:
-            machine.touch_memory(seconds * self.traffic.rate * RECORD_BYTES * len(side.nodes) / machine.MIB)
+        # A cold Kafka does not sustain the full rate.
+        traffic = replace(self.traffic, rate=self.traffic.rate // 5) if plan.smoke else self.traffic
+        with generator.start(side, topic, traffic) as running:
+            machine.touch_memory(seconds * traffic.rate * RECORD_BYTES * len(side.nodes) / machine.MIB)
             with running.phase(side.helpers):
                 time.sleep(seconds)
             phase, = running.finish()

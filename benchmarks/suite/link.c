@@ -8,6 +8,7 @@
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
+#include <malloc.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -36,15 +37,17 @@ static void fail(const char *action) {
 }
 
 static void receive(int device) {
-    static char buffer[PACKET_BYTES_MAX];
     for (int reads = 0; reads < READS_MAX; reads++) {
-        ssize_t size = read(device, buffer, sizeof buffer);
-        if (size < 0 && errno == EAGAIN) return;
-        if (size < 0) fail("read a packet");
-        packet_t *packet = malloc(sizeof *packet + size);
-        if (!packet) fail("queue a packet");
+        packet_t *packet = malloc(sizeof *packet + PACKET_BYTES_MAX);
+        if (!packet) fail("allocate a packet");
+        ssize_t size = read(device, packet->data, PACKET_BYTES_MAX);
+        if (size < 0 && errno != EAGAIN) fail("read a packet");
+        if (size < 0) {
+            free(packet);
+            return;
+        }
+        if (!(packet = realloc(packet, sizeof *packet + size))) fail("shrink a packet");
         *packet = (packet_t){.due_ns = now_ns() + delay_ns, .size = size};
-        memcpy(packet->data, buffer, size);
         *tail = packet, tail = &packet->next, queued_bytes += size;
     }
 }
@@ -63,6 +66,8 @@ int main(int argc, char **argv) {
     if (argc != 2) return fputs("usage: link DESCRIPTOR\n", stderr), 2;
     int device = atoi(argv[1]);
     if (fcntl(device, F_SETFL, O_NONBLOCK)) fail("configure the device");
+    /* Memory that goes back to the kernel would cost a page fault for every 4 KiB of the next burst. */
+    mallopt(M_TRIM_THRESHOLD, QUEUE_BYTES_MAX);
     setbuf(stdin, NULL);
     for (char line[32];;) {
         struct pollfd inputs[] = {{.fd = STDIN_FILENO, .events = POLLIN},

@@ -201,9 +201,8 @@ def commit_offsets(address: str, group: str, topic: str, offsets: Sequence[int])
     """Commits an offset for each partition, for a group without members."""
     partitions = array(struct.pack(">iqh", index, offset, 0) for index, offset in enumerate(offsets))
     response = call(address, OFFSET_COMMIT, 5, string(group) + int32(-1) + string("") + array([string(topic) + partitions]))
-    _throttle, _topics, _name = response.integer(), response.integer(), response.string()
-    for _ in response.elements():
-        index, error = response.integer(), response.integer(2)
+    _throttle, _topics, _name, _partitions = response.integer(), response.integer(), response.string(), response.integer()
+    for index, error in struct.iter_unpack(">ih", response.data[response.position:]):
         if error:
             raise BenchmarkError(f"failed to commit the offset of {topic}-{index} for group {group}: error code {error}")
 
