@@ -9,6 +9,8 @@
 )]
 #![allow(clippy::disallowed_methods, reason = "threads are what is tested here")]
 
+#[path = "concurrency/background.rs"]
+mod background;
 #[allow(dead_code, reason = "shared with the fuzz targets")]
 mod support;
 

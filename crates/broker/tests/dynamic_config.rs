@@ -222,6 +222,8 @@ const OF_NODE: &[(&str, &str, &str)] = &[
     ("log.cleaner.dedupe.buffer.size", "4194304", "the cleaner, for each log"),
     ("log.cleaner.io.buffer.load.factor", "0.5", "the cleaner, for each log"),
     ("log.cleaner.io.max.bytes.per.second", "1000000", "the cleaner, at each step"),
+    ("log.cleaner.threads", "2", "the cleaner, at each step"),
+    ("background.threads", "12", "the server's job queues, for each background job"),
     ("num.recovery.threads.per.data.dir", "4", "the next start"),
     ("ottla.log.background.flush.ms", "45", "the flusher, once a second"),
     ("ottla.log.scrub.bytes.per.second", "1000", "the scrubber, at each step"),

@@ -71,7 +71,20 @@ impl Partitions {
     /// Returns a snapshot of all replicas, sorted by topic id and index.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Partition>> {
-        let mut all: Vec<_> = self.by_topic.read().values().flatten().flatten().cloned().collect();
+        self.matching(|_| true)
+    }
+
+    /// Returns a snapshot of the replicas in a log directory, sorted by topic id and index.
+    #[must_use]
+    pub fn all_in(&self, directory: Uuid) -> Vec<Arc<Partition>> {
+        self.matching(|partition| partition.directory().id == directory)
+    }
+
+    fn matching(&self, matches: impl Fn(&Partition) -> bool) -> Vec<Arc<Partition>> {
+        let by_topic = self.by_topic.read();
+        let found = by_topic.values().flatten().flatten().filter(|partition| matches(partition));
+        let mut all: Vec<_> = found.cloned().collect();
+        drop(by_topic);
         all.sort_by_key(|partition| (partition.name.topic_id, partition.name.index));
         all
     }

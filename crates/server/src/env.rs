@@ -2,6 +2,7 @@
 //! nodes.
 
 pub(crate) mod clock;
+mod closer;
 pub(crate) mod disk;
 mod disk_monitor;
 pub(crate) mod job_queues;

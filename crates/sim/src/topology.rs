@@ -114,6 +114,9 @@ pub(crate) struct Topology {
     pub(crate) is_self_healing: bool,
     /// Whether `quorum-state` is deleted before every start, as Strimzi does.
     pub(crate) deletes_quorum_state: bool,
+    cleaner_threads: u64,
+    /// `num.replica.alter.log.dirs.threads`; 0 for its default.
+    mover_threads: u64,
 }
 
 impl Topology {
@@ -146,6 +149,8 @@ impl Topology {
             has_small_segments: false,
             is_self_healing: false,
             deletes_quorum_state: false,
+            cleaner_threads: 1,
+            mover_threads: 0,
         }
     }
 
@@ -179,6 +184,8 @@ impl Topology {
             has_small_segments: rng.chance(1, 3),
             is_self_healing: false,
             deletes_quorum_state: false,
+            cleaner_threads: 1,
+            mover_threads: 0,
         }
     }
 
@@ -187,7 +194,13 @@ impl Topology {
         let has_spare = self.brokers > self.replicas;
         let is_self_healing =
             rng.chance(if has_spare { 6 } else { 1 }, 10) && !profile.is_single_node();
-        Self { is_self_healing, deletes_quorum_state: rng.chance(1, 3), ..self }
+        Self {
+            is_self_healing,
+            deletes_quorum_state: rng.chance(1, 3),
+            cleaner_threads: rng.between(1, 4),
+            mover_threads: rng.below(4),
+            ..self
+        }
     }
 
     pub(crate) const fn nodes(self) -> usize {
@@ -235,6 +248,10 @@ impl Topology {
         lines.extend(self.has_metadata_dir.then(|| format!("metadata.log.dir={METADATA_DIR}")));
         lines.extend(self.rack(id).map(|rack| format!("broker.rack=rack-{rack}")));
         lines.extend(self.is_self_healing.then(|| SELF_HEALING.to_owned()));
+        lines.push(format!("log.cleaner.threads={}", self.cleaner_threads));
+        if self.mover_threads > 0 {
+            lines.push(format!("num.replica.alter.log.dirs.threads={}", self.mover_threads));
+        }
         if !self.has_default_timeouts {
             lines.push(SHORT_TIMEOUTS.to_owned());
             for group in ["consumer", "share", "streams"] {

@@ -24,7 +24,7 @@ pub use self::names::{
     log_dir_name, parse_dir_name, remove_log, stray_dir_name,
 };
 pub use self::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
-pub use self::rename::{rename_log, sync_names};
+pub use self::rename::{rename_log, rename_log_unsynced, sync_names};
 pub use self::shutdown::{CLEAN_SHUTDOWN, CleanShutdown};
 
 /// Name of the file in the metadata log's directory that holds epoch and vote of this node; its

@@ -304,7 +304,14 @@ impl Log {
     /// into what may then have its name, and no names are changed there. Waits while one writes small
     /// files, and while names are changed.
     pub fn leave_directory(&self) {
-        self.loc.directory.lock().ours = false;
+        self.leave_directory_later()();
+    }
+
+    /// Returns [`Log::leave_directory`] as a closure, so that the caller can release the partition's lock
+    /// before it waits for an fsync.
+    pub fn leave_directory_later(&self) -> impl FnOnce() + use<> {
+        let directory = Arc::clone(&self.loc.directory);
+        move || directory.lock().ours = false
     }
 
     /// Refuses changes after an I/O error.

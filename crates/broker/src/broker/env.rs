@@ -28,9 +28,8 @@ pub trait Env: Send + Sync + 'static {
     /// Returns 64 unpredictable bits; the simulation derives them from its seed.
     fn random(&self) -> u64;
 
-    /// Runs `Broker::run(job)` later, on a thread that may block. Jobs of one [`crate::jobs::JobQueue`] run
-    /// in submission order. The `Data` queue is the exception: it keeps that order only within a partition,
-    /// and coordinator loads run concurrently with its other jobs. Different queues are independent.
+    /// Runs `Broker::run(job)` later, on a thread that may block. Jobs with the same [`Job::queue`] and
+    /// [`Job::sequence`] run one at a time, in submission order. All others may run in parallel.
     fn submit(&self, job: Job);
 
     /// Schedules `Broker::tick_data` or `Broker::tick` for `at` or earlier. Ticks already scheduled remain.

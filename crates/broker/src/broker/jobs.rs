@@ -8,7 +8,7 @@ use ottla_config::keys;
 use ottla_coordinator::ShareKey;
 use ottla_protocol::ids::Now;
 use ottla_raft::VoterChange;
-use ottla_replication::partition::Partition;
+use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{Fetched, FitReplica, ReplicaJob};
 use ottla_rpc::{CommandResult, Probe};
 use ottla_runtime::wait::Promise;
@@ -18,8 +18,8 @@ use crate::Broker;
 #[doc(hidden)]
 pub use crate::compat::renamed::Lane;
 use crate::coordinator::CoordinatorJob;
-pub use crate::log::FLUSH_CHECK_MS;
-use crate::log::LogJob;
+use crate::log::{DirectoryWork, LogJob};
+pub use crate::log::{FLUSH_CHECK_MS, JobSequence, LogTask};
 use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 use crate::quorum::{Followed, QuorumJob, Step, Until};
 use crate::share::DeadLetterWork;
@@ -42,7 +42,8 @@ pub enum JobQueue {
     Reports,
 }
 
-/// A unit of blocking work, which [`Broker::run`] executes.
+/// A unit of blocking work, which [`Broker::run`] executes. The broker submits its background work as
+/// [`Job::Log`]; the variants that cover all log directories are for callers that drive a broker themselves.
 pub enum Job {
     /// Syncs the metadata log, so that the synced records can be committed.
     FlushMetadata,
@@ -91,11 +92,11 @@ pub enum Job {
     CheckpointHighWatermarks,
     /// Checkpoints the recovery points and log start offsets.
     CheckpointRecoveryPoints,
-    /// Checks disk usage, and raises or resolves health issues.
+    /// Starts the disk usage checks, and raises or resolves health issues.
     Watch,
-    /// Runs one step of log compaction.
+    /// Starts the cleaners that are not running.
     Clean,
-    /// Runs one step of a replica's move to another log directory.
+    /// Starts the workers that the moves between log directories lack.
     Move,
     /// Answers a query from another node's web console, and completes the promise with the response.
     Report(Bytes, Arc<Promise<Option<Bytes>>>),
@@ -103,8 +104,10 @@ pub enum Job {
     Delete(DeleteWork),
     /// Removes the directory of a deleted partition.
     RemoveDirectory(PathBuf),
-    /// Runs one step of the verification of stored batches.
+    /// Starts the scrubbers that have work.
     Scrub,
+    /// Does background work in one log directory, or runs one step of a cleaner or a mover.
+    Log(LogTask),
 }
 
 impl Job {
@@ -141,7 +144,45 @@ impl Job {
             | Self::Move
             | Self::Scrub
             | Self::Delete(_)
-            | Self::RemoveDirectory(_) => JobQueue::Background,
+            | Self::RemoveDirectory(_)
+            | Self::Log(_) => JobQueue::Background,
+        }
+    }
+
+    /// Returns the sequence within [`Job::queue`] whose jobs must run in order.
+    #[must_use]
+    pub fn sequence(&self) -> JobSequence {
+        let id = |partition: &Partition| (partition.name.topic_id, partition.name.index);
+        match self {
+            Self::Flush(partition) | Self::Committed(partition) | Self::Fetch(partition, _) => {
+                JobSequence::Partition(id(partition))
+            }
+            Self::LoadShard(partition) => JobSequence::Load(id(partition)),
+            Self::Replicate(fetched) => JobSequence::Leader(fetched.leader()),
+            Self::Watch | Self::Clean | Self::Move | Self::Scrub => JobSequence::Health,
+            Self::Log(task) => task.sequence(),
+            _ => JobSequence::Node,
+        }
+    }
+
+    /// Returns the log directory that the job works on; `None` if it is not confined to one.
+    #[must_use]
+    pub fn directory(&self) -> Option<Arc<Directory>> {
+        match self {
+            Self::Flush(partition)
+            | Self::LoadShard(partition)
+            | Self::Committed(partition)
+            | Self::Fetch(partition, _) => Some(partition.directory()),
+            Self::Log(task) => task.directory().cloned(),
+            _ => None,
+        }
+    }
+
+    /// Whether the job removes discarded files.
+    pub(super) const fn is_deletion(&self) -> bool {
+        match self {
+            Self::Log(task) => task.is_deletion(),
+            _ => matches!(self, Self::Delete(_) | Self::RemoveDirectory(_)),
         }
     }
 }
@@ -179,6 +220,7 @@ impl std::fmt::Debug for Job {
             Self::Report(..) => f.write_str("report to a console"),
             Self::Delete(_) => f.write_str("delete segments"),
             Self::RemoveDirectory(path) => write!(f, "remove {}", path.display()),
+            Self::Log(task) => task.fmt(f),
         }
     }
 }
@@ -225,14 +267,7 @@ impl From<LogJob> for Job {
             LogJob::Flush(partition) => Self::Flush(partition),
             LogJob::Fetch(partition, cold) => Self::Fetch(partition, cold),
             LogJob::OpenPartitions => Self::OpenPartitions,
-            LogJob::Retention => Self::Retention,
-            LogJob::CheckDisks => Self::Watch,
-            LogJob::CheckpointRecoveryPoints => Self::CheckpointRecoveryPoints,
-            LogJob::Clean => Self::Clean,
-            LogJob::Move => Self::Move,
-            LogJob::Scrub => Self::Scrub,
-            LogJob::Delete(work) => Self::Delete(work),
-            LogJob::RemoveDirectory(path) => Self::RemoveDirectory(path),
+            LogJob::Task(task) => Self::Log(task),
         }
     }
 }
@@ -302,25 +337,22 @@ impl Broker {
             Job::ShareBegun(key) => self.coordinators.share_state_initialized(key),
             Job::ShareForgotten(key) => self.coordinators.share_state_fenced(&key),
             Job::DeadLetters(work) => self.shares.write_dead_letters(work),
-            Job::Retention => self.logs.run_retention(),
-            Job::ExpireProducers => self.logs.expire_producers(),
-            Job::FlushAged => {
-                let next = self.logs.flush_aged();
-                self.runtime.timers.add(next, Due::FlushAged);
-                self.env().schedule(next);
-            }
-            Job::CheckpointHighWatermarks => self.logs.checkpoint_high_watermarks(),
-            Job::CheckpointRecoveryPoints => self.logs.checkpoint_recovery_points(),
+            Job::Log(task) => self.logs.run_task(task),
+            Job::Retention => self.logs.run_all(DirectoryWork::Retention),
+            Job::ExpireProducers => self.logs.run_all(DirectoryWork::ExpireProducers),
+            Job::FlushAged => self.logs.run_all(DirectoryWork::FlushAged),
+            Job::CheckpointHighWatermarks => self.logs.run_all(DirectoryWork::HighWatermarks),
+            Job::CheckpointRecoveryPoints => self.logs.run_all(DirectoryWork::RecoveryPoints),
             Job::Watch => {
-                self.logs.check_disk_usage();
-                self.logs.resume_scrub();
+                self.logs.submit_all(DirectoryWork::DiskUsage);
+                self.logs.submit_all(DirectoryWork::Scrub);
                 let now = self.env().now();
                 self.check_health(now);
                 self.observability.audit_log.log_suppressed(now);
             }
-            Job::Clean => self.logs.run_cleaner(),
-            Job::Move => self.logs.run_moves(),
-            Job::Scrub => self.logs.run_scrub(),
+            Job::Clean => self.logs.start_cleaners(),
+            Job::Move => self.logs.start_movers(),
+            Job::Scrub => self.logs.submit_all(DirectoryWork::Scrub),
             Job::Report(request, promise) => promise.complete(self.env().report(self, &request)),
             Job::Delete(work) => self.logs.delete_segments(work),
             Job::RemoveDirectory(path) => self.logs.remove_directory(path),
@@ -331,34 +363,35 @@ impl Broker {
     pub(super) fn run_due(&self, due: Due, now: Now) {
         let config = self.config();
         let set_timer = |ms, due| self.runtime.timers.add(now.monotonic.plus_millis(ms), due);
-        let (next_due, interval_ms, job) = match due {
+        let (next_due, interval_ms, work) = match due {
             Due::Job(job) => return self.env().submit(job),
             Due::Retention => {
                 let interval = config.get(keys::LOG_RETENTION_CHECK_INTERVAL_MS);
-                (Due::Retention, interval, Job::Retention)
+                (Due::Retention, interval, DirectoryWork::Retention)
             }
             Due::ExpireProducers => {
                 let interval = config.get(keys::PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
-                (Due::ExpireProducers, i64::from(interval), Job::ExpireProducers)
+                (Due::ExpireProducers, i64::from(interval), DirectoryWork::ExpireProducers)
             }
             Due::HighWatermarks => {
                 let interval = config.get(keys::REPLICA_HIGH_WATERMARK_CHECKPOINT_INTERVAL_MS);
-                (Due::HighWatermarks, interval, Job::CheckpointHighWatermarks)
+                (Due::HighWatermarks, interval, DirectoryWork::HighWatermarks)
             }
             Due::RecoveryPoints => {
                 let interval = config.get(keys::LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS);
-                (Due::RecoveryPoints, i64::from(interval), Job::CheckpointRecoveryPoints)
+                (Due::RecoveryPoints, i64::from(interval), DirectoryWork::RecoveryPoints)
             }
-            // The job sets the next timer itself.
-            Due::FlushAged if self.logs.has_unsynced() => return self.env().submit(Job::FlushAged),
-            Due::FlushAged => return set_timer(FLUSH_CHECK_MS, Due::FlushAged),
-            Due::Watch => (Due::Watch, HEALTH_CHECK_INTERVAL_MS, Job::Watch),
+            Due::FlushAged => (Due::FlushAged, FLUSH_CHECK_MS, DirectoryWork::FlushAged),
+            Due::Watch => {
+                self.env().submit(Job::Watch);
+                return set_timer(HEALTH_CHECK_INTERVAL_MS, Due::Watch);
+            }
             Due::Laggards => {
                 self.replicas.maybe_shrink_isr(now);
                 return set_timer(self.replicas.isr_check_interval_ms(), Due::Laggards);
             }
         };
         set_timer(interval_ms.max(1), next_due);
-        self.env().submit(job);
+        self.logs.submit_all(work);
     }
 }

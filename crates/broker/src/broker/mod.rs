@@ -20,7 +20,7 @@ use ottla_runtime::MetadataCache;
 
 use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
-use crate::broker::jobs::{Due, Job};
+use crate::broker::jobs::Due;
 use crate::broker::replica_publisher::ReplicaPublisher;
 use crate::clients::admission::Admission;
 use crate::clients::auto_topics::AutoTopics;
@@ -190,7 +190,9 @@ impl Broker {
         self.lifecycle.shut_down_locally(&|| self.commit_and_publish());
         for due in self.runtime.timers.drain() {
             // Run delayed deletions now instead of dropping them.
-            if let Due::Job(job @ (Job::Delete(_) | Job::RemoveDirectory(_))) = due {
+            if let Due::Job(job) = due
+                && job.is_deletion()
+            {
                 self.run(job);
             }
         }

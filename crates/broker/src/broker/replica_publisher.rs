@@ -64,13 +64,11 @@ impl ReplicaPublisher {
             }
         }
         // Handle deleted topics first: a recreated topic uses the same directory names.
-        let mut ids: Vec<_> = delta.topics.iter().copied().collect();
-        ids.sort_by_key(|id| image.topic_by_id(*id).is_some());
-        for id in ids {
+        let deleted = delta.topics.iter().filter(|id| image.topic_by_id(**id).is_none());
+        let replicas: Vec<_> = deleted.flat_map(|id| self.partitions.remove_topic(*id)).collect();
+        self.delete(&replicas, RemovalReason::TopicDeleted);
+        for &id in &delta.topics {
             let Some(topic) = image.topic_by_id(id) else {
-                for partition in self.partitions.remove_topic(id) {
-                    self.delete(&partition, RemovalReason::TopicDeleted);
-                }
                 continue;
             };
             if let Some(before) = before.topic_by_id(id) {
@@ -97,7 +95,7 @@ impl ReplicaPublisher {
             let was_leader = local().is_some_and(|replica| replica.is_leader());
             if !partition.replicas.contains(&self.cache.node_id()) {
                 if let Some(moved_away) = self.partitions.remove(topic.id, index) {
-                    self.delete(&moved_away, RemovalReason::MovedAway);
+                    self.delete(&[moved_away], RemovalReason::MovedAway);
                 }
             } else if let Some(replica) = local() {
                 let previous_epoch = was_leader.then(|| replica.leader_epoch());
@@ -117,7 +115,8 @@ impl ReplicaPublisher {
         }
     }
 
-    fn delete(&self, partition: &Partition, reason: RemovalReason) {
-        self.logs.delete_replica(partition, reason, || self.coordinators.unload(partition));
+    fn delete(&self, partitions: &[Arc<Partition>], reason: RemovalReason) {
+        self.logs
+            .delete_replicas(partitions, reason, |partition| self.coordinators.unload(partition));
     }
 }

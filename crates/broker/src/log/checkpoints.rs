@@ -2,36 +2,42 @@
 
 use std::sync::Arc;
 
-use bytestring::ByteString;
 use ottla_protocol::ids::{Now, Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition};
 use ottla_storage::dirs::{CleanShutdown, DirsError, log_dir_name};
 use ottla_storage::{StorageError, checkpoint};
 
 use super::LogManager;
+use super::claims::LogName;
+use super::tasks::DirectoryState;
 
 /// The time limit for syncing a directory's logs one by one at shutdown: a supervisor may kill the process a
 /// few seconds after its stop signal.
 const CLOSE_TIMEOUT_MS: i64 = 4000;
 
 impl LogManager {
-    /// Writes `replication-offset-checkpoint` in every directory where a high watermark changed.
-    pub(crate) fn checkpoint_high_watermarks(&self) {
-        for directory in self.directories.iter().filter(|dir| dir.changed.take_high_watermarks()) {
-            let _writing = directory.checkpoints.lock();
-            let name = checkpoint::HIGH_WATERMARK;
-            if self.write_checkpoint(directory, name, |p| Some(p.high_watermark())).is_none() {
-                directory.changed.high_watermark();
-            }
+    /// Writes `replication-offset-checkpoint` if a high watermark changed.
+    pub(super) fn checkpoint_high_watermarks(&self, directory: &Arc<Directory>) {
+        let _writing = directory.checkpoints.lock();
+        self.write_high_watermarks(directory);
+    }
+
+    /// Returns whether the file is up to date. The caller holds the directory's checkpoint lock, so a clear
+    /// flag cannot mean that another thread is still writing.
+    fn write_high_watermarks(&self, directory: &Arc<Directory>) -> bool {
+        let name = checkpoint::HIGH_WATERMARK;
+        let is_stale = directory.changed.take_high_watermarks()
+            && self.write_checkpoint(directory, name, |p| Some(p.high_watermark())).is_none();
+        if is_stale {
+            directory.changed.high_watermark();
         }
+        !is_stale
     }
 
-    /// Writes the recovery point and log start offset checkpoints in every directory where they changed.
-    pub(crate) fn checkpoint_recovery_points(&self) {
-        self.directories.iter().for_each(|directory| self.checkpoint_logs(directory));
-    }
-
-    fn checkpoint_logs(&self, directory: &Arc<Directory>) {
+    /// Writes the recovery point, log start offset and cleaner checkpoints if they changed. After a deletion it
+    /// also writes the high watermarks, so that none lists the deleted partition.
+    pub(super) fn checkpoint_logs(&self, state: &DirectoryState) {
+        let directory = &state.directory;
         let mut deleted = directory.checkpoints.lock();
         let mut is_written = true;
         if directory.changed.take_log_starts() {
@@ -51,7 +57,9 @@ impl LogManager {
                 }
             }
         }
-        if is_written {
+        // Before startup has opened the logs, every cleaner offset would look stale.
+        is_written &= !self.is_serving() || self.write_cleaner_offsets(state);
+        if is_written && !deleted.is_empty() && self.write_high_watermarks(directory) {
             deleted.clear();
         }
     }
@@ -59,15 +67,12 @@ impl LogManager {
     /// Removes a deleted partition's checkpoint entries before its name is reused. Otherwise crash recovery
     /// would apply the old log start offset to the new log and hide records. Returns true if no entry
     /// remains.
-    pub(super) fn purge_checkpoints(
-        &self,
-        directory: &Arc<Directory>,
-        name: &(ByteString, PartitionIndex),
-    ) -> bool {
-        if directory.checkpoints.lock().contains(name) {
-            self.checkpoint_high_watermarks();
-            self.checkpoint_logs(directory);
-            self.prune_cleaner_state();
+    pub(super) fn purge_checkpoints(&self, directory: &Directory, name: &LogName) -> bool {
+        if !directory.checkpoints.lock().contains(name) {
+            return true;
+        }
+        if let Some(state) = self.state_of(directory) {
+            self.checkpoint_logs(state);
         }
         !directory.checkpoints.lock().contains(name)
     }
@@ -82,8 +87,7 @@ impl LogManager {
         if directory.offline().is_some() {
             return None;
         }
-        let all = self.partitions.all().into_iter();
-        let local = all.filter(|partition| partition.directory().id == directory.id);
+        let local = self.replicas_in(directory).into_iter();
         let offsets: Vec<_> = local.filter_map(|p| offset(&p).map(|offset| (p, offset))).collect();
         let entries = offsets.iter().map(|(p, offset)| (&*p.name.topic, p.name.index, *offset));
         match self.write_entries(directory, name, entries) {
@@ -146,8 +150,10 @@ impl LogManager {
             // A clean shutdown writes every checkpoint, changed or not.
             directory.changed.everything();
         }
-        self.checkpoint_high_watermarks();
-        self.checkpoint_recovery_points();
+        for state in &self.states {
+            self.checkpoint_high_watermarks(&state.directory);
+            self.checkpoint_logs(state);
+        }
     }
 
     fn close_together(

@@ -1,5 +1,7 @@
-//! The log cleaner. It compacts one log at a time, the dirtiest first, in small steps on the background
-//! queue, so that deletions and checkpoints can run in between.
+//! The log cleaner. Each of `log.cleaner.threads` workers compacts one log at a time, the dirtiest first, in
+//! small steps, so that retention can run in between. The workers share the buffer and the I/O limit.
+
+mod offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,126 +9,166 @@ use std::sync::Arc;
 use ottla_config::{BrokerConfig, TopicConfig, keys};
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::{Partition, PartitionError, PartitionId};
-use ottla_runtime::MemoryPlan;
 use ottla_storage::{
-    CleanError, CleanProgress, CleanRules, CleanWork, Cleanable, Cleaning, DeleteWork, Installing,
-    StorageError, checkpoint,
+    CleanError, CleanRules, CleanWork, Cleanable, Cleaning, DeleteWork, Installing, StorageError,
 };
 use parking_lot::Mutex;
 
-use super::{LogJob, LogManager, STEPS_PER_SECOND, id};
+pub(super) use self::offsets::CleanerOffsets;
+use super::claims::{Claim, LogName, log_name};
+use super::tasks::Task;
+use super::throttle::Throttle;
+use super::{LogManager, STEPS_PER_SECOND, id};
 
 /// The maximum number of bytes read in one step.
 const STEP_BYTES_MAX: f64 = 4_194_304.0;
 /// The minimum size of a step, however low `log.cleaner.io.max.bytes.per.second` is.
 const STEP_BYTES_MIN: f64 = 65_536.0;
 
-/// The running compaction and the cleaner offset of each local partition.
+/// The workers and their compactions.
 #[derive(Default)]
 pub(super) struct Cleaner {
     state: Mutex<State>,
+    throttle: Throttle,
 }
 
 #[derive(Default)]
 struct State {
-    loaded: bool,
-    stopped: bool,
-    progress: BTreeMap<PartitionId, CleanProgress>,
+    /// The workers that have a step submitted, scheduled or running.
+    workers: BTreeSet<usize>,
+    /// The log of each busy worker. No two have the same name: the compactions of a deleted topic and of its
+    /// successor would write and remove the same `.cleaned` files.
+    reserved: BTreeMap<usize, LogName>,
+    /// The compactions between their steps. Only the holder of a log's claim takes one out.
+    paused: BTreeMap<LogName, Compaction>,
     /// Logs with batches that cannot be compacted; they are retried after a restart.
     uncleanable: BTreeSet<PartitionId>,
-    current: Option<Compaction>,
 }
 
 struct Compaction {
     partition: Arc<Partition>,
     work: CleanWork,
+    /// The worker's share of `log.cleaner.dedupe.buffer.size` when the compaction began.
+    buffer_bytes: u64,
 }
 
 impl Cleaner {
-    /// Aborts the running compaction and prevents new ones. Blocks until the current step has finished.
+    /// Aborts the compactions. No step may be running.
     pub(super) fn stop(&self) {
-        let mut state = self.state.lock();
-        state.stopped = true;
-        state.abandon();
+        let paused = std::mem::take(&mut self.state.lock().paused);
+        paused.into_values().for_each(|compaction| compaction.work.abandon());
     }
 
-    /// Aborts a partition's compaction and discards its cleaner offset, because its log is being replaced.
-    pub(super) fn forget(&self, partition: &Arc<Partition>) {
-        let mut state = self.state.lock();
-        if state.current.as_ref().is_some_and(|current| Arc::ptr_eq(&current.partition, partition))
-        {
-            state.abandon();
+    fn mark_uncleanable(&self, partition: &Partition, error: &str) {
+        tracing::warn!(partition = %partition.name, "failed to compact the log: {error}; it is uncleanable until the broker restarts");
+        self.state.lock().uncleanable.insert(id(partition));
+    }
+
+    fn handle_storage_error(&self, partition: &Partition, error: &StorageError) {
+        if matches!(error, StorageError::Corrupt { .. }) {
+            self.mark_uncleanable(partition, &error.to_string());
+        } else {
+            partition.storage_failed(error);
         }
-        state.progress.remove(&id(partition));
     }
 }
 
 impl State {
-    fn abandon(&mut self) {
-        if let Some(current) = self.current.take() {
-            current.work.abandon();
-        }
+    fn is_reserved(&self, name: &LogName) -> bool {
+        self.reserved.values().any(|reserved| reserved == name)
     }
 }
 
 impl LogManager {
-    /// Runs one step of compaction, and schedules the next.
-    pub(crate) fn run_cleaner(&self) {
-        let wait_ms = {
-            let mut state = self.cleaner.state.lock();
-            if state.stopped {
-                return;
-            }
-            self.clean_next_chunk(&mut state)
-        };
-        self.submit_step(wait_ms, LogJob::Clean);
+    /// Starts the workers that `log.cleaner.threads` calls for. One always runs, to notice changed settings.
+    pub(crate) fn start_cleaners(&self) {
+        let wanted = 0..threads(&self.cache.config()).max(1);
+        let mut state = self.cleaner.state.lock();
+        let started: Vec<_> = wanted.filter(|worker| state.workers.insert(*worker)).collect();
+        drop(state);
+        started.into_iter().for_each(|worker| self.submit_step(0, Task::Clean(worker)));
     }
 
-    /// Starts or continues a compaction. Returns the delay before the next step, in milliseconds.
-    fn clean_next_chunk(&self, state: &mut State) -> i64 {
-        let config = self.cache.config();
-        let backoff_ms = config.get(keys::LOG_CLEANER_BACKOFF_MS).max(1);
-        if !config.get(keys::LOG_CLEANER_ENABLE) {
-            state.abandon();
-            return backoff_ms;
+    /// Aborts a partition's compaction and discards its cleaner offset, because its log is being replaced.
+    pub(super) fn forget_compaction(&self, partition: &Partition, _: &Claim<'_>) {
+        let paused = self.cleaner.state.lock().paused.remove(&log_name(partition));
+        if let Some(compaction) = paused {
+            compaction.work.abandon();
         }
-        let now = self.runtime.now();
-        if state.current.is_none() {
-            if !self.load_progress(state) {
-                return backoff_ms;
+        self.set_cleaner_offset(partition, None);
+    }
+
+    /// Runs one step of a worker, and schedules the next.
+    pub(super) fn run_cleaner(&self, worker: usize) {
+        self.start_cleaners();
+        let config = Arc::clone(&self.cache.config());
+        let threads = threads(&config);
+        if worker < threads && !self.cleaner.state.lock().reserved.contains_key(&worker) {
+            self.start_compaction(worker, &config);
+        }
+        let wait_ms = self.continue_compaction(worker, &config);
+        if worker < threads.max(1) {
+            let backoff_ms = config.get(keys::LOG_CLEANER_BACKOFF_MS).max(1);
+            self.submit_step(wait_ms.unwrap_or(backoff_ms), Task::Clean(worker));
+        } else {
+            self.cleaner.state.lock().workers.remove(&worker);
+        }
+    }
+
+    /// Runs a step of the worker's compaction. Returns the delay before the next step, in milliseconds; `None`
+    /// if the worker should back off.
+    fn continue_compaction(&self, worker: usize, config: &BrokerConfig) -> Option<i64> {
+        let name = self.cleaner.state.lock().reserved.get(&worker)?.clone();
+        let _claim = self.claims.claim(name.clone());
+        let paused = self.cleaner.state.lock().paused.remove(&name);
+        let wait_ms = match paused {
+            // Start again if the settings leave less memory for this worker, or none. Give way to a move, which
+            // could copy an old value and then miss the tombstone that this compaction removes.
+            Some(current)
+                if worker >= threads(config)
+                    || current.buffer_bytes > self.buffer_share(config)
+                    || self.moves.has(id(&current.partition)) =>
+            {
+                current.work.abandon();
+                Some(0)
             }
-            state.current = self.start_compaction(state, &config, now);
+            Some(current) => self.clean_next_chunk(current, config),
+            None => None,
+        };
+        let mut state = self.cleaner.state.lock();
+        if !state.paused.contains_key(&name) {
+            state.reserved.remove(&worker);
         }
-        let Some(mut current) = state.current.take() else { return backoff_ms };
+        wait_ms
+    }
+
+    /// Runs one step, and pauses the compaction if more remain.
+    fn clean_next_chunk(&self, mut current: Compaction, config: &BrokerConfig) -> Option<i64> {
+        let now = self.runtime.now();
         let bytes_per_second = config.get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND).max(1.0);
-        let budget = (bytes_per_second / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-        match self.step(&mut current, budget as u64, now) {
+        let steps_per_second = STEPS_PER_SECOND * threads(config).max(1) as f64;
+        let budget = (bytes_per_second / steps_per_second).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
+        let status = self.step(&mut current, budget as u64, now);
+        let bytes = current.work.take_moved_bytes();
+        let next = self.cleaner.throttle.charge(bytes, bytes_per_second, now.monotonic);
+        match status {
             Ok(Cleaning::Working | Cleaning::Ready) => {
-                let due_ms = current.work.take_moved_bytes() as f64 / bytes_per_second * 1000.0;
-                state.current = Some(current);
-                due_ms as i64 - self.elapsed_ms(now)
+                self.cleaner.state.lock().paused.insert(log_name(&current.partition), current);
             }
             Ok(Cleaning::Finished) => {
-                let Compaction { partition, work } = current;
-                let progress = work.progress();
+                let (partition, progress) = (&current.partition, current.work.progress());
                 tracing::debug!(partition = %partition.name, "compacted the log up to offset {}", progress.first_dirty);
-                state.progress.insert(id(&partition), progress);
-                self.checkpoint_progress(state);
-                0
+                self.set_cleaner_offset(partition, Some(progress));
             }
-            Err(stop) => {
+            Err(reason) => {
                 current.work.abandon();
-                if let AbortReason::Uncleanable(error) = stop {
-                    mark_uncleanable(state, &current.partition, &error);
+                if let AbortReason::Uncleanable(error) = reason {
+                    self.cleaner.mark_uncleanable(&current.partition, &error);
                 }
-                backoff_ms
+                return None;
             }
         }
-    }
-
-    fn elapsed_ms(&self, since: Now) -> i64 {
-        let elapsed = self.runtime.now().monotonic.since(since.monotonic);
-        i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
+        Some(self.millis_until(next))
     }
 
     fn step(
@@ -135,7 +177,7 @@ impl LogManager {
         budget: u64,
         now: Now,
     ) -> Result<Cleaning, AbortReason> {
-        let Compaction { partition, work } = current;
+        let Compaction { partition, work, .. } = current;
         // A compaction is stale, and is aborted, once its log has changed or been deleted.
         let is_stale =
             |work: &CleanWork| work.is_stale() || partition.with_replica(|_, _| ()).is_err();
@@ -154,9 +196,7 @@ impl LogManager {
         })?;
         if status == Cleaning::Ready {
             match install(partition, work, now) {
-                Ok(Some(replaced)) => {
-                    self.runtime.submit_at(replaced.due, LogJob::Delete(replaced))
-                }
+                Ok(Some(replaced)) => self.submit_deletion(replaced.due, replaced),
                 Ok(None) | Err(PartitionError::NotLeader | PartitionError::Deleted) => {
                     return Err(AbortReason::Interrupted);
                 }
@@ -166,103 +206,69 @@ impl LogManager {
         Ok(status)
     }
 
-    /// Removes deleted partitions from the cleaner checkpoints, before new logs reuse their names.
-    pub(super) fn prune_cleaner_state(&self) {
-        let mut state = self.cleaner.state.lock();
-        self.load_progress(&mut state);
-        self.prune_deleted(&mut state, &self.partitions.all());
-    }
-
-    fn prune_deleted(&self, state: &mut State, all: &[Arc<Partition>]) {
-        let existing: BTreeSet<PartitionId> = all.iter().map(|partition| id(partition)).collect();
-        state.uncleanable.retain(|id| existing.contains(id));
-        let before = state.progress.len();
-        state.progress.retain(|id, _| existing.contains(id));
-        if state.progress.len() < before {
-            self.checkpoint_progress(state);
-        }
-    }
-
-    /// Starts compacting the log with the highest priority (see [`filthier`]), if any is cleanable.
-    fn start_compaction(
-        &self,
-        state: &mut State,
-        config: &BrokerConfig,
-        now: Now,
-    ) -> Option<Compaction> {
-        let all = self.partitions.all();
-        self.prune_deleted(state, &all);
-        let mut best: Option<(Arc<Partition>, CleanRules, Cleanable)> = None;
-        for partition in all {
-            let topic = partition.topic_config();
-            let id = id(&partition);
-            if !topic.compact || state.uncleanable.contains(&id) || self.moves.has(id) {
+    /// Reserves the cleanable log with the highest priority (see [`filthier`]), and starts compacting it.
+    fn start_compaction(&self, worker: usize, config: &BrokerConfig) {
+        let buffer_bytes = self.buffer_share(config);
+        let rules = |partition: &Partition| rules(&partition.topic_config(), config, buffer_bytes);
+        let mut candidates: Vec<_> = (self.compacted_logs().into_iter())
+            .filter_map(|log| Some((self.cleanable(&log, &rules(&log))?, log)))
+            .collect();
+        candidates.sort_by(|(a, _), (b, _)| filthier(b, a));
+        for (_, partition) in candidates {
+            let name = log_name(&partition);
+            let mut state = self.cleaner.state.lock();
+            if state.is_reserved(&name) {
                 continue;
             }
-            let rules = rules(&topic, config, self.runtime.memory());
-            let progress = state.progress.get(&id).copied();
-            let found = partition.with_replica(|log, offsets| {
-                log.cleanable(&rules, progress, offsets.high_watermark, now)
-            });
-            match found {
-                Ok(Ok(Some(found))) if best.as_ref().is_none_or(|b| filthier(&found, &b.2)) => {
-                    best = Some((partition, rules, found));
-                }
-                Ok(Err(error)) => handle_storage_error(state, &partition, &error),
-                _ => {}
+            state.reserved.insert(worker, name.clone());
+            drop(state);
+            // Plan again under the claim: another worker, retention or a move may have changed the log.
+            let _claim = self.claims.claim(name.clone());
+            let work = self.plan_compaction(&partition, &rules(&partition));
+            let mut state = self.cleaner.state.lock();
+            if let Some(work) = work {
+                state.paused.insert(name, Compaction { partition, work, buffer_bytes });
+                return;
             }
-        }
-        let (partition, rules, cleanable) = best?;
-        match partition.replace_segments(|log| Ok(log.start_cleaning(&rules, &cleanable, now))) {
-            Ok(Ok(work)) => Some(Compaction { partition, work }),
-            Ok(Err(error)) => {
-                handle_storage_error(state, &partition, &error);
-                None
-            }
-            Err(_) => None,
+            state.reserved.remove(&worker);
         }
     }
 
-    /// Loads every directory's `cleaner-offset-checkpoint` on first use. Returns false on a temporary error.
-    fn load_progress(&self, state: &mut State) -> bool {
-        if state.loaded {
-            return true;
-        }
-        let all = self.partitions.all();
-        for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
-            let found = match checkpoint::read(self.disk(), &directory.path, checkpoint::CLEANER) {
-                Ok(found) => found,
-                Err(error) if error.is_temporary() => {
-                    tracing::warn!(
-                        "failed to read the cleaner checkpoint: {error}; compaction is postponed"
-                    );
-                    return false;
-                }
-                Err(error) => {
-                    directory.take_offline(&error.to_string());
-                    continue;
-                }
-            };
-            if let Some(damage) = found.damage {
-                tracing::warn!("{damage}");
-            }
-            for partition in all.iter().filter(|p| p.directory().id == directory.id) {
-                let key = (partition.name.topic.to_string(), partition.name.index);
-                if let Some(&first_dirty) = found.offsets.get(&key) {
-                    let progress = CleanProgress::from_checkpoint(first_dirty);
-                    state.progress.insert(id(partition), progress);
-                }
-            }
-        }
-        state.loaded = true;
-        true
+    /// Returns the logs of compacted topics that no worker has and that are not uncleanable.
+    fn compacted_logs(&self) -> Vec<Arc<Partition>> {
+        let mut all = self.partitions.all();
+        all.retain(|partition| partition.topic_config().compact);
+        let mut state = self.cleaner.state.lock();
+        state.uncleanable.retain(|(topic, index)| self.partitions.get(*topic, index.0).is_some());
+        all.retain(|p| !state.uncleanable.contains(&id(p)) && !state.is_reserved(&log_name(p)));
+        all
     }
 
-    fn checkpoint_progress(&self, state: &State) {
-        let first_dirty = |log: &Partition| Some(state.progress.get(&id(log))?.first_dirty);
-        for directory in &self.directories {
-            let _written = self.write_checkpoint(directory, checkpoint::CLEANER, first_dirty);
+    fn cleanable(&self, partition: &Partition, rules: &CleanRules) -> Option<Cleanable> {
+        let state = self.state_of(&partition.directory())?;
+        if self.moves.has(id(partition)) || !self.ensure_cleaner_offsets(state) {
+            return None;
         }
+        let (progress, now) = (Self::cleaner_offset(state, partition), self.runtime.now());
+        let found = partition.with_replica(|log, offsets| {
+            log.cleanable(rules, progress, offsets.high_watermark, now)
+        });
+        found.ok()?.inspect_err(|error| self.cleaner.handle_storage_error(partition, error)).ok()?
+    }
+
+    fn plan_compaction(&self, partition: &Partition, rules: &CleanRules) -> Option<CleanWork> {
+        let (cleanable, now) = (self.cleanable(partition, rules)?, self.runtime.now());
+        let work = partition.replace_segments(|log| Ok(log.start_cleaning(rules, &cleanable, now)));
+        work.ok()?.inspect_err(|error| self.cleaner.handle_storage_error(partition, error)).ok()
+    }
+
+    /// Returns one worker's share of the deduplication buffer, in bytes.
+    fn buffer_share(&self, config: &BrokerConfig) -> u64 {
+        let total = match config.is_set("log.cleaner.dedupe.buffer.size") {
+            true => u64::try_from(config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)).unwrap_or(0),
+            false => self.runtime.memory().cleaner_bytes() as u64,
+        };
+        total / threads(config).max(1) as u64
     }
 }
 
@@ -291,35 +297,26 @@ fn install(
     }
 }
 
-/// Whether to compact `a` before `b`. Logs past `max.compaction.lag.ms` go first, then higher dirty ratios.
-fn filthier(a: &Cleanable, b: &Cleanable) -> bool {
-    (a.overdue, a.dirty_ratio) > (b.overdue, b.dirty_ratio)
+/// Compares priorities. Logs past `max.compaction.lag.ms` go first, then higher dirty ratios.
+fn filthier(a: &Cleanable, b: &Cleanable) -> std::cmp::Ordering {
+    a.overdue.cmp(&b.overdue).then(a.dirty_ratio.total_cmp(&b.dirty_ratio))
 }
 
-fn rules(topic: &TopicConfig, config: &BrokerConfig, memory: MemoryPlan) -> CleanRules {
-    let buffer = match config.is_set("log.cleaner.dedupe.buffer.size") {
-        true => config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE),
-        false => i64::try_from(memory.cleaner_bytes()).unwrap_or(i64::MAX),
-    };
+/// Returns how many logs may be compacted at once.
+fn threads(config: &BrokerConfig) -> usize {
+    match config.get(keys::LOG_CLEANER_ENABLE) {
+        true => usize::try_from(config.get(keys::LOG_CLEANER_THREADS)).unwrap_or(0),
+        false => 0,
+    }
+}
+
+fn rules(topic: &TopicConfig, config: &BrokerConfig, buffer_bytes: u64) -> CleanRules {
     CleanRules {
         min_dirty_ratio: topic.min_cleanable_dirty_ratio,
         min_lag_ms: topic.min_compaction_lag_ms,
         max_lag_ms: topic.max_compaction_lag_ms,
         delete_retention_ms: topic.delete_retention_ms,
-        buffer_bytes: u64::try_from(buffer).unwrap_or(0),
+        buffer_bytes,
         load_factor: config.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
     }
-}
-
-fn handle_storage_error(state: &mut State, partition: &Partition, error: &StorageError) {
-    if matches!(error, StorageError::Corrupt { .. }) {
-        mark_uncleanable(state, partition, &error.to_string());
-    } else {
-        partition.storage_failed(error);
-    }
-}
-
-fn mark_uncleanable(state: &mut State, partition: &Partition, error: &str) {
-    tracing::warn!(partition = %partition.name, "failed to compact the log: {error}; it is uncleanable until the broker restarts");
-    state.uncleanable.insert(id(partition));
 }

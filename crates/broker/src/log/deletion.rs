@@ -1,33 +1,54 @@
 //! Deletes the logs of removed replicas, and the segment files that retention and compaction have discarded.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use ottla_protocol::ids::PartitionIndex;
+use ottla_config::keys;
+use ottla_protocol::ids::{Monotonic, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition, RemovalReason};
 use ottla_storage::{DeleteWork, dirs, is_out_of_files, is_temporary};
 
-use super::{LogJob, LogManager};
+use super::LogManager;
+use super::claims::log_name;
+use super::tasks::{DirectoryState, Task};
 
 /// The backoff before a deletion that failed for lack of disk space or file descriptors is retried.
 const RETRY_BACKOFF_MS: i64 = 10_000;
 
 impl LogManager {
-    /// Deletes a removed replica's log. Calls `unload` before it renames the log's directory.
-    pub(crate) fn delete_replica(
+    /// Deletes the logs of removed replicas. Calls `unload` for each before it renames the log's directory. The
+    /// metadata publisher waits for this, so each log directory is synced only once.
+    pub(crate) fn delete_replicas(
         &self,
-        partition: &Partition,
+        partitions: &[Arc<Partition>],
         reason: RemovalReason,
-        unload: impl FnOnce(),
+        unload: impl Fn(&Partition),
     ) {
-        partition.mark_removed(reason);
-        let name = &partition.name;
-        let directory = partition.directory();
-        directory.changed.everything();
-        directory.checkpoints.lock().insert((name.topic.clone(), name.index));
-        unload();
-        let from = dirs::log_dir_name(&name.topic, name.index);
-        if let Err(error) = self.mark_deleted(&directory, &from, &name.topic, name.index) {
-            directory.cleanup_failed(&format!("failed to delete {name}"), &error);
+        for partition in partitions {
+            partition.mark_removed(reason);
+            unload(partition);
+        }
+        for directory in &self.directories {
+            let local = partitions.iter().filter(|log| Arc::ptr_eq(&log.directory(), directory));
+            let names: Vec<_> = local.map(|partition| log_name(partition)).collect();
+            if names.is_empty() {
+                continue;
+            }
+            directory.changed.everything();
+            directory.checkpoints.lock().extend(names.iter().cloned());
+            let mut renamed = Vec::new();
+            for (topic, index) in &names {
+                let from = dirs::log_dir_name(topic, *index);
+                match self.rename_deleted(directory, &from, topic, *index) {
+                    Ok(path) => renamed.push(path),
+                    Err(error) => {
+                        directory.cleanup_failed(&format!("failed to delete {from}"), &error)
+                    }
+                }
+            }
+            if let Err(error) = self.finish_deletion(directory, renamed) {
+                directory.cleanup_failed("failed to sync the deletion of logs", &error);
+            }
         }
     }
 
@@ -40,19 +61,62 @@ impl LogManager {
         topic: &str,
         index: PartitionIndex,
     ) -> Result<(), dirs::DirsError> {
+        let renamed = self.rename_deleted(directory, from, topic, index)?;
+        self.finish_deletion(directory, vec![renamed])
+    }
+
+    fn rename_deleted(
+        &self,
+        directory: &Directory,
+        from: &str,
+        topic: &str,
+        index: PartitionIndex,
+    ) -> Result<PathBuf, dirs::DirsError> {
         let to = dirs::delete_dir_name(topic, index, self.runtime.random_uuid());
-        let is_gone = || self.disk().exists(&directory.path.join(from)).is_ok_and(|exists| !exists);
-        match dirs::rename_log(self.disk(), &directory.path, from, &to) {
-            // The rename succeeded and only the directory sync failed, so continue. If a power loss undoes
-            // the rename, the next start just finds a stray log.
-            Err(error) if error.is_out_of_files() && is_gone() => {
-                tracing::warn!("failed to sync the deletion of {from}: {error}");
-            }
-            renamed => renamed?,
+        dirs::rename_log_unsynced(self.disk(), &directory.path, from, &to)?;
+        Ok(directory.path.join(to))
+    }
+
+    /// Makes the new names durable, and only then schedules the removals.
+    fn finish_deletion(
+        &self,
+        directory: &Directory,
+        renamed: Vec<PathBuf>,
+    ) -> Result<(), dirs::DirsError> {
+        if renamed.is_empty() {
+            return Ok(());
         }
-        let delay = self.cache.config().get(ottla_config::keys::LOG_SEGMENT_DELETE_DELAY_MS);
-        self.runtime.submit_after(delay, LogJob::RemoveDirectory(directory.path.join(to)));
+        match dirs::sync_names(self.disk(), &directory.path) {
+            // Continue: if a power loss undoes a rename, the next start just finds a stray log.
+            Err(error) if error.is_out_of_files() => {
+                tracing::warn!("failed to sync the deletion of logs: {error}");
+            }
+            synced => synced?,
+        }
+        let delay_ms = self.cache.config().get(keys::LOG_SEGMENT_DELETE_DELAY_MS);
+        renamed.into_iter().for_each(|path| self.submit_removal(delay_ms, path));
         Ok(())
+    }
+
+    /// Schedules the removal of segment files, in the sequence of their log directory.
+    pub(super) fn submit_deletion(&self, at: Monotonic, work: DeleteWork) {
+        if let Some(state) = work.files.first().and_then(|file| self.state_containing(file)) {
+            self.runtime.submit_at(at, Task::Delete(Arc::clone(state), work).into());
+        }
+    }
+
+    /// Schedules the removal of a `-delete` directory, in the sequence of its log directory.
+    fn submit_removal(&self, delay_ms: i64, path: PathBuf) {
+        if let Some(state) = self.state_containing(&path) {
+            let task = Task::RemoveDirectory(Arc::clone(state), path);
+            self.runtime.submit_after(delay_ms, task.into());
+        }
+    }
+
+    /// Returns the innermost log directory that contains `path`.
+    fn state_containing(&self, path: &Path) -> Option<&Arc<DirectoryState>> {
+        let containing = self.states.iter().filter(|state| path.starts_with(&state.directory.path));
+        containing.max_by_key(|state| state.directory.path.as_os_str().len())
     }
 
     /// Removes segment files that were renamed to `.deleted`.
@@ -60,7 +124,7 @@ impl LogManager {
         if let Err(error) = work.run() {
             tracing::warn!("failed to delete segment files: {error}");
             if is_temporary(&error) {
-                self.runtime.submit_after(RETRY_BACKOFF_MS, LogJob::Delete(work));
+                self.submit_deletion(self.runtime.monotonic().plus_millis(RETRY_BACKOFF_MS), work);
             }
         }
     }
@@ -70,7 +134,7 @@ impl LogManager {
         if let Err(error) = self.disk().remove_dir_all(&path) {
             tracing::warn!("failed to delete {}: {error}", path.display());
             if is_out_of_files(&error) {
-                self.runtime.submit_after(RETRY_BACKOFF_MS, LogJob::RemoveDirectory(path));
+                self.submit_removal(RETRY_BACKOFF_MS, path);
             }
         }
     }

@@ -1,11 +1,12 @@
 //! Monitors the free space and the state of the log directories.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::Directory;
 
 use super::LogManager;
+use super::tasks::DirectoryState;
 use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
 
 /// Disk space is low when the free space is below both this percentage and [`LOW_BYTES`]. The health issue
@@ -34,28 +35,32 @@ impl LogManager {
     /// Returns the disk usage of the online log directories, as of the last health check.
     #[must_use]
     pub(crate) fn disk_usage(&self) -> Vec<DiskUsage> {
-        self.last_usage.lock().clone()
+        let online = self.states.iter().filter(|state| state.directory.offline().is_none());
+        online.filter_map(|state| state.usage.lock().clone()).collect()
     }
 
-    /// Measures the free space of the online directories and updates their health issues. May block.
-    pub(crate) fn check_disk_usage(&self) {
-        let online = self.directories.iter().filter(|directory| directory.offline().is_none());
-        let usages: Vec<_> = online.filter_map(|directory| self.measure(directory)).collect();
+    /// Measures the free space of a directory and updates its health issues. May block.
+    pub(super) fn check_disk_usage(&self, state: &DirectoryState) {
+        let directory = &state.directory;
+        let usage = directory.offline().is_none().then(|| self.measure(directory)).flatten();
         let now = self.runtime.now();
-        for space in &usages {
+        if let Some(space) = &usage {
             self.check_low_space(space, now);
         }
-        self.health.resolve(now, |issue| match issue.cause {
-            Cause::DiskFull => {
-                let space =
-                    usages.iter().find(|space| issue.subject == space.path.display().to_string());
-                let is_full = space.is_some_and(|space| space.available < FULL_BYTES);
-                !is_full && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
-            }
-            _ => false,
-        });
-        *self.last_usage.lock() = usages;
-        self.make_storage_report();
+        if usage.as_ref().is_none_or(|space| space.available >= FULL_BYTES) {
+            let path = directory.path.display().to_string();
+            // The subject that stands for "all others" is the path of no directory.
+            let is_elsewhere = |subject: &str| {
+                subject != path && self.directories.iter().any(|dir| dir.path == Path::new(subject))
+            };
+            self.health.resolve(now, |issue| {
+                issue.cause == Cause::DiskFull
+                    && !is_elsewhere(&issue.subject)
+                    && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
+            });
+        }
+        self.add_to_storage_report(state, usage.as_ref());
+        *state.usage.lock() = usage;
     }
 
     /// Raises a health issue for each offline directory.

@@ -2,13 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use ottla_config::keys;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Directory, Partition, Unsynced};
 use ottla_storage::{SharedFlush, StorageError, is_temporary};
 
+use super::tasks::DirectoryState;
 use super::{LogJob, LogManager, id};
 
 /// The minimum interval between recovery point checkpoints, except right after a background flush.
@@ -17,68 +17,83 @@ const CHECKPOINT_INTERVAL_MS: i64 = 5000;
 /// The interval between checks for logs whose `flush.ms` has expired, in milliseconds.
 pub const FLUSH_CHECK_MS: i64 = 1000;
 
+/// The times that pace a directory's background flushes.
+#[derive(Default)]
+pub(super) struct FlushTimes {
+    /// The earliest start of the next pass; [`Monotonic::NEVER`] while one runs.
+    next_pass: Monotonic,
+    last_checkpoint: Monotonic,
+}
+
 impl LogManager {
-    /// Flushes a partition's log, and repeats while acknowledgements wait for newer records (group commit).
+    /// Flushes a partition's log. If acknowledgements then wait for newer records (group commit), it queues the
+    /// next flush instead of running it, so that a busy partition cannot keep a thread from the others.
     pub(crate) fn flush(&self, partition: &Arc<Partition>) {
         // Never flush a removed replica: its files were renamed, and a new log may use their old paths.
-        while !partition.is_removed() {
-            let result = match partition.flush_work() {
-                Ok(work) => work.run().map(|()| work.covers),
-                Err(
-                    StorageError::Full { source, .. }
-                    | StorageError::FileTooLarge { source, .. }
-                    | StorageError::TooManyFiles { source, .. },
-                ) => Err(source),
-                Err(error) => Err(io::Error::other(error)),
-            };
-            if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
-                partition.directory().flush_deferred(id(partition), error);
-                return self.runtime.retry(LogJob::Flush(Arc::clone(partition)));
-            }
-            if result.is_ok() {
-                partition.directory().flush_done(id(partition));
-            }
-            let again = partition.flushed(result, self.runtime.now());
-            self.flush_listener.on_flushed(partition);
-            if !again {
-                return;
-            }
+        if partition.is_removed() {
+            return partition.directory().flush_done(id(partition));
         }
-        partition.directory().flush_done(id(partition));
+        let result = match partition.flush_work() {
+            Ok(work) => work.run().map(|()| work.covers),
+            Err(
+                StorageError::Full { source, .. }
+                | StorageError::FileTooLarge { source, .. }
+                | StorageError::TooManyFiles { source, .. },
+            ) => Err(source),
+            Err(error) => Err(io::Error::other(error)),
+        };
+        if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
+            partition.directory().flush_deferred(id(partition), error);
+            return self.runtime.retry(LogJob::Flush(Arc::clone(partition)));
+        }
+        if result.is_ok() {
+            partition.directory().flush_done(id(partition));
+        }
+        let again = partition.flushed(result, self.runtime.now());
+        self.flush_listener.on_flushed(partition);
+        if again {
+            self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+        }
     }
 
-    /// Whether [`LogManager::flush_aged`] has records to sync or recovery points to write.
-    pub(crate) fn has_unsynced(&self) -> bool {
-        self.directories.iter().any(|dir| dir.has_unsynced() || dir.changed.has_recovery_points())
+    /// Whether [`LogManager::flush_aged`] has records to sync or recovery points to write, and may run now.
+    pub(super) fn is_flush_check_due(&self, state: &DirectoryState) -> bool {
+        let directory = &state.directory;
+        directory.offline().is_none()
+            && (directory.has_unsynced() || directory.changed.has_recovery_points())
+            && self.runtime.monotonic() >= state.flush_times.lock().next_pass
     }
 
-    /// Flushes each log whose `flush.ms` has expired. Also flushes all unsynced logs of a directory together,
-    /// once any of them has waited for `ottla.log.background.flush.ms`. Returns the time of the next check.
-    pub(crate) fn flush_aged(&self) -> Monotonic {
-        let now = self.runtime.now();
-        let mut flushed = false;
-        for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
-            let listed = directory.take_unsynced().into_iter();
-            let all: Vec<_> =
-                listed.filter_map(|(id, index)| self.partitions.get(id, index.0)).collect();
-            if self.submit_due_flushes(&all, now) {
-                self.flush_together(directory, &all);
-                flushed = true;
-            }
-            all.iter().filter(|partition| partition.stays_unsynced(now)).for_each(|partition| {
-                partition.directory().add_unsynced(id(partition));
-            });
+    /// Flushes each log of a directory whose `flush.ms` has expired. Also flushes all its unsynced logs
+    /// together, once any of them has waited for `ottla.log.background.flush.ms`.
+    pub(super) fn flush_aged(&self, state: &DirectoryState) {
+        let (directory, now) = (&state.directory, self.runtime.now());
+        if directory.offline().is_some() {
+            return;
         }
-        let last = Monotonic(self.last_checkpoint.load(Ordering::Relaxed));
-        if flushed || now.monotonic >= last.plus_millis(CHECKPOINT_INTERVAL_MS) {
-            self.last_checkpoint.store(now.monotonic.0, Ordering::Relaxed);
-            self.checkpoint_recovery_points();
+        let mut last_checkpoint = {
+            let mut times = state.flush_times.lock();
+            times.next_pass = Monotonic::NEVER;
+            times.last_checkpoint
+        };
+        let listed = directory.take_unsynced().into_iter();
+        let all: Vec<_> =
+            listed.filter_map(|(id, index)| self.partitions.get(id, index.0)).collect();
+        let is_due = self.submit_due_flushes(&all, now);
+        if is_due {
+            self.flush_together(directory, &all);
+        }
+        all.iter().filter(|partition| partition.stays_unsynced(now)).for_each(|partition| {
+            partition.directory().add_unsynced(id(partition));
+        });
+        if is_due || now.monotonic >= last_checkpoint.plus_millis(CHECKPOINT_INTERVAL_MS) {
+            last_checkpoint = now.monotonic;
+            self.checkpoint_logs(state);
         }
         // Pause for three times as long as this pass took, to limit the load on a busy disk.
-        let end = self.runtime.now().monotonic;
-        let elapsed_ms = i64::try_from(end.since(now.monotonic).as_millis()).unwrap_or(i64::MAX);
-        let pause_ms = elapsed_ms.saturating_mul(3).max(FLUSH_CHECK_MS);
-        end.plus_millis(pause_ms)
+        let end = self.runtime.monotonic();
+        let next_pass = end.plus(end.since(now.monotonic).saturating_mul(3));
+        *state.flush_times.lock() = FlushTimes { next_pass, last_checkpoint };
     }
 
     /// Submits the flushes that `flush.ms` requires. Returns whether a background flush is due.

@@ -1,11 +1,22 @@
 //! The log manager: opens, flushes, cleans, moves and deletes the logs in this node's log directories.
 //!
-//! Lock order: cleaner or scrubber, a directory's checkpoints, replica moves, partition. No lock is taken while holding
-//! any other lock of this module.
+//! Background tasks run in parallel (`tasks.rs`). These rules keep them apart:
+//!
+//! - A log's claim (`claims.rs`) excludes retention, compaction steps, the switch of a move and the opening of a
+//!   log with the same name from each other. Flushes, the copy steps of a move and the scrubber need none: like
+//!   fetches, they work on files that they open under the partition's lock.
+//! - A directory's checkpoint lock guards all its checkpoint files. The switch of a move holds those of both
+//!   directories until the new name is durable.
+//! - One cleaner at a time has a log name, and one mover at a time a future log.
+//! - Every task holds `is_closed` for reading, so shutdown waits for running tasks and later ones do nothing.
+//!
+//! Lock order: `is_closed`, a claim or a scrubber, checkpoint locks in the order of the directories, replica
+//! moves, partition. The other locks of this module are held neither during I/O nor while one of those is taken.
 
 pub(crate) mod append;
 mod assignments;
 mod checkpoints;
+mod claims;
 mod cleaner;
 mod deletion;
 mod disk_usage;
@@ -19,37 +30,42 @@ mod retention;
 mod scrub;
 mod startup;
 mod storage_report;
+mod tasks;
 #[cfg(test)]
 mod tests;
+mod throttle;
 pub mod topic_config;
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use disk_usage::DiskUsage;
 pub use flusher::FLUSH_CHECK_MS;
 pub(crate) use known_topics::KnownTopics;
 use ottla_metadata::{Image, TopicImage};
-use ottla_protocol::ids::Now;
+use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_replication::{LocalLogs, Partitions};
 use ottla_rpc::ControllerClient;
 use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::dirs::{DirsError, LogDirs};
-use ottla_storage::{ColdRead, DeleteWork, Disk, LogDisk, OpenFiles};
-use parking_lot::Mutex;
+use ottla_storage::{ColdRead, Disk, LogDisk, OpenFiles};
+use parking_lot::{Mutex, RwLock};
 pub use record_times::RecordTimes;
 pub(crate) use recovery::directories;
 pub use scrub::ScrubStatus;
 pub use startup::{OpenTask, check_not_tiered};
+pub(crate) use tasks::DirectoryWork;
+pub use tasks::{JobSequence, LogTask};
 
+use self::claims::Claims;
 use self::cleaner::Cleaner;
 use self::moves::{FutureReplica, Moves};
 use self::open::Postponed;
 use self::recovery::RecoveryState;
-use self::scrub::Scrubber;
+use self::scrub::ScrubSummaries;
 use self::storage_report::ReportState;
+use self::tasks::{DirectoryState, Task};
 use crate::observability::health::HealthIssues;
 use crate::observability::metrics::Metrics;
 
@@ -61,14 +77,7 @@ pub(crate) enum LogJob {
     Flush(Arc<Partition>),
     Fetch(Arc<Partition>, ColdRead),
     OpenPartitions,
-    Retention,
-    CheckDisks,
-    CheckpointRecoveryPoints,
-    Clean,
-    Move,
-    Scrub,
-    Delete(DeleteWork),
-    RemoveDirectory(PathBuf),
+    Task(LogTask),
 }
 
 /// A listener for log flushes. A flush can advance the high watermark of a partition without followers.
@@ -101,6 +110,11 @@ pub(crate) struct LogManager {
     /// Wraps `disk`, and enforces the limit on open files that all logs share.
     log_disk: LogDisk,
     directories: Vec<Arc<Directory>>,
+    /// The state of the background work, in the order of `directories`.
+    states: Vec<Arc<DirectoryState>>,
+    claims: Claims,
+    /// Whether shutdown has closed the logs.
+    is_closed: RwLock<bool>,
     /// The checkpoints of the previous process, in the order of `directories`.
     recovery: Vec<RecoveryState>,
     /// The directory locks; `None` after shutdown.
@@ -117,12 +131,8 @@ pub(crate) struct LogManager {
     /// the controller cannot tell which leaderships to move when a directory fails.
     assignment_retry: Arc<Mutex<Option<assignments::Retry>>>,
     cleaner: Cleaner,
-    scrubber: Scrubber,
-    /// The monotonic time of the flusher's last recovery point checkpoint, in microseconds.
-    last_checkpoint: AtomicU64,
+    scrub_summaries: ScrubSummaries,
     moves: Moves,
-    /// The result of the last [`LogManager::check_disk_usage`].
-    last_usage: Mutex<Vec<DiskUsage>>,
     storage_report: Mutex<ReportState>,
 }
 
@@ -147,6 +157,10 @@ impl LogManager {
             recovery: recovery::read_all(&*disk, &dirs, &directories)?,
             log_disk: LogDisk::new(Arc::clone(&disk), open_files),
             disk,
+            states: (0..).zip(&directories).map(|(at, dir)| DirectoryState::new(at, dir)).collect(),
+            claims: Claims::default(),
+            is_closed: RwLock::new(false),
+            scrub_summaries: ScrubSummaries::new(directories.len()),
             directories,
             dirs: Mutex::new(Some(dirs)),
             known_topics,
@@ -156,10 +170,7 @@ impl LogManager {
             postponed: Postponed::default(),
             assignment_retry: Arc::default(),
             cleaner: Cleaner::default(),
-            scrubber: Scrubber::default(),
-            last_checkpoint: AtomicU64::new(0),
             moves: Moves::default(),
-            last_usage: Mutex::default(),
             storage_report: Mutex::default(),
         })
     }
@@ -205,19 +216,25 @@ impl LogManager {
         }
     }
 
-    /// Submits the next step of the cleaner, scrubber or replica moves, after `wait_ms` if that is positive.
-    fn submit_step(&self, wait_ms: i64, job: LogJob) {
+    /// Submits the next step of a cleaner, scrubber or mover, after `wait_ms` if that is positive.
+    fn submit_step(&self, wait_ms: i64, task: Task) {
         if wait_ms <= 0 {
-            self.runtime.submit(job);
+            self.runtime.submit(task.into());
         } else {
-            self.runtime.submit_at(self.runtime.now().monotonic.plus_millis(wait_ms), job);
+            self.runtime.submit_after(wait_ms, task.into());
         }
+    }
+
+    /// Returns the whole milliseconds until `at`; 0 if it has passed.
+    fn millis_until(&self, at: Monotonic) -> i64 {
+        i64::try_from(at.since(self.runtime.monotonic()).as_millis()).unwrap_or(i64::MAX)
     }
 
     /// Stops the background work, closes every log and writes the checkpoints.
     pub(crate) fn close_logs(&self, now: Now) {
+        *self.is_closed.write() = true;
         self.cleaner.stop();
-        self.scrubber.stop();
+        self.states.iter().for_each(|state| state.scrubber.stop());
         self.moves.stop(self.runtime.now());
         self.close_partitions(now);
     }
@@ -233,7 +250,7 @@ impl LocalLogs for LogManager {
     }
 
     fn checkpoint_recovery_points(&self) {
-        Self::checkpoint_recovery_points(self);
+        self.run_all(DirectoryWork::RecoveryPoints);
     }
 }
 

@@ -1,7 +1,8 @@
 //! Moves replicas between the log directories of this broker (KIP-113, KIP-858).
 //!
-//! A replica is copied to a future log, `<topic>-<partition>.<id>-future`, in steps on the background queue,
-//! throttled by `replica.alter.log.dirs.io.max.bytes.per.second`. Once the future log has caught up:
+//! A replica is copied to a future log, `<topic>-<partition>.<id>-future`, in small steps. Up to
+//! `num.replica.alter.log.dirs.threads` workers take turns at the moves, and share the limit
+//! `replica.alter.log.dirs.io.max.bytes.per.second`. Once the future log has caught up:
 //!
 //! 1. The broker reports the new directory to the controller, and waits until the metadata shows it.
 //! 2. The partition's flushes are suspended. The future log is synced, so it holds every record that the
@@ -13,9 +14,11 @@
 //! A directory with the replica's name therefore exists at all times. If a crash leaves two, startup uses the
 //! one in the log directory that the metadata assigns ([`LogManager::directory_for`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
+use ottla_config::keys;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now, Offset};
 use ottla_replication::partition::{Directory, Partition, PartitionError, PartitionId};
@@ -23,6 +26,9 @@ use ottla_storage::dirs::{self, LogKind, PartitionMetadata};
 use ottla_storage::{AppendError, Log, OpenLog, StorageError, checkpoint};
 use parking_lot::Mutex;
 
+use super::claims::{Claim, log_name};
+use super::tasks::Task;
+use super::throttle::Throttle;
 use super::{LogJob, LogManager, STEPS_PER_SECOND, id};
 
 /// The maximum number of bytes copied in one step.
@@ -44,13 +50,13 @@ const RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 #[derive(Default)]
 pub(super) struct Moves {
     state: Mutex<State>,
+    throttle: Throttle,
 }
 
 #[derive(Default)]
 struct State {
-    /// Whether a [`LogJob::Move`] is submitted or scheduled.
-    running: bool,
-    stopped: bool,
+    /// The workers that have a step submitted, scheduled or running; no more than there are moves.
+    workers: BTreeSet<usize>,
     /// The partition that the last step copied. Moves take turns, round-robin.
     last: Option<PartitionId>,
     moves: BTreeMap<PartitionId, Move>,
@@ -59,6 +65,8 @@ struct State {
 struct Move {
     partition: Arc<Partition>,
     target: Arc<Directory>,
+    /// Whether a worker is running a step of this move.
+    is_taken: bool,
     /// `None` before the first step, and while a step owns the future log.
     future: Option<FutureLog>,
     /// The future log's directory id, size in bytes and log end offset, for DescribeLogDirs.
@@ -146,10 +154,9 @@ impl Moves {
         state.moves.values().filter_map(describe).collect()
     }
 
-    /// Prevents further steps and closes the future logs. The moves resume when the broker restarts.
+    /// Closes the future logs. No step may be running. The moves resume when the broker restarts.
     pub(super) fn stop(&self, now: Now) {
         let mut state = self.state.lock();
-        state.stopped = true;
         for entry in state.moves.values_mut() {
             let Some(log) = entry.future.as_mut().and_then(|future| future.log.as_mut()) else {
                 continue;
@@ -160,19 +167,20 @@ impl Moves {
         }
     }
 
-    /// Claims the next move in round-robin order, taking its future log.
-    fn take(&self) -> Option<ClaimedMove> {
+    /// Claims the next move in round-robin order that no worker has, taking its future log. Ends the worker
+    /// instead if the others suffice.
+    fn take(&self, worker: usize) -> Option<ClaimedMove> {
         let mut state = self.state.lock();
-        let after = state.last.and_then(|last| {
-            state.moves.range((std::ops::Bound::Excluded(last), std::ops::Bound::Unbounded)).next()
-        });
-        let id = after.or_else(|| state.moves.iter().next()).map(|(id, _)| *id);
-        let Some(id) = id.filter(|_| !state.stopped) else {
-            state.running = false;
+        let after = (state.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let mut in_turn = state.moves.range(after).chain(&state.moves);
+        let id = in_turn.find(|(_, entry)| !entry.is_taken).map(|(id, _)| *id);
+        let Some(id) = id.filter(|_| state.workers.len() <= state.moves.len()) else {
+            state.workers.remove(&worker);
             return None;
         };
         state.last = Some(id);
         let entry = state.moves.get_mut(&id)?;
+        entry.is_taken = true;
         Some(ClaimedMove {
             id,
             partition: Arc::clone(&entry.partition),
@@ -186,6 +194,7 @@ impl Moves {
     fn put(&self, id: PartitionId, future: Option<FutureLog>, finished: Option<&Directory>) {
         let mut state = self.state.lock();
         let Some(entry) = state.moves.get_mut(&id) else { return };
+        entry.is_taken = false;
         if finished.is_some_and(|done| entry.target.id == done.id) {
             state.moves.remove(&id);
             return;
@@ -225,6 +234,7 @@ impl LogManager {
                 let entry = Move {
                     partition: Arc::clone(partition),
                     target: Arc::clone(target),
+                    is_taken: false,
                     future,
                     progress: None,
                     assigned: None,
@@ -232,9 +242,22 @@ impl LogManager {
                 state.moves.insert(id(partition), entry);
             }
         }
-        if !std::mem::replace(&mut state.running, true) {
-            self.runtime.submit(LogJob::Move);
-        }
+        drop(state);
+        self.start_movers();
+    }
+
+    /// Starts workers until each move has one, or `num.replica.alter.log.dirs.threads` are running.
+    pub(crate) fn start_movers(&self) {
+        let threads = match self.cache.config().get(keys::NUM_REPLICA_ALTER_LOG_DIRS_THREADS) {
+            Some(threads) => usize::try_from(threads).unwrap_or(0),
+            None => self.directories.iter().filter(|dir| dir.holds_replicas()).count(),
+        };
+        let mut state = self.moves.state.lock();
+        let missing = threads.max(1).min(state.moves.len()).saturating_sub(state.workers.len());
+        let started: Vec<_> =
+            (0..).filter(|worker| state.workers.insert(*worker)).take(missing).collect();
+        drop(state);
+        started.into_iter().for_each(|worker| self.submit_step(0, Task::Move(worker)));
     }
 
     /// Resumes the moves whose future logs the previous process left. Call it after the partitions are open
@@ -280,8 +303,9 @@ impl LogManager {
     }
 
     /// Runs one step of one move, and schedules the next.
-    pub(crate) fn run_moves(&self) {
-        let Some(ClaimedMove { id, partition, target, mut future }) = self.moves.take() else {
+    pub(super) fn run_mover(&self, worker: usize) {
+        let Some(ClaimedMove { id, partition, target, mut future }) = self.moves.take(worker)
+        else {
             return;
         };
         let wait_ms = match self.step_move(&partition, &target, &mut future) {
@@ -298,7 +322,7 @@ impl LogManager {
                 0
             }
         };
-        self.submit_step(wait_ms, LogJob::Move);
+        self.submit_step(wait_ms, Task::Move(worker));
     }
 
     fn step_move(
@@ -416,9 +440,8 @@ impl LogManager {
         if is_caught_up {
             return Ok(None);
         }
-        let elapsed = self.runtime.now().monotonic.since(started.monotonic).as_secs_f64();
-        let wait_ms = (bytes.len() as f64 / rate - elapsed) * 1000.0;
-        Ok(Some(wait_ms as i64))
+        let next = self.moves.throttle.charge(bytes.len() as u64, rate, started.monotonic);
+        Ok(Some(self.millis_until(next)))
     }
 
     fn sync_future(&self, future: &mut FutureLog) -> MoveResult<()> {
@@ -460,11 +483,20 @@ impl LogManager {
     fn switch(&self, partition: &Arc<Partition>, future: &mut FutureLog) -> MoveResult<bool> {
         // Sync most of the data before suspending flushes, which delays acknowledgements.
         self.sync_future(future)?;
+        let claim = self.claims.claim(log_name(partition));
+        let (old, target) = (partition.directory(), Arc::clone(&future.target));
+        // Until the new name is durable, a crash may restore either log, so both directories' checkpoints must
+        // list the replica. A checkpoint that is written meanwhile would omit it from one of them.
+        let both = self.directories.iter().filter(|dir| [old.id, target.id].contains(&dir.id));
+        let mut checkpoints: Vec<_> = both.map(|dir| dir.checkpoints.lock()).collect();
         if !partition.hold_flushes() {
             return Ok(false);
         }
-        let old = partition.directory();
-        let switched = self.finish_switch(partition, future);
+        // Each directory may be left with entries for a log that it does not have.
+        for stale in &mut checkpoints {
+            stale.insert(log_name(partition));
+        }
+        let switched = self.finish_switch(partition, future, &claim);
         if !matches!(switched, Ok(true)) {
             if partition.release_flushes() {
                 self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
@@ -478,13 +510,14 @@ impl LogManager {
             log.go_offline();
         }
         let name = &partition.name;
-        let target = partition.directory();
         target.changed.everything();
         old.changed.everything();
         // Make followers report their disk state again: the leader may still think that it is full.
         target.changed.condition();
         self.runtime.schedule(self.runtime.monotonic());
-        if let Err(error) = dirs::sync_names(self.disk(), &target.path) {
+        let synced = dirs::sync_names(self.disk(), &target.path);
+        drop(checkpoints);
+        if let Err(error) = synced {
             // Keep the old log: the rename of the new one is not durable.
             target.cleanup_failed(&format!("failed to delete the old log of {name}"), &error);
             return Ok(true);
@@ -505,15 +538,12 @@ impl LogManager {
         &self,
         partition: &Arc<Partition>,
         future: &mut FutureLog,
+        claim: &Claim<'_>,
     ) -> MoveResult<bool> {
         self.copy_chunk(partition, future)?;
         self.sync_future(future)?;
-        self.cleaner.forget(partition);
-        // Hold the checkpoint lock until the switch: a checkpoint written before it would omit this replica.
-        let target = Arc::clone(&future.target);
-        let mut checkpoints = target.checkpoints.lock();
-        checkpoints.insert((partition.name.topic.clone(), partition.name.index));
-        target.changed.log_start();
+        self.forget_compaction(partition, claim);
+        future.target.changed.log_start();
         let start = self.checkpoint_start(partition, future)?;
         let name = dirs::log_dir_name(&partition.name.topic, partition.name.index);
         let (from, to) = (future.target.path.join(&future.dir_name), future.target.path.join(name));
@@ -542,9 +572,8 @@ impl LogManager {
     /// records do not reappear after a crash. Returns the future log's start offset.
     fn checkpoint_start(&self, partition: &Partition, future: &FutureLog) -> MoveResult<Offset> {
         let start = future.log.as_ref().map_or(Offset::ZERO, Log::log_start_offset);
-        let all = self.partitions.all();
-        let local = all.iter().filter(|other| other.directory().id == future.target.id);
-        let entries = local.filter_map(|other| {
+        let local = self.replicas_in(&future.target);
+        let entries = local.iter().filter_map(|other| {
             Some((&*other.name.topic, other.name.index, other.log_start_to_checkpoint()?))
         });
         let own = (&*partition.name.topic, partition.name.index, start);

@@ -96,6 +96,18 @@ impl LogManager {
         index: PartitionIndex,
         partition: &PartitionImage,
     ) {
+        // Wait for a task that still works on a deleted log of this name: it would touch the new log's files.
+        let _claim = self.claims.claim((ByteString::from(&*topic.name), index));
+        self.open_claimed(topic, config, index, partition);
+    }
+
+    fn open_claimed(
+        &self,
+        topic: &TopicImage,
+        config: &Arc<TopicConfig>,
+        index: PartitionIndex,
+        partition: &PartitionImage,
+    ) {
         let assigned = partition.directory_of(self.cache.node_id());
         let Some((directory, recovery)) = self.directory_for(topic, index, assigned) else {
             tracing::error!(topic = &*topic.name, %index, "no log directory is online for this partition");
@@ -120,17 +132,18 @@ impl LogManager {
                 }
                 opened.apply_metadata(partition, &self.cache, self.runtime.now());
                 let opened = Arc::new(opened);
-                directory.changed.everything();
                 if must_sync {
                     self.recovered.lock().push(Arc::clone(&opened));
                 }
                 self.partitions.insert(opened);
+                // Set the flags last, or a concurrent checkpoint could clear them and omit the new log.
+                directory.changed.everything();
             }
             Err(error) if error.is_temporary() => self.postpone(topic, index, &error),
             Err(error) => {
                 directory.take_offline(&format!("failed to open {}-{index}: {error}", topic.name));
                 if is_new && self.directories.len() > 1 {
-                    self.open_partition(topic, config, index, partition);
+                    self.open_claimed(topic, config, index, partition);
                 }
             }
         }

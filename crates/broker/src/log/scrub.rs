@@ -1,19 +1,21 @@
-//! The scrubber. It verifies every local log in passes, in small steps on the background queue, and keeps a
-//! health issue for each partition with a corrupt batch.
+//! The scrubber. It verifies the logs of each directory in passes, in small steps, and keeps a health issue for
+//! each partition with a corrupt batch. The directories that are in a pass share the rate limit equally.
 
 mod findings;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use ottla_config::keys;
 use ottla_protocol::ids::{Monotonic, Offset, Timestamp};
-use ottla_replication::partition::PartitionId;
+use ottla_replication::partition::{Directory, PartitionId};
 use ottla_storage::{ScrubStart, SegmentScrub};
 use parking_lot::Mutex;
 
 use self::findings::Findings;
-use super::{LogJob, LogManager, id};
-use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
+use super::tasks::{DirectoryState, Task};
+use super::{DirectoryWork, LogManager, id};
+use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
 
 /// The bounds of the bytes that one step verifies; within them, a step takes a tenth of the rate limit. Opening
 /// a segment counts as the minimum, so that the limit also paces many small logs.
@@ -32,17 +34,31 @@ pub struct ScrubStatus {
     pub last_pass: Option<Timestamp>,
 }
 
-#[derive(Default)]
+/// The scrubber of one directory.
 pub(super) struct Scrubber {
     /// Held during a step, and so during I/O.
     state: Mutex<State>,
-    status: Mutex<ScrubStatus>,
 }
 
-#[derive(Default)]
+/// What the scrubbers share, in the order of the directories. The lock is never held during I/O.
+pub(super) struct ScrubSummaries(Mutex<Vec<Summary>>);
+
+#[derive(Default, Clone)]
+struct Summary {
+    status: ScrubStatus,
+    /// Whether the scrubber takes a share of the rate limit.
+    is_active: bool,
+    /// The health issue's message for each partition with a corrupt batch.
+    messages: BTreeMap<String, String>,
+    /// Logs to verify because they had corrupt batches in the directory that they were moved from.
+    arrivals: BTreeSet<PartitionId>,
+}
+
 struct State {
-    is_stopped: bool,
-    /// Whether a [`LogJob::Scrub`] is submitted or scheduled.
+    directory: Arc<Directory>,
+    /// The progress, except for the count of corrupt batches.
+    status: ScrubStatus,
+    /// Whether a step is submitted or scheduled.
     is_scheduled: bool,
     /// The end of the last pass or, before the first, the time of the first check.
     idle_since: Option<Monotonic>,
@@ -69,11 +85,43 @@ struct Cursor {
 }
 
 impl Scrubber {
-    /// Prevents further steps. Blocks until the current one has finished.
+    pub(super) fn new(directory: &Arc<Directory>) -> Self {
+        let state = State {
+            directory: Arc::clone(directory),
+            status: ScrubStatus::default(),
+            is_scheduled: false,
+            idle_since: None,
+            has_passed: false,
+            pass: None,
+            rescans: BTreeSet::new(),
+            current: None,
+            last_step: (Monotonic(0), 0),
+            findings: Findings::default(),
+        };
+        Self { state: Mutex::new(state) }
+    }
+
+    /// Closes the open segment.
     pub(super) fn stop(&self) {
-        let mut state = self.state.lock();
-        state.is_stopped = true;
-        state.current = None;
+        self.state.lock().current = None;
+    }
+}
+
+impl ScrubSummaries {
+    pub(super) fn new(directories: usize) -> Self {
+        Self(Mutex::new(vec![Summary::default(); directories]))
+    }
+
+    fn update<T>(&self, of: &DirectoryState, update: impl FnOnce(&mut Summary) -> T) -> Option<T> {
+        self.0.lock().get_mut(of.number).map(update)
+    }
+
+    /// Returns the directory's share of the node's rate limit; 0 only if `rate` is.
+    fn share(&self, of: &DirectoryState, rate: u64) -> u64 {
+        let all = self.0.lock();
+        let others =
+            all.iter().enumerate().filter(|(at, other)| other.is_active && *at != of.number);
+        rate.div_ceil(others.count() as u64 + 1)
     }
 }
 
@@ -91,36 +139,47 @@ impl State {
 
 impl LogManager {
     pub(crate) fn scrub_status(&self) -> ScrubStatus {
-        *self.scrubber.status.lock()
+        let all = self.scrub_summaries.0.lock();
+        let statuses = || all.iter().map(|summary| summary.status);
+        ScrubStatus {
+            bytes: statuses().map(|status| status.bytes).sum(),
+            corrupt_batches: statuses().map(|status| status.corrupt_batches).sum(),
+            last_pass: statuses().map(|status| status.last_pass).min().flatten(),
+        }
     }
 
-    /// Starts the scrubber if it has work. The periodic health check calls this, so an idle scrubber needs no
-    /// timer of its own and still notices changed settings.
-    pub(crate) fn resume_scrub(&self) {
+    /// Returns true if the directory's scrubber is idle and has work; the caller must then submit a step. The
+    /// periodic health check calls this, so an idle scrubber needs no timer and still notices changed settings.
+    pub(super) fn resume_scrub(&self, of: &DirectoryState) -> bool {
         let now = self.runtime.monotonic();
-        let mut state = self.scrubber.state.lock();
+        // A running step holds the lock, and may hang on its disk.
+        let Some(mut state) = of.scrubber.state.try_lock() else { return false };
+        self.scrub_summaries.update(of, |summary| state.rescans.append(&mut summary.arrivals));
         state.idle_since.get_or_insert(now);
         let may_scrub =
             self.scrub_rate() > 0 && (state.has_work() || self.is_pass_due(&state, now));
-        if !state.is_scheduled && !state.is_stopped && (may_scrub || state.findings.need_checks()) {
-            state.is_scheduled = true;
-            drop(state);
-            self.runtime.submit(LogJob::Scrub);
-        }
+        let resumes = !state.is_scheduled && (may_scrub || state.findings.need_checks());
+        state.is_scheduled |= resumes;
+        resumes
     }
 
-    /// Runs one step of the scrub, and schedules the next if work remains.
-    pub(crate) fn run_scrub(&self) {
-        let mut state = self.scrubber.state.lock();
-        if state.is_stopped {
-            return;
-        }
-        let (now, rate) = (self.runtime.monotonic(), self.scrub_rate());
+    /// Runs one step of a directory's scrub, and schedules the next if work remains.
+    pub(super) fn run_scrub(&self, of: &Arc<DirectoryState>) {
+        let mut state = of.scrubber.state.lock();
+        let (now, rate) =
+            (self.runtime.monotonic(), self.scrub_summaries.share(of, self.scrub_rate()));
         let begins_pass = rate > 0 && self.is_pass_due(&state, now);
-        let replaced = state.findings.recheck(self, now, begins_pass);
-        state.rescans.extend(replaced);
+        for log in state.findings.recheck(self, &of.directory, now, begins_pass) {
+            let Some(partition) = self.partitions.get(log.0, log.1.0) else { continue };
+            match self.state_of(&partition.directory()).filter(|owner| owner.number != of.number) {
+                Some(owner) => {
+                    self.scrub_summaries.update(owner, |other| other.arrivals.insert(log))
+                }
+                None => Some(state.rescans.insert(log)),
+            };
+        }
         if begins_pass {
-            let logs = self.partitions.all().iter().map(|partition| id(partition)).collect();
+            let logs = self.replicas_in(&of.directory).iter().map(|log| id(log)).collect();
             state.pass = Some(Pass { remaining: self.rotated(logs), has_skipped: false });
         }
         if rate == 0 {
@@ -135,13 +194,29 @@ impl LogManager {
             }
             state.last_step = (now, charged);
         }
-        state.findings.publish(self);
-        self.scrubber.status.lock().corrupt_batches = state.findings.count();
-        state.is_scheduled = rate > 0 && state.has_work();
-        if state.is_scheduled {
+        let is_active = rate > 0 && state.has_work();
+        self.publish_scrub(of, &mut state, is_active);
+        state.findings.save(self, &of.directory);
+        state.is_scheduled = is_active;
+        if is_active {
             let wait_ms = pause_ms(state.last_step, rate, self.runtime.monotonic());
             drop(state);
-            self.submit_step(wait_ms.min(HEALTH_CHECK_INTERVAL_MS), LogJob::Scrub);
+            let step = Task::Directory(Arc::clone(of), DirectoryWork::Scrub);
+            self.submit_step(wait_ms.min(HEALTH_CHECK_INTERVAL_MS), step);
+        }
+    }
+
+    /// Updates the directory's summary and, if its findings changed, the node's health issues.
+    fn publish_scrub(&self, of: &DirectoryState, state: &mut State, is_active: bool) {
+        let messages = state.findings.take_messages(self);
+        let mut all = self.scrub_summaries.0.lock();
+        let Some(summary) = all.get_mut(of.number) else { return };
+        summary.status = ScrubStatus { corrupt_batches: state.findings.count(), ..state.status };
+        summary.is_active = is_active;
+        if let Some(messages) = messages {
+            summary.messages = messages;
+            let messages = all.iter().flat_map(|summary| summary.messages.clone()).collect();
+            self.health.replace_all(Cause::CorruptBatch, messages, self.runtime.now());
         }
     }
 
@@ -175,14 +250,19 @@ impl LogManager {
             self.next_log(state);
             return 0;
         };
-        let Some(partition) = self.partitions.get(cursor.log.0, cursor.log.1.0) else { return 0 };
+        let Some(partition) = self.replica_in(&state.directory, cursor.log) else { return 0 };
         let charged = if let Some(mut segment) = cursor.segment.take() {
             match partition.with_replica(|log, _| log.has_segment(segment.base())) {
                 Ok(true) => {
                     let (bytes, corrupt) = segment.step(budget);
-                    self.scrubber.status.lock().bytes += bytes;
+                    state.status.bytes += bytes;
                     if let Some(corrupt) = corrupt {
-                        state.findings.confirm(self, cursor.log, corrupt.location);
+                        state.findings.confirm(
+                            self,
+                            &state.directory,
+                            cursor.log,
+                            corrupt.location,
+                        );
                     }
                     cursor.segment = Some(segment).filter(|segment| !segment.is_finished());
                     bytes
@@ -216,7 +296,7 @@ impl LogManager {
         let Some(log) = next.or_else(|| state.pass.as_mut()?.remaining.pop_front()) else {
             return self.end_pass(state);
         };
-        let Some(partition) = self.partitions.get(log.0, log.1.0) else { return };
+        let Some(partition) = self.replica_in(&state.directory, log) else { return };
         match partition.with_replica(|log, _| log.segment_bases().collect()) {
             Ok(bases) => {
                 state.current = Some(Cursor { log, remaining: self.rotated(bases), segment: None });
@@ -235,7 +315,7 @@ impl LogManager {
                  and the open file limit"
             );
         } else {
-            self.scrubber.status.lock().last_pass = Some(now.wall);
+            state.status.last_pass = Some(now.wall);
         }
     }
 }

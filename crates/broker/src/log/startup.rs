@@ -11,7 +11,8 @@ use ottla_replication::partition::Directory;
 use ottla_storage::Disk;
 use ottla_storage::dirs::{self, CleanShutdown, DirsError, PartitionMetadata};
 
-use super::{LogJob, LogManager, topic_config};
+use super::tasks::Task;
+use super::{DirectoryWork, LogManager, topic_config};
 
 /// A log to open at startup, with [`crate::Broker::open_log`].
 #[derive(Clone)]
@@ -92,10 +93,10 @@ impl LogManager {
 
     /// Checkpoints the recovered directories, so that a start after the next crash need not scan them again.
     pub(crate) fn checkpoint_recovered(&self) {
-        for (directory, recovery) in self.directories.iter().zip(&self.recovery) {
+        for (state, recovery) in self.states.iter().zip(&self.recovery) {
             if !recovery.is_clean() {
-                directory.changed.everything();
-                self.runtime.submit(LogJob::CheckpointRecoveryPoints);
+                state.directory.changed.everything();
+                self.submit_work(state, DirectoryWork::RecoveryPoints);
             }
         }
     }
@@ -145,7 +146,8 @@ impl LogManager {
     ///
     /// Fails if no file descriptor is left: continuing could create an empty log in place of a future log.
     fn remove_leftover_directories(&self) -> Result<(), DirsError> {
-        for (directory, recovery) in self.directories.iter().zip(&self.recovery) {
+        for (state, recovery) in self.states.iter().zip(&self.recovery) {
+            let directory = &state.directory;
             if directory.offline().is_some() {
                 continue;
             }
@@ -163,8 +165,8 @@ impl LogManager {
             for log in &listing.logs {
                 match log.kind {
                     dirs::LogKind::Delete => {
-                        self.runtime
-                            .submit(LogJob::RemoveDirectory(directory.path.join(&log.dir_name)));
+                        let path = directory.path.join(&log.dir_name);
+                        self.runtime.submit(Task::RemoveDirectory(Arc::clone(state), path).into());
                     }
                     dirs::LogKind::Normal if !self.is_replica(&log.topic, log.partition) => {
                         let reason = "is not assigned to this broker, probably after a deletion or reassignment";

@@ -1,18 +1,22 @@
 //! Measures disk space and replica sizes when the controller requests them for self-healing.
 //!
-//! The measurement takes partition locks and may block on a disk, so a job makes it and a later heartbeat sends it.
+//! The measurement takes partition locks and may block on a disk, so each directory's disk usage check adds
+//! its part, and a later heartbeat sends the report.
+
+use std::collections::BTreeSet;
 
 use ottla_metadata::StorageReport;
 
-use super::{LogJob, LogManager};
+use super::tasks::DirectoryState;
+use super::{DirectoryWork, DiskUsage, LogManager};
 
 /// The progress of the controller's request.
 #[derive(Debug, Default)]
 pub(super) enum ReportState {
     #[default]
     Idle,
-    Requested,
-    Ready(StorageReport),
+    /// The report so far, and the numbers of the directories that it lacks.
+    Requested { report: StorageReport, missing: BTreeSet<usize> },
 }
 
 impl LogManager {
@@ -20,39 +24,52 @@ impl LogManager {
     pub(crate) fn request_storage_report(&self) {
         let mut state = self.storage_report.lock();
         if matches!(*state, ReportState::Idle) {
-            *state = ReportState::Requested;
+            let missing = (0..self.states.len()).collect();
+            *state = ReportState::Requested { report: StorageReport::default(), missing };
             drop(state);
-            self.runtime.submit(LogJob::CheckDisks);
+            self.submit_all(DirectoryWork::DiskUsage);
         }
     }
 
     /// Takes the finished report, if there is one.
     pub(crate) fn take_storage_report(&self) -> Option<StorageReport> {
         let mut state = self.storage_report.lock();
+        // The check of a directory that failed by hanging may never return.
+        let is_offline =
+            |at: &usize| self.directories.get(*at).is_none_or(|d| d.offline().is_some());
         match std::mem::take(&mut *state) {
-            ReportState::Ready(report) => return Some(report),
+            ReportState::Requested { report, missing } if missing.iter().all(is_offline) => {
+                return Some(report);
+            }
             other => *state = other,
         }
         None
     }
 
-    /// Makes the report if one is requested. Call it after the disk usage was measured.
-    pub(super) fn make_storage_report(&self) {
-        if !matches!(*self.storage_report.lock(), ReportState::Requested) {
+    /// Adds a directory to the report, if one is requested and lacks it.
+    pub(super) fn add_to_storage_report(&self, state: &DirectoryState, usage: Option<&DiskUsage>) {
+        if matches!(*self.storage_report.lock(), ReportState::Idle) {
             return;
         }
-        let mut report = StorageReport::default();
-        for usage in self.disk_usage() {
-            let directory = self.directories.iter().find(|directory| directory.path == usage.path);
-            if directory.is_some_and(|dir| dir.holds_replicas() && !self.is_cordoned(dir)) {
-                report.add_disk(usage.total, usage.available);
-            }
+        let directory = &state.directory;
+        let sizes: Vec<_> = (self.replicas_in(directory).into_iter())
+            .filter_map(|replica| {
+                Some((replica.with_replica(|log, _| log.size_bytes()).ok()?, replica))
+            })
+            .collect();
+        let ReportState::Requested { report, missing } = &mut *self.storage_report.lock() else {
+            return;
+        };
+        if !missing.remove(&state.number) {
+            return;
         }
-        for partition in self.partitions.all() {
-            if let Ok(bytes @ 1..) = partition.with_replica(|log, _| log.size_bytes()) {
-                report.add_replica(partition.name.topic_id, partition.name.index, bytes);
-            }
+        if let Some(usage) =
+            usage.filter(|_| directory.holds_replicas() && !self.is_cordoned(directory))
+        {
+            report.add_disk(usage.total, usage.available);
         }
-        *self.storage_report.lock() = ReportState::Ready(report);
+        for (bytes, replica) in sizes.iter().filter(|(bytes, _)| *bytes > 0) {
+            report.add_replica(replica.name.topic_id, replica.name.index, *bytes);
+        }
     }
 }

@@ -18,7 +18,9 @@ use ottla_storage::dirs::{FormatParams, LogDirs, OpenDirs, PartitionMetadata, fo
 use ottla_testkit::MemDisk;
 use parking_lot::Mutex;
 
-use super::{FlushListener, KnownTopics, LogJob, LogManager, LogManagerDeps, directories};
+use super::{
+    DirectoryWork, FlushListener, KnownTopics, LogJob, LogManager, LogManagerDeps, directories,
+};
 
 const LOG_DIR: &str = "/data/orders-0";
 const SEGMENT: &str = "/data/orders-0/00000000000000000000.log";
@@ -130,18 +132,18 @@ fn retention_deletes_expired_segments_through_a_delayed_job() {
     let log_start = || fixture.partition.offsets(None).unwrap().log_start;
     fixture.append();
     fixture.deps.runtime.advance(1000);
-    fixture.logs.run_retention();
+    fixture.logs.run_all(DirectoryWork::Retention);
     assert_eq!(log_start(), Offset(0), "the segment has not expired yet");
 
     fixture.deps.runtime.advance(1);
-    fixture.logs.run_retention();
+    fixture.logs.run_all(DirectoryWork::Retention);
     assert_eq!(log_start(), Offset(1));
     assert!(fixture.jobs_after(499).is_empty());
     let renamed = format!("{SEGMENT}.deleted");
     assert!(disk.get(SEGMENT).is_none() && disk.get(&renamed).is_some());
 
-    let LogJob::Delete(work) = only(fixture.jobs_after(1)) else { panic!("expected a deletion") };
-    fixture.logs.delete_segments(work);
+    let LogJob::Task(task) = only(fixture.jobs_after(1)) else { panic!("expected a deletion") };
+    fixture.logs.run_task(task);
     assert!(disk.get(&renamed).is_none());
 }
 
@@ -154,6 +156,22 @@ fn a_flush_advances_the_recovery_point_and_then_notifies_the_listener() {
 
     fixture.logs.flush(&partition);
     assert_eq!(*fixture.flushes.0.lock(), [Offset(1)]);
+}
+
+#[test]
+fn a_busy_partition_queues_its_next_flush_instead_of_keeping_the_thread() {
+    let disk = formatted_disk();
+    let fixture = Arc::new(Fixture::start(&disk, &[("log.flush.interval.messages", "1")]));
+    fixture.append();
+    let producer = Arc::clone(&fixture);
+    disk.during_next_sync(move || producer.append());
+    for synced in [1, 2] {
+        let LogJob::Flush(partition) = only(fixture.jobs_after(0)) else {
+            panic!("expected a flush")
+        };
+        fixture.logs.flush(&partition);
+        assert_eq!(partition.recovery_point(), Offset(synced));
+    }
 }
 
 #[test]

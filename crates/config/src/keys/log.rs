@@ -315,11 +315,12 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "log.cleaner.threads",
         Is("1"),
-        "Number of partitions that can be compacted concurrently.",
+        "Number of partitions that are compacted concurrently. They share the deduplication buffer \
+         and the I/O limit. 0 disables compaction.",
     )
     .valid(AtLeast(0))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::long(
         "log.cleaner.dedupe.buffer.size",
         Is("134217728"),
@@ -402,8 +403,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "num.recovery.threads.per.data.dir",
         Is("2"),
-        "Number of partitions per log directory that are recovered concurrently at startup and \
-         flushed concurrently at shutdown.",
+        "Number of threads per log directory that open and recover logs at startup.",
     )
     .valid(AtLeast(1))
     .high()

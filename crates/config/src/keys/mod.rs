@@ -199,8 +199,6 @@ mod tests {
 
     #[test]
     fn rows_marked_as_read_or_refused_are_those_with_a_handle() {
-        /// A part that checks the value, and nothing that uses it.
-        const CHECKED_ONLY: [&str; 1] = ["log.cleaner.threads"];
         let read: BTreeSet<&str> = Kind::Broker
             .keys()
             .filter(|row| matches!(row.support, Support::Read | Support::Refused))
@@ -209,8 +207,7 @@ mod tests {
             .map(|row| row.name)
             .collect();
         let handles: BTreeSet<&str> = handles::NAMES.iter().copied().collect();
-        assert_eq!(&read | &BTreeSet::from(CHECKED_ONLY), handles);
-        assert!(CHECKED_ONLY.iter().all(|name| !read.contains(name)));
+        assert_eq!(read, handles);
     }
 
     #[test]

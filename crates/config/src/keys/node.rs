@@ -138,13 +138,13 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "background.threads",
         Is("10"),
-        "Number of background task threads in the JVM broker. Ottla has no separate pool for \
-         background tasks.",
+        "Maximum number of threads for retention, deletion, background flushes, checkpoints and \
+         scrubbing. Each log directory uses at most three, and they start on demand.",
     )
     .valid(AtLeast(1))
     .high()
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::boolean(
         "unstable.api.versions.enable",
         Is("false"),

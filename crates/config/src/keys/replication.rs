@@ -36,9 +36,11 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "num.replica.alter.log.dirs.threads",
         Null,
-        "Number of threads that move replicas between the log directories of a broker.",
+        "Number of threads that move replicas between the log directories of a broker. The \
+         default is the number of log directories.",
     )
-    .high(),
+    .high()
+    .read(),
     KeyDef::long(
         "replica.lag.time.max.ms",
         Is("30000"),

@@ -101,6 +101,11 @@ impl DirtyFlags {
         [&self.high_watermarks, &self.recovery_points, &self.log_starts].into_iter().for_each(set);
     }
 
+    /// Whether the high watermark checkpoint is dirty.
+    pub fn has_high_watermarks(&self) -> bool {
+        self.high_watermarks.load(Ordering::Relaxed)
+    }
+
     /// Whether the recovery point checkpoint is dirty.
     pub fn has_recovery_points(&self) -> bool {
         self.recovery_points.load(Ordering::Relaxed)

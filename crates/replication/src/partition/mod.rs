@@ -392,12 +392,14 @@ impl Partition {
 
     /// Marks the replica as permanently removed. All waiting and future requests fail.
     pub fn mark_removed(&self, reason: RemovalReason) {
-        update_and_wake(&self.state, |state, wakes| {
+        let leave_directory = update_and_wake(&self.state, |state, wakes| {
             state.removed = Some(reason);
-            state.log.leave_directory();
             (state.is_leader, state.leader_epoch, state.leader) = (false, LeaderEpoch::NONE, None);
             state.take_waiters(wakes);
+            state.log.leave_directory_later()
         });
+        // This waits for a running flush or rename, so request threads must not wait for the lock meanwhile.
+        leave_directory();
     }
 
     /// Returns the log's configuration.

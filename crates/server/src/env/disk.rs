@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use rustix::fs::{Advice, FlockOperation, fadvise};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use crate::env::closer::{ClosedLater, Closer};
 use crate::env::disk_monitor::DiskMonitor;
 
 /// The maximum number of buffers in one `pwritev` (`IOV_MAX` on Linux).
@@ -47,8 +48,8 @@ pub struct RealDisk {
     data_dirs: Vec<DataDir>,
     /// The monitor for paths outside the data directories.
     default_monitor: Arc<DiskMonitor>,
-    /// Bytes that this process has written since the last `syncfs`.
-    written: Arc<AtomicU64>,
+    /// The closer for files outside the data directories.
+    default_closer: Arc<Closer>,
 }
 
 #[derive(Debug)]
@@ -60,6 +61,9 @@ struct DataDir {
     /// The directory, kept open so that it can be synced after a rename even if no file descriptor is left.
     spare: Option<File>,
     monitor: Arc<DiskMonitor>,
+    closer: Arc<Closer>,
+    /// Bytes that this process has written to the directory since its last `syncfs`.
+    written: Arc<AtomicU64>,
 }
 
 impl RealDisk {
@@ -71,6 +75,8 @@ impl RealDisk {
             handle: File::open(path).ok().filter(syncfs_reports_errors),
             spare: File::open(path).ok(),
             monitor: Arc::default(),
+            closer: Arc::default(),
+            written: Arc::default(),
         };
         Self { data_dirs: data_dirs.iter().map(data_dir).collect(), ..Self::default() }
     }
@@ -93,7 +99,8 @@ impl RealDisk {
             line.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0_u64)
         };
         let all = (kilobytes("Dirty:") + kilobytes("Writeback:")) << 10;
-        all.saturating_sub(self.written.load(Ordering::Relaxed))
+        let ours = self.data_dirs.iter().map(|dir| dir.written.load(Ordering::Relaxed));
+        ours.fold(all, u64::saturating_sub)
     }
 }
 
@@ -126,7 +133,7 @@ fn is_unsupported(error: Errno) -> bool {
 /// An open file of a [`RealDisk`].
 #[derive(Debug)]
 struct RealFile {
-    file: File,
+    file: ClosedLater,
     monitor: Arc<DiskMonitor>,
     /// Bytes written since the last sync of this file.
     dirty: AtomicU64,
@@ -149,7 +156,10 @@ impl Disk for RealDisk {
             OpenMode::CreateNew => options.write(true).create_new(true),
         };
         let _operation = self.monitor(path).begin();
-        let (file, written) = (options.open(path)?, Arc::clone(&self.written));
+        let data_dir = self.data_dir(path);
+        let closer = data_dir.map_or(&self.default_closer, |dir| &dir.closer);
+        let file = closer.adopt(options.open(path)?);
+        let written = data_dir.map_or_else(Arc::default, |dir| Arc::clone(&dir.written));
         let (dirty, fetched, is_memory) = <_>::default();
         let monitor = Arc::clone(self.monitor(path));
         Ok(Arc::new(RealFile { file, monitor, dirty, written, fetched, is_memory }))
@@ -216,8 +226,7 @@ impl Disk for RealDisk {
     /// 5.8) or the file system would not report errors, or if `syncs` individual fsyncs would be faster,
     /// since `syncfs` also flushes other programs' dirty data.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
-        let data_dir = self.data_dir(path);
-        let Some(handle) = data_dir.and_then(|dir| dir.handle.as_ref()) else {
+        let Some(DataDir { handle: Some(handle), written, .. }) = self.data_dir(path) else {
             return Ok(false);
         };
         let threshold = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);
@@ -226,13 +235,15 @@ impl Disk for RealDisk {
         if syncs < usize::MAX && of_others > threshold {
             return Ok(false);
         }
-        let before = self.written.load(Ordering::Relaxed);
+        let before = written.load(Ordering::Relaxed);
         let _operation = self.monitor(path).begin_sync(before.saturating_add(of_others));
         match rustix::fs::syncfs(handle) {
             Err(error) if is_unsupported(error) => return Ok(false),
             done => done?,
         }
-        self.written.fetch_sub(before, Ordering::Relaxed);
+        // A concurrent `syncfs` may have subtracted the same bytes.
+        let subtract = |bytes: u64| Some(bytes.saturating_sub(before));
+        let _ = written.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         Ok(true)
     }
 
@@ -288,7 +299,7 @@ impl DiskFile for RealFile {
         let end = position.saturating_add(buf.len() as u64);
         let read = read_all(buf, position, |buf, position| {
             let buf = &mut [IoSliceMut::new(buf)];
-            Ok(rustix::io::preadv2(&self.file, buf, position, ReadWriteFlags::NOWAIT)?)
+            Ok(rustix::io::preadv2(&*self.file, buf, position, ReadWriteFlags::NOWAIT)?)
         });
         match read {
             Err(error) if Errno::from_io_error(&error).is_some_and(is_unsupported) => {
@@ -304,9 +315,9 @@ impl DiskFile for RealFile {
     fn read_uncached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         // Read-ahead would make the next range look as if another reader had cached it. The advice is only
         // an optimization, so its errors do not matter.
-        let _ = fadvise(&self.file, 0, None, Advice::Random);
+        let _ = fadvise(&*self.file, 0, None, Advice::Random);
         let parts = &mut [IoSliceMut::new(buf)];
-        let cached = rustix::io::preadv2(&self.file, parts, position, ReadWriteFlags::NOWAIT);
+        let cached = rustix::io::preadv2(&*self.file, parts, position, ReadWriteFlags::NOWAIT);
         if cached == Ok(buf.len()) {
             return Ok(buf.len());
         }
@@ -316,7 +327,7 @@ impl DiskFile for RealFile {
             let start = (position + cached.unwrap_or(0) as u64) / PAGE_BYTES * PAGE_BYTES;
             let end = (position + read as u64).next_multiple_of(PAGE_BYTES);
             if let Some(len) = NonZeroU64::new(end.saturating_sub(start)) {
-                let _ = fadvise(&self.file, start, Some(len), Advice::DontNeed);
+                let _ = fadvise(&*self.file, start, Some(len), Advice::DontNeed);
             }
         }
         Ok(read)
@@ -481,7 +492,8 @@ mod tests {
         let dir = scratch("fetched");
         let path = dir.join("f");
         fs::write(&path, [7; 100]).unwrap();
-        let (file, is_memory) = (File::open(&path).unwrap(), OnceLock::from(false));
+        let (file, is_memory) =
+            (Arc::<Closer>::default().adopt(File::open(&path).unwrap()), OnceLock::from(false));
         let (monitor, dirty, written, fetched) = <_>::default();
         let file = RealFile { file, monitor, dirty, written, fetched, is_memory };
         file.fetch(0, 10).unwrap();

@@ -1,32 +1,43 @@
 //! The queues and threads that run the broker's blocking jobs.
 //!
-//! The metadata quorum, metadata changes, background work and console reports have one thread each. Partition
-//! jobs, cold reads and coordinator loads each have a pool, in which a partition always maps to the same
-//! thread: its jobs run in order, and a slow disk delays only the partitions that share that thread. A thread
-//! starts with its first job.
+//! Each queue has a pool whose threads start on demand. The metadata quorum, metadata changes and console
+//! reports use one thread each. In the other pools, the jobs of a [`JobSequence`] run in order, and each log
+//! directory has its own limit on threads, so a hung disk occupies none that another disk needs.
 //!
 //! The queues need no size limit, because the code that submits jobs limits them. At most one flush and one
 //! read per partition, one flush and one snapshot of the metadata log, one load per coordinator partition and
-//! one run of each periodic job are queued or running. There is one removal per deleted segment or directory,
+//! one run of each periodic job per log directory are queued. There is one removal per deleted segment or directory,
 //! and a node waits for each console report before it requests the next.
 
+mod backlog;
+mod pool;
+
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
+use std::time::Duration;
 
 use ottla_broker::Broker;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_broker::jobs::{Job, JobQueue};
-use parking_lot::{Condvar, Mutex};
+use ottla_broker::jobs::{Job, JobQueue, JobSequence};
+use ottla_config::keys;
+use ottla_protocol::Uuid;
 
-/// The number of threads per pool: enough that one stalled disk call does not block all others.
-const DATA_THREADS: usize = 4;
+use self::backlog::Placement;
+use self::pool::Pool;
 
-/// The stack size of a job thread. Untouched pages cost no memory.
-const STACK_BYTES: usize = 1 << 20;
+/// The least number of fsyncs that a log directory may run at once. They wait for the disk, not for a core, and
+/// a file system commits concurrent ones together.
+const FLUSH_THREADS_MIN: usize = 16;
+
+/// The least number of threads for each other kind of partition job: one slow job must not block all others.
+const THREADS_MIN: usize = 4;
+
+/// How long a surplus thread waits for a job before it exits. This exceeds the intervals of the periodic jobs,
+/// so an idle node does not keep starting threads.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The largest fetch response that the replica fetcher thread appends itself. A larger one would delay the
 /// responses of other leaders.
@@ -54,56 +65,62 @@ pub(crate) fn with_inline_commits(broker: &Broker, handle: impl FnOnce()) {
     handled.unwrap_or_else(|panic| resume_unwind(panic));
 }
 
-/// All job queues, each with its own thread.
+/// All job queues, each with its own threads.
 pub(crate) struct JobQueues {
     broker: OnceLock<Weak<Broker>>,
-    quorum: Worker,
-    metadata: Worker,
-    data: [Worker; DATA_THREADS],
-    reads: [Worker; DATA_THREADS],
+    cores: usize,
+    quorum: JobPool,
+    metadata: JobPool,
+    data: JobPool,
+    reads: JobPool,
     /// Coordinator loads, which may take minutes: replication and flushes must not wait behind them.
-    loads: [Worker; DATA_THREADS],
-    background: Worker,
-    reports: Worker,
+    loads: JobPool,
+    background: JobPool,
+    reports: JobPool,
 }
 
-/// One job queue and its thread.
-struct Worker {
-    name: &'static str,
-    shared: Arc<Shared>,
-}
+type JobPool = Arc<Pool<JobSequence, Group, Job>>;
 
-#[derive(Default)]
-struct Shared {
-    state: Mutex<State>,
-    changed: Condvar,
-}
-
-#[derive(Default)]
-struct State {
-    queue: VecDeque<Job>,
-    is_stopped: bool,
-    thread: Option<thread::JoinHandle<()>>,
+/// The jobs of a pool that share a limit on threads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    /// The flushes of the log directory with this id.
+    Flushes(Uuid),
+    /// The other partition jobs of the log directory with this id.
+    Directory(Uuid),
+    /// The background work of all log directories, which `background.threads` limits.
+    Background,
+    /// Jobs whose sequences are few, so that each may have a thread: one per leader, cleaner and mover, and
+    /// the health checks.
+    Unlimited,
 }
 
 impl JobQueues {
     pub(crate) fn new() -> Self {
+        let pool = |name| Pool::new(name, IDLE_TIMEOUT);
         Self {
             broker: OnceLock::new(),
-            quorum: Worker::new("ottla-quorum"),
-            metadata: Worker::new("ottla-metadata"),
-            data: std::array::from_fn(|_| Worker::new("ottla-data")),
-            reads: std::array::from_fn(|_| Worker::new("ottla-read")),
-            loads: std::array::from_fn(|_| Worker::new("ottla-load")),
-            background: Worker::new("ottla-back"),
-            reports: Worker::new("ottla-report"),
+            cores: thread::available_parallelism().map_or(1, NonZero::get),
+            quorum: pool("ottla-quorum"),
+            metadata: pool("ottla-metadata"),
+            data: pool("ottla-data"),
+            reads: pool("ottla-read"),
+            loads: pool("ottla-load"),
+            background: pool("ottla-back"),
+            reports: pool("ottla-report"),
         }
     }
 
     /// Starts running jobs, including those submitted before this call.
     pub(crate) fn attach(&self, broker: &Arc<Broker>) {
-        if self.broker.set(Arc::downgrade(broker)).is_ok() {
-            self.all().for_each(|worker| worker.start_if_needed(&self.broker));
+        let broker = Arc::downgrade(broker);
+        if self.broker.set(Weak::clone(&broker)).is_ok() {
+            let runner = Arc::new(move |job| {
+                if let Some(broker) = broker.upgrade() {
+                    run(&broker, job);
+                }
+            });
+            self.all().into_iter().for_each(|pool| pool.start(runner.clone()));
         }
     }
 
@@ -123,93 +140,46 @@ impl JobQueues {
         {
             return AFTER_REQUEST.with_borrow_mut(|jobs| jobs.get_or_insert_default().push(job));
         }
-        let worker = match job.queue() {
+        let pool = match job.queue() {
             JobQueue::Quorum => &self.quorum,
             JobQueue::Metadata => &self.metadata,
             JobQueue::Background => &self.background,
             JobQueue::Reports => &self.reports,
-            JobQueue::Data if matches!(job, Job::LoadShard(_)) => worker_of(&self.loads, &job),
-            JobQueue::Data => worker_of(&self.data, &job),
-            JobQueue::Reads => worker_of(&self.reads, &job),
+            JobQueue::Data if matches!(job, Job::LoadShard(_)) => &self.loads,
+            JobQueue::Data => &self.data,
+            JobQueue::Reads => &self.reads,
         };
-        worker.shared.state.lock().queue.push_back(job);
-        worker.shared.changed.notify_one();
-        worker.start_if_needed(&self.broker);
+        pool.submit(self.placement(&job), job);
     }
 
-    /// Runs the queued jobs and joins the threads. Jobs submitted later are not run.
+    /// Runs the queued jobs and waits for the threads. Jobs submitted later are not run.
     pub(crate) fn stop(&self) {
-        for worker in self.all() {
-            worker.shared.state.lock().is_stopped = true;
-            worker.shared.changed.notify_all();
-        }
-        for worker in self.all() {
-            let thread = worker.shared.state.lock().thread.take();
-            if let Some(thread) = thread {
-                // The thread cannot have panicked, because a panic exits the process.
-                let _ = thread.join();
+        self.all().into_iter().for_each(|pool| pool.stop());
+        self.all().into_iter().for_each(|pool| pool.join());
+    }
+
+    fn placement(&self, job: &Job) -> Placement<JobSequence, Group> {
+        let (group, limit) = match (job, job.directory()) {
+            (_, None) => (Group::Unlimited, usize::MAX),
+            (Job::Log(_), Some(_)) => (Group::Background, self.background_threads()),
+            (Job::Flush(_), Some(dir)) => {
+                (Group::Flushes(dir.id), self.cores.max(FLUSH_THREADS_MIN))
             }
-        }
+            (_, Some(dir)) => (Group::Directory(dir.id), self.cores.max(THREADS_MIN)),
+        };
+        Placement { sequence: job.sequence(), group, limit }
     }
 
-    fn all(&self) -> impl Iterator<Item = &Worker> {
-        let pools = self.data.iter().chain(&self.reads).chain(&self.loads);
-        [&self.quorum, &self.metadata, &self.background, &self.reports].into_iter().chain(pools)
-    }
-}
-
-/// Picks the pool's worker by the job's partition, so that the jobs of a partition run in order.
-fn worker_of<'w>(workers: &'w [Worker; DATA_THREADS], job: &Job) -> &'w Worker {
-    let mut hasher = DefaultHasher::new();
-    match job {
-        Job::Flush(partition)
-        | Job::LoadShard(partition)
-        | Job::Committed(partition)
-        | Job::Fetch(partition, _) => {
-            (partition.name.topic_id, partition.name.index).hash(&mut hasher);
-        }
-        // Hash by leader, so that the fetch responses of one leader are appended in order.
-        Job::Replicate(fetched) => fetched.leader().hash(&mut hasher),
-        _ => {}
-    }
-    let [first, ..] = workers;
-    let index = usize::try_from(hasher.finish() % DATA_THREADS as u64).unwrap_or(0);
-    workers.get(index).unwrap_or(first)
-}
-
-impl Worker {
-    fn new(name: &'static str) -> Self {
-        Self { name, shared: Arc::default() }
+    /// Returns the current `background.threads`; 1 before [`Self::attach`].
+    fn background_threads(&self) -> usize {
+        let broker = self.broker.get().and_then(Weak::upgrade);
+        let threads = broker.map(|broker| broker.config().get(keys::BACKGROUND_THREADS));
+        threads.and_then(|threads| usize::try_from(threads).ok()).unwrap_or(1)
     }
 
-    fn start_if_needed(&self, broker: &OnceLock<Weak<Broker>>) {
-        let Some(broker) = broker.get() else { return };
-        let mut state = self.shared.state.lock();
-        if state.thread.is_some() || state.is_stopped || state.queue.is_empty() {
-            return;
-        }
-        let (shared, broker) = (Arc::clone(&self.shared), Weak::clone(broker));
-        let builder = thread::Builder::new().name(self.name.to_owned()).stack_size(STACK_BYTES);
-        match builder.spawn(move || shared.run(&broker)) {
-            Ok(thread) => state.thread = Some(thread),
-            // Exit: without this thread, requests would wait forever for their acknowledgements.
-            Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
-        }
-    }
-}
-
-impl Shared {
-    fn run(&self, broker: &Weak<Broker>) {
-        while let Some(job) = self.next() {
-            let Some(broker) = broker.upgrade() else { return };
-            run(&broker, job);
-        }
-    }
-
-    fn next(&self) -> Option<Job> {
-        let mut state = self.state.lock();
-        self.changed.wait_while(&mut state, |state| state.queue.is_empty() && !state.is_stopped);
-        state.queue.pop_front()
+    const fn all(&self) -> [&JobPool; 7] {
+        let Self { quorum, metadata, data, reads, loads, background, reports, .. } = self;
+        [quorum, metadata, data, reads, loads, background, reports]
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::jobs::Job;
+use ottla_broker::jobs::JobSequence;
 use ottla_broker::observability::health::{Cause, HealthIssue};
 use ottla_broker::{Env, Stage};
 use ottla_protocol::ErrorCode;
@@ -132,9 +132,9 @@ impl Simulation {
         let queue = process.job_queues.entry(key).or_default();
         let Some(job) = queue.pop_front() else { return };
         self.trace.note(self.now, format_args!("node {id}: {job:?}"));
-        let is_scrub = matches!(job, Job::Scrub);
+        let may_scrub = matches!(job.sequence(), JobSequence::Cleanup(_));
         process.broker.run(job);
-        if is_scrub && process.broker.scrub_status().corrupt_batches > 0 {
+        if may_scrub && process.broker.scrub_status().corrupt_batches > 0 {
             // Faults make reads fail, but none changes the bytes of a recovered log.
             let mut issues = process.broker.health_issues().into_iter();
             let is_false = |issue: &HealthIssue| {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_broker::jobs::{Job, JobQueue};
+use ottla_broker::jobs::{Job, JobQueue, JobSequence};
 use ottla_broker::{Broker, Connection, ListenerKind, OpenTask, Response, Stage};
 use ottla_config::BrokerConfig;
 use ottla_protocol::ApiKey;
@@ -34,28 +34,13 @@ const DISKLESS: [ApiKey; 9] = [
     ApiKey::RemoveRaftVoter,
 ];
 
-/// The number of queues for partition jobs, which the server spreads over several threads.
-const DATA_QUEUES: u64 = 3;
-
-/// Identifies a job queue by its kind and number. The jobs of one queue run in order.
+/// Identifies the jobs that run in order. Those of different keys interleave at random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct JobQueueKey(pub(crate) JobQueue, pub(crate) u64);
+pub(crate) struct JobQueueKey(pub(crate) JobQueue, pub(crate) JobSequence);
 
 impl JobQueueKey {
     pub(crate) fn of(job: &Job) -> Self {
-        let number = match job {
-            Job::Flush(partition)
-            | Job::LoadShard(partition)
-            | Job::Committed(partition)
-            | Job::Fetch(partition, _) => {
-                let name = &partition.name;
-                let bytes = name.topic.bytes();
-                let sum = bytes.fold(0_u64, |sum, byte| sum * 31 % 65_521 + u64::from(byte));
-                sum + name.index.0 as u64
-            }
-            _ => 0,
-        };
-        Self(job.queue(), number % DATA_QUEUES)
+        Self(job.queue(), job.sequence())
     }
 }
 
@@ -262,19 +247,16 @@ impl Machine {
         now < self.stalled_until || self.stalled_queues.get(&key).is_some_and(|until| now < *until)
     }
 
-    /// Whether the next job of a queue would block on a hung directory. A job that names no partition is
+    /// Whether the next job of a queue would block on a hung directory. A job that names no directory is
     /// assumed to touch every partition.
     pub(crate) fn job_hangs(&self, key: JobQueueKey) -> bool {
         let next = self.process.as_ref().and_then(|process| process.job_queues.get(&key)?.front());
         let metadata_dir = Path::new(self.topology.metadata_dir());
         self.hangs(|dir| match next {
-            None | Some(Job::ProbeBroker(_) | Job::Watch) => false,
-            Some(
-                Job::Flush(partition)
-                | Job::LoadShard(partition)
-                | Job::Committed(partition)
-                | Job::Fetch(partition, _),
-            ) => partition.directory().path == dir,
+            None | Some(Job::ProbeBroker(_) | Job::Watch | Job::Clean) => false,
+            Some(job) if job.directory().is_some() => {
+                job.directory().is_some_and(|d| d.path == dir)
+            }
             Some(Job::PublishMetadata) if !self.hang_holds_locks => false,
             Some(Job::SnapshotMetadata) => dir == metadata_dir,
             Some(job) if job.queue() == JobQueue::Quorum => dir == metadata_dir,

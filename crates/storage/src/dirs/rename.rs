@@ -20,6 +20,20 @@ const COPY_BYTES: usize = 1 << 20;
 /// # Errors
 /// The rename or the sync of the data directory `dir` failed.
 pub fn rename_log(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(), DirsError> {
+    rename_log_unsynced(disk, dir, from, to)?;
+    sync_names(disk, dir)
+}
+
+/// As [`rename_log`], but the caller makes the name durable, with one [`sync_names`] for many logs.
+///
+/// # Errors
+/// The rename failed.
+pub fn rename_log_unsynced(
+    disk: &dyn Disk,
+    dir: &Path,
+    from: &str,
+    to: &str,
+) -> Result<(), DirsError> {
     let (old, new) = (dir.join(from), dir.join(to));
     match disk.rename(&old, &new) {
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
@@ -35,7 +49,7 @@ pub fn rename_log(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(
         }
         renamed => renamed.at("rename", &old)?,
     }
-    sync_names(disk, dir)
+    Ok(())
 }
 
 /// Makes the names of the logs in a data directory durable.

@@ -1,4 +1,4 @@
-//! The corrupt batches that the scrubber has found: their health issues, and a checkpoint that keeps them
+//! The corrupt batches that a directory's scrubber has found: their health issues, and a checkpoint that keeps them
 //! across restarts. Each is read again periodically, which notices every way in which data is deleted or
 //! replaced.
 
@@ -6,17 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use ottla_protocol::ids::{Monotonic, Offset, PartitionIndex};
-use ottla_replication::partition::{Partition, PartitionId};
+use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::dirs::files;
 use ottla_storage::{BatchLocation, CorruptBatch, Recheck, ScrubStart, checkpoint};
 
 use crate::log::LogManager;
-use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
+use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 
-/// The file in each log directory that lists the node's corrupt batches. It exists only while there are any.
+/// The file in each log directory that lists its corrupt batches. It exists only while there are any.
 const CHECKPOINT: &str = "ottla-corrupt-batch-checkpoint";
 
-/// The limits on tracked batches, for one log and for the node.
+/// The limits on tracked batches, for one log and for one directory.
 const PER_LOG_MAX: usize = 16;
 const BATCHES_MAX: usize = 256;
 
@@ -44,14 +44,20 @@ impl Findings {
     }
 
     /// Tracks a batch if it is also corrupt in the log's current segment.
-    pub(super) fn confirm(&mut self, logs: &LogManager, log: PartitionId, location: BatchLocation) {
+    pub(super) fn confirm(
+        &mut self,
+        logs: &LogManager,
+        directory: &Directory,
+        log: PartitionId,
+        location: BatchLocation,
+    ) {
         let known = self.by_log.get(&log);
         if known.is_some_and(|known| known.contains_key(&location)) {
             return;
         }
         if known.is_some_and(|known| known.len() >= PER_LOG_MAX) || self.count() >= BATCHES_MAX {
             self.untracked.insert(log);
-        } else if let Recheck::Corrupt(corrupt) = read_again(logs, log, location) {
+        } else if let Recheck::Corrupt(corrupt) = read_again(logs, directory, log, location) {
             self.by_log.entry(log).or_default().insert(location, Some(corrupt));
             (self.is_report_stale, self.is_checkpoint_stale) = (true, true);
         }
@@ -63,6 +69,7 @@ impl Findings {
     pub(super) fn recheck(
         &mut self,
         logs: &LogManager,
+        directory: &Directory,
         now: Monotonic,
         is_thorough: bool,
     ) -> BTreeSet<PartitionId> {
@@ -71,16 +78,16 @@ impl Findings {
             return replaced;
         }
         self.next_check = now.plus_millis(HEALTH_CHECK_INTERVAL_MS / 2);
-        self.load(logs);
+        self.load(logs, directory);
         for (log, batches) in &mut self.by_log {
             let mut is_corrupt = false;
             let before = batches.len();
             batches.retain(|location, known| {
                 let skips = |known: &CorruptBatch| is_corrupt || known.is_unreadable;
                 if !is_thorough && known.as_ref().is_some_and(skips) {
-                    return has_segment(logs, *log, location.segment);
+                    return has_segment(logs, directory, *log, location.segment);
                 }
-                match read_again(logs, *log, *location) {
+                match read_again(logs, directory, *log, *location) {
                     Recheck::Corrupt(corrupt) => (*known, is_corrupt) = (Some(corrupt), true),
                     Recheck::Gone => return false,
                     Recheck::Unknown => {}
@@ -100,46 +107,39 @@ impl Findings {
         replaced
     }
 
-    /// Brings the health issues and the checkpoint up to date.
-    pub(super) fn publish(&mut self, logs: &LogManager) {
-        if std::mem::take(&mut self.is_report_stale) {
-            let messages = self.by_log.iter().filter_map(|(log, batches)| {
-                let partition = logs.partitions.get(log.0, log.1.0)?;
-                Some((partition.name.to_string(), message(&partition, batches)?))
-            });
-            logs.health.replace_all(Cause::CorruptBatch, messages.collect(), logs.runtime.now());
-        }
-        self.save(logs);
+    /// Returns the health issue's message for each partition, if they may have changed since the last call.
+    pub(super) fn take_messages(&mut self, logs: &LogManager) -> Option<BTreeMap<String, String>> {
+        let messages = self.by_log.iter().filter_map(|(log, batches)| {
+            let partition = logs.partitions.get(log.0, log.1.0)?;
+            Some((partition.name.to_string(), message(&partition, batches)?))
+        });
+        std::mem::take(&mut self.is_report_stale).then(|| messages.collect())
     }
 
-    fn load(&mut self, logs: &LogManager) {
-        if self.is_loaded {
+    fn load(&mut self, logs: &LogManager, directory: &Directory) {
+        if std::mem::replace(&mut self.is_loaded, true) || directory.offline().is_some() {
             return;
         }
-        self.is_loaded = true;
-        for directory in logs.directories.iter().filter(|directory| directory.offline().is_none()) {
-            let path = directory.path.join(CHECKPOINT);
-            let Ok(text) = files::read_text(logs.disk(), &path) else {
-                // The next pass finds the batches again.
-                tracing::debug!("failed to read {}", path.display());
-                continue;
-            };
-            let expected = "TOPIC_ID PARTITION SEGMENT POSITION OFFSET FINGERPRINT";
-            match checkpoint::parse_lines(&text.unwrap_or_default(), expected, parse_line) {
-                Ok(entries) => entries.into_iter().take(BATCHES_MAX).for_each(|(log, location)| {
-                    self.by_log.entry(log).or_default().insert(location, None);
-                }),
-                Err(error) => {
-                    tracing::warn!("ignoring {}: {error}", path.display());
-                    self.is_checkpoint_stale = true;
-                }
+        let path = directory.path.join(CHECKPOINT);
+        let Ok(text) = files::read_text(logs.disk(), &path) else {
+            // The next pass finds the batches again.
+            return tracing::debug!("failed to read {}", path.display());
+        };
+        let expected = "TOPIC_ID PARTITION SEGMENT POSITION OFFSET FINGERPRINT";
+        match checkpoint::parse_lines(&text.unwrap_or_default(), expected, parse_line) {
+            Ok(entries) => entries.into_iter().take(BATCHES_MAX).for_each(|(log, location)| {
+                self.by_log.entry(log).or_default().insert(location, None);
+            }),
+            Err(error) => {
+                tracing::warn!("ignoring {}: {error}", path.display());
+                self.is_checkpoint_stale = true;
             }
         }
     }
 
-    /// Writes the checkpoint to every directory, so that it does not depend on where a replica is.
-    fn save(&mut self, logs: &LogManager) {
-        if !std::mem::take(&mut self.is_checkpoint_stale) {
+    /// Brings the directory's checkpoint up to date.
+    pub(super) fn save(&mut self, logs: &LogManager, directory: &Directory) {
+        if !std::mem::take(&mut self.is_checkpoint_stale) || directory.offline().is_some() {
             return;
         }
         let all = self.by_log.iter().flat_map(|(log, all)| all.keys().map(move |at| (log, at)));
@@ -149,16 +149,14 @@ impl Findings {
                 write!(line, "{topic_id} {index} {segment} {position} {first_offset} {fingerprint}")
             }
         }));
-        for directory in logs.directories.iter().filter(|directory| directory.offline().is_none()) {
-            let path = directory.path.join(CHECKPOINT);
-            let saved = match self.by_log.is_empty() {
-                true => files::remove(logs.disk(), &path).map(drop),
-                false => files::replace(logs.disk(), &path, text.as_bytes()),
-            };
-            if let Err(error) = saved {
-                tracing::debug!("failed to save the list of corrupt batches; retrying: {error}");
-                self.is_checkpoint_stale = true;
-            }
+        let path = directory.path.join(CHECKPOINT);
+        let saved = match self.by_log.is_empty() {
+            true => files::remove(logs.disk(), &path).map(drop),
+            false => files::replace(logs.disk(), &path, text.as_bytes()),
+        };
+        if let Err(error) = saved {
+            tracing::debug!("failed to save the list of corrupt batches; retrying: {error}");
+            self.is_checkpoint_stale = true;
         }
     }
 }
@@ -177,8 +175,14 @@ fn parse_line(line: &str) -> Option<(PartitionId, BatchLocation)> {
     Some(((topic_id.parse().ok()?, PartitionIndex(index.parse().ok()?)), location))
 }
 
-fn read_again(logs: &LogManager, log: PartitionId, location: BatchLocation) -> Recheck {
-    let Some(partition) = logs.partitions.get(log.0, log.1.0) else { return Recheck::Gone };
+/// Reads a batch again. It counts as gone if its log has left the directory.
+fn read_again(
+    logs: &LogManager,
+    directory: &Directory,
+    log: PartitionId,
+    location: BatchLocation,
+) -> Recheck {
+    let Some(partition) = logs.replica_in(directory, log) else { return Recheck::Gone };
     match partition.with_replica(|log, _| log.begin_scrub(location.segment)) {
         Ok(ScrubStart::Ready(segment)) => segment.recheck(location),
         Ok(ScrubStart::Gone) => Recheck::Gone,
@@ -187,8 +191,8 @@ fn read_again(logs: &LogManager, log: PartitionId, location: BatchLocation) -> R
 }
 
 /// Whether the segment exists, or may exist in an offline directory.
-fn has_segment(logs: &LogManager, log: PartitionId, base: Offset) -> bool {
-    let partition = logs.partitions.get(log.0, log.1.0);
+fn has_segment(logs: &LogManager, directory: &Directory, log: PartitionId, base: Offset) -> bool {
+    let partition = logs.replica_in(directory, log);
     partition
         .is_some_and(|found| found.with_replica(|log, _| log.has_segment(base)).unwrap_or(true))
 }

@@ -5,7 +5,8 @@ use ottla_runtime::Runtime;
 use ottla_testkit::{Fault, MemDisk, OpKind};
 
 use super::{Fixture, SEGMENT, formatted_disk};
-use crate::log::LogJob;
+use crate::log::tasks::Task;
+use crate::log::{DirectoryWork, LogJob};
 use crate::observability::health::Cause;
 
 const RATE: &str = "ottla.log.scrub.bytes.per.second";
@@ -30,9 +31,15 @@ fn flip(disk: &MemDisk, position: usize, bits: u8) {
 impl Fixture {
     /// Lets time pass in ticks of 100 ms, starting with a health check. Returns the number of steps.
     fn scrub_for(&self, millis: i64) -> usize {
-        self.logs.resume_scrub();
+        self.logs.submit_all(DirectoryWork::Scrub);
         let jobs = (0..millis / 100).flat_map(|_| self.jobs_after(100));
-        jobs.filter(|job| matches!(job, LogJob::Scrub)).map(|_| self.logs.run_scrub()).count()
+        let steps = jobs.filter_map(|job| match job {
+            LogJob::Task(task) if matches!(task.0, Task::Directory(_, DirectoryWork::Scrub)) => {
+                Some(task)
+            }
+            _ => None,
+        });
+        steps.map(|task| self.logs.run_task(task)).count()
     }
 
     fn corruption(&self) -> Option<String> {
@@ -123,7 +130,7 @@ fn changes_during_a_pass_raise_no_issue() {
         fixture.partition.update_log(|log, _| log.truncate_to(Offset(100))).unwrap();
     };
     let expire = |fixture: &Fixture| {
-        fixture.logs.run_retention();
+        fixture.logs.run_all(DirectoryWork::Retention);
         assert_eq!(fixture.partition.offsets(None).unwrap().log_start, Offset(1000));
     };
     let delete = |fixture: &Fixture| {

@@ -1,0 +1,107 @@
+//! How far each log of a directory is compacted, and the `cleaner-offset-checkpoint` that stores it.
+
+use std::collections::BTreeMap;
+
+use ottla_replication::partition::{Partition, PartitionId};
+use ottla_storage::{CleanProgress, checkpoint};
+
+use crate::log::tasks::DirectoryState;
+use crate::log::{LogManager, id};
+
+/// The cleaner offsets of one directory. Their lock is never held during I/O; the directory's checkpoint lock
+/// guards the file.
+#[derive(Default)]
+pub(in crate::log) struct CleanerOffsets {
+    is_loaded: bool,
+    /// Whether the file differs from `progress`.
+    is_changed: bool,
+    progress: BTreeMap<PartitionId, CleanProgress>,
+}
+
+impl LogManager {
+    pub(super) fn cleaner_offset(state: &DirectoryState, log: &Partition) -> Option<CleanProgress> {
+        state.cleaner_offsets.lock().progress.get(&id(log)).copied()
+    }
+
+    /// Records and checkpoints the result of a compaction or, for `None`, forgets the offset of a replica that
+    /// leaves its directory; the next checkpoint then drops it. The caller holds the log's claim.
+    pub(super) fn set_cleaner_offset(&self, log: &Partition, progress: Option<CleanProgress>) {
+        let Some(state) = self.state_of(&log.directory()) else { return };
+        let mut offsets = state.cleaner_offsets.lock();
+        let Some(progress) = progress else {
+            offsets.is_changed |= offsets.progress.remove(&id(log)).is_some();
+            return;
+        };
+        offsets.progress.insert(id(log), progress);
+        offsets.is_changed = true;
+        drop(offsets);
+        let _writing = state.directory.checkpoints.lock();
+        self.write_cleaner_offsets(state);
+    }
+
+    /// Loads the checkpoint on first use. Returns false if it cannot be read.
+    pub(super) fn ensure_cleaner_offsets(&self, state: &DirectoryState) -> bool {
+        if state.cleaner_offsets.lock().is_loaded {
+            return true;
+        }
+        let _reading = state.directory.checkpoints.lock();
+        self.load_cleaner_offsets(state)
+    }
+
+    /// Drops the offsets of replicas that have left the directory, and writes the checkpoint if it has changed.
+    /// Returns whether the file is up to date. The caller holds the directory's checkpoint lock.
+    pub(in crate::log) fn write_cleaner_offsets(&self, state: &DirectoryState) -> bool {
+        if !self.load_cleaner_offsets(state) {
+            return false;
+        }
+        let progress = {
+            let mut offsets = state.cleaner_offsets.lock();
+            let before = offsets.progress.len();
+            offsets.progress.retain(|log, _| self.replica_in(&state.directory, *log).is_some());
+            if !std::mem::take(&mut offsets.is_changed) && offsets.progress.len() == before {
+                return true;
+            }
+            offsets.progress.clone()
+        };
+        let first_dirty = |log: &Partition| Some(progress.get(&id(log))?.first_dirty);
+        let written = self.write_checkpoint(&state.directory, checkpoint::CLEANER, first_dirty);
+        state.cleaner_offsets.lock().is_changed |= written.is_none();
+        written.is_some()
+    }
+
+    /// The caller holds the directory's checkpoint lock.
+    fn load_cleaner_offsets(&self, state: &DirectoryState) -> bool {
+        let directory = &state.directory;
+        if state.cleaner_offsets.lock().is_loaded {
+            return true;
+        }
+        if directory.offline().is_some() {
+            return false;
+        }
+        let found = match checkpoint::read(self.disk(), &directory.path, checkpoint::CLEANER) {
+            Ok(found) => found,
+            Err(error) if error.is_temporary() => {
+                tracing::warn!(
+                    "failed to read the cleaner checkpoint: {error}; compaction is postponed"
+                );
+                return false;
+            }
+            Err(error) => {
+                directory.take_offline(&error.to_string());
+                return false;
+            }
+        };
+        if let Some(damage) = &found.damage {
+            tracing::warn!("{damage}");
+        }
+        let entry = |log: &Partition| {
+            let first_dirty = found.offsets.get(&(log.name.topic.to_string(), log.name.index))?;
+            Some((id(log), CleanProgress::from_checkpoint(*first_dirty)))
+        };
+        let progress: BTreeMap<_, _> =
+            self.replicas_in(directory).iter().filter_map(|log| entry(log)).collect();
+        let is_changed = progress.len() < found.offsets.len();
+        *state.cleaner_offsets.lock() = CleanerOffsets { is_loaded: true, is_changed, progress };
+        true
+    }
+}

@@ -1,0 +1,241 @@
+//! The log manager's background work, divided into tasks that may run in parallel.
+//!
+//! Each log directory has three [`JobSequence`]s, so a slow disk delays no other disk, and neither a deletion nor
+//! a `syncfs` delays the same disk's checkpoints. Each cleaner and each mover is a sequence too.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use ottla_protocol::ids::BrokerId;
+use ottla_replication::partition::{Directory, Partition, PartitionId};
+use ottla_storage::DeleteWork;
+use parking_lot::Mutex;
+
+use super::cleaner::CleanerOffsets;
+use super::flusher::FlushTimes;
+use super::scrub::Scrubber;
+use super::{DiskUsage, LogJob, LogManager};
+
+/// The jobs of one queue and sequence run one at a time, in the order of their submission. Different sequences
+/// may run in parallel. A log directory's number is its position in `Broker::directories`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum JobSequence {
+    /// The jobs that belong to no other sequence of their queue.
+    Node,
+    /// The health checks, and other jobs that access no disk.
+    Health,
+    /// The flushes, commits or cold reads of a partition.
+    Partition(PartitionId),
+    /// The coordinator loads of a partition, which may take minutes.
+    Load(PartitionId),
+    /// The fetch responses of a leader.
+    Leader(BrokerId),
+    /// The checkpoints and disk usage checks of a log directory.
+    Checkpoints(usize),
+    /// The background flushes of a log directory.
+    Flushes(usize),
+    /// Retention, deletion and scrubbing in a log directory.
+    Cleanup(usize),
+    /// The steps of one of the `log.cleaner.threads`.
+    Cleaner(usize),
+    /// The steps of one of the `num.replica.alter.log.dirs.threads`.
+    Mover(usize),
+}
+
+/// A unit of background work on one log directory, or one step of a cleaner or a mover.
+pub struct LogTask(pub(super) Task);
+
+pub(super) enum Task {
+    Directory(Arc<DirectoryState>, DirectoryWork),
+    Delete(Arc<DirectoryState>, DeleteWork),
+    RemoveDirectory(Arc<DirectoryState>, PathBuf),
+    Clean(usize),
+    Move(usize),
+}
+
+/// The recurring work of a log directory. Each kind is queued at most once, so a hung disk builds no backlog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DirectoryWork {
+    Retention,
+    ExpireProducers,
+    FlushAged,
+    HighWatermarks,
+    RecoveryPoints,
+    DiskUsage,
+    Scrub,
+}
+
+/// The state of one log directory's background work.
+pub(super) struct DirectoryState {
+    /// The position in [`LogManager::directories`].
+    pub(super) number: usize,
+    pub(super) directory: Arc<Directory>,
+    /// One bit for each [`DirectoryWork`] that is queued and has not started.
+    queued: AtomicU8,
+    pub(super) flush_times: Mutex<FlushTimes>,
+    pub(super) cleaner_offsets: Mutex<CleanerOffsets>,
+    pub(super) scrubber: Scrubber,
+    /// The result of the last disk usage check; `None` if it failed.
+    pub(super) usage: Mutex<Option<DiskUsage>>,
+}
+
+impl LogTask {
+    /// Returns the log directory that the task works on; `None` if it may work on any.
+    #[must_use]
+    pub fn directory(&self) -> Option<&Arc<Directory>> {
+        match &self.0 {
+            Task::Directory(state, _)
+            | Task::Delete(state, _)
+            | Task::RemoveDirectory(state, _) => Some(&state.directory),
+            Task::Clean(_) | Task::Move(_) => None,
+        }
+    }
+
+    pub(crate) fn sequence(&self) -> JobSequence {
+        use DirectoryWork as Work;
+        match &self.0 {
+            Task::Directory(
+                state,
+                Work::HighWatermarks | Work::RecoveryPoints | Work::DiskUsage,
+            ) => JobSequence::Checkpoints(state.number),
+            Task::Directory(state, Work::FlushAged) => JobSequence::Flushes(state.number),
+            Task::Directory(state, Work::Retention | Work::ExpireProducers | Work::Scrub)
+            | Task::Delete(state, _)
+            | Task::RemoveDirectory(state, _) => JobSequence::Cleanup(state.number),
+            Task::Clean(worker) => JobSequence::Cleaner(*worker),
+            Task::Move(worker) => JobSequence::Mover(*worker),
+        }
+    }
+
+    /// Whether the task removes discarded files. Shutdown runs such a task instead of dropping it.
+    pub(crate) const fn is_deletion(&self) -> bool {
+        matches!(self.0, Task::Delete(..) | Task::RemoveDirectory(..))
+    }
+}
+
+impl fmt::Debug for LogTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Task::Directory(state, work) => {
+                write!(f, "{work:?} in {}", state.directory.path.display())
+            }
+            Task::Delete(state, _) => {
+                write!(f, "delete segments in {}", state.directory.path.display())
+            }
+            Task::RemoveDirectory(_, path) => write!(f, "remove {}", path.display()),
+            Task::Clean(worker) => write!(f, "step of cleaner {worker}"),
+            Task::Move(worker) => write!(f, "step of mover {worker}"),
+        }
+    }
+}
+
+impl From<Task> for LogJob {
+    fn from(task: Task) -> Self {
+        Self::Task(LogTask(task))
+    }
+}
+
+impl DirectoryWork {
+    const fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+impl DirectoryState {
+    pub(super) fn new(number: usize, directory: &Arc<Directory>) -> Arc<Self> {
+        Arc::new(Self {
+            number,
+            directory: Arc::clone(directory),
+            queued: AtomicU8::new(0),
+            flush_times: Mutex::default(),
+            cleaner_offsets: Mutex::default(),
+            scrubber: Scrubber::new(directory),
+            usage: Mutex::default(),
+        })
+    }
+}
+
+impl LogManager {
+    /// Queues `work` for each directory that needs it. This takes no lock that is held during disk I/O.
+    pub(crate) fn submit_all(&self, work: DirectoryWork) {
+        for state in &self.states {
+            let is_needed = match work {
+                DirectoryWork::FlushAged => self.is_flush_check_due(state),
+                DirectoryWork::HighWatermarks => state.directory.changed.has_high_watermarks(),
+                DirectoryWork::Scrub => self.resume_scrub(state),
+                DirectoryWork::Retention
+                | DirectoryWork::ExpireProducers
+                | DirectoryWork::RecoveryPoints
+                | DirectoryWork::DiskUsage => true,
+            };
+            if is_needed {
+                self.submit_work(state, work);
+            }
+        }
+    }
+
+    pub(super) fn submit_work(&self, state: &Arc<DirectoryState>, work: DirectoryWork) {
+        if state.queued.fetch_or(work.bit(), Ordering::AcqRel) & work.bit() == 0 {
+            self.runtime.submit(Task::Directory(Arc::clone(state), work).into());
+        }
+    }
+
+    /// Does `work` in every directory, on the calling thread.
+    pub(crate) fn run_all(&self, work: DirectoryWork) {
+        let is_closed = self.is_closed.read();
+        if !*is_closed {
+            self.states.iter().for_each(|state| self.run_work(state, work));
+        }
+    }
+
+    /// Runs a task, unless the logs are closed.
+    pub(crate) fn run_task(&self, task: LogTask) {
+        let is_closed = self.is_closed.read();
+        if *is_closed {
+            return;
+        }
+        match task.0 {
+            Task::Directory(state, work) => {
+                state.queued.fetch_and(!work.bit(), Ordering::AcqRel);
+                self.run_work(&state, work);
+            }
+            Task::Delete(_, work) => self.delete_segments(work),
+            Task::RemoveDirectory(_, path) => self.remove_directory(path),
+            Task::Clean(worker) => self.run_cleaner(worker),
+            Task::Move(worker) => self.run_mover(worker),
+        }
+    }
+
+    fn run_work(&self, state: &Arc<DirectoryState>, work: DirectoryWork) {
+        match work {
+            DirectoryWork::Retention => self.run_retention(&state.directory),
+            DirectoryWork::ExpireProducers => self.expire_producers(&state.directory),
+            DirectoryWork::FlushAged => self.flush_aged(state),
+            DirectoryWork::HighWatermarks => self.checkpoint_high_watermarks(&state.directory),
+            DirectoryWork::RecoveryPoints => self.checkpoint_logs(state),
+            DirectoryWork::DiskUsage => self.check_disk_usage(state),
+            DirectoryWork::Scrub => self.run_scrub(state),
+        }
+    }
+
+    pub(super) fn state_of(&self, directory: &Directory) -> Option<&Arc<DirectoryState>> {
+        self.states.iter().find(|state| state.directory.path == directory.path)
+    }
+
+    /// Returns a snapshot of the replicas in a directory. A move may take one elsewhere at any time.
+    pub(super) fn replicas_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
+        self.partitions.all_in(directory.id)
+    }
+
+    /// Returns the local replica of a partition, if it is in `directory`.
+    pub(super) fn replica_in(
+        &self,
+        directory: &Directory,
+        (topic_id, index): PartitionId,
+    ) -> Option<Arc<Partition>> {
+        self.partitions.get(topic_id, index.0).filter(|found| found.directory().id == directory.id)
+    }
+}
