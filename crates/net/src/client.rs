@@ -19,6 +19,9 @@ const READ_BYTES: usize = 20 << 10;
 /// The read size with TLS; `rustls` itself reads only 4 KiB at a time.
 const TLS_READ_BYTES: usize = 64 << 10;
 
+/// A reused buffer is freed after this many consecutive responses that would fit in an eighth of it.
+const SMALL_FRAMES_MAX: u32 = 64;
+
 /// The timeouts, size limit and TLS settings of a client.
 #[derive(Debug, Clone)]
 pub struct ClientOptions {
@@ -80,6 +83,32 @@ pub struct Client {
     stream: Stream,
     address: String,
     options: ClientOptions,
+    buffer: Option<ReusedBuffer>,
+}
+
+/// The allocation of the previous response. Reusing it saves the page faults of a new one.
+#[derive(Debug, Default)]
+struct ReusedBuffer {
+    spare: BytesMut,
+    capacity: usize,
+    small_frames: u32,
+}
+
+impl ReusedBuffer {
+    /// Returns an empty buffer for `len` bytes. It is new if the previous response is still in use.
+    fn take(&mut self, len: usize) -> BytesMut {
+        self.small_frames = if len <= self.capacity / 8 { self.small_frames + 1 } else { 0 };
+        let mut spare = std::mem::take(&mut self.spare);
+        if self.small_frames <= SMALL_FRAMES_MAX
+            && len <= self.capacity
+            && spare.try_reclaim(self.capacity)
+        {
+            return spare;
+        }
+        // The slack lets a slightly larger response fit.
+        (self.capacity, self.small_frames) = ((len + len / 8).max(READ_BYTES), 0);
+        BytesMut::with_capacity(self.capacity)
+    }
 }
 
 #[derive(Debug)]
@@ -140,9 +169,15 @@ impl Client {
             Err(io::Error::new(io::ErrorKind::TimedOut, message))
         });
         match result {
-            Ok(stream) => Ok(Self { stream, address, options }),
+            Ok(stream) => Ok(Self { stream, address, options, buffer: None }),
             Err(error) => Err(ClientError::Connect { address, error }),
         }
+    }
+
+    /// Reads each response into the memory of the previous one, once the caller has dropped that. The client then
+    /// allocates a response's announced size at once, so use this only with a trusted peer.
+    pub fn reuse_buffer(&mut self) {
+        self.buffer.get_or_insert_default();
     }
 
     /// Resets the connection and discards unsent bytes. After an ordinary close the kernel keeps retransmitting them,
@@ -195,8 +230,8 @@ impl Client {
         let max = self.options.response_bytes_max;
         let receive = async {
             match &mut self.stream {
-                Stream::Plain(stream) => read_frame(stream, max).await,
-                Stream::Tls(stream) => read_frame(stream, max).await,
+                Stream::Plain(stream) => read_frame(stream, max, self.buffer.as_mut()).await,
+                Stream::Tls(stream) => read_frame(stream, max, self.buffer.as_mut()).await,
             }
         };
         let read = timeout(after, receive).await;
@@ -251,22 +286,55 @@ async fn write_all(
     stream.flush().await
 }
 
-/// Reads one frame; the inner error is a size that is not allowed. Memory grows as bytes arrive.
+/// Reads one frame; the inner error is a size that is not allowed. A new buffer grows as bytes arrive.
 async fn read_frame(
     stream: &mut (impl AsyncRead + Unpin),
     max: u32,
+    mut reused: Option<&mut ReusedBuffer>,
 ) -> io::Result<Result<Bytes, i32>> {
     let size = stream.read_i32().await?;
     let len = match u32::try_from(size) {
         Ok(len) if len <= max => len as usize,
         _ => return Ok(Err(size)),
     };
-    let mut frame = BytesMut::with_capacity(len.min(1 << 20));
+    let mut frame = match &mut reused {
+        Some(reused) => reused.take(len),
+        None => BytesMut::with_capacity(len.min(1 << 20)),
+    };
     while frame.len() < len {
         let rest = (len - frame.len()) as u64;
         if (&mut *stream).take(rest).read_buf(&mut frame).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
-    Ok(Ok(frame.freeze()))
+    let Some(reused) = reused else { return Ok(Ok(frame.freeze())) };
+    let response = frame.split().freeze();
+    reused.spare = frame;
+    Ok(Ok(response))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn read(reused: &mut ReusedBuffer, len: usize, fill: u8) -> Bytes {
+        let wire = [&u32::try_from(len).unwrap().to_be_bytes()[..], &vec![fill; len]].concat();
+        read_frame(&mut &wire[..], u32::MAX, Some(reused)).await.unwrap().unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_buffer_is_reused_once_its_response_is_dropped_and_freed_when_responses_shrink() {
+        let mut reused = ReusedBuffer::default();
+        let first = read(&mut reused, 1 << 20, 1).await;
+        let second = read(&mut reused, 1 << 20, 2).await;
+        assert!(first.iter().all(|byte| *byte == 1), "a response in use is not overwritten");
+        let address = second.as_ptr();
+        drop(second);
+        for _ in 0..SMALL_FRAMES_MAX {
+            let small = read(&mut reused, 3, 3).await;
+            assert_eq!((small.as_ptr(), &small[..]), (address, &[3; 3][..]));
+        }
+        read(&mut reused, 3, 3).await;
+        assert_eq!(reused.capacity, READ_BYTES);
+    }
 }
