@@ -217,3 +217,91 @@ fn an_idle_connection_holds_no_read_buffer() {
     assert!(client.response().is_some());
     assert!(buffer.is_unique(), "a slice of the frame is kept");
 }
+
+/// A consumer of all partitions with a fetch session.
+struct SessionConsumer {
+    client: Client,
+    session: (i32, i32),
+}
+
+impl SessionConsumer {
+    /// Creates the topic and a session in which every partition is at its end.
+    fn start(node: &Node) -> Self {
+        let mut client = node.connect();
+        assert_eq!(client.call(node, 7, &create()).topics[0].error_code, 0);
+        let all = fetch(&[0; PARTITIONS as usize]);
+        let id = client.call(node, 11, &FetchRequest { session_epoch: 0, max_wait_ms: 0, ..all });
+        Self { client, session: (id.session_id, 1) }
+    }
+
+    /// Sends an incremental request that lists `moved`, a partition and its offset, and has room for one batch.
+    fn ask(&mut self, node: &Node, moved: Option<(usize, i64)>) {
+        let (session_id, session_epoch) = self.session;
+        self.session.1 += 1;
+        let mut request = fetch(moved.map(|(_, offset)| offset).as_slice());
+        request.topics[0].partitions.iter_mut().for_each(|p| p.partition = moved.unwrap().0 as i32);
+        let request =
+            FetchRequest { session_id, session_epoch, min_bytes: 1, max_bytes: 1, ..request };
+        self.client.ask(node, 11, &request);
+    }
+
+    fn answer(&mut self, node: &Node) -> Option<Vec<usize>> {
+        self.client.settle(node);
+        self.client.answer::<FetchRequest>(11).as_ref().map(found)
+    }
+}
+
+fn produce_to(node: &Node, index: usize) {
+    let mut request = produce();
+    request.topic_data[0].partition_data.retain(|data| data.index == index as i32);
+    node.connect().call(node, 9, &request);
+}
+
+#[test]
+fn an_incremental_fetch_reads_only_the_partitions_that_changed() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    let reads = || node.broker.partitions.all().iter().map(|p| p.requests.fetch.get()).sum::<u64>();
+    let mut moved = None;
+    for index in 0..PARTITIONS as usize {
+        let before = reads();
+        // The record arrives before the request or while it is parked.
+        if index % 2 == 0 {
+            produce_to(&node, index);
+            consumer.ask(&node, moved);
+        } else {
+            consumer.ask(&node, moved);
+            assert_eq!(consumer.answer(&node), None);
+            produce_to(&node, index);
+        }
+        assert_eq!(consumer.answer(&node), Some(vec![index]));
+        assert!(reads() - before <= 2, "{} reads for partition {index}", reads() - before);
+        moved = Some((index, 1));
+    }
+}
+
+#[test]
+fn a_session_serves_the_partition_that_has_waited_longest() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    // The consumer never advances, so a partition keeps its records.
+    for (produced, served) in [(5, 5), (9, 9), (3, 3), (3, 5), (3, 9), (3, 3)] {
+        produce_to(&node, produced);
+        consumer.ask(&node, None);
+        assert_eq!(consumer.answer(&node), Some(vec![served]));
+    }
+}
+
+#[test]
+fn a_consumer_with_a_session_is_woken_from_a_deferred_read_by_any_partition() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    for offset in 0..10 {
+        produce_to(&node, 0);
+        consumer.ask(&node, Some((0, offset)));
+        assert_eq!(consumer.answer(&node), Some(vec![0]));
+    }
+    assert!(consumer.client.connection.defers_read() && !consumer.client.flag.take());
+    produce_to(&node, 7);
+    assert!(consumer.client.flag.take());
+}

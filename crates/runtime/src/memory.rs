@@ -34,10 +34,10 @@ impl MemoryPlan {
         self.fraction(8, 128 * MIB)
     }
 
-    /// Returns how many partitions all fetch sessions may cache, assuming 400 bytes each with the topic name.
+    /// Returns how many partitions all fetch sessions may cache, assuming 700 bytes each with the topic name.
     #[must_use]
     pub fn session_partitions(self) -> usize {
-        self.fraction(16, 2048 * MIB) / 400
+        self.fraction(16, 2048 * MIB) / 700
     }
 
     /// Returns how many expensive requests may run concurrently: one per GiB, from one to four.

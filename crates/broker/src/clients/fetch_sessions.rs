@@ -2,8 +2,12 @@
 //! responses contain only changes.
 //!
 //! The cache is bounded by `max.incremental.fetch.session.cache.slots` and by a memory budget. When it is
-//! full, a session idle for two minutes (`min.incremental.fetch.session.eviction.ms`) is evicted; if there is
-//! none, the client gets session id 0 and keeps sending full requests.
+//! full, a session idle for two minutes (`min.incremental.fetch.session.eviction.ms`) is evicted. Failing that,
+//! a follower evicts a consumer's session. Otherwise the client gets session id 0 and keeps sending full requests.
+
+mod changes;
+
+pub(crate) use changes::{Outcome, Pending};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +17,10 @@ use bytestring::ByteString;
 use indexmap::IndexMap;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::{ErrorCode, Uuid};
+use ottla_replication::Pace;
 use parking_lot::Mutex;
+
+use self::changes::Changes;
 
 /// The session epoch of a request that uses no session, or closes one.
 pub const FINAL_EPOCH: i32 = -1;
@@ -81,26 +88,91 @@ pub struct Session {
     pub next_epoch: i32,
     /// Whether the session's requests identify topics by id.
     pub by_id: bool,
-    /// The cached partitions, in the order that the client added them.
+    /// The cached partitions, in no particular order.
     pub partitions: IndexMap<FetchKey, SessionPartition, crate::Hasher>,
-    /// The index in `partitions` at which the next response starts. It follows the partition that used up the
-    /// previous response's size limit, so that no partition starves.
+    #[doc(hidden)]
+    #[deprecated(note = "always 0; each partition has its own place in the read order")]
     pub start: usize,
+    /// Decides whether a follower's responses are delayed to coalesce small batches.
+    pub(crate) pace: Pace,
+    changes: Changes,
+    /// The most partitions that the session has held. It keeps the memory for that many.
+    reserved: usize,
+    is_follower: bool,
     last_used: Monotonic,
 }
+
+impl Session {
+    fn new(partitions: Cached, by_id: bool, is_follower: bool, now: Monotonic) -> Self {
+        #[expect(deprecated, reason = "the released field needs a value")]
+        let mut session = Self {
+            next_epoch: 1,
+            by_id,
+            partitions: IndexMap::with_capacity_and_hasher(partitions.len(), <_>::default()),
+            start: 0,
+            pace: Pace::default(),
+            changes: Changes::default(),
+            reserved: partitions.len(),
+            is_follower,
+            last_used: now,
+        };
+        partitions.into_iter().for_each(|(key, partition)| session.update(key, partition));
+        session
+    }
+
+    /// Accounts for added partitions. Returns whether the session holds more than it ever has.
+    pub(crate) fn reserve(&mut self) -> bool {
+        let has_grown = self.partitions.len() > self.reserved;
+        self.reserved = self.reserved.max(self.partitions.len());
+        has_grown
+    }
+}
+
+type Cached = IndexMap<FetchKey, SessionPartition, crate::Hasher>;
 
 /// The broker's fetch session cache.
 pub struct FetchSessions {
     slots: usize,
     partitions_max: usize,
-    sessions: Mutex<BTreeMap<i32, Arc<Mutex<Session>>>>,
+    sessions: Mutex<Sessions>,
+}
+
+#[derive(Default)]
+struct Sessions {
+    by_id: BTreeMap<i32, Arc<Mutex<Session>>>,
+    /// No session is idle before this time, so a full cache need not be searched for every request.
+    idle_at: Monotonic,
+}
+
+impl Sessions {
+    /// Evicts the least recently used session if it is idle, or else, for a follower, that of a consumer.
+    fn evict(&mut self, for_follower: bool, now: Monotonic) -> bool {
+        if now >= self.idle_at
+            && let Some((last_used, id)) = self.least_recent(|_| true)
+        {
+            self.idle_at = last_used.plus(IDLE_EVICTION);
+            if now >= self.idle_at {
+                return self.by_id.remove(&id).is_some();
+            }
+        }
+        let consumer = for_follower.then(|| self.least_recent(|session| !session.is_follower));
+        consumer.flatten().is_some_and(|(_, id)| self.by_id.remove(&id).is_some())
+    }
+
+    fn least_recent(&self, is_candidate: impl Fn(&Session) -> bool) -> Option<(Monotonic, i32)> {
+        let used = self.by_id.iter().filter_map(|(id, session)| {
+            let session = session.lock();
+            is_candidate(&session).then_some((session.last_used, *id))
+        });
+        used.min()
+    }
 }
 
 impl FetchSessions {
     /// Creates a cache for at most `slots` sessions; 0 disables sessions.
     #[must_use]
     pub fn new(slots: usize) -> Self {
-        Self { slots, partitions_max: usize::MAX, sessions: Mutex::new(BTreeMap::new()) }
+        Self { slots, partitions_max: usize::MAX, sessions: Mutex::default() }
     }
 
     /// Limits the total number of partitions in all sessions.
@@ -108,26 +180,27 @@ impl FetchSessions {
         Self { partitions_max, ..self }
     }
 
-    /// Evicts idle sessions until the cache is within its partition limit, and returns whether it is. The
-    /// caller must not hold a session's lock.
-    pub(crate) fn is_within_limit(&self, now: Monotonic) -> bool {
-        self.make_room(&mut self.sessions.lock(), 0, now)
+    /// Evicts sessions until the cache is within its partition limit, and returns whether it is. The caller
+    /// must not hold a session's lock.
+    pub(crate) fn is_within_limit(&self, for_follower: bool, now: Monotonic) -> bool {
+        self.make_room(&mut self.sessions.lock(), 0, for_follower, now)
     }
 
-    /// Evicts idle sessions until `more` partitions fit. Returns whether they do.
+    /// Evicts sessions until `more` partitions fit. Returns whether they do.
     fn make_room(
         &self,
-        sessions: &mut BTreeMap<i32, Arc<Mutex<Session>>>,
+        sessions: &mut Sessions,
         more: usize,
+        for_follower: bool,
         now: Monotonic,
     ) -> bool {
         loop {
             let cached: usize =
-                sessions.values().map(|session| session.lock().partitions.len()).sum();
+                sessions.by_id.values().map(|session| session.lock().reserved).sum();
             if cached.saturating_add(more) <= self.partitions_max {
                 return true;
             }
-            if !evict_idle(sessions, now) {
+            if more > self.partitions_max || !sessions.evict(for_follower, now) {
                 return false;
             }
         }
@@ -136,7 +209,7 @@ impl FetchSessions {
     /// Returns the number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.sessions.lock().len()
+        self.sessions.lock().by_id.len()
     }
 
     /// Whether there is no session.
@@ -145,7 +218,7 @@ impl FetchSessions {
         self.len() == 0
     }
 
-    /// Creates a session for `partitions`, with an id drawn from `random`. Returns `None` if the cache is
+    /// Creates a consumer's session for `partitions`, with an id drawn from `random`. Returns `None` if the cache is
     /// full.
     pub fn create(
         &self,
@@ -154,27 +227,38 @@ impl FetchSessions {
         now: Monotonic,
         random: impl Fn() -> u64,
     ) -> Option<(i32, Arc<Mutex<Session>>)> {
+        self.create_for(false, partitions, by_id, now, random)
+    }
+
+    /// Like [`FetchSessions::create`]; a follower's session may evict a consumer's (KIP-227).
+    pub(crate) fn create_for(
+        &self,
+        is_follower: bool,
+        partitions: Cached,
+        by_id: bool,
+        now: Monotonic,
+        random: impl Fn() -> u64,
+    ) -> Option<(i32, Arc<Mutex<Session>>)> {
         let mut sessions = self.sessions.lock();
-        if (sessions.len() >= self.slots && !evict_idle(&mut sessions, now))
-            || !self.make_room(&mut sessions, partitions.len(), now)
+        if (sessions.by_id.len() >= self.slots && !sessions.evict(is_follower, now))
+            || !self.make_room(&mut sessions, partitions.len(), is_follower, now)
         {
             return None;
         }
         let id = loop {
             let id = (random() >> 33) as i32;
-            if id != 0 && !sessions.contains_key(&id) {
+            if id != 0 && !sessions.by_id.contains_key(&id) {
                 break id;
             }
         };
-        let session = Session { next_epoch: 1, by_id, partitions, start: 0, last_used: now };
-        let session = Arc::new(Mutex::new(session));
-        sessions.insert(id, Arc::clone(&session));
+        let session = Arc::new(Mutex::new(Session::new(partitions, by_id, is_follower, now)));
+        sessions.by_id.insert(id, Arc::clone(&session));
         Some((id, session))
     }
 
     /// Removes a session; an unknown id is ignored.
     pub fn remove(&self, id: i32) {
-        self.sessions.lock().remove(&id);
+        self.sessions.lock().by_id.remove(&id);
     }
 
     /// Returns the session of an incremental request and advances its epoch.
@@ -188,7 +272,7 @@ impl FetchSessions {
         by_id: bool,
         now: Monotonic,
     ) -> Result<Arc<Mutex<Session>>, ErrorCode> {
-        let session = self.sessions.lock().get(&id).cloned();
+        let session = self.sessions.lock().by_id.get(&id).cloned();
         let session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?;
         {
             let mut session = session.lock();
@@ -204,12 +288,6 @@ impl FetchSessions {
         }
         Ok(session)
     }
-}
-
-fn evict_idle(sessions: &mut BTreeMap<i32, Arc<Mutex<Session>>>, now: Monotonic) -> bool {
-    let oldest = sessions.iter().map(|(&id, session)| (session.lock().last_used, id)).min();
-    let idle = oldest.filter(|(last_used, _)| now.since(*last_used) >= IDLE_EVICTION);
-    idle.is_some_and(|(_, id)| sessions.remove(&id).is_some())
 }
 
 #[cfg(test)]
@@ -256,6 +334,25 @@ mod tests {
                 .is_some()
         };
         assert_eq!([create(0, 1), create(1, 2), create(120_000_000, 3)], [true, false, true]);
+    }
+
+    #[test]
+    fn a_follower_evicts_the_least_recent_consumer_but_no_follower() {
+        let sessions = FetchSessions::new(2);
+        let follow = |id: u64| {
+            sessions
+                .create_for(true, IndexMap::default(), true, Monotonic(9), || id << 33)
+                .is_some()
+        };
+        let exists = |id| {
+            sessions.resume(id, 5, true, Monotonic(9)).err()
+                != Some(ErrorCode::FetchSessionIdNotFound)
+        };
+        assert_eq!([create(&sessions, 0, 2), create(&sessions, 1, 1)], [Some(2), Some(1)]);
+        assert!(follow(3));
+        assert_eq!([exists(1), exists(2)], [true, false]);
+        assert_eq!([follow(4), follow(5)], [true, false]);
+        assert_eq!(create(&sessions, 10, 6), None);
     }
 
     #[test]

@@ -14,7 +14,7 @@
 //! request holds no lock between polls. The layer itself takes two kinds of mutex, never together:
 //!
 //! - A connection's `burst::Burst`, held while its batches are appended, and so before any partition lock.
-//! - A fetch session, held while Fetch updates it or resolves its partitions.
+//! - A fetch session, held while Fetch updates it or lists its changed partitions.
 
 mod admission;
 pub mod api;

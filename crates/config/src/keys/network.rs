@@ -194,8 +194,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "max.incremental.fetch.session.cache.slots",
         Is("1000"),
-        "Maximum number of fetch sessions that a broker caches. At the limit, the oldest small or \
-         idle session is evicted.",
+        "Maximum number of fetch sessions that a broker caches. At the limit, an idle session is \
+         evicted, or a consumer's session for a follower's.",
     )
     .valid(AtLeast(0))
     .read(),

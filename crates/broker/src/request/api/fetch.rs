@@ -1,12 +1,13 @@
 //! Fetch (KIP-74, 227, 320, 516): reads record batches from partitions, and waits for `min_bytes`.
 
+mod session;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytestring::ByteString;
-use indexmap::IndexMap;
 use ottla_config::keys;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::messages::fetch_response::{
@@ -19,13 +20,14 @@ use ottla_replication::partition::{
     APPENDS_PER_WAKE, Isolation, Partition, PartitionError, Read, ReadOutcome,
 };
 use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
+use ottla_runtime::wait::Waiter;
 use ottla_security::Resource;
-use parking_lot::Mutex;
 
+use self::session::{SessionUse, find};
 use super::{Handler, Operation, Reply, Rule, Wait, error_response, raft_fetch};
 use crate::broker::jobs::Job;
 use crate::clients::fetch_sessions::{
-    FINAL_EPOCH, FetchKey, FetchWant, INITIAL_EPOCH, Session, SessionPartition, Told,
+    FetchKey, FetchWant, Outcome, Pending, SessionPartition, Told,
 };
 use crate::clients::listener::ListenerKind;
 use crate::request::context::Context;
@@ -33,9 +35,6 @@ use crate::request::context::Context;
 /// One response may keep `open file limit / OPEN_FILES_DIVISOR` segment files open, but at least one. The
 /// remaining partitions are served by the next fetch.
 const OPEN_FILES_DIVISOR: usize = 8;
-
-/// The maximum length of a topic name. Sessions do not cache longer names.
-const TOPIC_NAME_MAX: usize = 249;
 
 /// The bytes per partition sent to an ISR follower that reports it cannot store records (a stalled follower).
 /// Equals the default of `replica.fetch.max.bytes`.
@@ -63,20 +62,21 @@ impl Handler for Fetch {
                 Err(error) => Reply::Now(error_response(error)),
             };
         }
-        let by_id = ctx.version() >= 13;
         let isolation = match request.isolation_level {
             0 => Isolation::Uncommitted,
             1 => Isolation::Committed,
             _ => return Reply::Now(error_response(ErrorCode::UnknownServerError)),
         };
-        let session = match open_session(ctx, &request, by_id) {
-            Ok(session) => session,
-            Err(error) => return Reply::Now(error_response(error)),
-        };
         let replica_id =
             if ctx.version() >= 15 { request.replica_state.replica_id } else { request.replica_id };
         let broker_epoch = request.replica_state.replica_epoch;
         let follower = (replica_id >= 0).then_some((BrokerId(replica_id), broker_epoch));
+        let may_follow =
+            follower.map(|_| ctx.authorize(Operation::ClusterAction, Resource::Cluster));
+        let session = match SessionUse::open(ctx, &request, may_follow == Some(true)) {
+            Ok(session) => session,
+            Err(error) => return Reply::Now(error_response(error)),
+        };
         if follower.is_some() {
             ctx.exempt();
         }
@@ -90,10 +90,9 @@ impl Handler for Fetch {
             Some(_) => ctx.replicas.followers().wait_ms(ctx.now.monotonic, request.max_wait_ms),
             None => request.max_wait_ms,
         };
-        let may_follow =
-            follower.map(|_| ctx.authorize(Operation::ClusterAction, Resource::Cluster));
         let mut wait = FetchWait {
-            targets: session.targets(ctx, by_id, may_follow),
+            targets: Vec::new(),
+            may_follow,
             session,
             isolation: if follower.is_some() { Isolation::Replica } else { isolation },
             follower,
@@ -106,7 +105,9 @@ impl Handler for Fetch {
             deadline: ctx.deadline(wait_ms),
             is_cold: false,
             cold_loads: 0,
+            is_read_current: true,
         };
+        wait.resolve(ctx);
         let read = wait.read(ctx);
         if let Some(until) = wait.linger_until(ctx, &read) {
             wait.linger = Linger::Pending(until);
@@ -132,179 +133,6 @@ fn rack(ctx: &Context<'_>, request: &FetchRequest) -> Option<ByteString> {
         .then(|| ByteString::from(request.rack_id.to_string()))
 }
 
-/// How a request uses its fetch session.
-enum SessionUse {
-    /// No session: a full response, and nothing is cached.
-    None(Requested),
-    /// A new session: a full response, whose offsets are cached.
-    New(i32, Arc<Mutex<Session>>),
-    /// An existing session: the response has only the partitions that changed.
-    Incremental(i32, Arc<Mutex<Session>>),
-}
-
-type Requested = Vec<(FetchKey, SessionPartition)>;
-
-fn open_session(
-    ctx: &Context<'_>,
-    request: &FetchRequest,
-    by_id: bool,
-) -> Result<SessionUse, ErrorCode> {
-    let sessions = ctx.sessions;
-    let (id, epoch) = (request.session_id, request.session_epoch);
-    let may_be_cached = request.topics.iter().all(|topic| topic.topic.len() <= TOPIC_NAME_MAX);
-    if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
-        if id != 0 {
-            sessions.remove(id);
-        }
-        let requested = requested(ctx, request);
-        if epoch == FINAL_EPOCH || requested.is_empty() || !may_be_cached {
-            return Ok(SessionUse::None(requested));
-        }
-        let now = ctx.now.monotonic;
-        let created =
-            sessions.create(requested.iter().cloned().collect(), by_id, now, || ctx.env.random());
-        // If the session cache is full, the client gets session id 0 and continues with full requests.
-        return Ok(match created {
-            Some((id, session)) => SessionUse::New(id, session),
-            None => SessionUse::None(requested),
-        });
-    }
-    let session = sessions.resume(id, epoch, by_id, ctx.now.monotonic)?;
-    let has_grown = {
-        let mut session = session.lock();
-        let before = session.partitions.len();
-        for (key, fresh) in requested(ctx, request) {
-            let want = fresh.want;
-            let known = session.partitions.entry(key).or_insert(fresh);
-            // A follower discards responses from an earlier leader epoch, so resend the high watermark.
-            if want.log_start >= 0 && want.leader_epoch != known.want.leader_epoch {
-                known.told = Told::NOTHING;
-            }
-            known.want = want;
-        }
-        remove_forgotten(&mut session, request);
-        if session.partitions.is_empty() {
-            // An empty session is closed; the client gets session id 0.
-            drop(session);
-            sessions.remove(id);
-            return Ok(SessionUse::None(Requested::default()));
-        }
-        session.partitions.len() > before
-    };
-    if !may_be_cached || (has_grown && !sessions.is_within_limit(ctx.now.monotonic)) {
-        // Drop the session if a topic name is too long or the cache is full. The client sends a full fetch.
-        sessions.remove(id);
-        return Err(ErrorCode::FetchSessionIdNotFound);
-    }
-    Ok(SessionUse::Incremental(id, session))
-}
-
-/// Removes an incremental request's forgotten partitions from the session, in one pass.
-fn remove_forgotten(session: &mut Session, request: &FetchRequest) {
-    let keys = request.forgotten_topics_data.iter().flat_map(|topic| {
-        let key = |partition: &i32| FetchKey {
-            topic_id: topic.topic_id,
-            topic: topic.topic.clone(),
-            partition: *partition,
-        };
-        topic.partitions.iter().map(key)
-    });
-    let forgotten: BTreeSet<_> = keys.collect();
-    if !forgotten.is_empty() {
-        session.partitions.retain(|key, _| !forgotten.contains(key));
-    }
-}
-
-/// The partitions of a request. A duplicate keeps its first position and takes its last parameters.
-fn requested(ctx: &Context<'_>, request: &FetchRequest) -> Requested {
-    let mut requested = Vec::with_capacity(request.topics.iter().map(|t| t.partitions.len()).sum());
-    for topic in &request.topics {
-        // Copy the name: it points into the request's buffer, which the session would keep allocated.
-        let name = ByteString::from(topic.topic.to_string());
-        let known = ctx.image.topic_by_id(topic.topic_id);
-        for p in &topic.partitions {
-            let key =
-                FetchKey { topic_id: topic.topic_id, topic: name.clone(), partition: p.partition };
-            let want = FetchWant {
-                offset: p.fetch_offset,
-                log_start: p.log_start_offset,
-                bytes_max: p.partition_max_bytes,
-                leader_epoch: p.current_leader_epoch,
-                last_fetched_epoch: p.last_fetched_epoch,
-            };
-            let topic = known.map(|known| Arc::clone(&known.name));
-            requested.push((key, SessionPartition { topic, want, told: Told::NOTHING }));
-        }
-    }
-    if requested.len() < 2 {
-        return requested;
-    }
-    IndexMap::<_, _, crate::Hasher>::from_iter(requested).into_iter().collect()
-}
-
-impl SessionUse {
-    /// Resolves the partitions to local replicas, in read order. `may_follow` says whether a follower has
-    /// ClusterAction; it is `None` for a consumer, which needs Read on each topic.
-    fn targets(&self, ctx: &Context<'_>, by_id: bool, may_follow: Option<bool>) -> Vec<Target> {
-        let may_read = |topic: &str| match may_follow {
-            Some(may) => may,
-            None => ctx.authorize(Operation::Read, Resource::Topic(topic)),
-        };
-        let resolve = |(key, partition): (&FetchKey, &SessionPartition)| Target {
-            found: find(ctx, key, by_id, partition.topic.as_deref(), may_read),
-            key: key.clone(),
-            want: partition.want,
-            reported: partition.told,
-            may_join: Cell::new(None),
-        };
-        match self {
-            Self::None(requested) => {
-                requested.iter().map(|(key, one)| resolve((key, one))).collect()
-            }
-            Self::New(_, session) | Self::Incremental(_, session) => {
-                let session = session.lock();
-                let all = &session.partitions;
-                let start = session.start % all.len().max(1);
-                all.iter().skip(start).chain(all.iter().take(start)).map(resolve).collect()
-            }
-        }
-    }
-
-    fn id(&self) -> i32 {
-        match self {
-            Self::None(_) => 0,
-            Self::New(id, _) | Self::Incremental(id, _) => *id,
-        }
-    }
-}
-
-fn find(
-    ctx: &Context<'_>,
-    key: &FetchKey,
-    by_id: bool,
-    known: Option<&str>,
-    may_read: impl Fn(&str) -> bool,
-) -> Result<Arc<Partition>, ErrorCode> {
-    let denied = ErrorCode::TopicAuthorizationFailed;
-    if !by_id && !may_read(&key.topic) {
-        return Err(denied);
-    }
-    let topic = if by_id {
-        ctx.image.topic_by_id(key.topic_id).ok_or_else(|| match known {
-            None => ErrorCode::UnknownTopicId,
-            // The topic was deleted after the session resolved its id.
-            Some(name) if ctx.image.topic(name).is_none() => ErrorCode::UnknownTopicOrPartition,
-            Some(_) => ErrorCode::InconsistentTopicId,
-        })?
-    } else {
-        ctx.image.topic(&key.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?
-    };
-    if by_id && !may_read(&topic.name) {
-        return Err(denied);
-    }
-    ctx.partitions.find(topic, key.partition)
-}
-
 struct Target {
     key: FetchKey,
     found: Result<Arc<Partition>, ErrorCode>,
@@ -313,9 +141,57 @@ struct Target {
     /// Whether the follower is outside the ISR; `None` until its fetch is recorded. Once this is set, later
     /// polls of the request neither record the fetch nor check for divergence again.
     may_join: Cell<Option<bool>>,
+    /// The place in the session's read order.
+    rank: (bool, u64),
+    has_records: bool,
+    is_settled: bool,
 }
 
 impl Target {
+    fn new(
+        key: FetchKey,
+        partition: &SessionPartition,
+        found: Result<Arc<Partition>, ErrorCode>,
+    ) -> Self {
+        Self {
+            key,
+            found,
+            want: partition.want,
+            reported: partition.told,
+            may_join: Cell::new(None),
+            rank: (false, 0),
+            has_records: false,
+            is_settled: false,
+        }
+    }
+
+    /// Whether later requests may skip the partition until it wakes its waiter.
+    fn settles(&self, result: &Result<Fetched, ErrorCode>, isolation: Isolation) -> bool {
+        let Ok(Fetched::Data(ReadOutcome { offsets, .. })) = result else { return false };
+        let offset = Offset(self.want.offset);
+        match isolation {
+            Isolation::Uncommitted => offset >= offsets.high_watermark,
+            Isolation::Committed => offset >= offsets.last_stable,
+            // A new high watermark wakes no follower, and every fetch may be due to change the ISR.
+            Isolation::Replica => {
+                offset.min(offsets.high_watermark) >= offsets.log_end
+                    && self.may_join.get() == Some(false)
+                    && self.want.bytes_max != STALLED_FETCH_BYTES
+            }
+        }
+    }
+
+    fn outcome(&self) -> Outcome<'_> {
+        Outcome {
+            key: &self.key,
+            want: self.want,
+            told: self.reported,
+            has_records: self.has_records,
+            is_settled: self.is_settled,
+            is_catching_up: self.may_join.get() == Some(true),
+        }
+    }
+
     fn count_request(&self, has_failed: bool) {
         let Ok(partition) = &self.found else { return };
         partition.requests.fetch.add(1);
@@ -325,7 +201,7 @@ impl Target {
     }
 }
 
-/// The result of reading every partition once.
+/// The result of reading every target once.
 struct ReadPass {
     results: Vec<Result<Fetched, ErrorCode>>,
     bytes: i64,
@@ -345,7 +221,7 @@ enum Fetched {
 
 impl ReadPass {
     fn is_enough(&self, bytes_min: i64) -> bool {
-        self.urgent || self.results.is_empty() || (self.bytes >= bytes_min && !self.is_cold())
+        self.urgent || (self.bytes >= bytes_min && !self.is_cold())
     }
 
     /// Whether records exist but none is in the page cache. The request then waits until they are loaded from
@@ -366,7 +242,10 @@ enum Linger {
 
 struct FetchWait {
     session: SessionUse,
+    /// The partitions to read, in order. With a session, these are only the ones that may have changed.
     targets: Vec<Target>,
+    /// Whether a follower has ClusterAction; `None` for a consumer.
+    may_follow: Option<bool>,
     isolation: Isolation,
     /// The follower's id and broker epoch; `None` for a consumer.
     follower: Option<(BrokerId, i64)>,
@@ -384,6 +263,8 @@ struct FetchWait {
     is_cold: bool,
     /// The number of loads from disk that this request started.
     cold_loads: usize,
+    /// Whether the handler has just read the targets, so that the first poll need not.
+    is_read_current: bool,
 }
 
 impl Wait<FetchResponse> for FetchWait {
@@ -392,25 +273,22 @@ impl Wait<FetchResponse> for FetchWait {
             for partition in self.targets.iter().filter_map(|target| target.found.as_ref().ok()) {
                 partition.on_append_batch(ctx.waiter);
             }
-            self.linger = Linger::Until(until);
+            (self.linger, self.is_read_current) = (Linger::Until(until), false);
             return None;
         }
         self.linger = Linger::No;
         let expired = expired && ctx.now.monotonic >= self.deadline;
-        for target in &self.targets {
-            match &target.found {
-                Ok(partition) if self.follower.is_some() => partition.on_append(ctx.waiter),
-                Ok(partition) => partition.on_commit(ctx.waiter),
-                Err(_) => {}
-            }
-        }
+        let may_have_changed = self.watch(ctx);
         if self.follower.is_some() {
             ctx.cache.on_image(ctx.waiter);
         }
         let became_leader =
             self.follower.is_some() && ctx.replicas.followers().became_leader_after(self.started);
+        let is_read_current = std::mem::take(&mut self.is_read_current) && !may_have_changed;
+        if is_read_current && !expired && !became_leader {
+            return None;
+        }
         let read = self.read(ctx);
-        self.is_cold = read.is_cold();
         let is_finished = (expired || became_leader) && !self.is_cold;
         let done = read.is_enough(self.bytes_min) || is_finished;
         done.then(|| self.build_response(ctx, read))
@@ -426,10 +304,78 @@ impl Wait<FetchResponse> for FetchWait {
 }
 
 impl FetchWait {
+    /// Selects the targets of a new request.
+    fn resolve(&mut self, ctx: &Context<'_>) {
+        match &mut self.session {
+            SessionUse::None(requested) => {
+                let resolve = |(key, partition): (FetchKey, SessionPartition)| {
+                    let found = find(ctx, &key, partition.topic.as_deref(), self.may_follow);
+                    Target::new(key, &partition, found)
+                };
+                self.targets = std::mem::take(requested).into_iter().map(resolve).collect();
+            }
+            SessionUse::New(_, session) | SessionUse::Incremental(_, session) => {
+                let image = ctx.image.provenance().offset;
+                let pending = session.lock().begin_request(ctx.now.monotonic, image);
+                self.add_targets(ctx, pending, None);
+            }
+        }
+    }
+
+    /// Adds a session's pending partitions to the targets, and registers their waiters.
+    fn add_targets(&mut self, ctx: &Context<'_>, pending: Vec<Pending>, may_join: Option<bool>) {
+        self.targets.reserve(pending.len());
+        for Pending { key, partition, rank, is_repeated, waiter } in pending {
+            let found = find(ctx, &key, partition.topic.as_deref(), self.may_follow);
+            match (&found, waiter) {
+                (Ok(local), Some(waiter)) => self.register(local, &waiter),
+                (Err(_), Some(waiter)) => waiter.fire(),
+                (_, None) => {}
+            }
+            if !is_repeated {
+                let may_join = Cell::new(may_join);
+                self.targets.push(Target { rank, may_join, ..Target::new(key, &partition, found) });
+            } else if found.is_err()
+                && let Some(target) = self.targets.iter_mut().find(|target| target.key == key)
+            {
+                target.found = found;
+            }
+        }
+        self.targets.sort_by_key(|target| target.rank);
+    }
+
+    fn register(&self, partition: &Partition, waiter: &Arc<Waiter>) {
+        match self.follower {
+            Some(_) => partition.on_append(waiter),
+            None => partition.on_commit(waiter),
+        }
+    }
+
+    /// Makes the next change of a partition wake the request. Returns whether one may have changed since the
+    /// last read.
+    fn watch(&mut self, ctx: &Context<'_>) -> bool {
+        let Some(session) = self.session.cached() else {
+            let found = self.targets.iter().filter_map(|target| target.found.as_ref().ok());
+            found.for_each(|partition| self.register(partition, ctx.waiter));
+            return true;
+        };
+        let pending = session.lock().poll_changes(ctx.waiter);
+        if pending.is_empty() {
+            return false;
+        }
+        // A new target had settled, so its follower is in the ISR and its fetch offset is already recorded.
+        self.add_targets(ctx, pending, self.follower.map(|_| false));
+        true
+    }
+
     /// The time until which appends may accumulate for a follower; `None` if it should not wait.
     fn linger_until(&self, ctx: &Context<'_>, read: &ReadPass) -> Option<Monotonic> {
-        let (id, _) = self.follower.filter(|_| !read.urgent && !read.results.is_empty())?;
-        let pause = ctx.replicas.followers().pause(id);
+        let (id, _) =
+            self.follower.filter(|_| !read.urgent && self.deadline > ctx.now.monotonic)?;
+        let pause = match self.session.cached() {
+            Some(session) => session.lock().pace.pause(),
+            None => ctx.replicas.followers().pause(id),
+        };
         let is_behind = |(target, result): (&Target, &Result<Fetched, ErrorCode>)| match result {
             Ok(Fetched::Data(found)) => {
                 found.offsets.log_end.0 - target.want.offset >= APPENDS_PER_WAKE
@@ -440,13 +386,14 @@ impl FetchWait {
         lingers.then(|| ctx.now.monotonic.plus(pause).min(self.deadline))
     }
 
-    /// Reads every partition once, within the byte limits. The first batch is returned even if it exceeds
+    /// Reads every target once, within the byte limits. The first batch is returned even if it exceeds
     /// them, so that the client always makes progress.
     fn read(&mut self, ctx: &Context<'_>) -> ReadPass {
         self.throttles =
             self.follower.is_some() && ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
-        let mut pass = ReadPass { results, bytes: 0, urgent: false, cold: 0 };
+        let has_no_partitions = self.targets.is_empty() && self.session.cached().is_none();
+        let mut pass = ReadPass { results, bytes: 0, urgent: has_no_partitions, cold: 0 };
         let mut left = self.bytes_max;
         // A response keeps its segment files open until it is sent.
         let mut files = (ctx.logs.open_files_max() / OPEN_FILES_DIVISOR).max(1);
@@ -481,6 +428,7 @@ impl FetchWait {
             }
             pass.results.push(result);
         }
+        self.is_cold = pass.is_cold();
         pass
     }
 
@@ -561,7 +509,10 @@ impl FetchWait {
         }
         if let Some((id, _)) = self.follower {
             let bytes = u64::try_from(pass.bytes).unwrap_or(0);
-            ctx.replicas.followers().record_response(id, bytes, ctx.now.monotonic);
+            match self.session.cached() {
+                Some(session) => session.lock().pace.answered(bytes, ctx.now.monotonic),
+                None => ctx.replicas.followers().record_response(id, bytes, ctx.now.monotonic),
+            }
             let results = self.targets.iter().zip(&pass.results);
             let sent = results.filter_map(|(target, result)| match (&target.found, result) {
                 (Ok(partition), Ok(Fetched::Data(outcome))) => {
@@ -577,14 +528,12 @@ impl FetchWait {
         let mut response =
             FetchResponse { session_id: self.session.id(), ..FetchResponse::default() };
         let incremental = matches!(self.session, SessionUse::Incremental(..));
-        let mut last_served = None;
         let mut leaders = BTreeSet::new();
         for (target, result) in self.targets.iter_mut().zip(pass.results) {
+            target.is_settled = target.settles(&result, self.isolation);
             let (data, reported, has_records) =
                 self::partition_data(ctx, target, result, self.isolation);
-            if has_records {
-                last_served = Some(target.key.clone());
-            }
+            target.has_records = has_records;
             let error = data.error_code != 0
                 || data.diverging_epoch != EpochEndOffset::default()
                 || data.preferred_read_replica >= 0;
@@ -600,7 +549,9 @@ impl FetchWait {
         if ctx.version() >= 16 && !leaders.is_empty() {
             response.node_endpoints = endpoints(ctx, &leaders);
         }
-        self.update_session(last_served);
+        if let Some(session) = self.session.cached() {
+            session.lock().end_request(self.targets.iter().map(Target::outcome));
+        }
         response
     }
 
@@ -611,7 +562,8 @@ impl FetchWait {
         if !is_frequent || pass.urgent || pass.cold > 0 {
             return false;
         }
-        self.targets.iter().zip(&pass.results).all(|(target, result)| {
+        let session = self.session.cached();
+        let is_at_end = self.targets.iter().zip(&pass.results).all(|(target, result)| {
             let (Ok(partition), Ok(Fetched::Data(found))) = (&target.found, result) else {
                 return false;
             };
@@ -619,8 +571,9 @@ impl FetchWait {
                 Some(slice) => slice.is_last,
                 None => target.want.offset >= found.offsets.high_watermark.0,
             };
-            has_all && partition.on_commit_after(found.offsets, ctx.waiter)
-        })
+            has_all && (session.is_some() || partition.on_commit_after(found.offsets, ctx.waiter))
+        });
+        is_at_end && session.is_none_or(|session| session.lock().on_change(ctx.waiter))
     }
 
     /// Builds the empty response for a throttled consumer, which then repeats its fetch (KIP-219). Removes
@@ -635,23 +588,6 @@ impl FetchWait {
             SessionUse::None(_) => 0,
         };
         FetchResponse { session_id, ..FetchResponse::default() }
-    }
-
-    /// Stores the reported offsets in the session, and rotates the read order.
-    fn update_session(&self, last_served: Option<FetchKey>) {
-        let session = match &self.session {
-            SessionUse::New(_, session) | SessionUse::Incremental(_, session) => session,
-            SessionUse::None(_) => return,
-        };
-        let mut session = session.lock();
-        for target in &self.targets {
-            if let Some(partition) = session.partitions.get_mut(&target.key) {
-                partition.told = target.reported;
-            }
-        }
-        if let Some(index) = last_served.and_then(|key| session.partitions.get_index_of(&key)) {
-            session.start = index + 1;
-        }
     }
 }
 
