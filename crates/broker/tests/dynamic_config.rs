@@ -223,6 +223,7 @@ const OF_NODE: &[(&str, &str, &str)] = &[
     ("log.cleaner.io.buffer.load.factor", "0.5", "the cleaner, for each log"),
     ("log.cleaner.io.max.bytes.per.second", "1000000", "the cleaner, at each step"),
     ("num.recovery.threads.per.data.dir", "4", "the next start"),
+    ("num.replica.fetchers", "2", "the replica manager, at each change"),
     ("ottla.log.background.flush.ms", "45", "the flusher, once a second"),
     ("ottla.log.scrub.bytes.per.second", "1000", "the scrubber, at each step"),
     ("ottla.log.scrub.interval.ms", "1000", "the scrubber, between passes"),

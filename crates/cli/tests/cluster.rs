@@ -389,6 +389,27 @@ fn followers_come_to_a_new_leader_though_they_wait_for_its_other_partitions() {
 }
 
 #[test]
+fn replication_continues_while_partitions_move_between_fetchers() {
+    // A move that waited for a parked fetch would outlast the producer's timeout.
+    let settings = "replica.fetch.wait.max.ms=120000\nreplica.lag.time.max.ms=300000\n\
+                    replica.socket.timeout.ms=300000\nnum.replica.fetchers=3\n";
+    let nodes = Trio::start("fetchers", &(SETTINGS.to_owned() + settings));
+    nodes.ok("cluster health --wait=2m");
+    nodes.ok("topic create orders -p 9");
+    let alter = format!("kafka-configs --bootstrap-server {} --alter", nodes.address(1));
+    for change in [
+        "--entity-type topics --entity-name orders --add-config flush.messages=1",
+        "--entity-type brokers --entity-default --add-config num.replica.fetchers=2",
+    ] {
+        nodes.ok(&format!("{alter} {change}"));
+        for partition in 0..9 {
+            nodes.ok(&format!("topic produce orders a --partition {partition} --timeout-ms 15000"));
+        }
+    }
+    assert_eq!(nodes.ok("topic consume orders").lines().count(), 18);
+}
+
+#[test]
 fn every_replica_tells_which_producers_it_knows() {
     let nodes = Trio::start("producers", SETTINGS);
     nodes.ok("cluster health --wait=2m");

@@ -40,6 +40,12 @@ impl Followers {
         self.became_leader_at.store(now.0, Ordering::Release);
     }
 
+    /// Records a change of settings that may move partitions between a follower's fetchers. As after a leader
+    /// change, a parked fetch would keep the follower from listing such a partition.
+    pub fn settings_changed(&self, now: Monotonic) {
+        self.became_leader(now);
+    }
+
     /// Whether this broker became the leader of a partition after the time `since`.
     pub fn became_leader_after(&self, since: Monotonic) -> bool {
         self.became_leader_at.load(Ordering::Acquire) > since.0

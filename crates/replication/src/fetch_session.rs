@@ -86,15 +86,19 @@ struct PartitionState {
     high_watermark: Offset,
     /// The number of consecutive error responses.
     errors: u32,
+    /// The value of `Fetcher::appends` when the partition last received records.
+    served: u64,
 }
 
-/// The fetch state of all partitions that this broker follows from one leader.
+/// The fetch state of the partitions that this broker fetches over one connection to their leader.
 #[derive(Debug)]
 pub struct Fetcher {
     partitions: BTreeMap<PartitionKey, PartitionState>,
     /// The partitions that the next request must list.
     changed: BTreeSet<PartitionKey>,
-    forgotten: Vec<PartitionKey>,
+    forgotten: BTreeSet<PartitionKey>,
+    /// The number of times that a partition received records.
+    appends: u64,
     /// The delayed partitions, ordered by the end of their delay.
     delayed: BTreeSet<(Monotonic, PartitionKey)>,
     session_id: i32,
@@ -111,7 +115,8 @@ impl Fetcher {
         Self {
             partitions: BTreeMap::new(),
             changed: BTreeSet::new(),
-            forgotten: Vec::new(),
+            forgotten: BTreeSet::new(),
+            appends: 0,
             delayed: BTreeSet::new(),
             session_id: 0,
             session_epoch: NEW_SESSION,
@@ -130,10 +135,11 @@ impl Fetcher {
     /// Adds a partition at the given position, resetting its state if it is already present.
     pub fn follow(&mut self, key: PartitionKey, position: FetchWish) {
         self.forget(key);
-        self.forgotten.retain(|forgotten| *forgotten != key);
+        self.forgotten.remove(&key);
         let (until, high_watermark) = (Monotonic(0), UNKNOWN);
-        self.partitions
-            .insert(key, PartitionState { position, sent: None, until, high_watermark, errors: 0 });
+        let state =
+            PartitionState { position, sent: None, until, high_watermark, errors: 0, served: 0 };
+        self.partitions.insert(key, state);
         self.changed.insert(key);
     }
 
@@ -149,7 +155,7 @@ impl Fetcher {
     fn remove_from_session(&mut self, key: PartitionKey) {
         // Tell the leader only if a session exists, or if the request in flight may be creating one.
         if self.session_epoch != NEW_SESSION || self.in_flight {
-            self.forgotten.push(key);
+            self.forgotten.insert(key);
         }
     }
 
@@ -167,12 +173,17 @@ impl Fetcher {
             if let Some(state) = self.partitions.get_mut(&key) {
                 state.sent = Some(state.position);
                 partitions.push((key, state.position));
+                // The partition may have been added back before its removal was sent.
+                self.forgotten.remove(&key);
             }
         }
+        if self.session_epoch == NEW_SESSION {
+            // The leader fills a full fetch in the order of the request, so the partitions take turns at the front.
+            partitions
+                .sort_by_cached_key(|(key, _)| self.partitions.get(key).map(|state| state.served));
+        }
         self.in_flight = true;
-        // Do not list a partition as forgotten if it was added back before its removal was sent.
-        let mut forgotten = std::mem::take(&mut self.forgotten);
-        forgotten.retain(|key| partitions.binary_search_by_key(key, |(sent, _)| *sent).is_err());
+        let forgotten = std::mem::take(&mut self.forgotten).into_iter().collect();
         Some(FetchPlan {
             session_id: self.session_id,
             session_epoch: self.session_epoch,
@@ -215,13 +226,39 @@ impl Fetcher {
         if !self.is_idle() {
             return self.next_at;
         }
-        let delayed = self.delayed.first().map_or(Monotonic::NEVER, |(until, _)| *until);
-        delayed.max(self.next_at)
+        self.next_delay_end().max(self.next_at)
+    }
+
+    /// Returns when the first delayed partition may be fetched again.
+    pub(crate) fn next_delay_end(&self) -> Monotonic {
+        self.delayed.first().map_or(Monotonic::NEVER, |(until, _)| *until)
+    }
+
+    /// Returns the number of partitions.
+    pub(crate) fn len(&self) -> usize {
+        self.partitions.len()
+    }
+
+    /// Whether any partition is not delayed.
+    pub(crate) fn has_fetchable(&self) -> bool {
+        self.partitions.len() > self.delayed.len()
+    }
+
+    /// Whether the next request acknowledges records or adds a partition. Without a session, it lists every
+    /// partition, changed or not.
+    pub(crate) fn has_changes(&self) -> bool {
+        let mut listed = self.changed.iter().filter_map(|key| self.partitions.get(key));
+        listed.any(|state| state.sent != Some(state.position))
+    }
+
+    /// Returns a partition's fetch position.
+    pub(crate) fn position(&self, key: PartitionKey) -> Option<FetchWish> {
+        self.partitions.get(&key).map(|state| state.position)
     }
 
     /// Whether there is nothing to send: all partitions are delayed, and no removal is pending.
     fn is_idle(&self) -> bool {
-        self.partitions.len() == self.delayed.len() && self.forgotten.is_empty()
+        !self.has_fetchable() && self.forgotten.is_empty()
     }
 
     /// Handles a request without a response: starts a new session after the backoff.
@@ -312,9 +349,13 @@ impl Fetcher {
     ) {
         let Some(state) = self.partitions.get_mut(&key) else { return };
         let position = FetchWish { offset, last_epoch, log_start: start, ..state.position };
+        if offset > state.position.offset {
+            self.appends += 1;
+            state.served = self.appends;
+        }
         if position != state.position {
             state.position = position;
-            self.changed.insert(key);
+            self.resend(key);
         }
     }
 

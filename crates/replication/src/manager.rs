@@ -41,7 +41,7 @@ pub enum ReplicaJob {
     Replicate(Fetched),
     /// Runs [`ReplicaManager::truncate_to_leader`].
     FitReplica(FitReplica),
-    /// Runs [`LocalLogs::flush`].
+    /// Runs [`LocalLogs::flush`], then [`ReplicaManager::on_flushed`].
     Flush(Arc<Partition>),
 }
 
@@ -70,7 +70,8 @@ impl ReplicaManager {
         logs: Arc<dyn LocalLogs>,
         partitions: Arc<Partitions>,
     ) -> Self {
-        let (proposals, followers, fetchers, throttles, leaderless) = <_>::default();
+        let (proposals, followers, throttles, leaderless) = <_>::default();
+        let fetchers = Fetchers::new(&cache);
         Self {
             runtime,
             cache,
@@ -98,9 +99,9 @@ impl ReplicaManager {
         self.leaderless.update(image, topics, &self.partitions)
     }
 
-    /// Resumes throttled fetches, because the rates or the throttled replicas may have changed.
+    /// Applies changed broker and topic settings to the fetchers, and resumes throttled fetches.
     pub fn on_config_changed(&self) {
-        self.fetchers.resume();
+        self.reconfigure_fetchers();
     }
 
     /// Adds the log positions of leaderless replicas to a heartbeat, for unclean recovery (KIP-966).

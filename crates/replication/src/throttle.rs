@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_config::keys;
 use ottla_metadata::Image;
 use ottla_protocol::Records;
-use ottla_protocol::ids::{BrokerId, Monotonic};
+use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::FetchResponse;
 use ottla_runtime::{TokenBucket, TokenRate};
 use parking_lot::Mutex;
@@ -78,14 +78,13 @@ impl ReplicaManager {
         self.record_replicated(Side::Leader, std::iter::empty(), now).is_some()
     }
 
-    /// Charges a fetch response to the follower quota. While the quota is exceeded, fetches from this leader
-    /// omit the throttled out-of-sync replicas.
-    pub(crate) fn throttle_fetches(
+    /// Charges a fetch response to the follower quota. If the quota is exceeded, returns how long the fetcher
+    /// must omit the throttled out-of-sync replicas.
+    pub(crate) fn record_fetched(
         &self,
-        from: BrokerId,
         response: &FetchResponse,
         now: Monotonic,
-    ) {
+    ) -> Option<Duration> {
         let topics = response.responses.iter();
         let all =
             topics.flat_map(|topic| topic.partitions.iter().map(|data| (topic.topic_id, data)));
@@ -94,14 +93,11 @@ impl ReplicaManager {
             let partition = self.partitions.get(topic_id, data.partition_index)?;
             Some((partition, u32::try_from(bytes).unwrap_or(u32::MAX)))
         });
-        if let Some(pause) = self.record_replicated(Side::Follower, received, now) {
-            let image = self.cache.image();
-            self.fetchers.throttle(from, now.plus(pause), |key| self.should_throttle(&image, key));
-        }
+        self.record_replicated(Side::Follower, received, now)
     }
 
     /// Whether a lagging replica may be throttled. ISR members never are, because producers wait for them.
-    fn should_throttle(&self, image: &Image, key: PartitionKey) -> bool {
+    pub(crate) fn should_throttle(&self, image: &Image, key: PartitionKey) -> bool {
         let assigned = image.partition(key.topic_id, key.index);
         let in_sync = assigned.is_some_and(|assigned| assigned.isr.contains(&self.cache.node_id()));
         let local = self.partitions.get(key.topic_id, key.index.0).filter(|_| !in_sync);

@@ -89,7 +89,7 @@ impl Fixture {
         (sent, only(only(request.topics).partitions))
     }
 
-    /// Responds to a Fetch, and runs the job that applies the response.
+    /// Responds to a Fetch, and runs the jobs that apply the response.
     fn respond(&self, fetch: SentRequest, data: PartitionData) {
         let partitions = vec![data];
         let topic = FetchableTopicResponse { topic_id: TOPIC_ID, partitions, ..Default::default() };
@@ -100,6 +100,11 @@ impl Fixture {
             panic!("expected a job that applies the response");
         };
         self.manager.replicate(fetched);
+        // A truncation runs in a job of its own.
+        for job in self.deps.runtime.take_jobs() {
+            let ReplicaJob::Replicate(fetched) = job else { panic!("expected a truncation") };
+            self.manager.replicate(fetched);
+        }
     }
 }
 

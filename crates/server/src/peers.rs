@@ -37,6 +37,9 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The limit on concurrent DNS lookups. Each blocks a thread for as long as the name server does not respond.
 const LOOKUPS_MAX: usize = 64;
 
+/// The limit on threads that receive replica fetch responses.
+const REPLICA_THREADS: u8 = 8;
+
 /// The connections to other nodes. Each thread starts with its first request, so a single node runs none.
 pub(crate) struct Peers {
     keys: Arc<TlsKeys>,
@@ -70,20 +73,20 @@ enum IoThread {
     /// Votes, heartbeats and metadata. Nothing here waits for a partition.
     Control,
     /// Replica fetches. This thread appends small responses to the log itself, so that replicating a record
-    /// wakes one thread, not three.
-    Replicas,
+    /// wakes one thread, not three. The fetchers of a leader are spread over [`REPLICA_THREADS`] of these.
+    Replicas(u8),
     /// All other requests. Their responses may append to logs.
     Coordinators,
 }
 
 impl IoThread {
-    fn of(line: TrafficClass) -> Self {
+    fn of(line: TrafficClass, channel: Channel) -> Self {
         match line {
             TrafficClass::Metadata
             | TrafficClass::Quorum
             | TrafficClass::Controller
             | TrafficClass::Probe => Self::Control,
-            TrafficClass::Replicas => Self::Replicas,
+            TrafficClass::Replicas => Self::Replicas(channel.0 % REPLICA_THREADS),
             TrafficClass::Transactions | TrafficClass::Console | TrafficClass::DeadLetters => {
                 Self::Coordinators
             }
@@ -135,7 +138,7 @@ impl Peers {
             None => call,
         };
         let State { runtimes, connections, .. } = &mut *state;
-        let thread = IoThread::of(key.0);
+        let thread = IoThread::of(key.0, key.2);
         let has_other = !runtimes.is_empty();
         if let Entry::Vacant(vacant) = runtimes.entry(thread) {
             match start(thread) {
@@ -179,7 +182,7 @@ impl Peers {
         };
         for (thread, runtime) in runtimes {
             match thread {
-                IoThread::Replicas => runtime.shutdown_timeout(APPEND_TIMEOUT),
+                IoThread::Replicas(_) => runtime.shutdown_timeout(APPEND_TIMEOUT),
                 IoThread::Control | IoThread::Coordinators => runtime.shutdown_background(),
             }
         }
@@ -191,11 +194,11 @@ fn start(thread: IoThread) -> std::io::Result<Runtime> {
         .worker_threads(1)
         .thread_name(match thread {
             IoThread::Control => "ottla-peers-ctl",
-            IoThread::Replicas => "ottla-replicas",
+            IoThread::Replicas(_) => "ottla-replicas",
             IoThread::Coordinators => "ottla-peers",
         })
         .on_thread_start(move || {
-            if thread == IoThread::Replicas {
+            if matches!(thread, IoThread::Replicas(_)) {
                 enable_inline_replication();
             }
         })
@@ -335,6 +338,9 @@ impl PeerConnection {
         // connection at the next request.
         self.reauthenticate_at = lifetime.map(|lifetime| Instant::now() + lifetime / 10 * 8);
         self.logged_error = None;
+        if self.line == TrafficClass::Replicas {
+            client.reuse_buffer();
+        }
         Ok(client)
     }
 

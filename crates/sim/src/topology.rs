@@ -114,6 +114,8 @@ pub(crate) struct Topology {
     pub(crate) is_self_healing: bool,
     /// Whether `quorum-state` is deleted before every start, as Strimzi does.
     pub(crate) deletes_quorum_state: bool,
+    /// The initial value of `num.replica.fetchers`.
+    fetchers: u64,
 }
 
 impl Topology {
@@ -146,6 +148,7 @@ impl Topology {
             has_small_segments: false,
             is_self_healing: false,
             deletes_quorum_state: false,
+            fetchers: 1,
         }
     }
 
@@ -179,6 +182,7 @@ impl Topology {
             has_small_segments: rng.chance(1, 3),
             is_self_healing: false,
             deletes_quorum_state: false,
+            fetchers: 1,
         }
     }
 
@@ -187,7 +191,8 @@ impl Topology {
         let has_spare = self.brokers > self.replicas;
         let is_self_healing =
             rng.chance(if has_spare { 6 } else { 1 }, 10) && !profile.is_single_node();
-        Self { is_self_healing, deletes_quorum_state: rng.chance(1, 3), ..self }
+        let deletes_quorum_state = rng.chance(1, 3);
+        Self { is_self_healing, deletes_quorum_state, fetchers: rng.between(1, 4), ..self }
     }
 
     pub(crate) const fn nodes(self) -> usize {
@@ -231,6 +236,7 @@ impl Topology {
         let mut lines = self.roles(id);
         lines.push(SETTINGS.to_owned());
         lines.push(format!("node.id={id}"));
+        lines.push(format!("num.replica.fetchers={}", self.fetchers));
         lines.push(format!("log.dirs={}", self.log_dirs().join(",")));
         lines.extend(self.has_metadata_dir.then(|| format!("metadata.log.dir={METADATA_DIR}")));
         lines.extend(self.rack(id).map(|rack| format!("broker.rack=rack-{rack}")));

@@ -207,6 +207,20 @@ impl Log {
         }))
     }
 
+    /// Whether [`Log::append_as_follower`] may sync to append `records`: it completes a truncation, restarts
+    /// the log, or rolls a segment before the names of the previous one are durable.
+    #[must_use]
+    pub fn may_sync_as_follower(&self, records: &[u8], now: Now) -> bool {
+        let headers = || batches(records).map_while(Result::ok).map(|batch| *batch.header());
+        let rewinds = self.log_start == self.next_offset
+            && headers().next().is_some_and(|first| first.base_offset < self.next_offset);
+        let rolls = || {
+            let run = headers().fold(None, |run, header| Some(Run::with(run, &header)));
+            run.is_some_and(|run| self.must_roll(&run, 1, now).unwrap_or(true))
+        };
+        self.cut.is_some() || rewinds || (self.unsynced.names.pending() && rolls())
+    }
+
     /// Restarts an empty log at the base offset of the first batch, if the log starts inside that batch.
     /// DeleteRecords can leave the leader's log start offset there (KAFKA-6975).
     fn rewind_to_first_batch(&mut self, records: &[u8], now: Now) -> Result<(), StorageError> {

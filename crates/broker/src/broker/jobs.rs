@@ -292,7 +292,10 @@ impl Broker {
                 self.env().schedule_control(self.tick_lifecycle());
             }
             Job::OpenPartitions => self.publisher.open_postponed(),
-            Job::Flush(partition) => self.logs.flush(&partition),
+            Job::Flush(partition) => {
+                self.logs.flush(&partition);
+                self.replicas.on_flushed(&partition);
+            }
             Job::Fetch(partition, cold) => partition.load_cold(&cold),
             Job::LoadShard(partition) => self.coordinators.load(&partition),
             Job::Committed(partition) => self.coordinators.on_committed(&partition),

@@ -45,11 +45,15 @@ impl Broker {
             *applied = Arc::clone(&image);
         }
         self.client_state.fenced.update(&before, &image, self.env().monotonic());
+        let has_new_settings = delta.broker_configs || !delta.topic_configs.is_empty();
+        if has_new_settings {
+            self.replicas.followers().settings_changed(self.env().monotonic());
+        }
         self.cache.set_image(Arc::clone(&image));
         if delta.broker_configs && self.logs.unreported_cordoned_dirs(&image).is_some() {
             self.lifecycle.heartbeat_soon();
         }
-        if delta.broker_configs || !delta.topic_configs.is_empty() {
+        if has_new_settings {
             self.replicas.on_config_changed();
         }
         if is_serving {

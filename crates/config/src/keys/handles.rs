@@ -124,6 +124,7 @@ handles! {
     NUM_RECOVERY_THREADS_PER_DATA_DIR: i32 = "num.recovery.threads.per.data.dir";
     MIN_INSYNC_REPLICAS: i32 = "min.insync.replicas";
     UNCLEAN_LEADER_ELECTION_ENABLE: bool = "unclean.leader.election.enable";
+    NUM_REPLICA_FETCHERS: i32 = "num.replica.fetchers";
     REPLICA_LAG_TIME_MAX_MS: i64 = "replica.lag.time.max.ms";
     REPLICA_FETCH_WAIT_MAX_MS: i32 = "replica.fetch.wait.max.ms";
     REPLICA_FETCH_MIN_BYTES: i32 = "replica.fetch.min.bytes";

@@ -28,11 +28,13 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "num.replica.fetchers",
         Is("1"),
-        "Number of connections over which a broker replicates from each other broker.",
+        "Number of connections over which a broker replicates from each other broker; at most 128 \
+         are used. Partitions with `flush.messages=1` have as many again.",
     )
     .valid(AtLeast(1))
     .high()
-    .cluster_wide(),
+    .cluster_wide()
+    .read(),
     KeyDef::int(
         "num.replica.alter.log.dirs.threads",
         Null,
@@ -66,7 +68,7 @@ pub(super) const KEYS: &[KeyDef] = &[
         "replica.fetch.max.bytes",
         Is("1048576"),
         "Maximum bytes that a follower fetches per partition. The first batch is returned in full \
-         even if it is larger.",
+         even if it is larger. If unset, a lagging partition fetches more over a link with high latency.",
     )
     .valid(AtLeast(0))
     .read(),

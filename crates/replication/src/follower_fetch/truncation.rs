@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use ottla_metadata::LeaderRecovery;
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
-use super::State;
+use super::assignment::Assignment;
+use super::position;
 use crate::partition::{FollowerLog, Partition};
-use crate::{FetchWish, PartitionKey, ReplicaJob, ReplicaManager};
+use crate::{PartitionKey, ReplicaJob, ReplicaManager};
 
 /// A ListOffsets version that every Kafka 4 broker supports.
 const LIST_OFFSETS_VERSION: i16 = 9;
@@ -20,23 +21,16 @@ const EARLIEST: i64 = -2;
 
 /// The input of [`ReplicaJob::FitReplica`]: a replica whose fetch offset is outside its leader's log.
 pub struct FitReplica {
-    from: BrokerId,
-    key: PartitionKey,
+    assignment: Assignment,
     partition: Arc<Partition>,
-    epoch: LeaderEpoch,
     /// The leader's log start and end offsets; `None` if a ListOffsets request failed.
     leader_range: Option<(Offset, Offset)>,
 }
 
 impl ReplicaManager {
     /// Handles OFFSET_OUT_OF_RANGE: requests the leader's offset range, then submits a [`FitReplica`].
-    pub(super) fn request_leader_offsets(
-        &self,
-        from: BrokerId,
-        key: PartitionKey,
-        partition: &Arc<Partition>,
-        epoch: LeaderEpoch,
-    ) {
+    pub(super) fn request_leader_offsets(&self, assignment: Assignment, partition: Arc<Partition>) {
+        let Assignment { key, fetcher: from, leader_epoch: epoch, .. } = assignment;
         let request = |timestamp| ListOffsetsRequest {
             replica_id: self.cache.node_id().0,
             topics: vec![ListOffsetsTopic {
@@ -58,44 +52,40 @@ impl ReplicaManager {
         };
         // Omit the partition from fetches until both offsets are known.
         let retry_at = self.runtime.now().monotonic.plus_millis(self.isr_check_interval_ms());
-        if let Some(fetcher) = self.fetchers.state.lock().by_leader.get_mut(&from) {
-            fetcher.delay(key, retry_at);
-        }
-        let partition = Arc::clone(partition);
-        let earliest = request(EARLIEST);
+        self.fetchers.with(from, |fetcher| fetcher.session.delay(key, retry_at));
+        let (latest, earliest) = (request(LATEST), request(EARLIEST));
         let on_latest = move |manager: &Self, latest| {
             let latest = offset(latest);
             let on_earliest = move |manager: &Self, earliest| {
                 let leader_range = offset(earliest).zip(latest);
-                let job = FitReplica { from, key, partition, epoch, leader_range };
+                let job = FitReplica { assignment, partition, leader_range };
                 manager.runtime.submit(ReplicaJob::FitReplica(job));
             };
             manager.send_to_leader(from, LIST_OFFSETS_VERSION, &earliest, on_earliest);
         };
-        self.send_to_leader(from, LIST_OFFSETS_VERSION, &request(LATEST), on_latest);
+        self.send_to_leader(from, LIST_OFFSETS_VERSION, &latest, on_latest);
     }
 
     /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, and resumes fetching.
     pub fn truncate_to_leader(&self, job: FitReplica) {
-        let FitReplica { from, key, partition, epoch, leader_range } = job;
-        let now = self.runtime.now();
+        let FitReplica { assignment, partition, leader_range } = job;
         let Some((start, end)) = leader_range else { return };
+        if !self.fetchers.state.lock().claim(assignment) {
+            return;
+        }
+        let Assignment { key, fetcher, leader_epoch, .. } = assignment;
         let before = partition.follower_log().end;
-        let result = partition.truncate_to_range(start, end, epoch);
-        if let Ok(log) = &result {
-            self.log_truncation(key, &partition, before, log);
-        }
-        let mut state = self.fetchers.state.lock();
-        let State { by_leader, leaders, .. } = &mut *state;
-        let is_current = leaders.get(&key) == Some(&(from, epoch));
-        let fetcher = by_leader.get_mut(&from).filter(|_| is_current);
-        if let (Some(fetcher), Ok(log)) = (fetcher, &result) {
-            let (offset, last_epoch, log_start) = (log.end, log.last_epoch, log.start);
-            fetcher.follow(key, FetchWish { offset, last_epoch, leader_epoch: epoch, log_start });
-        }
-        drop(state);
-        if let Err(error) = result {
-            self.fetchers.log_failure(&partition, from, &error, now.monotonic);
+        let result = partition.truncate_to_range(start, end, leader_epoch);
+        let now = self.runtime.now();
+        match result {
+            Ok(log) => {
+                self.log_truncation(key, &partition, before, &log);
+                self.fetchers.state.lock().restart(assignment, position(&log, leader_epoch));
+            }
+            Err(error) => {
+                self.fetchers.state.lock().end_claim(assignment, |_| {});
+                self.fetchers.log_failure(&partition, fetcher.group.leader, &error, now.monotonic);
+            }
         }
         let next = self.fetch_from_leaders(now);
         self.runtime.schedule(next);

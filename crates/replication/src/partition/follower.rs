@@ -30,8 +30,13 @@ impl Partition {
         self.state.lock().follower_log()
     }
 
+    /// Whether [`Partition::append_as_follower`] may wait for an fsync to append `records`.
+    pub(crate) fn may_sync_to_append(&self, records: &[u8], now: Now) -> bool {
+        self.state.lock().log.may_sync_as_follower(records, now)
+    }
+
     /// Appends the leader's batches unchanged and adopts its high watermark and log start offset. Returns the
-    /// new position, and whether the caller must run a flush.
+    /// new position, and whether the caller must submit a flush job.
     ///
     /// # Errors
     /// The leader epoch has changed, the directory is offline, or the log rejects the batches.

@@ -120,8 +120,9 @@ impl<J: Send + 'static> Scheduler<J> for FakeRuntime {
 }
 
 impl<C: 'static> Transport<C> for FakeRuntime {
-    fn send(&self, _: Route, to: Address, frame: Bytes, _: Duration, then: OnResponse<C>) {
+    fn send(&self, route: Route, to: Address, frame: Bytes, _: Duration, then: OnResponse<C>) {
         self.requests.lock().push(SentRequest {
+            route,
             to,
             frame: frame.slice(4..),
             then: Box::new(then),
@@ -131,6 +132,7 @@ impl<C: 'static> Transport<C> for FakeRuntime {
 
 /// A request to another broker that has no response yet.
 pub(crate) struct SentRequest {
+    pub(crate) route: Route,
     pub(crate) to: Address,
     /// The frame without its size prefix.
     frame: Bytes,
@@ -204,10 +206,15 @@ impl Deps {
 
     /// Registers partition 0 of [`TOPIC_ID`] with an empty log in memory, without a log manager.
     pub(crate) fn create_partition(&self) -> Arc<Partition> {
+        self.create_partition_at(0)
+    }
+
+    /// Like [`Deps::create_partition`], for any partition of the topic.
+    pub(crate) fn create_partition_at(&self, index: i32) -> Arc<Partition> {
         let (image, config, now) = (self.cache.image(), self.cache.config(), self.runtime.now());
         let topic = &*image.topic_by_id(TOPIC_ID).unwrap().name;
         let name =
-            PartitionName { topic: topic.into(), topic_id: TOPIC_ID, index: PartitionIndex(0) };
+            PartitionName { topic: topic.into(), topic_id: TOPIC_ID, index: PartitionIndex(index) };
         let node = NodeDirs::new(self.runtime.clone(), &config);
         let directory = Directory::new(DIR_ID, PathBuf::from(DIR), Purpose::Replicas, &node);
         let zero = Offset::ZERO;

@@ -10,6 +10,7 @@
 //! one run of each periodic job are queued or running. There is one removal per deleted segment or directory,
 //! and a node waits for each console report before it requests the next.
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -30,7 +31,10 @@ const STACK_BYTES: usize = 1 << 20;
 
 /// The largest fetch response that the replica fetcher thread appends itself. A larger one would delay the
 /// responses of other leaders.
-const INLINE_BYTES: usize = 64 << 10;
+const INLINE_BYTES: usize = 256 << 10;
+
+/// The number of threads that append larger fetch responses.
+const APPEND_THREADS: usize = 8;
 
 thread_local! {
     /// Whether this thread appends small replica fetch responses itself instead of queueing them.
@@ -60,6 +64,8 @@ pub(crate) struct JobQueues {
     quorum: Worker,
     metadata: Worker,
     data: [Worker; DATA_THREADS],
+    /// Appends of fetch responses, which must not wait behind the fsyncs on `data`.
+    appends: [Worker; APPEND_THREADS],
     reads: [Worker; DATA_THREADS],
     /// Coordinator loads, which may take minutes: replication and flushes must not wait behind them.
     loads: [Worker; DATA_THREADS],
@@ -93,6 +99,7 @@ impl JobQueues {
             quorum: Worker::new("ottla-quorum"),
             metadata: Worker::new("ottla-metadata"),
             data: std::array::from_fn(|_| Worker::new("ottla-data")),
+            appends: std::array::from_fn(|_| Worker::new("ottla-append")),
             reads: std::array::from_fn(|_| Worker::new("ottla-read")),
             loads: std::array::from_fn(|_| Worker::new("ottla-load")),
             background: Worker::new("ottla-back"),
@@ -129,7 +136,7 @@ impl JobQueues {
             JobQueue::Background => &self.background,
             JobQueue::Reports => &self.reports,
             JobQueue::Data if matches!(job, Job::LoadShard(_)) => worker_of(&self.loads, &job),
-            JobQueue::Data => worker_of(&self.data, &job),
+            JobQueue::Data => self.data_worker(&job),
             JobQueue::Reads => worker_of(&self.reads, &job),
         };
         worker.shared.state.lock().queue.push_back(job);
@@ -152,8 +159,22 @@ impl JobQueues {
         }
     }
 
+    /// Spreads the fetchers over the append threads. A fetcher has one response at a time, so its appends run
+    /// in order.
+    fn data_worker(&self, job: &Job) -> &Worker {
+        let appender = match job {
+            Job::Replicate(fetched) if !fetched.may_sync() => {
+                let leader = usize::try_from(fetched.leader().0).unwrap_or(0);
+                // An odd stride keeps up to eight fetchers of one leader apart.
+                self.appends.get((leader + 3 * usize::from(fetched.fetcher())) % APPEND_THREADS)
+            }
+            _ => None,
+        };
+        appender.unwrap_or_else(|| worker_of(&self.data, job))
+    }
+
     fn all(&self) -> impl Iterator<Item = &Worker> {
-        let pools = self.data.iter().chain(&self.reads).chain(&self.loads);
+        let pools = self.data.iter().chain(&self.appends).chain(&self.reads).chain(&self.loads);
         [&self.quorum, &self.metadata, &self.background, &self.reports].into_iter().chain(pools)
     }
 }
@@ -168,8 +189,7 @@ fn worker_of<'w>(workers: &'w [Worker; DATA_THREADS], job: &Job) -> &'w Worker {
         | Job::Fetch(partition, _) => {
             (partition.name.topic_id, partition.name.index).hash(&mut hasher);
         }
-        // Hash by leader, so that the fetch responses of one leader are appended in order.
-        Job::Replicate(fetched) => fetched.leader().hash(&mut hasher),
+        Job::Replicate(fetched) => (fetched.leader(), fetched.fetcher()).hash(&mut hasher),
         _ => {}
     }
     let [first, ..] = workers;
@@ -214,7 +234,12 @@ impl Shared {
 }
 
 fn run(broker: &Broker, job: Job) {
-    let description = format!("{job:?}");
+    // These jobs run for every fetch, too often to format a description.
+    let description: Cow<'_, str> = match &job {
+        Job::Replicate(_) => "replicate".into(),
+        Job::Flush(_) => "flush".into(),
+        job => format!("{job:?}").into(),
+    };
     if catch_unwind(AssertUnwindSafe(|| broker.run(job))).is_err() {
         fatal_exit(&format!("internal error in the job \"{description}\""));
     }

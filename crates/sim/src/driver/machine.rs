@@ -53,6 +53,7 @@ impl JobQueueKey {
                 let sum = bytes.fold(0_u64, |sum, byte| sum * 31 % 65_521 + u64::from(byte));
                 sum + name.index.0 as u64
             }
+            Job::Replicate(fetched) => u64::from(fetched.fetcher()) + u64::from(fetched.may_sync()),
             _ => 0,
         };
         Self(job.queue(), number % DATA_QUEUES)

@@ -90,6 +90,21 @@ impl OperationsAdmin {
         );
     }
 
+    /// Changes `num.replica.fetchers`. The broker rejects a value that is over twice or under half the current one.
+    fn resize_fetchers(&mut self, cx: &mut Context<'_>) {
+        let configs = vec![AlterableConfig {
+            name: "num.replica.fetchers".into(),
+            value: Some(cx.rng.between(1, 4).to_string().into()),
+            ..Default::default()
+        }];
+        let resources = vec![AlterConfigsResource {
+            resource_type: BROKER_RESOURCE,
+            configs,
+            ..Default::default()
+        }];
+        self.send(cx, &m::IncrementalAlterConfigsRequest { resources, ..Default::default() });
+    }
+
     /// Sets or deletes a replication throttle.
     fn throttle(&mut self, cx: &mut Context<'_>) {
         let side = *cx.rng.pick(&["leader", "follower"]);
@@ -124,6 +139,7 @@ impl Client for OperationsAdmin {
             2 => self.add_partitions(cx),
             3 => self.throttle(cx),
             4 => self.send(cx, &m::ListPartitionReassignmentsRequest::default()),
+            5 => self.resize_fetchers(cx),
             _ => self.inspect_groups(cx),
         }
         cx.set_timer(SECOND / 10, SECOND);

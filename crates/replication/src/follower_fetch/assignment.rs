@@ -1,0 +1,193 @@
+//! Assigns each followed partition to one of its leader's `num.replica.fetchers` fetchers.
+//!
+//! A job *claims* a partition before it changes the log. A claimed partition is neither fetched nor moved to
+//! another fetcher, so the response of a previous fetcher can never truncate records that the next one appended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_protocol::ids::LeaderEpoch;
+
+use super::fetcher::{FetcherGroup, FetcherId, ReplicaFetcher};
+use crate::{FetchWish, PartitionKey};
+
+/// One assignment of a partition to a fetcher. Work that began under an earlier assignment is dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Assignment {
+    pub(super) key: PartitionKey,
+    pub(super) fetcher: FetcherId,
+    pub(super) leader_epoch: LeaderEpoch,
+    serial: u64,
+}
+
+pub(super) struct Followed {
+    pub(super) assignment: Assignment,
+    /// The group that the partition belongs in. It differs from the fetcher's while a move is pending.
+    group: FetcherGroup,
+    pub(super) is_claimed: bool,
+}
+
+/// The followed partitions and their fetchers.
+#[derive(Default)]
+pub(super) struct Assignments {
+    pub(super) fetchers: BTreeMap<FetcherId, ReplicaFetcher>,
+    pub(super) followed: BTreeMap<PartitionKey, Followed>,
+    /// The partitions that are delayed by the follower quota.
+    pub(super) throttled: BTreeSet<PartitionKey>,
+    /// The partitions that list this broker in their ISR but have no open log here. They are fetched with
+    /// `STALLED_FETCH_BYTES`, so that the leader shrinks the ISR at once.
+    pub(super) unopened: BTreeSet<PartitionKey>,
+    /// The number of offline log directories at the last check.
+    pub(super) failed_directories: usize,
+    /// The claimed partitions that move to another fetcher when their claim ends.
+    moving: BTreeSet<PartitionKey>,
+    settings: FetcherSettings,
+    next_serial: u64,
+}
+
+/// The settings with which partitions are assigned.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct FetcherSettings {
+    /// The number of fetchers per group.
+    pub(super) count: u8,
+    pub(super) backoff: Duration,
+}
+
+impl Assignments {
+    pub(super) fn new(settings: FetcherSettings) -> Self {
+        Self { settings, ..Self::default() }
+    }
+
+    pub(super) fn get(&self, key: PartitionKey) -> Option<Assignment> {
+        self.followed.get(&key).map(|followed| followed.assignment)
+    }
+
+    pub(super) fn fetcher_of(&mut self, key: PartitionKey) -> Option<&mut ReplicaFetcher> {
+        self.fetchers.get_mut(&self.followed.get(&key)?.assignment.fetcher)
+    }
+
+    /// Fetches a partition from `position`. Within a group it keeps its fetcher: the leader completes that
+    /// fetcher's parked fetch after an epoch change, but not another's.
+    pub(super) fn follow(&mut self, key: PartitionKey, group: FetcherGroup, position: FetchWish) {
+        let previous = self.get(key).map(|previous| previous.fetcher);
+        let kept = previous.filter(|id| id.group == group && id.index < self.settings.count);
+        self.forget(key);
+        let fetcher = kept.unwrap_or_else(|| self.least_loaded(group));
+        self.next_serial += 1;
+        let (leader_epoch, serial) = (position.leader_epoch, self.next_serial);
+        let assignment = Assignment { key, fetcher, leader_epoch, serial };
+        self.followed.insert(key, Followed { assignment, group, is_claimed: false });
+        let create = || ReplicaFetcher::new(fetcher, self.settings.backoff);
+        self.fetchers.entry(fetcher).or_insert_with(create).session.follow(key, position);
+    }
+
+    pub(super) fn forget(&mut self, key: PartitionKey) {
+        self.throttled.remove(&key);
+        self.unopened.remove(&key);
+        self.moving.remove(&key);
+        if let Some(fetcher) = self.fetcher_of(key) {
+            fetcher.forget(key);
+        }
+        self.followed.remove(&key);
+    }
+
+    fn load(&self, id: FetcherId) -> usize {
+        self.fetchers.get(&id).map_or(0, |fetcher| fetcher.session.len())
+    }
+
+    fn least_loaded(&self, group: FetcherGroup) -> FetcherId {
+        let all = (0..self.settings.count).map(|index| FetcherId { group, index });
+        all.min_by_key(|id| self.load(*id)).unwrap_or(FetcherId { group, index: 0 })
+    }
+
+    /// Applies changed settings, and moves as few partitions as an even spread needs. `is_synced` returns
+    /// whether a partition has `flush.messages=1`.
+    pub(super) fn reconfigure(
+        &mut self,
+        settings: FetcherSettings,
+        is_synced: impl Fn(PartitionKey) -> bool,
+    ) {
+        let is_resized = std::mem::replace(&mut self.settings, settings).count != settings.count;
+        let mut candidates = Vec::new();
+        for (key, followed) in &mut self.followed {
+            followed.group.is_synced = is_synced(*key);
+            if is_resized || followed.group != followed.assignment.fetcher.group {
+                candidates.push(*key);
+            }
+        }
+        candidates.into_iter().for_each(|key| self.rebalance(key));
+    }
+
+    /// Moves a partition if its fetcher is obsolete or has at least two partitions more than another.
+    fn rebalance(&mut self, key: PartitionKey) {
+        let Some(followed) = self.followed.get(&key) else { return };
+        let (from, group) = (followed.assignment.fetcher, followed.group);
+        let is_valid = from.group == group && from.index < self.settings.count;
+        if is_valid && self.load(from) <= self.load(self.least_loaded(group)) + 1 {
+            return;
+        }
+        if followed.is_claimed {
+            self.moving.insert(key);
+        } else if let Some(position) = self.fetcher_of(key).and_then(|f| f.session.position(key)) {
+            let is_unopened = self.unopened.contains(&key);
+            self.forget(key);
+            self.follow(key, group, position);
+            self.unopened.extend(is_unopened.then_some(key));
+        }
+    }
+
+    /// Claims a partition for a change of its log. Fails if `assignment` is stale or already claimed.
+    pub(super) fn claim(&mut self, assignment: Assignment) -> bool {
+        let followed = self.followed.get_mut(&assignment.key);
+        let current = followed.filter(|followed| followed.assignment == assignment);
+        current.is_some_and(|followed| !std::mem::replace(&mut followed.is_claimed, true))
+    }
+
+    /// Ends a claim, unless the assignment is stale, and lets `update` record the log's new position. Returns
+    /// whether the partition has a new assignment.
+    pub(super) fn end_claim(
+        &mut self,
+        assignment: Assignment,
+        update: impl FnOnce(&mut ReplicaFetcher),
+    ) -> bool {
+        let key = assignment.key;
+        let followed = self.followed.get_mut(&key);
+        let Some(followed) = followed.filter(|followed| followed.assignment == assignment) else {
+            return false;
+        };
+        followed.is_claimed = false;
+        if let Some(fetcher) = self.fetchers.get_mut(&assignment.fetcher) {
+            fetcher.release(key);
+            update(fetcher);
+        }
+        if !self.moving.remove(&key) {
+            return false;
+        }
+        self.rebalance(key);
+        true
+    }
+
+    /// Restarts a claimed partition at `position` under a new assignment, unless `assignment` is stale.
+    pub(super) fn restart(&mut self, assignment: Assignment, position: FetchWish) {
+        let followed = self.followed.get(&assignment.key);
+        if let Some(followed) = followed.filter(|followed| followed.assignment == assignment) {
+            self.follow(assignment.key, followed.group, position);
+        }
+    }
+
+    /// Lists every partition in the next fetch, so that the leaders learn whether its disk is full or hung.
+    pub(super) fn resend_all(&mut self) {
+        for (key, followed) in &self.followed {
+            if let Some(fetcher) = self.fetchers.get_mut(&followed.assignment.fetcher) {
+                fetcher.session.resend(*key);
+            }
+        }
+    }
+
+    /// Ends a partition's delay early.
+    pub(super) fn resume(&mut self, key: PartitionKey) {
+        if let Some(fetcher) = self.fetcher_of(key) {
+            fetcher.session.resume(key);
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! Applies fetch responses to the local logs.
+//!
+//! The job that applies a response never syncs, because the fetcher's next request waits for it. It submits
+//! flushes as jobs, and leaves the changes that sync under the partition lock to a second job.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_config::keys;
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
+use ottla_protocol::messages::FetchResponse;
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::{ErrorCode, Records};
+
+use super::assignment::Assignment;
+use super::fetcher::FetcherId;
+use crate::partition::{FollowerLog, LeaderOffsets, Partition, PartitionError};
+use crate::{FetchFound, FollowerStep, PartitionKey, ReplicaJob, ReplicaManager};
+
+/// The outcome of a follower fetch, which [`ReplicaJob::Replicate`] processes.
+pub struct Fetched {
+    fetcher: FetcherId,
+    work: Work,
+}
+
+enum Work {
+    /// The request got no response.
+    Failure,
+    /// A response and the time of its arrival.
+    Response(Box<FetchResponse>, Monotonic),
+    /// The changes of a response that may sync.
+    Syncing(Vec<Change>),
+}
+
+/// A change to the log of a claimed partition.
+struct Change {
+    assignment: Assignment,
+    partition: Arc<Partition>,
+    /// The leader's end offset of the diverging epoch; `None` for an append.
+    diverging: Option<(LeaderEpoch, Offset)>,
+    data: PartitionData,
+}
+
+impl Fetched {
+    pub(super) fn new(fetcher: FetcherId, response: Option<FetchResponse>, now: Monotonic) -> Self {
+        let work = response.map_or(Work::Failure, |response| Work::Response(response.into(), now));
+        Self { fetcher, work }
+    }
+
+    /// Returns the broker that the fetch was sent to.
+    #[must_use]
+    pub fn leader(&self) -> BrokerId {
+        self.fetcher.group.leader
+    }
+
+    /// Returns the index of the fetcher among those of its leader.
+    #[must_use]
+    pub fn fetcher(&self) -> u8 {
+        self.fetcher.index
+    }
+
+    /// Whether the job may wait for an fsync. If so, it must not share a thread with the jobs that do not.
+    #[must_use]
+    pub fn may_sync(&self) -> bool {
+        matches!(self.work, Work::Syncing(_))
+    }
+
+    /// Returns the bytes of records in the response; `None` if the job has no response to apply.
+    #[must_use]
+    pub fn bytes(&self) -> Option<usize> {
+        let Work::Response(response, _) = &self.work else { return None };
+        Some(partitions(response).map(|(_, data)| records(data).len()).sum())
+    }
+}
+
+impl ReplicaManager {
+    /// Appends or truncates as a fetch response requires, then sends the fetcher's next request.
+    pub fn replicate(&self, fetched: Fetched) {
+        let Fetched { fetcher, work } = fetched;
+        let now = self.runtime.now();
+        match work {
+            Work::Failure => _ = self.fetchers.with(fetcher, |f| f.on_failure(now.monotonic)),
+            Work::Response(response, received) => {
+                if self.accept_response(fetcher, &response, received) {
+                    self.apply_response(fetcher, *response, now);
+                }
+            }
+            Work::Syncing(changes) => self.apply_syncing(&changes, now),
+        }
+        self.fetch_with(fetcher);
+    }
+
+    /// Updates the fetcher's session and measurements. Returns whether the response must be applied.
+    fn accept_response(&self, id: FetcherId, response: &FetchResponse, at: Monotonic) -> bool {
+        let limits = self.fetch_limits();
+        let large = usize::try_from(limits.partition_bytes / 2).unwrap_or(0).max(1);
+        let lagging = partitions(response).filter(|(_, data)| records(data).len() >= large);
+        let lagging: BTreeSet<_> = lagging.map(|(key, _)| key).collect();
+        let error = error_code(response.error_code);
+        let accepted = self.fetchers.with(id, |fetcher| {
+            fetcher.on_response(at, lagging, limits);
+            fetcher.session.answered(response.session_id, error, at)
+        });
+        accepted.unwrap_or(false)
+    }
+
+    fn apply_response(&self, id: FetcherId, response: FetchResponse, now: Now) {
+        let pause = self.record_fetched(&response, now.monotonic);
+        let mut syncing = Vec::new();
+        for topic in response.responses {
+            for data in topic.partitions {
+                let index = PartitionIndex(data.partition_index);
+                let key = PartitionKey { topic_id: topic.topic_id, index };
+                let Some(mut change) = self.claim_change(id, key, data, now) else { continue };
+                if change.may_sync(now) {
+                    // A listed partition is held, and so leaves the session, while it is claimed.
+                    self.fetchers.with(id, |fetcher| fetcher.session.resend(key));
+                    // Copy the records, or they would keep the whole response in memory.
+                    change.data.records =
+                        Some(Records::Bytes(records(&change.data).to_vec().into()));
+                    syncing.push(change);
+                } else {
+                    self.end_change(&change, self.apply_change(&change, now));
+                }
+            }
+        }
+        if !syncing.is_empty() {
+            let fetched = Fetched { fetcher: id, work: Work::Syncing(syncing) };
+            self.runtime.submit(ReplicaJob::Replicate(fetched));
+        }
+        if let Some(pause) = pause {
+            let image = self.cache.image();
+            let until = now.monotonic.plus(pause);
+            self.fetchers.throttle(id, until, |key| self.should_throttle(&image, key));
+        }
+        self.fetchers.with(id, |fetcher| fetcher.session.taken_in());
+    }
+
+    fn apply_syncing(&self, changes: &[Change], now: Now) {
+        let mut is_checkpoint_stale = false;
+        let apply = |change: &Change| {
+            let recovery_point = change.partition.recovery_point();
+            let result = self.apply_change(change, now);
+            is_checkpoint_stale |= change.partition.recovery_point() < recovery_point;
+            result
+        };
+        let results: Vec<_> = changes.iter().map(apply).collect();
+        if is_checkpoint_stale {
+            // Checkpoint the lowered recovery point before the next append. Otherwise crash recovery would
+            // trust unsynced records below the old recovery point.
+            self.logs.checkpoint_recovery_points();
+        }
+        changes.iter().zip(results).for_each(|(change, result)| self.end_change(change, result));
+    }
+
+    /// Handles one partition of a response. If the log must change, claims the partition and returns the change.
+    fn claim_change(
+        &self,
+        id: FetcherId,
+        key: PartitionKey,
+        data: PartitionData,
+        now: Now,
+    ) -> Option<Change> {
+        let Some(partition) = self.partitions.get(key.topic_id, key.index.0) else {
+            self.fetchers.with(id, |fetcher| fetcher.session.delay(key, self.retry_at()));
+            return None;
+        };
+        let diverging = &data.diverging_epoch;
+        let status = FetchFound {
+            error: error_code(data.error_code),
+            diverging: (diverging.epoch >= 0)
+                .then_some((LeaderEpoch(diverging.epoch), Offset(diverging.end_offset))),
+            high_watermark: Offset(data.high_watermark),
+        };
+        let mut state = self.fetchers.state.lock();
+        let assignment = state.get(key).filter(|assignment| assignment.fetcher == id)?;
+        let diverging = match state.fetchers.get_mut(&id)?.session.step(key, &status, now.monotonic)
+        {
+            FollowerStep::Append => None,
+            FollowerStep::Truncate(epoch, end) => Some((epoch, end)),
+            FollowerStep::AskOffsets => {
+                drop(state);
+                self.request_leader_offsets(assignment, partition);
+                return None;
+            }
+            FollowerStep::Nothing => {
+                if status.error == ErrorCode::OffsetMovedToTieredStorage {
+                    let cause = "the records are in tiered storage, which this broker does not support; reassign the replica";
+                    self.fetchers.log_failure(&partition, id.group.leader, &cause, now.monotonic);
+                }
+                return None;
+            }
+        };
+        state.claim(assignment).then_some(Change { assignment, partition, diverging, data })
+    }
+
+    fn apply_change(&self, change: &Change, now: Now) -> Result<FollowerLog, PartitionError> {
+        let Change { assignment, partition, diverging, data } = change;
+        let Assignment { key, leader_epoch, .. } = *assignment;
+        if let Some((epoch, end)) = *diverging {
+            let before = partition.follower_log().end;
+            let truncated = partition.truncate_diverged(epoch, end, leader_epoch);
+            return truncated.inspect(|log| self.log_truncation(key, partition, before, log));
+        }
+        let leader = LeaderOffsets {
+            leader_epoch,
+            high_watermark: Offset(data.high_watermark),
+            log_start: Offset(data.log_start_offset),
+        };
+        let (log, flush) = partition.append_as_follower(records(data), &leader, now)?;
+        if flush {
+            self.runtime.submit(ReplicaJob::Flush(Arc::clone(partition)));
+        }
+        Ok(log)
+    }
+
+    /// Records the log's new position, and ends the claim.
+    fn end_change(&self, change: &Change, result: Result<FollowerLog, PartitionError>) {
+        let Change { assignment, partition, .. } = change;
+        // After an error, reread the position: a failed append (disk full) may have written some batches.
+        let log = result.as_ref().copied().unwrap_or_else(|_| partition.follower_log());
+        let has_moved = self.fetchers.state.lock().end_claim(*assignment, |fetcher| {
+            fetcher.session.moved(assignment.key, log.end, log.last_epoch, log.start);
+            if result.is_err() {
+                fetcher.session.delay(assignment.key, self.retry_at());
+            }
+        });
+        if has_moved {
+            self.runtime.schedule(self.runtime.monotonic());
+        }
+        if let Some(error) = result.err().filter(|e| !matches!(e, PartitionError::NotLeader)) {
+            let (leader, now) = (assignment.fetcher.group.leader, self.runtime.monotonic());
+            self.fetchers.log_failure(partition, leader, &error, now);
+        }
+    }
+
+    fn retry_at(&self) -> Monotonic {
+        self.runtime.monotonic().plus(self.cache.duration(keys::REPLICA_FETCH_BACKOFF_MS))
+    }
+}
+
+impl Change {
+    fn may_sync(&self, now: Now) -> bool {
+        let records = records(&self.data);
+        self.diverging.is_some()
+            || (!records.is_empty() && self.partition.may_sync_to_append(records, now))
+    }
+}
+
+fn partitions(response: &FetchResponse) -> impl Iterator<Item = (PartitionKey, &PartitionData)> {
+    response.responses.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|data| {
+            let index = PartitionIndex(data.partition_index);
+            (PartitionKey { topic_id: topic.topic_id, index }, data)
+        })
+    })
+}
+
+fn records(data: &PartitionData) -> &[u8] {
+    data.records.as_ref().and_then(Records::as_bytes).map_or(&[][..], |bytes| bytes)
+}
+
+fn error_code(code: i16) -> ErrorCode {
+    ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
+}
