@@ -117,6 +117,8 @@ pub(crate) struct Topology {
     cleaner_threads: u64,
     /// `num.replica.alter.log.dirs.threads`; 0 for its default.
     mover_threads: u64,
+    /// The initial value of `num.replica.fetchers`.
+    fetchers: u64,
 }
 
 impl Topology {
@@ -151,6 +153,7 @@ impl Topology {
             deletes_quorum_state: false,
             cleaner_threads: 1,
             mover_threads: 0,
+            fetchers: 1,
         }
     }
 
@@ -186,6 +189,7 @@ impl Topology {
             deletes_quorum_state: false,
             cleaner_threads: 1,
             mover_threads: 0,
+            fetchers: 1,
         }
     }
 
@@ -199,6 +203,7 @@ impl Topology {
             deletes_quorum_state: rng.chance(1, 3),
             cleaner_threads: rng.between(1, 4),
             mover_threads: rng.below(4),
+            fetchers: rng.between(1, 4),
             ..self
         }
     }
@@ -244,6 +249,7 @@ impl Topology {
         let mut lines = self.roles(id);
         lines.push(SETTINGS.to_owned());
         lines.push(format!("node.id={id}"));
+        lines.push(format!("num.replica.fetchers={}", self.fetchers));
         lines.push(format!("log.dirs={}", self.log_dirs().join(",")));
         lines.extend(self.has_metadata_dir.then(|| format!("metadata.log.dir={METADATA_DIR}")));
         lines.extend(self.rack(id).map(|rack| format!("broker.rack=rack-{rack}")));

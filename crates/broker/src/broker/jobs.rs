@@ -158,7 +158,10 @@ impl Job {
                 JobSequence::Partition(id(partition))
             }
             Self::LoadShard(partition) => JobSequence::Load(id(partition)),
-            Self::Replicate(fetched) => JobSequence::Leader(fetched.leader()),
+            Self::Replicate(fetched) if fetched.may_sync() => {
+                JobSequence::FetcherSyncs(fetched.leader(), fetched.fetcher())
+            }
+            Self::Replicate(fetched) => JobSequence::Fetcher(fetched.leader(), fetched.fetcher()),
             Self::Watch | Self::Clean | Self::Move | Self::Scrub => JobSequence::Health,
             Self::Log(task) => task.sequence(),
             _ => JobSequence::Node,
@@ -327,7 +330,10 @@ impl Broker {
                 self.env().schedule_control(self.tick_lifecycle());
             }
             Job::OpenPartitions => self.publisher.open_postponed(),
-            Job::Flush(partition) => self.logs.flush(&partition),
+            Job::Flush(partition) => {
+                self.logs.flush(&partition);
+                self.replicas.on_flushed(&partition);
+            }
             Job::Fetch(partition, cold) => partition.load_cold(&cold),
             Job::LoadShard(partition) => self.coordinators.load(&partition),
             Job::Committed(partition) => self.coordinators.on_committed(&partition),

@@ -31,8 +31,10 @@ pub enum JobSequence {
     Partition(PartitionId),
     /// The coordinator loads of a partition, which may take minutes.
     Load(PartitionId),
-    /// The fetch responses of a leader.
-    Leader(BrokerId),
+    /// The fetch responses of one of a leader's `num.replica.fetchers`.
+    Fetcher(BrokerId, u8),
+    /// The changes from that fetcher's responses that may wait for an fsync.
+    FetcherSyncs(BrokerId, u8),
     /// The checkpoints and disk usage checks of a log directory.
     Checkpoints(usize),
     /// The background flushes of a log directory.

@@ -12,6 +12,7 @@
 mod backlog;
 mod pool;
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -41,7 +42,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The largest fetch response that the replica fetcher thread appends itself. A larger one would delay the
 /// responses of other leaders.
-const INLINE_BYTES: usize = 64 << 10;
+const INLINE_BYTES: usize = 256 << 10;
 
 thread_local! {
     /// Whether this thread appends small replica fetch responses itself instead of queueing them.
@@ -90,8 +91,8 @@ enum Group {
     Directory(Uuid),
     /// The background work of all log directories, which `background.threads` limits.
     Background,
-    /// Jobs whose sequences are few, so that each may have a thread: one per leader, cleaner and mover, and
-    /// the health checks.
+    /// Jobs whose sequences are few, so that each may have a thread: those of replica fetchers, cleaners
+    /// and movers, and the health checks.
     Unlimited,
 }
 
@@ -184,7 +185,12 @@ impl JobQueues {
 }
 
 fn run(broker: &Broker, job: Job) {
-    let description = format!("{job:?}");
+    // These jobs run for every fetch, too often to format a description.
+    let description: Cow<'_, str> = match &job {
+        Job::Replicate(_) => "replicate".into(),
+        Job::Flush(_) => "flush".into(),
+        job => format!("{job:?}").into(),
+    };
     if catch_unwind(AssertUnwindSafe(|| broker.run(job))).is_err() {
         fatal_exit(&format!("internal error in the job \"{description}\""));
     }
