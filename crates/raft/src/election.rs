@@ -280,6 +280,12 @@ impl Quorum {
             self.state.voted = Some(request.candidate);
             let wait = self.config.timing.election_timeout;
             self.timeout = now.monotonic.plus(wait + self.part_of(wait));
+        } else if granted && request.candidate.id < self.config.replica.id {
+            // The followers of a silent leader time out together. If all of them went on, they would split the
+            // vote and wait for the election timeout, so only the lowest id does.
+            if matches!(&self.role, Role::Candidate(own) if own.is_asking) {
+                self.role = Role::Follower;
+            }
         } else if !has_all && may_have_it && !request.pre_vote {
             // Who lacks what this voter has can't win, and must not keep it from standing by trying again.
             self.stand_soon(now);

@@ -94,6 +94,10 @@ pub(crate) struct FetchState {
     /// The leader whose connection was lost.
     lost: Option<BrokerId>,
     updated: Option<Monotonic>,
+    /// How long an observer avoids a leader that went silent.
+    avoid_for: Duration,
+    /// The address of that leader, and until when it is avoided.
+    avoided: Option<(Address, Monotonic)>,
 }
 
 impl Quorum {
@@ -107,12 +111,18 @@ impl Quorum {
         self.timeout = now.monotonic.plus(self.config.timing.fetch_timeout);
     }
 
+    /// Makes an observer whose leader went silent poll the other voters for one election timeout. Otherwise it
+    /// returns to the old leader while they still name it, and learns of the new one a fetch timeout late.
+    pub fn avoid_silent_leaders(&mut self) {
+        self.link.avoid_for = self.config.timing.election_timeout;
+    }
+
     /// The next fetch, if none is on its way and it is time.
     pub fn fetch_due(&mut self, now: Now) -> Option<FetchOrder> {
         if now.monotonic < self.next_fetch() {
             return None;
         }
-        let Some(to) = self.link.leader_address().or_else(|| self.any_controller()) else {
+        let Some(to) = self.link.leader_address().or_else(|| self.any_controller(now)) else {
             // Nobody is known who could be asked: others will say that they lead.
             self.link.back_off(now, self.config.timing.fetch_timeout);
             return None;
@@ -130,7 +140,7 @@ impl Quorum {
         })
     }
 
-    fn any_controller(&self) -> Option<Address> {
+    fn any_controller(&self, now: Now) -> Option<Address> {
         let me = self.config.replica.id;
         let voters = self.voter_set().iter().filter(|voter| voter.key.id != me);
         let voters = voters.filter_map(|voter| voter.endpoints.first()).map(Address::from);
@@ -139,6 +149,9 @@ impl Quorum {
         let mut all: Vec<_> = all.filter(|address| !mine.contains(address)).collect();
         all.sort();
         all.dedup();
+        if all.len() > 1 {
+            all.retain(|address| self.link.avoided(now) != Some(address));
+        }
         all.get(self.link.server % all.len().max(1)).cloned()
     }
 
@@ -180,6 +193,10 @@ impl Quorum {
         let heard = self.link.heard.unwrap_or(Monotonic(0));
         let is_gone = failure == FetchFailure::Disconnected && self.link.leader.is_some();
         if is_gone || now.monotonic.since(heard) >= timing.fetch_timeout {
+            let is_silent = !is_gone && !self.may_vote() && self.voter_set().len() > 1;
+            if let Some(address) = self.link.leader_address().filter(|_| is_silent) {
+                self.link.avoided = Some((address, now.monotonic.plus(self.link.avoid_for)));
+            }
             self.link.lose_leader();
         }
         if is_gone && self.may_vote() {
@@ -248,7 +265,8 @@ impl Quorum {
             return;
         };
         let is_told_by_others = answer.error != ErrorCode::None;
-        if is_told_by_others && self.may_vote() && self.link.lost == Some(leader) {
+        let awaits_election = self.may_vote() || self.link.avoided(now).is_some();
+        if is_told_by_others && awaits_election && self.link.lost == Some(leader) {
             // They may not have missed it yet. If it lives, they refuse their votes and say so.
             return;
         }
@@ -389,6 +407,13 @@ impl FetchState {
 
     pub(crate) fn leader_address(&self) -> Option<Address> {
         self.leader.as_ref()?.1.clone()
+    }
+
+    fn avoided(&self, now: Now) -> Option<&Address> {
+        self.avoided
+            .as_ref()
+            .filter(|(_, until)| now.monotonic < *until)
+            .map(|(address, _)| address)
     }
 
     pub(crate) fn hears_leader(&self, now: Now, within: Duration) -> bool {

@@ -651,3 +651,51 @@ fn a_voter_with_an_empty_log_lets_the_intact_voters_decide_first() {
         assert_eq!(granted, want, "at {ms}");
     }
 }
+
+#[test]
+fn of_two_voters_that_time_out_together_only_the_lower_id_begins_an_epoch() {
+    for (rival, epoch_after) in [(0, 4), (3, 5)] {
+        let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, rival])), 4, 9);
+        quorum.step(Input::Start, at(0)).unwrap();
+        let (from, epoch) = (BrokerId(rival), LeaderEpoch(4));
+        let number =
+            quorum.step(Input::Tick, at(2000)).unwrap().iter().find_map(|action| match action {
+                Action::Ask(order) if order.to.id == from => Some(order.number),
+                _ => None,
+            });
+        let candidate = ReplicaKey { id: from, ..ME };
+        let request = VoteRequest { candidate, pre_vote: true, ..vote(4, 4) };
+        quorum.step(Input::Vote(request), at(2001)).unwrap();
+        let said = Some(Said { leader: None, address: None, epoch, granted: true });
+        let granted = Answer { number: number.unwrap(), from, said };
+        quorum.step(Input::Answered(granted), at(2002)).unwrap();
+        assert_eq!(quorum.leader().1, LeaderEpoch(epoch_after), "against voter {rival}");
+    }
+}
+
+#[test]
+fn an_observer_avoids_a_silent_leader_for_one_election_timeout() {
+    let address = |port| Address { host: "localhost".into(), port };
+    let config = QuorumConfig { is_controller: false, servers: vec![address(9002)], ..config() };
+    let mut quorum = Quorum::new(config, start(VoterSource::Log(voters(&[2, 3])), 4, 9)).unwrap();
+    quorum.avoid_silent_leaders();
+    quorum.step(Input::Start, at(0)).unwrap();
+    let redirect = Fetched {
+        error: ErrorCode::NotLeaderOrFollower,
+        leader: Some(BrokerId(2)),
+        epoch: LeaderEpoch(4),
+        address: Some(address(9002)),
+        high_watermark: Offset::NONE,
+        place: FetchPlace::Here,
+    };
+    let number = quorum.fetch_due(at(0)).unwrap().number;
+    quorum.fetched(number, &redirect, at(0));
+    let number = quorum.fetch_due(at(100)).unwrap().number;
+    quorum.fetch_failed(number, FetchFailure::Other, at(2100));
+    let returns_at = (2200..4000).step_by(100).find(|millis| {
+        let order = quorum.fetch_due(at(*millis)).unwrap();
+        quorum.fetched(order.number, &redirect, at(*millis));
+        order.to.port == 9002
+    });
+    assert!(returns_at.is_some_and(|millis| (3100..=3200).contains(&millis)), "{returns_at:?}");
+}
