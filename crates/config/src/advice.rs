@@ -38,7 +38,19 @@ pub(crate) fn about(given: &Settings, provided: &Provided) -> Vec<Warning> {
     let idle: Vec<&str> = given.keys().filter(idle).map(String::as_str).collect();
     let idle = (!idle.is_empty())
         .then(|| Warning(format!("settings without effect in this release: {}", idle.join(", "))));
-    unknown.chain(literal).chain(idle).collect()
+    unknown.chain(literal).chain(idle).chain(overridden_fast_failover(given)).collect()
+}
+
+/// Warns if fast failover is enabled explicitly, but a session timing turns it off.
+fn overridden_fast_failover(given: &Settings) -> Option<Warning> {
+    given
+        .get("ottla.fast.failover.enable")
+        .filter(|text| text.trim().eq_ignore_ascii_case("true"))?;
+    let timings = ["broker.session.timeout.ms", "broker.heartbeat.interval.ms"];
+    let set = timings.into_iter().find(|name| given.get(*name).is_some())?;
+    Some(Warning(format!(
+        "ottla.fast.failover.enable=true has no effect because {set} is set; remove one of them"
+    )))
 }
 
 /// Whether a name is that of a broker setting.
@@ -172,6 +184,14 @@ mod tests {
         let want = "settings without effect in this release: internal.metadata.delete.delay.millis, \
              metric.reporters";
         assert_eq!(got, [want]);
+    }
+
+    #[test]
+    fn fast_failover_that_a_session_timeout_turns_off_is_reported() {
+        let timeout = ("broker.session.timeout.ms", "9000");
+        assert_eq!(said(&[timeout]).len(), 0);
+        let got = said(&[timeout, ("ottla.fast.failover.enable", "true")]);
+        assert!(got[0].contains("because broker.session.timeout.ms is set"), "{got:?}");
     }
 
     #[test]

@@ -315,6 +315,13 @@ impl BrokerConfig {
         has_role(self.get(keys::PROCESS_ROLES), "controller")
     }
 
+    /// Whether this node takes part in fast failover: it is enabled, and no session timing is set.
+    pub fn uses_fast_failover(&self) -> bool {
+        self.get(keys::OTTLA_FAST_FAILOVER_ENABLE)
+            && !self.is_set("broker.session.timeout.ms")
+            && !self.is_set("broker.heartbeat.interval.ms")
+    }
+
     /// Data directories: `log.dirs`, else `log.dir`.
     pub fn log_dirs(&self) -> &[String] {
         self.get(keys::LOG_DIRS).unwrap_or_else(|| self.get(keys::LOG_DIR))

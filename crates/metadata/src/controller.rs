@@ -10,6 +10,7 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
 use crate::command::{Command, CommandContext, ControllerError, Outcome, Response, dispatch};
 use crate::commands::{Env, own_command};
+use crate::fast_failover::Detector;
 use crate::healing::{Healer, HealingStep};
 use crate::heartbeats::Heartbeats;
 use crate::image::{Image, Provenance, ReplayError};
@@ -91,6 +92,7 @@ pub struct Controller {
     /// the quorum's limit on unflushed bytes.
     pending: VecDeque<(Offset, Loader)>,
     beats: Heartbeats,
+    detector: Detector,
     recovery: Recovery,
     healer: Healer,
     outages: Outages,
@@ -113,6 +115,7 @@ impl Controller {
             committed: loader,
             pending: VecDeque::new(),
             beats: Heartbeats::default(),
+            detector: Detector::default(),
             recovery: Recovery::default(),
             healer: Healer::default(),
             outages: Outages::default(),
@@ -158,6 +161,7 @@ impl Controller {
             in_transaction: self.speculative.in_transaction(),
             config: &self.config,
             beats: &mut self.beats,
+            detector: &mut self.detector,
             recovery: &mut self.recovery,
             healer: &mut self.healer,
             outages: &self.outages,
@@ -216,6 +220,7 @@ impl Controller {
         self.last_append = now.monotonic;
         self.checks = ElectionCheck::all(&self.config, now.monotonic);
         self.beats.restart(self.speculative.working(), now.monotonic);
+        self.detector = Detector::new(&self.config, self.speculative.working(), now.monotonic);
     }
 
     /// The process of a broker is gone, which had registered with that epoch: its session is over now.
@@ -239,11 +244,29 @@ impl Controller {
         self.beats.extend(by, now.monotonic);
     }
 
+    /// Looks for frozen and isolated brokers; [`Controller::due`] then includes their fencing. `unresponsive` is
+    /// the time since the last call in which this controller could not respond to heartbeats.
+    pub fn review_silent_brokers(&mut self, unresponsive: Duration, now: Now) {
+        if self.detector.next_review().is_some() {
+            self.detector.extend(unresponsive, now.monotonic);
+            self.detector.review(self.speculative.working(), now.monotonic);
+        }
+    }
+
+    /// When to call [`Controller::review_silent_brokers`] again; `None` if no review is needed.
+    #[must_use]
+    pub fn next_silence_review(&self) -> Option<Monotonic> {
+        self.detector.next_review().filter(|_| self.active)
+    }
+
     /// Why [`Command::FenceStale`] would fence a broker now, if it would.
     #[must_use]
     pub fn fencing_reason(&self, now: Now) -> Option<String> {
         let timeout = self.config.session_timeout;
-        let id = *self.beats.stale(self.speculative.working(), now.monotonic, timeout).first()?;
+        let stale = self.beats.stale(self.speculative.working(), now.monotonic, timeout);
+        let Some(&id) = stale.first() else {
+            return self.detector.verdict().map(ToString::to_string);
+        };
         Some(match self.beats.is_gone(id) {
             true => format!("the process of broker {id} has exited"),
             false => {
@@ -286,7 +309,8 @@ impl Controller {
     #[must_use]
     pub fn due(&self, now: Now) -> Vec<Command> {
         let mut due = Vec::new();
-        if self.active && now.monotonic >= self.next_stale() {
+        if self.active && (now.monotonic >= self.next_stale() || self.detector.verdict().is_some())
+        {
             due.push(Command::FenceStale);
         }
         if self.active && now.monotonic >= self.next_idle() {

@@ -4,6 +4,7 @@
 //! - [`batch`]: records in batches.
 //! - [`snapshot`]: an image as records, and back.
 //! - [`Controller`]: [`Command`] in, [`Outcome`] out; its state changes only by replay.
+//! - [`fast_failover`]: the detection of frozen and isolated brokers.
 //! - [`bootstrap`]: the first records of a cluster.
 //! - [`names`], [`features`], [`placement`]: the rules.
 
@@ -14,6 +15,7 @@ mod commands;
 mod compat;
 mod controller;
 mod election;
+pub mod fast_failover;
 pub mod features;
 mod healing;
 mod heartbeats;

@@ -34,6 +34,14 @@ pub enum TrafficClass {
     DeadLetters,
 }
 
+impl TrafficClass {
+    /// Whether a request on `channel` only has to open a TCP connection, and needs no response.
+    #[must_use]
+    pub fn only_connects(self, channel: Channel) -> bool {
+        self == Self::Probe && channel == Channel::default()
+    }
+}
+
 /// One of the connections of a [`TrafficClass`]. A slow request delays only its own channel.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Channel(pub u8);

@@ -4,6 +4,7 @@
 //! - [`ControllerChannel`]: requests that follow the active controller.
 //! - [`BrokerLiveness`]: detects dead brokers before their sessions expire.
 
+mod checks;
 mod client;
 mod controller;
 mod envelope;

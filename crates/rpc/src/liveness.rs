@@ -1,11 +1,12 @@
 //! Tracks other brokers' heartbeat connections and the failed requests to them.
 //!
-//! Lock order: `failed_since`, then the probes.
+//! Lock order: `failed_since`, then the probes. No lock is taken while `observer` is locked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::fast_failover::Observer;
 use ottla_metadata::{BrokerRegistration, Image};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_runtime::{MetadataCache, Scheduler};
@@ -30,6 +31,8 @@ pub struct BrokerLiveness {
     failed_since: Mutex<BTreeMap<BrokerId, Monotonic>>,
     /// The probes of all other unfenced brokers.
     pub(crate) probes: Mutex<BTreeMap<BrokerId, Target>>,
+    /// This broker's checks for fast failover.
+    pub(crate) observer: Mutex<Observer>,
 }
 
 impl BrokerLiveness {
@@ -39,8 +42,13 @@ impl BrokerLiveness {
         transport: Arc<dyn Transport<Self>>,
         cache: Arc<MetadataCache>,
     ) -> Self {
-        let (connections, failed_since, probes) = <_>::default();
-        Self { runtime, transport, cache, connections, failed_since, probes }
+        let (connections, failed_since, probes, observer) = <_>::default();
+        Self { runtime, transport, cache, connections, failed_since, probes, observer }
+    }
+
+    /// Sends the probes and checks that are due, and submits a job for each dead broker. Returns the next deadline.
+    pub fn tick(&self, now: Monotonic) -> Monotonic {
+        self.send_probes(now).min(self.send_checks())
     }
 
     /// Probes every broker. A newly active controller calls this, because it has received no heartbeats yet.

@@ -2,8 +2,8 @@
 //!
 //! Every controller, active or not, connects to a broker's listeners once the broker is unfenced. A refused
 //! connection later proves the broker dead only if that listener accepted one in the same broker epoch: other
-//! listeners may never have been reachable from here. Without proof, the broker is fenced after
-//! `broker.session.timeout.ms`.
+//! listeners may never have been reachable from here. Without proof, the broker is fenced by fast failover
+//! or after `broker.session.timeout.ms`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,7 +72,7 @@ impl BrokerLiveness {
     }
 
     /// Sends the probes that are due and submits a job for each dead broker. Returns the next deadline.
-    pub fn tick(&self, now: Monotonic) -> Monotonic {
+    pub(crate) fn send_probes(&self, now: Monotonic) -> Monotonic {
         let (image, config) = (self.cache.image(), self.cache.config());
         if !config.is_controller() {
             return Monotonic::NEVER;

@@ -153,6 +153,7 @@ impl Peers {
         let _ = sender.send(call);
         let connection = PeerConnection {
             line: key.0,
+            only_connects: key.0.only_connects(key.2),
             to: key.1.clone(),
             keys: Arc::clone(&self.keys),
             dns: Arc::clone(&self.dns),
@@ -209,6 +210,7 @@ fn start(thread: IoThread) -> std::io::Result<Runtime> {
 /// A connection to another node. It connects on demand, and reconnects after an error.
 struct PeerConnection {
     line: TrafficClass,
+    only_connects: bool,
     to: Address,
     keys: Arc<TlsKeys>,
     dns: Arc<DnsCache>,
@@ -251,7 +253,7 @@ impl PeerConnection {
     /// Sends a request. If an existing connection fails, as after a restart of the other node, and the
     /// request is safe to repeat, retries at once on a new connection, so that the caller need not back off.
     async fn request(&mut self, broker: &Weak<Broker>, frame: &Bytes) -> Result<Bytes, CallError> {
-        if self.line == TrafficClass::Probe {
+        if self.only_connects {
             return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
         }
         if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {
@@ -416,6 +418,7 @@ mod tests {
         {
             let mut connection = PeerConnection {
                 line,
+                only_connects: false,
                 to: Address { host: "127.0.0.1".to_owned(), port },
                 keys: Arc::new(TlsKeys::open(&config).unwrap()),
                 dns: Arc::default(),

@@ -243,7 +243,8 @@ impl State {
             self.next_at = now.monotonic;
         }
         let request = |state: &Self| {
-            let request = node.heartbeat_request(state.disks.wants_fence());
+            let mut request = node.heartbeat_request(state.disks.wants_fence());
+            node.quorum.liveness().attach_observations(&mut request);
             Command::BrokerHeartbeat(BrokerHeartbeatRequest { want_shut_down, ..request })
         };
         let response = match self.poll_response(node, now, request)? {
@@ -275,11 +276,12 @@ impl State {
         if StorageReport::is_requested(&response) {
             node.logs.request_storage_report();
         }
-        let interval = i64::from(node.cache.config().get(keys::BROKER_HEARTBEAT_INTERVAL_MS));
+        let interval = (node.quorum.liveness().on_heartbeat_response(&response))
+            .unwrap_or_else(|| node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
         self.next_at = match self.stage {
             _ if self.is_urgent => now.monotonic.plus_millis(1),
             Stage::Serving if response.is_fenced == self.disks.wants_fence() => {
-                now.monotonic.plus_millis(interval)
+                now.monotonic.plus(interval)
             }
             _ => now.monotonic.plus(FAST_HEARTBEAT_INTERVAL),
         };

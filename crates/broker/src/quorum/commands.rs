@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_metadata::{Command, CommandContext, Image, MutationQuota, Random};
 use ottla_protocol::ids::{BrokerId, Now, Offset};
 use ottla_protocol::messages::BrokerRegistrationRequest;
-use ottla_rpc::{CommandResult, ControllerChannel, ControllerClient, Probe};
+use ottla_rpc::{BrokerLiveness, CommandResult, ControllerChannel, ControllerClient, Probe};
 use ottla_runtime::Runtime;
 use ottla_runtime::wait::Promise;
 use ottla_security::principal::ANONYMOUS;
@@ -24,6 +24,10 @@ impl ControllerClient for MetadataQuorum {
 impl MetadataQuorum {
     pub(crate) fn channel(&self) -> &ControllerChannel {
         &self.channel
+    }
+
+    pub(crate) fn liveness(&self) -> &BrokerLiveness {
+        &self.liveness
     }
 
     /// Submits a command that comes from this node, not from a client, to the local controller.

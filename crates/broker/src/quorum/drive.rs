@@ -403,6 +403,8 @@ impl State {
         }
         let controller = self.controller.next_deadline().min(self.controller.next_election_check());
         let controller = controller.min(self.controller.next_healing_step());
+        let controller =
+            self.controller.next_silence_review().map_or(controller, |at| at.min(controller));
         let controller = if self.needs_activation { Monotonic(0) } else { controller };
         raft.min(controller.max(self.backoff_until)).min(self.sessions.next_sample())
     }
@@ -414,6 +416,8 @@ impl State {
         let uncommitted_since = self.pending.front().map(|batch| batch.appended);
         self.controller
             .extend_sessions(self.sessions.sample(uncommitted_since, now.monotonic), now);
+        let unresponsive = self.silences.sample(uncommitted_since, now.monotonic);
+        self.controller.review_silent_brokers(unresponsive, now);
         if now.monotonic < self.backoff_until {
             return Vec::new();
         }
@@ -452,6 +456,7 @@ impl State {
                 self.controller.activate(now);
                 self.sessions =
                     SessionClock::new(self.controller.config().session_timeout, now.monotonic);
+                self.silences = SessionClock::for_fast_failover(now.monotonic);
                 self.needs_activation = true;
                 todo.activate = true;
             }

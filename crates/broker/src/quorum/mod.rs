@@ -394,6 +394,8 @@ struct State {
     writes: WriteHealth,
     counters: QuorumCounters,
     sessions: SessionClock,
+    /// The same measurement at the finer resolution that fast failover needs.
+    silences: SessionClock,
     /// Whether [`Command::Activate`] has yet to run. Until it does, other commands are rejected: their
     /// records could land in a metadata transaction that the previous leader left open.
     needs_activation: bool,

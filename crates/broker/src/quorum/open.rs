@@ -159,7 +159,15 @@ impl MetadataQuorum {
 }
 
 impl State {
-    fn new(raft: Quorum, controller: Controller, log: Log, snapshots: Vec<SnapshotKey>) -> Self {
+    fn new(
+        mut raft: Quorum,
+        controller: Controller,
+        log: Log,
+        snapshots: Vec<SnapshotKey>,
+    ) -> Self {
+        if controller.config().broker.uses_fast_failover() {
+            raft.avoid_silent_leaders();
+        }
         Self {
             raft,
             controller,
@@ -174,6 +182,7 @@ impl State {
             backoff_until: Monotonic(0),
             quorum_state_dirty: false,
             sessions: SessionClock::default(),
+            silences: SessionClock::default(),
             needs_activation: false,
             writes: WriteHealth::default(),
             counters: Default::default(),

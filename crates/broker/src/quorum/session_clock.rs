@@ -19,6 +19,11 @@ impl SessionClock {
         Self { interval: (session_timeout / SAMPLES).max(Duration::from_millis(1)), sampled: now }
     }
 
+    /// The clock for fast failover, whose reviews sample it at least every half second.
+    pub(super) fn for_fast_failover(now: Monotonic) -> Self {
+        Self { interval: Duration::from_millis(500), sampled: now }
+    }
+
     pub(super) fn next_sample(&self) -> Monotonic {
         self.sampled.plus(self.interval)
     }

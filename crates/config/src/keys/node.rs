@@ -51,6 +51,14 @@ pub(super) const KEYS: &[KeyDef] = &[
          partitions.",
     )
     .read(),
+    KeyDef::boolean(
+        "ottla.fast.failover.enable",
+        Is("true"),
+        "Whether a broker is fenced after three seconds without a heartbeat if other brokers cannot \
+         reach it either. Applies only while the active controller and all unfenced brokers enable \
+         it and set neither `broker.session.timeout.ms` nor `broker.heartbeat.interval.ms`.",
+    )
+    .read(),
     KeyDef::int(
         "initial.broker.registration.timeout.ms",
         Is("60000"),

@@ -51,6 +51,7 @@ impl Run for BrokerHeartbeatRequest {
             ..Default::default()
         };
         env.healer.on_heartbeat(self, &mut response);
+        env.detector.on_heartbeat(image, self, &mut response, env.ctx.now.monotonic);
         (records, response)
     }
 }

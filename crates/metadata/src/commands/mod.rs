@@ -29,6 +29,7 @@ use ottla_protocol::ids::BrokerId;
 
 use crate::command::{ApiError, CommandContext};
 use crate::controller::ControllerConfig;
+use crate::fast_failover::Detector;
 use crate::healing::Healer;
 use crate::heartbeats::Heartbeats;
 use crate::image::{BrokerRegistration, Image};
@@ -53,6 +54,7 @@ pub(crate) struct Env<'a, 'c> {
     pub(crate) in_transaction: bool,
     pub(crate) config: &'a ControllerConfig,
     pub(crate) beats: &'a mut Heartbeats,
+    pub(crate) detector: &'a mut Detector,
     pub(crate) recovery: &'a mut Recovery,
     pub(crate) healer: &'a mut Healer,
     pub(crate) outages: &'a Outages,

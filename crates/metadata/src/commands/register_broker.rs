@@ -89,7 +89,9 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
         // the controller started is of an earlier process, and its session need not run out first.
         let dead = id == env.config.node_id && !env.beats.was_heard(id);
         let live = env.beats.is_live(id, env.ctx.now.monotonic, env.config.session_timeout);
-        if live && !dead && known.is_active() && known.incarnation != request.incarnation_id {
+        // Early fencing does not end the session: the process may only be paused.
+        let holds_id = known.is_active() || env.detector.is_fenced_early(known);
+        if live && !dead && holds_id && known.incarnation != request.incarnation_id {
             return Err(ErrorCode::DuplicateBrokerRegistration);
         }
     }

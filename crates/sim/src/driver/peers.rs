@@ -43,7 +43,7 @@ pub(crate) struct PeerConnection {
 impl PeerKey {
     /// Whether this key is for liveness probes, which only test that a connection can be opened.
     pub(crate) fn is_probe(self) -> bool {
-        self.line == TrafficClass::Probe
+        self.line.only_connects(self.channel)
     }
 }
 

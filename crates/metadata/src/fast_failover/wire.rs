@@ -1,0 +1,132 @@
+//! The private tagged field of fast failover in BrokerHeartbeat, which Kafka and older releases ignore.
+//!
+//! A broker sends the field if it takes part, and the controller responds with it while fast failover is
+//! active. Both layouts are big-endian: a header, then fixed-size entries. Another layout needs another tag.
+
+use std::time::Duration;
+
+use bytes::{Buf, BufMut};
+use ottla_protocol::codec::UnknownTaggedField;
+use ottla_protocol::ids::BrokerId;
+use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+
+use super::{SUSPECTS_MAX, Suspect};
+
+const TAG: u32 = 20_302;
+
+/// The field of a request.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Report {
+    /// The token of the last response; zero if fast failover was not active. It proves to the controller that
+    /// the observations are newer than that response.
+    pub(super) token: u64,
+    pub(super) observations: Vec<Observation>,
+}
+
+/// What an observer knows about one suspect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Observation {
+    pub(super) suspect: Suspect,
+    /// How long the observer has been running without a response to its checks.
+    pub(super) silence: Duration,
+    /// Whether the suspect responded recently.
+    pub(super) was_reached: bool,
+}
+
+/// The field of a response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Assignment {
+    pub(super) controller: BrokerId,
+    pub(super) token: u64,
+    /// The brokers to check.
+    pub(super) suspects: Vec<Suspect>,
+}
+
+impl Report {
+    pub(super) fn attach(&self, request: &mut BrokerHeartbeatRequest) {
+        let mut data = Vec::new();
+        data.put_u64(self.token);
+        for observation in &self.observations {
+            put_suspect(&mut data, observation.suspect);
+            data.put_u32(u32::try_from(observation.silence.as_millis()).unwrap_or(u32::MAX));
+            data.put_u8(observation.was_reached.into());
+        }
+        request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.into() });
+    }
+
+    /// The report of a heartbeat; `None` if it has none or a malformed one.
+    pub(super) fn read(request: &BrokerHeartbeatRequest) -> Option<Self> {
+        let (mut header, entries) = split::<8, 17>(request.unknown_tagged_fields.as_slice())?;
+        let observations = entries.map(|mut entry| Observation {
+            suspect: get_suspect(&mut entry),
+            silence: Duration::from_millis(entry.get_u32().into()),
+            was_reached: entry.get_u8() != 0,
+        });
+        Some(Self { token: header.get_u64(), observations: observations.collect() })
+    }
+}
+
+impl Assignment {
+    pub(super) fn attach(&self, response: &mut BrokerHeartbeatResponse) {
+        let mut data = Vec::new();
+        data.put_i32(self.controller.0);
+        data.put_u64(self.token);
+        for suspect in self.suspects.iter().take(SUSPECTS_MAX) {
+            put_suspect(&mut data, *suspect);
+        }
+        response.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.into() });
+    }
+
+    /// The assignment of a response; `None` if it has none or a malformed one.
+    pub(super) fn read(response: &BrokerHeartbeatResponse) -> Option<Self> {
+        let (mut header, entries) = split::<12, 12>(response.unknown_tagged_fields.as_slice())?;
+        Some(Self {
+            controller: BrokerId(header.get_i32()),
+            token: header.get_u64(),
+            suspects: entries.map(|mut entry| get_suspect(&mut entry)).collect(),
+        })
+    }
+}
+
+/// Splits the field into a header of `HEADER` bytes and at most [`SUSPECTS_MAX`] entries of `ENTRY` bytes.
+fn split<const HEADER: usize, const ENTRY: usize>(
+    fields: &[UnknownTaggedField],
+) -> Option<(&[u8], impl Iterator<Item = &[u8]>)> {
+    let field = fields.iter().find(|field| field.tag == TAG)?;
+    let (header, rest) = field.data.split_at_checked(HEADER)?;
+    let (entries, []) = rest.as_chunks::<ENTRY>() else { return None };
+    Some((header, entries.iter().take(SUSPECTS_MAX).map(<[u8; ENTRY]>::as_slice)))
+}
+
+fn put_suspect(data: &mut Vec<u8>, suspect: Suspect) {
+    data.put_i32(suspect.id.0);
+    data.put_i64(suspect.epoch);
+}
+
+fn get_suspect(data: &mut &[u8]) -> Suspect {
+    Suspect { id: BrokerId(data.get_i32()), epoch: data.get_i64() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_read_back_and_a_truncated_one_never_panics() {
+        let suspect = Suspect { id: BrokerId(3), epoch: 7 };
+        let observation =
+            Observation { suspect, silence: Duration::from_millis(1234), was_reached: true };
+        let report = Report { token: 9, observations: vec![observation] };
+        let mut request = BrokerHeartbeatRequest::default();
+        report.attach(&mut request);
+        assert_eq!(Report::read(&request), Some(report));
+        let whole = request.unknown_tagged_fields.as_slice()[0].data.clone();
+        let readable = (0..whole.len()).filter(|len| {
+            let mut request = BrokerHeartbeatRequest::default();
+            let data = whole.slice(..*len);
+            request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data });
+            Report::read(&request).is_some()
+        });
+        assert_eq!(readable.collect::<Vec<_>>(), [8]);
+    }
+}
