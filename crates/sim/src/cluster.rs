@@ -66,6 +66,8 @@ pub struct Report {
     pub has_destroyed_records: bool,
     /// The number of partitions that self-healing began to reassign, in runs without other reassignments.
     pub healing_moves: u64,
+    /// The number of frozen or isolated brokers that had to be fenced early, and were.
+    pub fast_failovers: u64,
 }
 
 /// Runs a seed.
@@ -99,5 +101,6 @@ pub fn simulate(seed: u64, options: &Options) -> Report {
         triggered_faults: simulation.faults.triggered,
         has_destroyed_records: simulation.faults.has_destroyed_records,
         healing_moves: simulation.faults.healing_moves,
+        fast_failovers: simulation.failover.confirmed,
     }
 }

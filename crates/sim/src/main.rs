@@ -44,6 +44,7 @@ struct Summary {
     faults: BTreeMap<FaultKind, u64>,
     triggered_faults: u64,
     healing_moves: u64,
+    fast_failovers: u64,
     seeds_with_destroyed_records: u64,
 }
 
@@ -100,6 +101,7 @@ impl Arguments {
         }
         summary.triggered_faults += report.triggered_faults;
         summary.healing_moves += report.healing_moves;
+        summary.fast_failovers += report.fast_failovers;
         summary.seeds_with_destroyed_records += u64::from(report.has_destroyed_records);
         Ok(format!("{:?}", report.result?))
     }
@@ -112,6 +114,9 @@ impl Summary {
         }
         if self.healing_moves > 0 {
             println!("partitions reassigned by self-healing: {}", self.healing_moves);
+        }
+        if self.fast_failovers > 0 {
+            println!("silent brokers fenced within the bound: {}", self.fast_failovers);
         }
         if !self.faults.is_empty() {
             println!("faults triggered by a message: {}", self.triggered_faults);

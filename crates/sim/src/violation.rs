@@ -73,6 +73,8 @@ pub enum ViolationKind {
     Panic,
     /// Self-healing moved a replica that it must not move, or failed to replace a dead broker.
     WrongHealing,
+    /// A frozen or isolated broker was not fenced early, although fast failover applied.
+    SlowFailover,
 }
 
 /// The details of a violation.

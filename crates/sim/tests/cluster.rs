@@ -60,6 +60,11 @@ fn self_healing_reassigns_partitions() {
 }
 
 #[test]
+fn a_silent_broker_is_fenced_early() {
+    assert!((0..TRIES).any(|seed| simulate(seed, &Options::default()).fast_failovers > 0));
+}
+
+#[test]
 fn clusters_at_the_levels_of_kafka_3_9_pass() {
     run_seeds(0..25, &Options { is_3_9: true, ..Options::default() });
 }

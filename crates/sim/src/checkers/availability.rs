@@ -71,6 +71,10 @@ impl AvailabilityChecker {
         (is_sole && self.has_quorum).then_some((BrokerId(id), self.changed_at))
     }
 
+    pub(crate) fn is_all_healthy(&self) -> bool {
+        self.has_quorum && self.conditions.iter().all(|is| *is == Condition::Healthy)
+    }
+
     fn of(&self, id: BrokerId) -> Condition {
         self.conditions[id.0 as usize - 1]
     }
@@ -163,6 +167,7 @@ impl Simulation {
                 *until = self.now + FENCING_GRACE;
             }
         }
+        self.track_silent_broker();
     }
 
     pub(crate) fn check_fencing(&mut self, before: &Image, image: &Image) -> Result<(), Violation> {
@@ -172,6 +177,9 @@ impl Simulation {
                 continue;
             }
             self.trace.note(self.now, format_args!("broker {id}: fenced {fenced}"));
+            if fenced {
+                self.failover.on_fenced(id);
+            }
             if fenced && self.now > self.availability.may_be_fenced_until[id.0 as usize - 1] {
                 let message =
                     format!("broker {id} was fenced; nodes: {:?}", self.availability.conditions);

@@ -1,6 +1,7 @@
 //! Checkers that inspect the nodes. What clients observe is checked in [`crate::model`].
 
 pub(crate) mod availability;
+pub(crate) mod failover;
 mod healing;
 pub(crate) mod invariants;
 pub(crate) mod quorum;

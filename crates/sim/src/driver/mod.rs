@@ -24,6 +24,7 @@ use self::machine::{Machine, Machines};
 use self::network::{ConnectionId, Direction, Network, NetworkPartition};
 use self::storage::Storage;
 use crate::checkers::availability::AvailabilityChecker;
+use crate::checkers::failover::FailoverChecker;
 use crate::checkers::invariants::InvariantChecker;
 use crate::checkers::quorum::QuorumChecker;
 use crate::checkers::restart::RestartChecker;
@@ -90,6 +91,7 @@ pub(crate) struct Simulation {
     pub(crate) invariants: InvariantChecker,
     pub(crate) quorum: QuorumChecker,
     pub(crate) availability: AvailabilityChecker,
+    pub(crate) failover: FailoverChecker,
     /// Audits a single node after each restart. `None` in a cluster, whose logs are audited once at the end.
     pub(crate) restarts: Option<RestartChecker>,
     pub(crate) trace: Trace,
@@ -156,6 +158,7 @@ impl Simulation {
             invariants: InvariantChecker::new(mutation),
             quorum: QuorumChecker::new(topology, mutation),
             availability: AvailabilityChecker::new(topology),
+            failover: FailoverChecker::default(),
             restarts: is_single_node.then(RestartChecker::new),
             trace,
             crashes: 0,
@@ -253,6 +256,7 @@ impl Simulation {
             return Ok(());
         }
         self.check_repair()?;
+        self.check_fast_failover()?;
         self.check_progress()
     }
 
