@@ -6,7 +6,7 @@ UNIT = $(CARGO) test --workspace --exclude ottla-fuzz --quiet
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 .PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
-	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster upgrade-test sim-mutations sim-coverage txn-chaos \
+	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster soak-overload upgrade-test sim-mutations sim-coverage txn-chaos \
 	manual streams connect docs image dist
 
 run:            ## build, then start a broker on localhost:9092
@@ -86,6 +86,9 @@ kill-cluster:   ## kills the nodes of a mixed Ottla and Kafka cluster in turn
 
 soak-cluster:   ## 30 minutes of mixed faults on five brokers and three controllers, under exactly-once applications; needs root
 	integration-tests/soak-cluster --minutes 30 $(ARGS)
+
+soak-overload:  ## 30 minutes of saturated CPU, slow disks and 80 ms between nodes: no broker is fenced, memory is flat; needs root
+	integration-tests/soak-overload --minutes 30 $(ARGS)
 
 upgrade-test:   ## a rolling upgrade under load from FROM=<commit>, or from the binary OTTLA_OLD_BIN
 	integration-tests/upgrade-test $(FROM)

@@ -2,6 +2,7 @@
 
 import base64
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -145,6 +146,11 @@ class Cluster:
     def leader(self):
         """The id of the quorum's leader."""
         return next((int(row[0]) for row in self.voters() if row[-1] == "Leader"), None)
+
+    def fencings(self, broker: Node) -> list[str]:
+        """The reasons that Ottla's controllers have logged for fencing the broker."""
+        logs = "".join(node.log.read_text(errors="replace") for node in self.controllers)
+        return re.findall(rf"\bfencing broker {broker.id}: (.*)", logs)
 
     def start(self):
         for node in self.nodes:

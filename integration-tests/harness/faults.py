@@ -6,11 +6,14 @@ import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
+from harness import install
 from harness.cluster import Cluster, Node
 from harness.network import Route, run
 
 # From <sched.h>.
 CLONE_NEWNS = 0x20000
+# Part of the reason that the controller logs when it fences a broker before its session expires.
+FENCED_EARLY = "cannot reach it (ottla.fast.failover.enable)"
 
 
 @contextmanager
@@ -25,6 +28,16 @@ def small_disks(cluster: Cluster) -> Iterator[None]:
             run("mount", "-t", "tmpfs", "-o", "size=512m", "tmpfs", node.data)
             mounts.callback(run, "umount", "--lazy", node.data)
         yield
+
+
+def slow_disk(node: Node, sync_ms: float, write_ms: float) -> None:
+    """Delays the node's syncs and file writes from its next start on. Other system calls run at full speed."""
+    install.need("strace")
+    delays = {"fsync,fdatasync,syncfs": sync_ms, "pwrite64,pwritev,pwritev2": write_ms}
+    # With --daemonize the node keeps the process id, and strace ends with it.
+    node.inside += ["strace", "--daemonize", "--seccomp-bpf", "-fqq", "-o", "/dev/null", "-e", f"trace={','.join(delays)}"]
+    for calls, millis in delays.items():
+        node.inside += ["-e", f"inject={calls}:delay_enter={round(1000 * millis)}"]
 
 
 @contextmanager

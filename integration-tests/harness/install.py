@@ -95,6 +95,7 @@ NEEDS = {
     "cluster": ["venv", "kafka", "tools", "java", "go"],
     "failover": ["venv", "java", "go", "node"],
     "soak-cluster": ["venv", "java", "tools"],
+    "soak-overload": ["venv"],
     "upgrade-test": ["venv", "java", "streams", "tools"],
     "lint": ["venv"],
     "lint-javascript": ["javascript"],

@@ -1,4 +1,4 @@
-"""Real clients on three nodes, of which the group coordinator's is killed and stays down."""
+"""Real clients on three nodes, of which the group coordinator's is killed and stays down. Before that, a node freezes."""
 
 import os
 import subprocess
@@ -9,11 +9,11 @@ from contextlib import ExitStack
 
 from confluent_kafka import Producer, TopicPartition
 
-from harness import clients, groups, health, install
+from harness import accounted, clients, faults, groups, health, install
 from harness.admin import create_replicated
 from harness.cluster import Cluster
 from harness.pipes import retried
-from harness.report import expect, judge, until
+from harness.report import expect, expect_in, judge, until
 
 LIBRARIES = ("java", "confluent", "aiokafka", "kafka-python", "go", "node")
 PARTITIONS = 3
@@ -106,6 +106,32 @@ def abort_after_commit(address: str) -> None:
     expect(values, [b"committed"] * rounds * PARTITIONS, "visible records")
 
 
+def freeze_a_leader() -> None:
+    with ExitStack() as cleanup:
+        cluster = Cluster(["ottla"] * 3, [], SETTINGS)
+        cleanup.callback(cluster.remove)
+        cleanup.callback(cluster.keep_logs, install.HOME.parent / ".build" / "integration-logs", "failover-freeze")
+        create_replicated(cluster.start().address, {"frozen": PARTITIONS})
+        # A client notices a frozen broker only by a timeout.
+        timeouts = {"socket.timeout.ms": 2000, "topic.metadata.refresh.interval.ms": 1000}
+        loads = [accounted.Load(number, cluster.address, "frozen", PARTITIONS, 0.1, security=timeouts) for number in range(PARTITIONS)]
+        for load in loads:
+            cleanup.callback(load.stop.set)
+        # Brokers learn that fast failover is active from their next heartbeat, within two seconds.
+        time.sleep(3)
+        controller = until("an active controller", cluster.leader)
+        victim = next(node for node in cluster.nodes if node.id != controller)
+        with faults.pause(victim):
+            expect_in(faults.FENCED_EARLY, until("the frozen broker is fenced", lambda: cluster.fencings(victim))[0])
+            sent = {load: load.sent for load in loads}
+            until("every partition acknowledges new records", lambda: all(sent[load] in load.acknowledged for load in loads))
+        for load in loads:
+            load.stop.set()
+            load.finish()
+        health.wait_for(lambda: health.out_of_sync(cluster), 60)
+        expect(accounted.check(loads, accounted.read_all(cluster.address, "frozen", PARTITIONS)), [], "problems")
+
+
 def main(cleanup: ExitStack) -> None:
     cluster = Cluster(["ottla"] * 3, [], SETTINGS)
     cleanup.callback(cluster.remove)
@@ -141,5 +167,6 @@ if __name__ == "__main__":
     if os.environ.get("INTEGRATION_KIND") == "kafka":
         print("SKIP failover: the time limits assume that a dead broker is fenced at once")
     else:
+        judge("a-frozen-leader-is-fenced-early-and-no-record-is-lost", freeze_a_leader)
         with ExitStack() as stack:
             main(stack)
