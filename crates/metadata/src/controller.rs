@@ -10,7 +10,7 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
 use crate::command::{Command, CommandContext, ControllerError, Outcome, Response, dispatch};
 use crate::commands::{Env, own_command};
-use crate::healing::{Healer, HealingStep};
+use crate::healing::{Healer, HealingStep, PlanningMode};
 use crate::heartbeats::Heartbeats;
 use crate::image::{Image, Provenance, ReplayError};
 use crate::loader::Loader;
@@ -321,10 +321,20 @@ impl Controller {
         self.checks.iter().map(|check| check.due).min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// Runs a self-healing step, if one is due. The driver appends its records as in [`Controller::handle`].
+    /// Runs a self-healing step, if one is due. The driver appends its records as in [`Controller::handle`], and
+    /// runs [`HealingStep::planning`] on another thread.
+    pub fn heal_without_planning(&mut self, now: Now) -> Option<HealingStep> {
+        self.healing_step(now.monotonic, PlanningMode::Deferred)
+    }
+
+    /// Like [`Controller::heal_without_planning`], but computes plans itself, which takes seconds on a large cluster.
     pub fn heal(&mut self, now: Now) -> Option<HealingStep> {
-        let is_due = now.monotonic >= self.next_healing_step();
-        is_due.then(|| self.healer.step(self.speculative.working(), &self.config, now.monotonic))
+        self.healing_step(now.monotonic, PlanningMode::Inline)
+    }
+
+    fn healing_step(&mut self, now: Monotonic, mode: PlanningMode) -> Option<HealingStep> {
+        let is_due = now >= self.next_healing_step();
+        is_due.then(|| self.healer.step(self.speculative.working(), &self.config, now, mode))
     }
 
     /// When to call [`Controller::heal`] again.

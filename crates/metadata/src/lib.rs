@@ -7,6 +7,10 @@
 //! - [`bootstrap`]: the first records of a cluster.
 //! - [`names`], [`features`], [`placement`]: the rules.
 
+// The scale tests share their driver with an example, which names this crate.
+#[cfg(test)]
+extern crate self as ottla_metadata;
+
 pub mod batch;
 pub mod bootstrap;
 mod command;
@@ -28,6 +32,8 @@ mod random;
 mod record;
 mod recovery;
 mod rules;
+#[cfg(test)]
+mod scale_tests;
 pub mod snapshot;
 mod storage_report;
 mod tokens;
@@ -38,7 +44,7 @@ pub use command::{
 };
 pub use commands::{credential_record, fence_duplicates};
 pub use controller::{Controller, ControllerConfig};
-pub use healing::HealingStep;
+pub use healing::{HealingStep, PlanningTask};
 pub use image::{
     BrokerRegistration, ConfigMap, ConfigResource, ControllerRegistration, DelegationToken,
     Difference, Image, LeaderRecovery, Listener, PartitionImage, ProducerIdBlock, Provenance,

@@ -7,9 +7,8 @@ use std::time::Duration;
 use ottla_protocol::ids::{BrokerId, PartitionIndex, Timestamp};
 use ottla_protocol::{MetadataRecord, Uuid};
 
-use crate::image::Image;
 use crate::image::replay::NO_LEADER_CHANGE;
-use crate::recovery::PartitionId;
+use crate::image::{Image, PartitionId};
 
 /// Bounded by the registered brokers and the leaderless partitions.
 #[derive(Debug, Default)]
@@ -48,7 +47,13 @@ impl Outages {
                     };
                 }
                 MetadataRecord::RemoveTopic(removed) => {
-                    self.offline.retain(|id, _| id.topic != removed.topic_id)
+                    let id = |index| PartitionId {
+                        topic: removed.topic_id,
+                        index: PartitionIndex(index),
+                    };
+                    self.offline
+                        .extract_if(id(i32::MIN)..=id(i32::MAX), |_, _| true)
+                        .for_each(drop);
                 }
                 _ => {}
             }

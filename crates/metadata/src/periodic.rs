@@ -1,13 +1,13 @@
 //! The elections that the controller starts by itself.
 
 use ottla_config::keys;
-use ottla_protocol::ids::{Monotonic, PartitionIndex};
+use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::ElectLeadersRequest;
 use ottla_protocol::messages::elect_leaders_request::TopicPartitions;
 
 use crate::controller::ControllerConfig;
 use crate::election::allows_unclean;
-use crate::image::{Image, PartitionImage, TopicImage};
+use crate::image::{Image, Indexed};
 
 /// Maximum elections in one round, so that heartbeats and clients get their turn.
 const ELECTIONS_MAX: usize = 1000;
@@ -52,50 +52,36 @@ impl ElectionCheck {
         config: &ControllerConfig,
         now: Monotonic,
     ) -> Option<ElectLeadersRequest> {
-        let mut topics = Vec::new();
-        let mut left = ELECTIONS_MAX;
-        for topic in image.topics() {
-            if matches!(self.kind, Kind::Unclean)
-                && !allows_unclean(image, &topic.name, config.unclean_election)
-            {
-                continue;
-            }
-            let found = topic
-                .partitions()
-                .filter(|(index, partition)| self.can_elect(image, topic, *index, partition));
-            let partitions: Vec<_> = found.map(|(index, _)| index.0).take(left).collect();
-            left -= partitions.len();
-            if !partitions.is_empty() {
-                topics.push(TopicPartitions {
-                    topic: (&*topic.name).into(),
-                    partitions,
-                    ..Default::default()
+        let can_lead = |one: &Indexed<'_>, id| image.may_join((one.id.topic, one.id.index), id);
+        let found: Vec<Indexed<'_>> = match self.kind {
+            Kind::Preferred => {
+                let electable = image.imbalanced_partitions().filter(|one| {
+                    let preferred = one.partition.preferred_leader();
+                    one.partition.isr.contains(&preferred) && can_lead(one, preferred)
                 });
+                electable.take(ELECTIONS_MAX).collect()
             }
-        }
-        self.due = now.plus_millis(if left == 0 { NEXT_ROUND_MS } else { self.interval_ms });
-        (!topics.is_empty()).then(|| ElectLeadersRequest {
+            Kind::Unclean => {
+                let electable = image.leaderless_partitions().filter(|one| {
+                    allows_unclean(image, &one.topic.name, config.unclean_election)
+                        && one.partition.replicas.iter().any(|id| can_lead(one, *id))
+                });
+                electable.take(ELECTIONS_MAX).collect()
+            }
+        };
+        let is_full = found.len() == ELECTIONS_MAX;
+        self.due = now.plus_millis(if is_full { NEXT_ROUND_MS } else { self.interval_ms });
+        let topics = found.chunk_by(|a, b| a.id.topic == b.id.topic).filter_map(|chunk| {
+            Some(TopicPartitions {
+                topic: (&*chunk.first()?.topic.name).into(),
+                partitions: chunk.iter().map(|one| one.id.index.0).collect(),
+                ..Default::default()
+            })
+        });
+        (!found.is_empty()).then(|| ElectLeadersRequest {
             election_type: self.kind as i8,
-            topic_partitions: Some(topics),
+            topic_partitions: Some(topics.collect()),
             ..Default::default()
         })
-    }
-
-    fn can_elect(
-        &self,
-        image: &Image,
-        topic: &TopicImage,
-        index: PartitionIndex,
-        partition: &PartitionImage,
-    ) -> bool {
-        let can_lead = |id| image.may_join((topic.id, index), id);
-        let preferred = partition.preferred_leader();
-        match (self.kind, partition.leader()) {
-            (Kind::Preferred, Some(leader)) => {
-                leader != preferred && partition.isr.contains(&preferred) && can_lead(preferred)
-            }
-            (Kind::Unclean, None) => partition.replicas.iter().copied().any(can_lead),
-            _ => false,
-        }
     }
 }

@@ -4,29 +4,22 @@
 //! failure may be the only one that still has a record, so the former ISR and ELR members are not enough.
 //! Positions are kept in memory only; brokers repeat them for a new controller.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_protocol::Uuid;
-use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
 
 use crate::image::convert::raw_ids;
-use crate::image::{Image, LeaderRecovery, PartitionImage};
+use crate::image::{Image, Indexed, LeaderRecovery, PartitionId, PartitionImage};
 use crate::log_report::LogReport;
 use crate::outages::Outages;
 
 /// How long recovery waits for a replica that was already absent before.
 const ABSENT_TIMEOUT: Duration = Duration::from_mins(5);
-/// How often leaderless partitions are examined if no broker reports anything new.
+/// How often all leaderless partitions are examined.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 const NOTICES_MAX: usize = 1000;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct PartitionId {
-    pub(crate) topic: Uuid,
-    pub(crate) index: PartitionIndex,
-}
 
 /// Ordered by completeness: a log that ends in a later epoch has everything committed before that epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +60,9 @@ pub(crate) struct Recovery {
     offline: BTreeMap<PartitionId, Offline>,
     /// Whether a broker's heartbeats carry reports.
     can_report: BTreeMap<BrokerId, bool>,
-    next_scan: Monotonic,
+    /// The brokers whose state or reports have changed since the last scan.
+    changed: BTreeSet<BrokerId>,
+    next_full_scan: Monotonic,
     pub(crate) notices: Vec<String>,
 }
 
@@ -98,15 +93,16 @@ impl Recovery {
         for offline in self.offline.values_mut() {
             offline.positions.remove(&id);
         }
-        self.scan_soon();
+        self.scan_soon(id);
     }
 
-    pub(crate) fn scan_soon(&mut self) {
-        self.next_scan = Monotonic(0);
+    /// Makes the next heartbeat examine the leaderless partitions that have a replica on the broker.
+    pub(crate) fn scan_soon(&mut self, id: BrokerId) {
+        self.changed.insert(id);
     }
 
     pub(crate) fn is_scan_due(&self, now: Monotonic) -> bool {
-        now >= self.next_scan
+        !self.changed.is_empty() || now >= self.next_full_scan
     }
 
     /// Stores the reports of a heartbeat whose broker epoch is current.
@@ -130,7 +126,7 @@ impl Recovery {
             }
         }
         if is_new {
-            self.scan_soon();
+            self.scan_soon(broker);
         }
     }
 
@@ -164,33 +160,36 @@ impl Recovery {
         outages: &Outages,
         now: Monotonic,
     ) -> BTreeMap<PartitionId, BrokerId> {
-        self.next_scan = now.plus(SCAN_INTERVAL);
-        self.offline.retain(|id, _| {
-            image.partition(id.topic, id.index).is_some_and(|p| p.leader().is_none())
-        });
+        let changed = std::mem::take(&mut self.changed);
+        let is_full = now >= self.next_full_scan;
+        if is_full {
+            self.next_full_scan = now.plus(SCAN_INTERVAL);
+            self.offline.retain(|id, _| {
+                image.partition(id.topic, id.index).is_some_and(|p| p.leader().is_none())
+            });
+        }
         let can_report = self.can_report.clone();
         let scan = Scan { image, outages, can_report: &can_report, now };
         let mut leaders = BTreeMap::new();
-        for topic in image.topics() {
-            let leaderless =
-                topic.partitions().filter(|(_, p)| p.leader().is_none() && p.replicas.len() > 1);
-            for (index, partition) in leaderless {
-                let id = PartitionId { topic: topic.id, index };
-                let has_room = self.notices.len() < NOTICES_MAX;
-                let offline = self.entry(id, partition, now);
-                match scan.choose(id, partition, offline) {
-                    Ok(leader) => drop(leaders.insert(id, leader)),
-                    Err(obstacle) if has_room && offline.logged.as_ref() != Some(&obstacle) => {
-                        offline.logged = Some(obstacle.clone());
-                        let name = &topic.name;
-                        self.notices.push(format!(
-                            "partition {name}-{index} stays offline: {obstacle}, or accept the loss of \
-                             records with `kafka-leader-election --election-type unclean --topic {name} \
-                             --partition {index}`"
-                        ));
-                    }
-                    Err(_) => {}
+        for Indexed { id, topic, partition } in image.leaderless_partitions() {
+            let is_due = is_full || partition.replicas.iter().any(|id| changed.contains(id));
+            if !is_due || partition.replicas.len() <= 1 {
+                continue;
+            }
+            let has_room = self.notices.len() < NOTICES_MAX;
+            let offline = self.entry(id, partition, now);
+            match scan.choose(id, partition, offline) {
+                Ok(leader) => drop(leaders.insert(id, leader)),
+                Err(obstacle) if has_room && offline.logged.as_ref() != Some(&obstacle) => {
+                    offline.logged = Some(obstacle.clone());
+                    let (name, index) = (&topic.name, id.index);
+                    self.notices.push(format!(
+                        "partition {name}-{index} stays offline: {obstacle}, or accept the loss of \
+                         records with `kafka-leader-election --election-type unclean --topic {name} \
+                         --partition {index}`"
+                    ));
                 }
+                Err(_) => {}
             }
         }
         leaders

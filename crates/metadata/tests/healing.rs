@@ -7,7 +7,7 @@ mod common;
 use std::collections::BTreeMap;
 
 use common::{Cluster, incarnation};
-use ottla_metadata::{ConfigResource, PartitionImage, StorageReport};
+use ottla_metadata::{ConfigResource, PartitionImage, PlanningTask, StorageReport};
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages as m;
 
@@ -22,6 +22,8 @@ struct Healing {
     /// The free bytes that each running broker reports; `None` for a broker that sends no reports.
     running: BTreeMap<i32, Option<u64>>,
     warnings: Vec<String>,
+    /// The planning tasks that have not run; `None` if the steps plan themselves.
+    tasks: Option<Vec<PlanningTask>>,
 }
 
 impl Healing {
@@ -30,7 +32,7 @@ impl Healing {
         let mut cluster = Cluster::brokers(&ids);
         cluster.create("t", replicas);
         let running = ids.iter().map(|id| (*id, Some(1 << 40))).collect();
-        let mut healing = Self { cluster, running, warnings: Vec::new() };
+        let mut healing = Self { cluster, running, warnings: Vec::new(), tasks: None };
         healing.set("", "ottla.self.healing.delay.ms", &(DELAY_SECONDS * 1000).to_string());
         healing.set("", "ottla.self.healing.enable", "true");
         healing
@@ -66,7 +68,14 @@ impl Healing {
                 }
             }
             let now = self.cluster.now();
-            if let Some(step) = self.cluster.controller.heal(now) {
+            let step = match self.tasks {
+                Some(_) => self.cluster.controller.heal_without_planning(now),
+                None => self.cluster.controller.heal(now),
+            };
+            if let Some(step) = step {
+                if let Some(task) = step.planning {
+                    self.tasks.as_mut().unwrap().push(task);
+                }
                 self.cluster.append(&step.records);
                 self.warnings.extend(step.warning);
             }
@@ -150,6 +159,50 @@ fn a_dead_broker_is_replaced_after_the_delay_with_a_throttle() {
     healing.start(3);
     healing.complete();
     assert_eq!([1, 2, 3].map(|id| healing.replicas_on(id)), [2; 3], "it is filled again");
+}
+
+/// Kills broker 3, and returns the task that plans its replacement.
+fn planning_task(healing: &mut Healing) -> PlanningTask {
+    healing.tasks = Some(Vec::new());
+    healing.kill(3);
+    healing.wait(2 * DELAY_SECONDS);
+    let tasks = healing.tasks.as_mut().unwrap();
+    assert_eq!(tasks.len(), 1, "one plan is computed at a time");
+    tasks.remove(0)
+}
+
+#[test]
+fn a_plan_skips_the_partitions_that_changed_while_it_was_computed() {
+    let mut healing = Healing::new(3, &[&[1, 3], &[2, 3]]);
+    let task = planning_task(&mut healing);
+    let topic_id = healing.cluster.image().topic("t").unwrap().id;
+    let replicas = Some(vec![1]);
+    let change = m::PartitionChangeRecord { topic_id, replicas, ..Default::default() };
+    healing.cluster.append(&[ottla_metadata::VersionedRecord::v0(change)]);
+    assert_eq!(healing.adding(), NOBODY);
+    task.run();
+    healing.wait(1);
+    assert_eq!(healing.adding(), [1]);
+}
+
+#[test]
+fn a_plan_is_dropped_if_the_broker_returns_while_it_is_computed() {
+    let mut healing = Healing::new(3, &[&[1, 3], &[2, 3]]);
+    let task = planning_task(&mut healing);
+    healing.start(3);
+    task.run();
+    healing.wait(10);
+    assert_eq!(healing.adding(), NOBODY);
+}
+
+#[test]
+fn a_planning_task_that_is_dropped_is_repeated() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    drop(planning_task(&mut healing));
+    healing.wait(10);
+    healing.tasks.as_mut().unwrap().pop().unwrap().run();
+    healing.wait(1);
+    assert_eq!(healing.adding(), [2]);
 }
 
 #[test]

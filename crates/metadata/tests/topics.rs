@@ -334,3 +334,21 @@ fn fenced_brokers_get_replicas_only_when_live_ones_are_too_few() {
     assert_eq!((partition.replicas.len(), partition.isr.len()), (3, 2));
     assert_ne!(partition.leader, BrokerId(3));
 }
+
+#[test]
+fn an_image_tells_which_partitions_have_changed() {
+    let mut cluster = Cluster::brokers(&[1, 2, 3]);
+    let mut replicas: Vec<&[i32]> = vec![&[1, 2]; 1000];
+    (replicas[7], replicas[900]) = (&[1, 3], &[3, 2]);
+    cluster.create("t", &replicas);
+    let before = cluster.image().clone();
+    cluster.run(Command::NoOp);
+    assert!(cluster.image().shares_layout_with(&before));
+
+    cluster.beat(3, true, false);
+    assert!(!cluster.image().shares_layout_with(&before));
+    let (old, new) = (before.topic("t").unwrap(), cluster.image().topic("t").unwrap());
+    let changed: Vec<_> =
+        new.changed_partitions(old).map(|(index, p)| (index.0, p.isr.len())).collect();
+    assert_eq!(changed, [(7, 1), (900, 1)]);
+}

@@ -38,7 +38,7 @@ pub enum JobQueue {
     Reads,
     /// Deletion, compaction and checkpoints; no request waits for them.
     Background,
-    /// Queries from the web consoles of other nodes.
+    /// Queries from the web consoles of other nodes, and self-healing plans.
     Reports,
 }
 
@@ -50,7 +50,8 @@ pub enum Job {
     SnapshotMetadata,
     /// Publishes the committed metadata image, and completes the requests that wait for it.
     PublishMetadata,
-    /// Feeds one input, such as a vote request, to the Raft state machine, which may write to disk.
+    /// Feeds one input, such as a vote request, to the Raft state machine, which may write to disk; or computes a
+    /// self-healing plan.
     StepQuorum(Step),
     /// Changes the quorum's voter set (KIP-853).
     ChangeVoters(VoterChange, Until, Arc<Promise<CommandResult>>),
@@ -112,6 +113,7 @@ impl Job {
     #[must_use]
     pub fn queue(&self) -> JobQueue {
         match self {
+            Self::StepQuorum(step) if step.is_planning() => JobQueue::Reports,
             Self::FlushMetadata
             | Self::StepQuorum(_)
             | Self::ChangeVoters(..)

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ottla_metadata::{Command, Image, Provenance};
+use ottla_metadata::{Command, Image, PlanningTask, Provenance};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset};
 use ottla_raft::{
@@ -22,10 +22,14 @@ use super::{
     state_file,
 };
 
-/// An input for the Raft state machine, and the requester that waits for its result.
-pub struct Step {
-    pub(super) input: Input,
-    pub(super) requester: Requester,
+/// Work for the quorum that must not run on the thread that causes it.
+pub struct Step(StepKind);
+
+enum StepKind {
+    /// An input for the Raft state machine, and the requester that waits for its result.
+    Raft(Input, Requester),
+    /// A self-healing plan, whose computation takes no lock.
+    Planning(Box<PlanningTask>),
 }
 
 /// The sender of the request behind a [`Step`], with the promise of its response.
@@ -35,15 +39,33 @@ pub(super) enum Requester {
     Leader(Arc<Promise<Result<(), Refusal>>>),
 }
 
+impl Step {
+    pub(super) fn raft(input: Input, requester: Requester) -> Self {
+        Self(StepKind::Raft(input, requester))
+    }
+
+    pub(super) fn planning(task: PlanningTask) -> Self {
+        Self(StepKind::Planning(Box::new(task)))
+    }
+
+    /// Whether this step computes a plan. That can take seconds, so it must not share a queue with votes.
+    pub(crate) fn is_planning(&self) -> bool {
+        matches!(self.0, StepKind::Planning(_))
+    }
+}
+
 impl std::fmt::Debug for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.input.fmt(f)
+        match &self.0 {
+            StepKind::Raft(input, _) => input.fmt(f),
+            StepKind::Planning(task) => task.fmt(f),
+        }
     }
 }
 
 impl From<Input> for Step {
     fn from(input: Input) -> Self {
-        Self { input, requester: Requester::Internal }
+        Self::raft(input, Requester::Internal)
     }
 }
 
@@ -85,7 +107,10 @@ impl Todo {
 impl MetadataQuorum {
     /// Runs [`QuorumJob::StepQuorum`] and responds to the requester.
     pub(crate) fn run_step(&self, step: Step) {
-        let Step { input, requester } = step;
+        let (input, requester) = match step.0 {
+            StepKind::Raft(input, requester) => (input, requester),
+            StepKind::Planning(task) => return task.run(),
+        };
         let mut todo = Todo::default();
         if let Err(error) = self.step(input, self.runtime.now(), &mut todo) {
             self.on_write_error(&error);

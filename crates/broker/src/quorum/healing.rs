@@ -4,7 +4,7 @@ use ottla_metadata::{Outcome, Response};
 use ottla_protocol::ids::Now;
 use ottla_runtime::wait::Promise;
 
-use super::MetadataQuorum;
+use super::{MetadataQuorum, QuorumJob, Step};
 
 impl MetadataQuorum {
     /// Runs a self-healing step if one is due and the controller accepts commands.
@@ -14,12 +14,15 @@ impl MetadataQuorum {
         if !is_writable || state.raft.active_epoch().is_none() {
             return;
         }
-        let Some(step) = state.controller.heal(now) else { return };
+        let Some(step) = state.controller.heal_without_planning(now) else { return };
         if step.records.is_empty() {
             drop(state);
         } else {
             let outcome = Outcome { records: step.records, atomic: true, response: Response::Done };
             self.append_outcome(state, outcome, &Promise::new(), now);
+        }
+        if let Some(task) = step.planning {
+            self.runtime.submit(QuorumJob::StepQuorum(Step::planning(task)));
         }
         for event in step.events {
             tracing::info!("{event}");

@@ -62,7 +62,7 @@ impl MetadataQuorum {
     pub(crate) fn vote(&self, request: ottla_raft::VoteRequest) -> Arc<Promise<VoteAnswer>> {
         let promise = Promise::new();
         let requester = Requester::Candidate(Arc::clone(&promise));
-        self.runtime.submit(QuorumJob::StepQuorum(Step { input: Input::Vote(request), requester }));
+        self.runtime.submit(QuorumJob::StepQuorum(Step::raft(Input::Vote(request), requester)));
         promise
     }
 
@@ -79,7 +79,7 @@ impl MetadataQuorum {
     fn submit_leader_input(&self, input: Input) -> Arc<Promise<Result<(), Refusal>>> {
         let promise = Promise::new();
         let requester = Requester::Leader(Arc::clone(&promise));
-        self.runtime.submit(QuorumJob::StepQuorum(Step { input, requester }));
+        self.runtime.submit(QuorumJob::StepQuorum(Step::raft(input, requester)));
         promise
     }
 

@@ -67,7 +67,7 @@ impl Run for AssignReplicasToDirsRequest {
         };
         let mut records: Vec<_> = pending.into_iter().map(record).collect();
         records.extend(remove_incomplete(env, broker, &records));
-        env.recovery.scan_soon();
+        env.recovery.scan_soon(BrokerId(self.broker_id));
         (records, AssignReplicasToDirsResponse { directories, ..Default::default() })
     }
 }

@@ -39,7 +39,7 @@ impl Run for BrokerHeartbeatRequest {
         let next = next_state(self, broker, env);
         let mut records = records(self, broker, next, env);
         env.recovery.receive(image, self, env.ctx.now.monotonic);
-        records.extend(shutdown::recovered_partitions(env, &records));
+        records.extend(shutdown::recovered_partitions(env, id, &records));
         if next == State::Leaving {
             env.beats.leaves(id, env.ctx.next_offset);
         }
@@ -76,18 +76,14 @@ fn next_state(
             if caught_up && !request.want_fence { State::Unfenced } else { State::Fenced }
         }
         State::Unfenced if leaves && !request.want_fence => {
-            if shutdown::leads(env, broker.id) {
-                State::Leaving
-            } else {
-                State::Gone
-            }
+            if env.image.has_leaderships(broker.id) { State::Leaving } else { State::Gone }
         }
         State::Unfenced if leaves => State::Gone,
         State::Unfenced if request.want_fence => State::Fenced,
         State::Unfenced => State::Unfenced,
         State::Leaving => {
             let done =
-                !shutdown::leads(env, broker.id) && env.beats.may_leave(broker.id, env.image);
+                !env.image.has_leaderships(broker.id) && env.beats.may_leave(broker.id, env.image);
             if done { State::Gone } else { State::Leaving }
         }
     }

@@ -8,9 +8,8 @@ use ottla_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use super::{Env, Run, active, append_item};
 use crate::command::ApiError;
 use crate::election::{self, Election, PartitionChange};
-use crate::image::{PartitionImage, TopicImage};
+use crate::image::{PartitionId, PartitionImage, TopicImage};
 use crate::record::VersionedRecord;
-use crate::recovery::PartitionId;
 
 impl Run for ElectLeadersRequest {
     type Response = ElectLeadersResponse;

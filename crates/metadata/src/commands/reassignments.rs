@@ -153,7 +153,12 @@ impl Run for ListPartitionReassignmentsRequest {
             })
         };
         let topics = match &self.topics {
-            None => env.image.topics().filter_map(|topic| ongoing(topic, None)).collect(),
+            None => {
+                let ids: std::collections::BTreeSet<_> =
+                    env.image.reassigning_partitions().map(|id| id.topic).collect();
+                let topics = env.image.topics().filter(|topic| ids.contains(&topic.id));
+                topics.filter_map(|topic| ongoing(topic, None)).collect()
+            }
             Some(wanted) => wanted
                 .iter()
                 .filter_map(|wish| {

@@ -6,9 +6,9 @@ use ottla_protocol::messages as m;
 
 use super::Env;
 use crate::election::{self, Departure, Election, PartitionChange};
-use crate::image::{BrokerRegistration, Image, PartitionImage};
+use crate::image::{BrokerRegistration, Image, Indexed, PartitionId, PartitionImage};
 use crate::record::VersionedRecord;
-use crate::recovery::{self, PartitionId};
+use crate::recovery;
 
 pub(super) fn fence_record(broker: &BrokerRegistration) -> VersionedRecord {
     VersionedRecord::v0(m::BrokerRegistrationChangeRecord {
@@ -78,42 +78,37 @@ pub(super) fn remove_replicas(
 
 /// The leaderless partitions that can be led now that the broker is unfenced.
 pub(super) fn partitions_with(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
-    let leaderless = |partition: &PartitionImage| {
-        partition.leader == BrokerId::NONE && partition.replicas.contains(&id)
-    };
-    let mut records = Vec::new();
-    for topic in env.image.topics() {
-        let min_isr = election::min_isr(env.image, &topic.name, env.config.min_insync_replicas);
-        let unclean_election =
-            election::allows_unclean(env.image, &topic.name, env.config.unclean_election);
-        for (index, partition) in topic.partitions().filter(|(_, partition)| leaderless(partition))
-        {
-            let mut change = PartitionChange::new(env.image, topic, index, partition, min_isr);
-            change.with = Some(id);
-            if unclean_election {
-                change.election = Election::Unclean;
-            }
-            records.extend(change.build());
+    let (image, config) = (env.image, env.config);
+    let hosted = image.leaderless_partitions().filter(|one| one.partition.replicas.contains(&id));
+    let elect = |Indexed { id: PartitionId { index, .. }, topic, partition }| {
+        let min_isr = election::min_isr(image, &topic.name, config.min_insync_replicas);
+        let mut change = PartitionChange::new(image, topic, index, partition, min_isr);
+        change.with = Some(id);
+        if election::allows_unclean(image, &topic.name, config.unclean_election) {
+            change.election = Election::Unclean;
         }
-    }
-    records
+        change.build()
+    };
+    hosted.filter_map(elect).collect()
 }
 
-/// The elections that unclean recovery can decide once `earlier` is applied.
+/// The elections that unclean recovery can decide once `earlier`, the records of `broker`'s heartbeat, are applied.
 pub(super) fn recovered_partitions(
     env: &mut Env<'_, '_>,
+    broker: BrokerId,
     earlier: &[VersionedRecord],
 ) -> Vec<VersionedRecord> {
     let now = env.ctx.now.monotonic;
-    if earlier.is_empty() && !env.recovery.is_scan_due(now) {
+    if !earlier.is_empty() {
+        env.recovery.scan_soon(broker);
+    }
+    if !env.recovery.is_scan_due(now) {
         return Vec::new();
     }
     let Some(image) = env.image_after(earlier) else { return Vec::new() };
     let leaders = env.recovery.scan(&image, env.outages, now);
-    if !leaders.is_empty() {
-        // The records may fail to be written.
-        env.recovery.scan_soon();
-    }
+    // The records may fail to be written.
+    leaders.values().for_each(|leader| env.recovery.scan_soon(*leader));
     let elect = |(id, leader): (PartitionId, BrokerId)| {
         let topic = image.topic_by_id(id.topic)?;
         let min_isr = election::min_isr(&image, &topic.name, env.config.min_insync_replicas);
@@ -124,12 +119,4 @@ pub(super) fn recovered_partitions(
         change.build()
     };
     leaders.into_iter().filter_map(elect).collect()
-}
-
-/// Whether the broker leads anything.
-pub(super) fn leads(env: &Env<'_, '_>, id: BrokerId) -> bool {
-    env.image
-        .topics()
-        .flat_map(|topic| topic.partitions())
-        .any(|(_, partition)| partition.leader == id)
 }

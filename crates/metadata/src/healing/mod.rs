@@ -5,6 +5,7 @@
 //! controller measures downtimes from its activation and plans again.
 
 mod ledger;
+mod planning;
 mod reports;
 mod step;
 
@@ -18,10 +19,12 @@ use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
 pub(crate) use self::ledger::KEY as LEDGER_KEY;
 use self::ledger::Ledger;
+pub use self::planning::PlanningTask;
+use self::planning::{Planned, Planning};
 use self::reports::Reports;
 use self::step::Step;
 use crate::controller::ControllerConfig;
-use crate::image::{ConfigResource, Image, Provenance};
+use crate::image::{ConfigResource, Image};
 use crate::placement::is_cordoned;
 use crate::record::VersionedRecord;
 use crate::rules::effective_broker;
@@ -32,7 +35,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// A plan is dropped at this age, because its sizes and disk space are out of date.
 const PLAN_LIFETIME: Duration = Duration::from_secs(300);
 /// The pause after a plan without changes, unless the goal changes or a move ends. It grows by a millisecond per
-/// partition, because the controller handles no requests while it plans.
+/// partition, so that planning takes a small share of one core.
 const REPLAN_BACKOFF: Duration = Duration::from_secs(15);
 /// The most moves in a plan that fills brokers, and the most reassignments that one step submits.
 const CHANGES_MAX: usize = 1000;
@@ -47,6 +50,18 @@ pub struct HealingStep {
     pub events: Vec<String>,
     /// Why self-healing cannot proceed, if that has changed since the last step.
     pub warning: Option<String>,
+    /// A plan to compute without the controller's lock.
+    pub planning: Option<PlanningTask>,
+}
+
+/// Where plans are computed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum PlanningMode {
+    /// In [`HealingStep::planning`].
+    #[default]
+    Deferred,
+    /// In the step itself.
+    Inline,
 }
 
 /// The `ottla.self.healing.*` settings of the active controller.
@@ -71,8 +86,8 @@ pub(crate) struct Healer {
     planned: Option<(Goal, Monotonic)>,
     changes: VecDeque<Change>,
     reports: Reports,
-    /// The result of [`replica_holders`], which visits every partition, and the image that it is valid for.
-    holders: Option<(Provenance, BTreeSet<BrokerId>)>,
+    planning: Option<Planning>,
+    mode: PlanningMode,
     /// The ledger after the last step. It applies if a client deletes the stored one.
     ledger: Option<Ledger>,
     warning: Option<String>,
@@ -124,11 +139,11 @@ impl Healer {
         image: &Image,
         config: &ControllerConfig,
         now: Monotonic,
+        mode: PlanningMode,
     ) -> HealingStep {
+        self.mode = mode;
         let settings = Settings::of(image, config);
-        let cached = self.holders.take().filter(|(at, _)| *at == image.provenance());
-        let holders = cached.map_or_else(|| replica_holders(image), |(_, holders)| holders);
-        self.holders = Some((image.provenance(), holders.clone()));
+        let holders: BTreeSet<BrokerId> = image.replica_holders().collect();
         let mut step = Step::new(image, config, &holders, self.ledger.take());
         let known = image.brokers().map(|broker| broker.id).chain(holders.iter().copied());
         let down = known.filter(|id| !image.is_alive(*id));
@@ -142,6 +157,7 @@ impl Healer {
             && self.changes.is_empty()
         {
             self.planned = None;
+            self.planning.iter_mut().for_each(|planning| planning.has_move_ended = true);
         }
         let mut result = HealingStep::default();
         if !settings.is_enabled {
@@ -149,9 +165,12 @@ impl Healer {
         } else if let Some(goal) = self.goal(&mut step, &holders, settings, now, &mut result) {
             self.pursue(goal, &mut step, settings, now, &mut result);
         } else {
-            (self.planned, self.changes, self.reports) = Default::default();
+            (self.planned, self.changes, self.reports, self.planning) = Default::default();
         }
-        let is_busy = step.moves() > 0 || self.reports.is_collecting() || !self.changes.is_empty();
+        let is_busy = step.moves() > 0
+            || self.reports.is_collecting()
+            || self.planning.is_some()
+            || !self.changes.is_empty();
         let idle = (settings.delay / 10).clamp(BUSY_INTERVAL, IDLE_INTERVAL);
         self.next_step = now.plus(if is_busy { BUSY_INTERVAL } else { idle });
         (result.records, self.ledger) = step.finish(settings);
@@ -210,31 +229,14 @@ impl Healer {
         if let Goal::Drain(dead) = &goal {
             step.redirect_moves(dead);
         }
+        self.planning.take_if(|planning| planning.goal != goal);
         let is_current = |(planned, until): &(Goal, Monotonic)| *planned == goal && now < *until;
         if !self.planned.as_ref().is_some_and(is_current) {
             self.changes.clear();
             if step.moves() >= settings.moves_max {
                 return;
             }
-            let Some(layout) = self.reports.collect(&step.image, step.config, &goal, now) else {
-                return;
-            };
-            let plan = ottla_planner::plan(&layout, &goal);
-            let is_settled = layout.partitions.iter().all(|one| !one.is_reassigning);
-            self.report_plan(&goal, &plan, step.moves() > 0, result);
-            if let Goal::Fill { brokers, .. } = &goal
-                && plan.changes.is_empty()
-                && is_settled
-            {
-                // A broker that sent no storage report stays new, for example until Ottla replaces Kafka on it.
-                let is_planned =
-                    |id: &&i32| layout.state(**id) == ottla_planner::BrokerState::Available;
-                step.ledger.filled.extend(brokers.iter().filter(is_planned));
-            }
-            let backoff = REPLAN_BACKOFF + Duration::from_millis(layout.partitions.len() as u64);
-            let lifetime = if plan.changes.is_empty() { backoff } else { PLAN_LIFETIME };
-            self.planned = Some((goal, now.plus(lifetime)));
-            self.changes = plan.changes.into();
+            self.advance_planning(goal, step, now, result);
         }
         let mut has_skipped = false;
         for _ in 0..CHANGES_MAX {
@@ -247,6 +249,37 @@ impl Healer {
                 self.planned = None;
             }
         }
+    }
+
+    /// Collects storage reports, begins a plan for `goal` with them, and adopts the plan once it is computed.
+    fn advance_planning(
+        &mut self,
+        goal: Goal,
+        step: &mut Step<'_>,
+        now: Monotonic,
+        result: &mut HealingStep,
+    ) {
+        if self.planning.is_none() {
+            let Some(reports) = self.reports.collect(&step.image, step.config, now) else { return };
+            let (planning, task) = Planning::begin(&goal, step, reports);
+            self.planning = Some(planning);
+            match self.mode {
+                PlanningMode::Deferred => result.planning = Some(task),
+                PlanningMode::Inline => task.run(),
+            }
+        }
+        let Some(planning) = self.planning.take_if(|planning| planning.has_ended()) else { return };
+        let (was_moving, has_move_ended) = (planning.was_moving, planning.has_move_ended);
+        let Some(Planned { plan, filled, partitions }) = planning.finish() else { return };
+        self.report_plan(&goal, &plan, was_moving, result);
+        step.ledger.filled.extend(filled);
+        let lifetime = match plan.changes.is_empty() {
+            true if has_move_ended => Duration::ZERO,
+            true => REPLAN_BACKOFF + Duration::from_millis(partitions as u64),
+            false => PLAN_LIFETIME,
+        };
+        self.planned = Some((goal, now.plus(lifetime)));
+        self.changes = plan.changes.into();
     }
 
     /// While self-healing `is_moving`, the reassignments in its way may be its own, and are no reason to warn.
@@ -294,13 +327,4 @@ impl Healer {
             result.warning = Some(warning);
         }
     }
-}
-
-/// The brokers that hold a replica, apart from replicas that a reassignment is adding.
-fn replica_holders(image: &Image) -> BTreeSet<BrokerId> {
-    let mut holders = BTreeSet::new();
-    for (_, partition) in image.topics().flat_map(|topic| topic.partitions()) {
-        holders.extend(partition.replicas.iter().filter(|id| !partition.adding.contains(id)));
-    }
-    holders
 }

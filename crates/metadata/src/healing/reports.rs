@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_planner::{Broker, BrokerState, Goal, Layout, Partition};
+use ottla_planner::{Broker, BrokerState, Layout, Partition};
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 
@@ -41,26 +41,30 @@ impl Reports {
         }
     }
 
-    /// Begins a round, or ends it and returns the layout. A round ends when every active broker has reported, or
+    /// Begins a round, or ends it and returns its reports. A round ends when every active broker has reported, or
     /// after two session timeouts: Kafka brokers and brokers with a hung disk never report.
     pub(super) fn collect(
         &mut self,
         image: &Image,
         config: &ControllerConfig,
-        goal: &Goal,
         now: Monotonic,
-    ) -> Option<Layout> {
+    ) -> Option<Self> {
         let since = *self.since.get_or_insert(now);
         let mut active = image.brokers().filter(|broker| broker.is_active());
         let is_complete = active.all(|broker| self.received.contains_key(&broker.id));
         if !is_complete && now.since(since) < config.session_timeout * 2 {
             return None;
         }
-        Some(std::mem::take(self).layout(image, config, matches!(goal, Goal::Fill { .. })))
+        Some(std::mem::take(self))
     }
 
     /// With `needs_full_isr`, the planner leaves under-replicated partitions alone.
-    fn layout(&self, image: &Image, config: &ControllerConfig, needs_full_isr: bool) -> Layout {
+    pub(super) fn layout(
+        &self,
+        image: &Image,
+        default_min_isr: i32,
+        needs_full_isr: bool,
+    ) -> Layout {
         let mut sizes = BTreeMap::new();
         for (topic, index, bytes) in self.received.values().flat_map(|report| &report.replicas) {
             let size = sizes.entry((*topic, *index)).or_insert(0);
@@ -69,7 +73,7 @@ impl Reports {
         let brokers = image.brokers().map(|broker| (broker.id.0, self.broker(broker))).collect();
         let mut layout = Layout { brokers, partitions: Vec::new() };
         for topic in image.topics() {
-            let min_isr = min_isr(image, &topic.name, config.min_insync_replicas);
+            let min_isr = min_isr(image, &topic.name, default_min_isr);
             layout.partitions.extend(topic.partitions().map(|(index, partition)| {
                 let mut replicas = partition.replicas.clone();
                 replicas.retain(|id| !partition.removing.contains(id));

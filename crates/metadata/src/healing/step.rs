@@ -56,14 +56,9 @@ impl<'a> Step<'a> {
 
     /// Whether a reassignment that self-healing did not start is in progress.
     pub(super) fn has_foreign_reassignments(&self) -> bool {
-        self.image.topics().any(|topic| {
-            let is_own = |index| {
-                self.ledger.moves.iter().any(|one| (one.topic, one.partition) == (topic.id, index))
-            };
-            topic
-                .partitions()
-                .any(|(index, partition)| partition.is_reassigning() && !is_own(index))
-        })
+        let own: BTreeSet<_> =
+            self.ledger.moves.iter().map(|one| (one.topic, one.partition)).collect();
+        self.image.reassigning_partitions().any(|id| !own.contains(&(id.topic, id.index)))
     }
 
     /// Cancels the moves whose destination `is_abandoned` or has lost the replica's directory, and releases the

@@ -49,6 +49,15 @@ impl Image {
         }
         found
     }
+
+    /// Whether both images share their topics, brokers and configurations in memory, which takes constant time.
+    /// Equal images may not share them, for example after a snapshot was loaded.
+    #[must_use]
+    pub fn shares_layout_with(&self, other: &Self) -> bool {
+        self.topics.ptr_eq(&other.topics)
+            && self.brokers.ptr_eq(&other.brokers)
+            && self.configs.ptr_eq(&other.configs)
+    }
 }
 
 /// The keys whose values differ, or that only one of the maps has.

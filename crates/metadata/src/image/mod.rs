@@ -3,6 +3,7 @@
 mod cluster;
 pub(crate) mod convert;
 mod difference;
+mod indexes;
 pub(crate) mod replay;
 mod security;
 mod topics;
@@ -15,11 +16,13 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp};
 use ottla_security::Rules;
 
+use self::indexes::Indexes;
 use crate::features::{ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use crate::placement::{MIGRATING_DIRECTORY, UNASSIGNED_DIRECTORY};
 
 pub use cluster::{BrokerRegistration, ControllerRegistration, Listener, VersionRange};
 pub use difference::Difference;
+pub(crate) use indexes::{Indexed, PartitionId};
 pub use replay::ReplayError;
 pub use security::{DelegationToken, QuotaEntity, ScramCredential};
 pub use topics::{LeaderRecovery, PartitionImage, TopicImage};
@@ -96,7 +99,7 @@ pub type ConfigMap = BTreeMap<String, String>;
 
 /// Everything that the metadata log says. Cloning takes a few reference counts; changing a clone
 /// copies only what changes (persistent maps with shared leaves), so an image per batch is cheap
-/// with 20,000 partitions.
+/// with 200,000 partitions.
 ///
 /// Every record type has its place here, also those that nothing reads yet: a snapshot written by
 /// this node must lose nothing.
@@ -107,6 +110,7 @@ pub struct Image {
     features: OrdMap<Arc<str>, i16>,
     pub(crate) topics: OrdMap<Uuid, Arc<TopicImage>>,
     topic_ids: OrdMap<Arc<str>, Uuid>,
+    indexes: Indexes,
     /// Topic names by [`crate::names::collision_key`].
     colliding: OrdMap<Arc<str>, Arc<Vec<Arc<str>>>>,
     brokers: OrdMap<BrokerId, Arc<BrokerRegistration>>,

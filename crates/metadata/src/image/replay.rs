@@ -9,7 +9,7 @@ use ottla_protocol::{MetadataRecord, Uuid};
 use super::convert::{acl_from_record, directories, ids, recovery, set_or_remove};
 use super::{
     BrokerRegistration, ConfigResource, ControllerRegistration, DelegationToken, Image,
-    PartitionImage, ProducerIdBlock, QuotaEntity, ScramCredential, TopicImage,
+    PartitionId, PartitionImage, ProducerIdBlock, QuotaEntity, ScramCredential, TopicImage,
 };
 use crate::record::record_name;
 
@@ -118,7 +118,9 @@ impl Image {
         let unknown =
             ReplayError::UnknownTopic { record: "PartitionRecord", topic: record.topic_id };
         let topic = self.topics.get_mut(&record.topic_id).ok_or(unknown)?;
-        Arc::make_mut(topic).partitions.insert(PartitionIndex(record.partition_id), partition);
+        let id = PartitionId { topic: record.topic_id, index: PartitionIndex(record.partition_id) };
+        self.indexes.update(id, topic.partition(id.index), Some(&partition));
+        Arc::make_mut(topic).partitions.insert(id.index, partition);
         Ok(())
     }
 
@@ -133,14 +135,24 @@ impl Image {
             let names = self.colliding.entry(Arc::from(key)).or_default();
             Arc::make_mut(names).push(name.clone());
         }
-        self.topics.insert(id, Arc::new(TopicImage { id, name, partitions: imbl::OrdMap::new() }));
+        let topic = TopicImage { id, name, partitions: imbl::OrdMap::new() };
+        if let Some(replaced) = self.topics.insert(id, Arc::new(topic)) {
+            self.unindex(&replaced);
+        }
         Ok(())
+    }
+
+    fn unindex(&mut self, topic: &TopicImage) {
+        for (index, partition) in topic.partitions() {
+            self.indexes.update(PartitionId { topic: topic.id, index }, Some(partition), None);
+        }
     }
 
     fn remove_topic_record(&mut self, id: Uuid) -> Result<(), ReplayError> {
         let unknown = ReplayError::UnknownTopic { record: "RemoveTopicRecord", topic: id };
         let topic = self.topics.remove(&id).ok_or(unknown)?;
         self.topic_ids.remove(&topic.name);
+        self.unindex(&topic);
         self.configs
             .remove(&ConfigResource { kind: ConfigResource::TOPIC, name: topic.name.clone() });
         if let Some(key) = crate::names::collision_key(&topic.name) {
@@ -165,6 +177,7 @@ impl Image {
         let image = self.topics.get_mut(&topic).ok_or(unknown)?;
         let old = image.partition(index).ok_or(ReplayError::UnknownPartition { topic, index })?;
         let new = old.changed_by(record)?;
+        self.indexes.update(PartitionId { topic, index }, Some(old), Some(&new));
         Arc::make_mut(image).partitions.insert(index, Arc::new(new));
         Ok(())
     }

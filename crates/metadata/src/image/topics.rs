@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 
@@ -58,7 +59,7 @@ impl TopicImage {
     /// One partition.
     #[must_use]
     pub fn partition(&self, index: PartitionIndex) -> Option<&PartitionImage> {
-        self.partitions.get(&index).map(Arc::as_ref)
+        self.partitions.get(&index).map(visit)
     }
 
     /// How many partitions there are.
@@ -69,7 +70,21 @@ impl TopicImage {
 
     /// All partitions in the order of their indexes.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &PartitionImage)> {
-        self.partitions.iter().map(|(index, partition)| (*index, partition.as_ref()))
+        self.partitions.iter().map(|(index, partition)| (*index, visit(partition)))
+    }
+
+    /// The partitions that are new or differ from those of `before`, an earlier state of this topic, in the order of
+    /// their indexes. The cost follows the number of changes, unless one of the two came from another snapshot.
+    pub fn changed_partitions<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = (PartitionIndex, &'a PartitionImage)> {
+        before.partitions.diff(&self.partitions).filter_map(|item| match item {
+            DiffItem::Add(index, new) | DiffItem::Update { new: (index, new), .. } => {
+                Some((*index, visit(new)))
+            }
+            DiffItem::Remove(..) => None,
+        })
     }
 }
 
@@ -98,4 +113,12 @@ impl PartitionImage {
     pub fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
+}
+
+/// Dereferences a partition. The unit tests count these visits as a measure of work.
+#[inline]
+fn visit(partition: &Arc<PartitionImage>) -> &PartitionImage {
+    #[cfg(test)]
+    crate::scale_tests::count_visit();
+    partition
 }

@@ -278,6 +278,8 @@ impl Machine {
             Some(Job::PublishMetadata) if !self.hang_holds_locks => false,
             Some(Job::SnapshotMetadata) => dir == metadata_dir,
             Some(job) if job.queue() == JobQueue::Quorum => dir == metadata_dir,
+            // The step computes a self-healing plan, which reads no disk.
+            Some(Job::StepQuorum(_)) => false,
             Some(_) => self.has_replica_in(dir),
         })
     }
