@@ -50,6 +50,7 @@ pub(crate) struct HealthMonitor {
     /// The reports that registered brokers sent to this voter, and when they arrived.
     received: Mutex<BTreeMap<i32, (Instant, WireReport)>>,
     journal: Mutex<Journal>,
+    layout: state::LayoutCache,
     sync: SyncProbe,
     /// Dropping the sender ends the thread.
     running: Mutex<Option<mpsc::Sender<()>>>,
@@ -63,6 +64,7 @@ impl HealthMonitor {
             poll: Mutex::default(),
             received: Mutex::default(),
             journal: Mutex::default(),
+            layout: state::LayoutCache::default(),
             sync: SyncProbe::default(),
             running: Mutex::default(),
         })
@@ -135,7 +137,7 @@ impl HealthMonitor {
         }
         reports.insert(broker.node_id().0, state::own_report(broker));
         let min_isr = min_isr.filter(|_| !broker.config().is_broker());
-        let mut state = state::of_image(&broker.image(), min_isr.unwrap_or(state::min_isr(broker)));
+        let mut state = self.layout.get(broker.image(), min_isr.unwrap_or(state::min_isr(broker)));
         state.quorum = match &poll {
             _ if broker.quorum.is_alone() => voters::alone(broker),
             Some(poll) => poll.quorum.clone(),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ottla_config::keys;
-use ottla_metadata::{Difference, Image};
+use ottla_metadata::{Difference, Image, PartitionImage};
 use ottla_protocol::ids::BrokerId;
 
 use crate::Broker;
@@ -86,9 +86,15 @@ impl Broker {
 /// Whether a metadata delta assigns a new replica to a broker.
 fn adds_replica(broker: BrokerId, before: &Image, image: &Image, delta: &Difference) -> bool {
     delta.topics.iter().filter_map(|id| image.topic_by_id(*id)).any(|topic| {
-        topic.partitions().any(|(index, new)| {
-            let old = before.partition(topic.id, index);
-            new.replicas.contains(&broker) && old.is_none_or(|old| !old.replicas.contains(&broker))
-        })
+        let before = before.topic_by_id(topic.id);
+        let is_added = |(index, new): (_, &PartitionImage)| {
+            let old = || before?.partition(index);
+            new.replicas.contains(&broker)
+                && old().is_none_or(|old| !old.replicas.contains(&broker))
+        };
+        match before {
+            Some(before) => topic.changed_partitions(before).any(is_added),
+            None => topic.partitions().any(is_added),
+        }
     })
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_metadata::{Difference, Image, TopicImage};
+use ottla_metadata::{Difference, Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
+use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::{Partition, RemovalReason};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_runtime::{MetadataCache, Runtime};
@@ -58,9 +59,11 @@ impl ReplicaPublisher {
 
     pub(super) fn apply_delta(&self, before: &Image, image: &Image, delta: &Difference) {
         // Apply configurations first, so a shrunken ISR never commits under an old `min.insync.replicas`.
-        for topic in image.topics() {
-            if delta.broker_configs || delta.topic_configs.contains(&*topic.name) {
-                self.logs.configure_topic(image, topic);
+        let configure = |topic| self.logs.configure_topic(image, topic);
+        match delta.broker_configs {
+            true => image.topics().for_each(configure),
+            false => {
+                delta.topic_configs.iter().filter_map(|name| image.topic(name)).for_each(configure)
             }
         }
         // Handle deleted topics first: a recreated topic uses the same directory names.
@@ -73,10 +76,12 @@ impl ReplicaPublisher {
                 }
                 continue;
             };
-            if let Some(before) = before.topic_by_id(id) {
-                self.metrics.count_changes(self.cache.node_id(), before, topic);
-            }
-            self.apply_topic(image, topic);
+            let Some(before) = before.topic_by_id(id) else {
+                self.apply_topic(image, topic);
+                continue;
+            };
+            self.metrics.count_changes(self.cache.node_id(), before, topic);
+            self.apply_partitions(image, topic, topic.changed_partitions(before));
         }
     }
 
@@ -89,10 +94,19 @@ impl ReplicaPublisher {
     }
 
     fn apply_topic(&self, image: &Image, topic: &TopicImage) {
+        self.apply_partitions(image, topic, topic.partitions());
+    }
+
+    fn apply_partitions<'a>(
+        &self,
+        image: &Image,
+        topic: &TopicImage,
+        partitions: impl Iterator<Item = (PartitionIndex, &'a PartitionImage)>,
+    ) {
         let config = std::cell::LazyCell::new(|| {
             Arc::new(topic_config::config(image, &self.cache.config(), &topic.name))
         });
-        for (index, partition) in topic.partitions() {
+        for (index, partition) in partitions {
             let local = || self.partitions.get(topic.id, index.0);
             let was_leader = local().is_some_and(|replica| replica.is_leader());
             if !partition.replicas.contains(&self.cache.node_id()) {

@@ -9,7 +9,7 @@ impl Metrics {
     /// Counts elections, and the ISR changes of partitions that `node` leads. Several changes of a
     /// partition between two images count as one.
     pub(crate) fn count_changes(&self, node: BrokerId, before: &TopicImage, after: &TopicImage) {
-        for (index, after) in after.partitions() {
+        for (index, after) in after.changed_partitions(before) {
             if let Some(before) = before.partition(index) {
                 self.count_change(node, before, after);
             }

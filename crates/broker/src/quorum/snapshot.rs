@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ottla_metadata::batch::{BatchPlace, decode_batch, encode_batches};
-use ottla_metadata::snapshot::{image_records, read_image};
+use ottla_metadata::snapshot::image_records;
 use ottla_metadata::{Image, Provenance};
 use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
@@ -32,6 +32,7 @@ pub(super) struct Snapshot {
     pub id: SnapshotKey,
     pub image: Image,
     pub voters: Option<VoterSet>,
+    /// The records of the bootstrap snapshot; empty for any other.
     pub records: Vec<MetadataRecord>,
 }
 
@@ -47,7 +48,7 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotKey>, Quor
 pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snapshot, QuorumError> {
     let path = dir.join(file_name(id));
     let bytes = read_file(disk, &path).map_err(|error| QuorumError::io("read", &path, error))?;
-    let mut all = Vec::new();
+    let (mut image, mut bootstrap) = (Image::default(), Vec::new());
     let mut voters = None;
     let mut timestamp = Timestamp::NONE;
     for batch in batches(&bytes) {
@@ -66,12 +67,17 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snaps
             voters = voters_of(found).or(voters).or(is_dynamic.then(VoterSet::default));
         } else {
             let (_, records) = decode_batch(&batch).map_err(|error| corrupt(error.to_string()))?;
-            all.extend(records);
+            records
+                .iter()
+                .try_for_each(|record| image.apply(record))
+                .map_err(QuorumError::replay)?;
+            if id.end == Offset::ZERO {
+                bootstrap.extend(records);
+            }
         }
     }
-    let at = Provenance { offset: id.end.plus(-1), epoch: id.epoch, timestamp };
-    let image = read_image(at, &all).map_err(QuorumError::replay)?;
-    Ok(Snapshot { id, image, voters, records: all })
+    image.set_provenance(Provenance { offset: id.end.plus(-1), epoch: id.epoch, timestamp });
+    Ok(Snapshot { id, image, voters, records: bootstrap })
 }
 
 /// The last voter set in the control records, if any.

@@ -1,5 +1,7 @@
 //! Converts the metadata image and this node's own issues into the health model's types.
 
+use std::sync::Arc;
+
 use ottla_broker::Broker;
 use ottla_config::keys;
 use ottla_health::{
@@ -9,9 +11,36 @@ use ottla_health::{
 use ottla_metadata::names::is_internal_topic;
 use ottla_metadata::{ConfigResource, Image, PartitionImage};
 use ottla_protocol::ids::BrokerId;
+use parking_lot::Mutex;
 
 /// The number of issues that a node sends to others, the most severe first.
 const SENT_ISSUES_MAX: usize = 30;
+
+/// The last result of [`of_image`], which visits every partition of the cluster, with its arguments.
+#[derive(Default)]
+pub(super) struct LayoutCache(Mutex<Option<Arc<Layout>>>);
+
+struct Layout {
+    image: Arc<Image>,
+    default_min_isr: usize,
+    state: ClusterState,
+}
+
+impl LayoutCache {
+    /// The brokers and partitions of an image.
+    pub(super) fn get(&self, image: Arc<Image>, default_min_isr: usize) -> ClusterState {
+        let cached = self.0.lock().clone().filter(|cached| {
+            cached.default_min_isr == default_min_isr && cached.image.shares_layout_with(&image)
+        });
+        let layout = cached.unwrap_or_else(|| {
+            let state = of_image(&image, default_min_isr);
+            let layout = Arc::new(Layout { image, default_min_isr, state });
+            let _replaced = self.0.lock().replace(Arc::clone(&layout));
+            layout
+        });
+        layout.state.clone()
+    }
+}
 
 /// This node's directories and issues.
 pub(super) fn own_report(broker: &Broker) -> NodeReport {
@@ -57,7 +86,7 @@ pub(super) fn min_isr(broker: &Broker) -> usize {
 }
 
 /// The brokers and partitions of an image. Allocates only for unhealthy partitions and internal topics.
-pub(super) fn of_image(image: &Image, default_min_isr: usize) -> ClusterState {
+fn of_image(image: &Image, default_min_isr: usize) -> ClusterState {
     use ottla_health::Broker::{Down, Up};
     let nodes =
         image.brokers().map(|one| (one.id.0, Node::broker(if one.fenced { Down } else { Up })));
