@@ -18,7 +18,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use crate::classic::{ClassicGroup, GroupState};
 use crate::command::Output;
 use crate::machine::{CommandContext, LogRecord};
-use crate::offsets::{Committed, OffsetKey, commit_response, txn_commit_response};
+use crate::offsets::{CommitMetadata, Committed, OffsetKey, commit_response, txn_commit_response};
 use crate::records;
 use crate::shard::GroupShard;
 
@@ -286,7 +286,7 @@ impl GroupShard {
         let committed = Committed {
             offset: commit.offset,
             leader_epoch: commit.leader_epoch,
-            metadata: commit.metadata.cloned().unwrap_or_default(),
+            metadata: commit.metadata.map(CommitMetadata::new).unwrap_or_default(),
             commit_timestamp: now.wall.0,
             expire_timestamp,
             topic_id: commit.topic_id,
@@ -355,7 +355,7 @@ fn known_offset(partition: i32, found: &Committed) -> OffsetFetchResponsePartiti
         partition_index: partition,
         committed_offset: found.offset,
         committed_leader_epoch: found.leader_epoch,
-        metadata: Some(found.metadata.clone()),
+        metadata: Some(found.metadata.text()),
         ..Default::default()
     }
 }

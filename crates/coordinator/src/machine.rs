@@ -81,6 +81,13 @@ pub trait Machine: Debug + Send + Sized {
         producer: ProducerId,
     ) -> Result<(), ReplayError>;
 
+    /// Whether [`Machine::replay`] may keep a reference to the bytes of a record with this key while loading. If
+    /// not, the record can share the buffer that it was read into.
+    #[must_use]
+    fn retains_record(_key: &[u8]) -> bool {
+        true
+    }
+
     /// Applies the control batch that ends the transaction of `producer`.
     fn replay_end_marker(&mut self, _producer: ProducerId, _commit: bool) {}
 

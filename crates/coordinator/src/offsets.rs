@@ -27,7 +27,7 @@ pub(crate) struct Committed {
     pub(crate) offset: i64,
     /// -1: unknown.
     pub(crate) leader_epoch: i32,
-    pub(crate) metadata: ByteString,
+    pub(crate) metadata: CommitMetadata,
     pub(crate) commit_timestamp: i64,
     /// Set only by commits of versions that carry a retention; -1: none.
     pub(crate) expire_timestamp: i64,
@@ -36,6 +36,10 @@ pub(crate) struct Committed {
     /// Where its record stands in the log.
     pub(crate) at: Offset,
 }
+
+/// The metadata string of a committed offset. It is boxed, because it is empty for most offsets.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct CommitMetadata(Option<Box<ByteString>>);
 
 /// The offsets of one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -78,12 +82,22 @@ impl Committed {
         Self {
             offset: value.offset,
             leader_epoch: value.leader_epoch,
-            metadata: detach(&value.metadata),
+            metadata: CommitMetadata::new(&value.metadata),
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: value.expire_timestamp,
             topic_id: value.topic_id,
             at,
         }
+    }
+}
+
+impl CommitMetadata {
+    pub(crate) fn new(text: &ByteString) -> Self {
+        Self((!text.is_empty()).then(|| Box::new(detach(text))))
+    }
+
+    pub(crate) fn text(&self) -> ByteString {
+        self.0.as_deref().cloned().unwrap_or_default()
     }
 }
 
@@ -193,6 +207,15 @@ impl Offsets {
     /// Whether an open transaction commits an offset for a partition.
     pub(crate) fn is_pending(&self, (group, topic, partition): KeyRef<'_>) -> bool {
         self.groups.get(group).is_some_and(|offsets| offsets.is_pending(topic, partition))
+    }
+
+    /// The offsets that a group has committed for a topic, if there are any. A change through this reference is not
+    /// tracked until the high watermark passes it, so it is only for loading.
+    pub(crate) fn loaded_topic(
+        &mut self,
+        key: &OffsetKey,
+    ) -> Option<&mut BTreeMap<i32, Committed>> {
+        self.groups.get_mut(&key.group)?.committed.get_mut(&key.topic)
     }
 
     /// A committed offset is in the log, perhaps as part of a transaction.

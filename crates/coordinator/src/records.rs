@@ -74,6 +74,12 @@ pub(crate) enum Entry {
     Unknown,
 }
 
+/// Whether a record's key is that of a committed offset.
+pub(crate) fn is_offset_key(key: &[u8]) -> bool {
+    let kind = key.first_chunk().map(|kind| i16::from_be_bytes(*kind));
+    matches!(kind, Some(OffsetCommitKey::TYPE | LegacyOffsetCommitKey::TYPE))
+}
+
 /// Reads a record.
 pub(crate) fn parse(record: &LogRecord, offset: Offset) -> Result<Entry, ReplayError> {
     let Ok(kind) = key_type(&record.key) else {
@@ -161,7 +167,7 @@ pub(crate) fn offset_commit(
     let value = OffsetCommitValue {
         offset: committed.offset,
         leader_epoch: committed.leader_epoch,
-        metadata: committed.metadata.clone(),
+        metadata: committed.metadata.text(),
         commit_timestamp: committed.commit_timestamp,
         expire_timestamp: committed.expire_timestamp,
         topic_id: committed.topic_id,

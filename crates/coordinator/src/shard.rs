@@ -260,12 +260,8 @@ impl Machine for GroupShard {
             self.changed.push(group.clone());
         }
         match entry {
-            Entry::Offset(OffsetKey { group, topic, partition }, Some(value)) => {
-                let group = self.ensure_group(&group);
-                let topic = detach(&topic);
-                let mut committed = Committed::from_value(&value, offset);
-                self.topics.identify(&topic, &mut committed);
-                self.offsets.put(OffsetKey { group, topic, partition }, committed, producer);
+            Entry::Offset(key, Some(value)) => {
+                self.replay_offset(&key, Committed::from_value(&value, offset), producer);
             }
             Entry::Offset(key, None) => self.offsets.delete(&key),
             Entry::Group(group, Some(value)) => self.replay_group(&group, &value),
@@ -276,6 +272,10 @@ impl Machine for GroupShard {
             Entry::Unknown => {}
         }
         Ok(())
+    }
+
+    fn retains_record(key: &[u8]) -> bool {
+        !records::is_offset_key(key)
     }
 
     fn replay_end_marker(&mut self, producer: ProducerId, commit: bool) {
@@ -516,6 +516,20 @@ impl GroupShard {
         own
     }
 
+    fn replay_offset(&mut self, key: &OffsetKey, mut committed: Committed, producer: ProducerId) {
+        self.topics.identify(&key.topic, &mut committed);
+        // Most records of a load belong to a group and topic that are known already, and need no allocation.
+        if !self.live
+            && producer == ProducerId::NONE
+            && let Some(partitions) = self.offsets.loaded_topic(key)
+        {
+            partitions.insert(key.partition, committed);
+            return;
+        }
+        let (group, topic) = (self.ensure_group(&key.group), detach(&key.topic));
+        self.offsets.put(OffsetKey { group, topic, partition: key.partition }, committed, producer);
+    }
+
     fn replay_group(&mut self, id: &ByteString, value: &GroupMetadataValue) {
         match self.groups.get_mut(id) {
             // Our own record: the group is ahead of it, except for waiting to have it stored.
@@ -633,4 +647,33 @@ fn restore(id: ByteString, value: &GroupMetadataValue) -> ClassicGroup {
     group.state = if value.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
     group.compute_subscribed();
     group
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::offsets::CommitMetadata;
+
+    #[test]
+    fn loading_keeps_the_last_offset_of_a_partition_and_none_of_the_records_bytes() {
+        let mut shard = GroupShard::new(GroupConfig::default());
+        let (group, topic) = (ByteString::from("billing"), ByteString::from("orders"));
+        for (at, producer) in [(0, ProducerId::NONE), (1, ProducerId::NONE), (2, ProducerId(7))] {
+            let value = ottla_protocol::messages::OffsetCommitValue::default();
+            let committed = Committed {
+                offset: at,
+                metadata: CommitMetadata::new(&format!("commit {at}").into()),
+                ..Committed::from_value(&value, Offset(at))
+            };
+            let record = records::offset_commit((&group, &topic, 0), &committed);
+            assert!(!GroupShard::retains_record(&record.key));
+            shard.replay(&record, Offset(at), producer).unwrap();
+            assert!(record.key.is_unique() && record.value.unwrap().is_unique(), "record {at}");
+        }
+        let offsets = shard.offsets.group(&group).unwrap();
+        let committed = offsets.get(&topic, 0).unwrap();
+        assert_eq!((committed.offset, &*committed.metadata.text()), (1, "commit 1"));
+        assert!(offsets.is_pending(&topic, 0));
+        assert!(GroupShard::retains_record(&records::group_tombstone(&group).key));
+    }
 }

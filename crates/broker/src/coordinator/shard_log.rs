@@ -1,5 +1,7 @@
 //! Appends a coordinator's records to a partition of its topic, and replays them from it.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use ottla_coordinator::{LogPosition, LogRecord, Machine, Output};
 use ottla_protocol::ids::{Now, Offset, ProducerId};
@@ -95,13 +97,13 @@ pub(super) fn replay<M: Machine>(
     while offset < offsets.log_end {
         let read = Read::blocking(offset, Isolation::Replica, bytes_max);
         let Some(slice) = partition.read(&read)?.slice else { break };
-        let bytes = slice.read()?;
+        let bytes = Bytes::from(slice.read()?);
         let before = offset;
         for batch in batches(&bytes) {
             // The read may end inside a batch; the next read starts at that batch.
             let Ok(batch) = batch else { break };
             if batch.header().last_offset() >= offset {
-                count += replay_batch(&batch, machine)?;
+                count += replay_batch(&batch, &bytes, machine)?;
                 offset = batch.header().last_offset().plus(1);
             }
         }
@@ -113,7 +115,12 @@ pub(super) fn replay<M: Machine>(
     Ok(count)
 }
 
-fn replay_batch<M: Machine>(batch: &BatchView<'_>, machine: &mut M) -> Result<u64, LoadError> {
+/// Replays a batch that lies in `buffer`.
+fn replay_batch<M: Machine>(
+    batch: &BatchView<'_>,
+    buffer: &Bytes,
+    machine: &mut M,
+) -> Result<u64, LoadError> {
     let header = batch.header();
     let corrupt = |reason: String| LoadError::Corrupt { offset: header.base_offset, reason };
     let mut count = 0;
@@ -128,8 +135,17 @@ fn replay_batch<M: Machine>(batch: &BatchView<'_>, machine: &mut M) -> Result<u6
             }
             continue;
         }
-        let key = Bytes::copy_from_slice(&key);
-        let value = record.value.map(|value| Bytes::copy_from_slice(&value));
+        // A record that the machine retains is copied, or it would keep the whole buffer alive.
+        let is_shared = !M::retains_record(&key);
+        let to_bytes = |field: Cow<'_, [u8]>| match field {
+            Cow::Borrowed(field)
+                if is_shared && buffer.as_ptr_range().contains(&field.as_ptr()) =>
+            {
+                buffer.slice_ref(field)
+            }
+            field => Bytes::copy_from_slice(&field),
+        };
+        let (key, value) = (to_bytes(key), record.value.map(to_bytes));
         let replayed = machine.replay(&LogRecord { key, value }, record.offset, producer);
         replayed.map_err(|error| corrupt(error.to_string()))?;
         count += 1;
