@@ -38,6 +38,10 @@ impl LogManager {
     /// also writes the high watermarks, so that none lists the deleted partition.
     pub(super) fn checkpoint_logs(&self, state: &DirectoryState) {
         let directory = &state.directory;
+        if directory.offline().is_some() {
+            // A hung write may hold the lock forever, and the replica fetchers call this after a truncation.
+            return;
+        }
         let mut deleted = directory.checkpoints.lock();
         let mut is_written = true;
         if directory.changed.take_log_starts() {

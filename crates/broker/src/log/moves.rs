@@ -484,6 +484,10 @@ impl LogManager {
         // Sync most of the data before suspending flushes, which delays acknowledgements.
         self.sync_future(future)?;
         let claim = self.claims.claim(log_name(partition));
+        if partition.is_removed() {
+            // A re-created topic may have the log's name by now. The next step ends the move.
+            return Ok(false);
+        }
         let (old, target) = (partition.directory(), Arc::clone(&future.target));
         // Until the new name is durable, a crash may restore either log, so both directories' checkpoints must
         // list the replica. A checkpoint that is written meanwhile would omit it from one of them.

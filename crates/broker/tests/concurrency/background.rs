@@ -349,6 +349,35 @@ fn the_switch_of_a_move_waits_for_a_checkpoint_of_either_directory() {
 }
 
 #[test]
+fn a_checkpoint_that_hangs_in_an_offline_directory_blocks_no_other_checkpoint() {
+    let fixture = Fixture::new(&[]);
+    for name in ["a", "b"] {
+        fixture.create(name, 1, &[]);
+        fixture.produce(name, 0..3);
+    }
+    fixture.tick(100);
+    let is_checkpoint = |job: &Job| matches!(job.sequence(), JobSequence::Checkpoints(_));
+    let checkpoint = || fixture.run_all(|job| is_checkpoint(job) && is_in(job, MORE));
+    fixture.while_hung(checkpoint, || {
+        let name = if fixture.directory("a") == MORE { "a" } else { "b" };
+        fixture.partition(name).directory().take_offline("the disk hangs");
+        // A replica fetcher does the same after a truncation.
+        fixture.node.broker.run(Job::CheckpointRecoveryPoints);
+    });
+}
+
+#[test]
+fn a_move_cannot_read_a_deleted_replica() {
+    let fixture = Fixture::new(&[]);
+    fixture.create("t", 1, &[]);
+    fixture.produce("t", 0..3);
+    let partition = fixture.partition("t");
+    fixture.delete("t");
+    assert!(partition.read_to_copy(Offset::ZERO, 1 << 20).is_err());
+    assert!(partition.directory().offline().is_none());
+}
+
+#[test]
 fn no_checkpoint_lists_a_deleted_log_when_its_name_is_reused() {
     let fixture = Fixture::new(&[("log.dirs", DIR)]).with_dirty_log();
     fixture.pass(0);

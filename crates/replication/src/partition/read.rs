@@ -211,7 +211,7 @@ impl Partition {
     /// Returns the log start offset, the log end offset and the batches.
     ///
     /// # Errors
-    /// The directory is offline, or an I/O error takes it offline now.
+    /// The replica was removed, the directory is offline, or an I/O error takes it offline now.
     pub fn read_to_copy(
         &self,
         offset: Offset,
@@ -219,6 +219,10 @@ impl Partition {
     ) -> Result<(Offset, Offset, Option<LogSlice>), PartitionError> {
         self.check_online()?;
         let state = self.state.lock();
+        if let Some(reason) = state.removed {
+            // The files were renamed, so a failure to open one would take a healthy directory offline.
+            return Err(reason.into());
+        }
         let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
         if offset < start || offset >= end {
             return Ok((start, end, None));

@@ -39,8 +39,12 @@ impl LogManager {
         self.write_cleaner_offsets(state);
     }
 
-    /// Loads the checkpoint on first use. Returns false if it cannot be read.
+    /// Loads the checkpoint on first use. Returns false if it cannot be read or the directory is offline.
     pub(super) fn ensure_cleaner_offsets(&self, state: &DirectoryState) -> bool {
+        if state.directory.offline().is_some() {
+            // A hung write may hold the checkpoint lock forever.
+            return false;
+        }
         if state.cleaner_offsets.lock().is_loaded {
             return true;
         }
