@@ -13,9 +13,14 @@ use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
-use ottla_protocol::messages::{FetchRequest, FetchResponse, PartitionRecord};
+use ottla_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use ottla_protocol::messages::{
+    FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, PartitionRecord,
+};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
-use ottla_protocol::{MetadataRecord, Records};
+use ottla_protocol::{ErrorCode, MetadataRecord, Records};
 use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{LocalLogs, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
@@ -237,6 +242,50 @@ fn a_partition_moves_only_after_its_truncation_and_checkpoint() {
     assert_eq!(follower.logs.checkpoints.load(Ordering::Relaxed), 1);
     follower.respond(0, Vec::new());
     assert_eq!(follower.listed(0), [(1, 0)]);
+}
+
+#[test]
+fn a_new_leader_epoch_is_fetched_only_after_the_truncation_job_of_the_old_one() {
+    let mut follower = Follower::new(1, &[]);
+    follower.start();
+    follower.respond(0, vec![follower.record(0, 10)]);
+    let truncation = only(follower.respond(0, vec![diverged(0)]));
+    follower.deps.publish(image(topic("orders", &[2, LOCAL], 1)), &follower.partition(0));
+    follower.manager.on_topics_changed(&follower.deps.cache.image(), &[TOPIC_ID].into());
+    assert!(follower.channels().is_empty(), "the job may still have to write a checkpoint");
+    follower.run(truncation);
+    assert_eq!(follower.listed(0), [(0, 1)], "a response of the old epoch truncates nothing");
+}
+
+#[test]
+fn a_truncation_into_the_leaders_range_checkpoints_the_recovery_point() {
+    let mut follower = Follower::new(1, &[]);
+    follower.start();
+    follower.respond(0, vec![follower.record(0, 10)]);
+    follower.run(ReplicaJob::Flush(follower.partition(0)));
+    let error_code = ErrorCode::OffsetOutOfRange.code();
+    follower.respond(0, vec![PartitionData { error_code, ..Default::default() }]);
+    let partitions = vec![ListOffsetsPartitionResponse { offset: 0, ..Default::default() }];
+    let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
+    let empty_log = ListOffsetsResponse { topics, ..Default::default() };
+    // The follower asks for the latest offset, then for the earliest.
+    for _ in 0..2 {
+        let sent = follower.deps.runtime.take_requests().remove(0);
+        sent.respond::<ListOffsetsRequest, _>(&follower.manager, &empty_log);
+    }
+    follower.run(only(follower.deps.runtime.take_jobs()));
+    assert_eq!(follower.partition(0).log_end_offset(), Offset(0));
+    assert_eq!(follower.logs.checkpoints.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn a_dynamic_number_of_fetchers_applies_after_a_restart() {
+    let mut follower = Follower::new(2, &[]);
+    let cluster = [("num.replica.fetchers".to_owned(), "2".to_owned())].into();
+    let (config, _) = follower.deps.cache.static_config().with_dynamic(cluster, <_>::default());
+    follower.deps.cache.set_config(config);
+    follower.start();
+    assert_eq!(follower.channels(), [0, 1]);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! A job *claims* a partition before it changes the log. A claimed partition is neither fetched nor moved to
 //! another fetcher, so the response of a previous fetcher can never truncate records that the next one appended.
+//! A claim outlasts a leader change, so that no append precedes the checkpoint of a truncation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +25,6 @@ pub(super) struct Followed {
     pub(super) assignment: Assignment,
     /// The group that the partition belongs in. It differs from the fetcher's while a move is pending.
     group: FetcherGroup,
-    pub(super) is_claimed: bool,
 }
 
 /// The followed partitions and their fetchers.
@@ -32,6 +32,8 @@ pub(super) struct Followed {
 pub(super) struct Assignments {
     pub(super) fetchers: BTreeMap<FetcherId, ReplicaFetcher>,
     pub(super) followed: BTreeMap<PartitionKey, Followed>,
+    /// The partitions whose log a job is changing, under the current or an earlier assignment.
+    pub(super) claimed: BTreeSet<PartitionKey>,
     /// The partitions that are delayed by the follower quota.
     pub(super) throttled: BTreeSet<PartitionKey>,
     /// The partitions that list this broker in their ISR but have no open log here. They are fetched with
@@ -76,7 +78,7 @@ impl Assignments {
         self.next_serial += 1;
         let (leader_epoch, serial) = (position.leader_epoch, self.next_serial);
         let assignment = Assignment { key, fetcher, leader_epoch, serial };
-        self.followed.insert(key, Followed { assignment, group, is_claimed: false });
+        self.followed.insert(key, Followed { assignment, group });
         let create = || ReplicaFetcher::new(fetcher, self.settings.backoff);
         self.fetchers.entry(fetcher).or_insert_with(create).session.follow(key, position);
     }
@@ -126,7 +128,7 @@ impl Assignments {
         if is_valid && self.load(from) <= self.load(self.least_loaded(group)) + 1 {
             return;
         }
-        if followed.is_claimed {
+        if self.claimed.contains(&key) {
             self.moving.insert(key);
         } else if let Some(position) = self.fetcher_of(key).and_then(|f| f.session.position(key)) {
             let is_unopened = self.unopened.contains(&key);
@@ -136,14 +138,12 @@ impl Assignments {
         }
     }
 
-    /// Claims a partition for a change of its log. Fails if `assignment` is stale or already claimed.
+    /// Claims a partition for a change of its log. Fails if `assignment` is stale or the partition is claimed.
     pub(super) fn claim(&mut self, assignment: Assignment) -> bool {
-        let followed = self.followed.get_mut(&assignment.key);
-        let current = followed.filter(|followed| followed.assignment == assignment);
-        current.is_some_and(|followed| !std::mem::replace(&mut followed.is_claimed, true))
+        self.get(assignment.key) == Some(assignment) && self.claimed.insert(assignment.key)
     }
 
-    /// Ends a claim, unless the assignment is stale, and lets `update` record the log's new position. Returns
+    /// Ends a claim. Unless the assignment is stale, lets `update` record the log's new position. Returns
     /// whether the partition has a new assignment.
     pub(super) fn end_claim(
         &mut self,
@@ -151,28 +151,28 @@ impl Assignments {
         update: impl FnOnce(&mut ReplicaFetcher),
     ) -> bool {
         let key = assignment.key;
-        let followed = self.followed.get_mut(&key);
-        let Some(followed) = followed.filter(|followed| followed.assignment == assignment) else {
-            return false;
-        };
-        followed.is_claimed = false;
-        if let Some(fetcher) = self.fetchers.get_mut(&assignment.fetcher) {
+        self.claimed.remove(&key);
+        let is_current = self.get(key) == Some(assignment);
+        if let Some(fetcher) = self.fetcher_of(key) {
             fetcher.release(key);
-            update(fetcher);
+            if is_current {
+                update(fetcher);
+            }
         }
         if !self.moving.remove(&key) {
-            return false;
+            return !is_current;
         }
         self.rebalance(key);
         true
     }
 
-    /// Restarts a claimed partition at `position` under a new assignment, unless `assignment` is stale.
+    /// Ends a claim. Unless `assignment` is stale, restarts the partition at `position` under a new assignment.
     pub(super) fn restart(&mut self, assignment: Assignment, position: FetchWish) {
         let followed = self.followed.get(&assignment.key);
         if let Some(followed) = followed.filter(|followed| followed.assignment == assignment) {
             self.follow(assignment.key, followed.group, position);
         }
+        self.end_claim(assignment, |_| {});
     }
 
     /// Lists every partition in the next fetch, so that the leaders learn whether its disk is full or hung.

@@ -118,6 +118,10 @@ impl ReplicaManager {
     pub(crate) fn follow_leaders(&self, image: &Image, topics: impl IntoIterator<Item = Uuid>) {
         {
             let mut state = self.fetchers.state.lock();
+            if state.followed.is_empty() {
+                // Startup applies the dynamic settings of a metadata snapshot without `on_config_changed`.
+                state.reconfigure(fetcher_settings(&self.cache), |_| false);
+            }
             for id in topics {
                 let first = PartitionKey { topic_id: id, index: PartitionIndex(0) };
                 let last = PartitionKey { topic_id: id, index: PartitionIndex(i32::MAX) };
@@ -206,10 +210,10 @@ impl ReplicaManager {
         let (mut requests, mut unsynced, mut next) = (Vec::new(), Vec::new(), Monotonic::NEVER);
         let mut state = self.fetchers.state.lock();
         self.check_directories(&mut state);
-        let Assignments { fetchers, followed, unopened, .. } = &mut *state;
+        let Assignments { fetchers, claimed, unopened, .. } = &mut *state;
         for (id, fetcher) in fetchers.range_mut(ids) {
             let plan = fetcher.plan(now, |key| {
-                if followed.get(&key).is_some_and(|followed| followed.is_claimed) {
+                if claimed.contains(&key) {
                     return true;
                 }
                 // With `flush.messages=1`, hold unsynced logs: a fetch acknowledges all earlier offsets.

@@ -75,7 +75,12 @@ impl ReplicaManager {
         }
         let Assignment { key, fetcher, leader_epoch, .. } = assignment;
         let before = partition.follower_log().end;
+        let recovery_point = partition.recovery_point();
         let result = partition.truncate_to_range(start, end, leader_epoch);
+        if partition.recovery_point() < recovery_point {
+            // Crash recovery would trust the next appends, which are below the old recovery point.
+            self.logs.checkpoint_recovery_points();
+        }
         let now = self.runtime.now();
         match result {
             Ok(log) => {
