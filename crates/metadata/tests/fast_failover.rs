@@ -213,6 +213,18 @@ fn a_broker_that_no_other_can_replace_keeps_its_session() {
 }
 
 #[test]
+fn early_fencing_never_causes_an_unclean_election() {
+    for (unclean_election, seconds) in [(false, 3), (true, 9)] {
+        let mut world = World::with(3, ControllerConfig { unclean_election, ..config() });
+        world.cluster.create("pair", &[&[3, 2]]);
+        assert_eq!(world.freeze(2), 3);
+        // Broker 2 is unfenced again, but has not rejoined the ISR.
+        world.thaw(2);
+        assert_eq!(world.freeze(3), seconds, "unclean elections: {unclean_election}");
+    }
+}
+
+#[test]
 fn a_broker_that_returns_within_its_session_gets_more_time_for_five_minutes() {
     let mut world = World::new(3);
     for seconds in [3, 6, 9] {
@@ -272,6 +284,23 @@ fn the_time_in_which_the_controller_was_unresponsive_does_not_count() {
     let now = world.cluster.now();
     world.cluster.controller.review_silent_brokers(Duration::from_millis(1500), now);
     assert_eq!(world.seconds_until_fenced(3), 2);
+}
+
+#[test]
+fn the_time_in_which_a_heartbeat_waited_for_the_controller_does_not_count() {
+    let mut world = World::new(3);
+    world.await_heartbeat(3);
+    world.frozen.insert(3);
+    let (arrived_ms, arrived) = (world.cluster.millis, world.cluster.now().monotonic);
+    let mut request = world.cluster.heartbeat(3);
+    world.brokers.get_mut(&3).unwrap().observer.report(&mut request, arrived);
+    world.cluster.millis += 2000;
+    let now = world.cluster.now();
+    world.cluster.controller.review_silent_brokers(Duration::from_secs(2), now);
+    world.cluster.millis = arrived_ms;
+    world.cluster.run(request);
+    world.cluster.millis += 2000;
+    assert_eq!(world.seconds_until_fenced(3), 3);
 }
 
 #[test]

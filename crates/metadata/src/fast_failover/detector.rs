@@ -11,6 +11,7 @@ use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use super::wire::{Assignment, Observation, Report};
 use super::{HEARTBEAT_INTERVAL, OVERDUE_AFTER, Suspect, UNREACHABLE_AFTER};
 use crate::controller::ControllerConfig;
+use crate::election::allows_unclean;
 use crate::image::{BrokerRegistration, Image};
 
 /// How long the controller must have heard nothing from a broker. Each recent mistake doubles it.
@@ -39,6 +40,8 @@ const BROKERS_MIN: usize = 3;
 pub(crate) struct Detector {
     node_id: Option<BrokerId>,
     is_enabled: bool,
+    /// The static `unclean.leader.election.enable`.
+    unclean_election: bool,
     session_timeout: Duration,
     /// The heartbeat interval of a broker that was not told that fast failover is active.
     slow_interval: Duration,
@@ -82,7 +85,7 @@ struct Peer {
 struct Suspicion {
     observers: Vec<BrokerId>,
     is_backdated: bool,
-    /// Whether fencing the broker would not help any partition.
+    /// Whether fencing the broker would not help any partition, or could cause an unclean election.
     is_irreplaceable: bool,
     is_fenced_early: bool,
 }
@@ -98,6 +101,7 @@ impl Detector {
         Self {
             node_id: Some(config.node_id),
             is_enabled: config.broker.uses_fast_failover(),
+            unclean_election: config.unclean_election,
             session_timeout: config.session_timeout,
             slow_interval: Duration::from_millis(interval_ms.unsigned_abs().into()),
             peers: image.brokers().map(peer).collect(),
@@ -130,7 +134,10 @@ impl Detector {
         peer.receive(report, now);
         let is_active = takes_part && self.is_active(image);
         let interval = if is_active { HEARTBEAT_INTERVAL } else { self.slow_interval };
-        self.peers.entry(id).and_modify(|peer| peer.expected_at = now.plus(interval));
+        if let Some(peer) = self.peers.get_mut(&id) {
+            // A heartbeat that waited for the controller carries its arrival time, which must not undo `extend`.
+            peer.expected_at = peer.expected_at.max(now.plus(interval));
+        }
         if !is_active {
             return;
         }
@@ -299,6 +306,16 @@ impl Detector {
         };
         let mut partitions = image.topics().flat_map(|topic| topic.partitions());
         partitions.any(|(_, state)| state.isr.contains(&id) && state.isr.iter().any(can_continue))
+            && !self.risks_unclean_election(image, id)
+    }
+
+    /// Whether fencing the broker could elect a replica outside the ISR, which loses committed records.
+    fn risks_unclean_election(&self, image: &Image, id: BrokerId) -> bool {
+        image.topics().any(|topic| {
+            let mut partitions = topic.partitions();
+            partitions.any(|(_, state)| state.replicas.len() > 1 && state.isr.as_slice() == [id])
+                && allows_unclean(image, &topic.name, self.unclean_election)
+        })
     }
 
     fn responsive<'a>(

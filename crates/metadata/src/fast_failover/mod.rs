@@ -3,7 +3,7 @@
 //!
 //! The [`Detector`] runs on the active controller, and an [`Observer`] on every broker. They communicate in a
 //! tagged field of BrokerHeartbeat. Early fencing writes the same records as an expired session, so a wrong
-//! decision costs a leader election, but no data.
+//! decision costs a leader election, but no committed record.
 
 mod detector;
 mod observer;

@@ -50,6 +50,7 @@ impl Simulation {
             self.network.flakiness.is_none()
                 && self.is_silent(id.0 as NodeId)
                 && shares_isr(image, *id)
+                && !is_last_in_sync(image, *id)
         });
         let is_calm = self.availability.is_all_healthy()
             && image.brokers().filter(|broker| broker.is_active()).count() == topology.brokers;
@@ -87,4 +88,12 @@ impl Simulation {
 fn shares_isr(image: &Image, id: BrokerId) -> bool {
     let mut partitions = image.topics().flat_map(|topic| topic.partitions());
     partitions.any(|(_, partition)| partition.isr.len() > 1 && partition.isr.contains(&id))
+}
+
+/// Whether the broker is the whole ISR of a replicated partition. It keeps its session if that partition allows
+/// unclean elections.
+fn is_last_in_sync(image: &Image, id: BrokerId) -> bool {
+    let mut partitions = image.topics().flat_map(|topic| topic.partitions());
+    partitions
+        .any(|(_, partition)| partition.replicas.len() > 1 && partition.isr.as_slice() == [id])
 }
