@@ -252,6 +252,13 @@ impl LocalLogs for LogManager {
     fn checkpoint_recovery_points(&self) {
         self.run_all(DirectoryWork::RecoveryPoints);
     }
+
+    fn checkpoint_directory(&self, directory: &Directory) {
+        let is_closed = self.is_closed.read();
+        if let Some(state) = self.state_of(directory).filter(|_| !*is_closed) {
+            self.checkpoint_logs(state);
+        }
+    }
 }
 
 fn id(partition: &Partition) -> PartitionId {

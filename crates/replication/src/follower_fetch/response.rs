@@ -3,7 +3,7 @@
 //! The job that applies a response never syncs, because the fetcher's next request waits for it. It submits
 //! flushes as jobs, and leaves the changes that sync under the partition lock to a second job.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::keys;
@@ -137,18 +137,21 @@ impl ReplicaManager {
     }
 
     fn apply_syncing(&self, changes: &[Change], now: Now) {
-        let mut is_checkpoint_stale = false;
+        let mut stale = BTreeMap::new();
         let apply = |change: &Change| {
             let recovery_point = change.partition.recovery_point();
             let result = self.apply_change(change, now);
-            is_checkpoint_stale |= change.partition.recovery_point() < recovery_point;
+            if change.partition.recovery_point() < recovery_point {
+                let directory = change.partition.directory();
+                stale.insert(directory.id, directory);
+            }
             result
         };
         let results: Vec<_> = changes.iter().map(apply).collect();
-        if is_checkpoint_stale {
+        for directory in stale.values() {
             // Checkpoint the lowered recovery point before the next append. Otherwise crash recovery would
             // trust unsynced records below the old recovery point.
-            self.logs.checkpoint_recovery_points();
+            self.logs.checkpoint_directory(directory);
         }
         changes.iter().zip(results).for_each(|(change, result)| self.end_change(change, result));
     }

@@ -79,7 +79,7 @@ impl ReplicaManager {
         let result = partition.truncate_to_range(start, end, leader_epoch);
         if partition.recovery_point() < recovery_point {
             // Crash recovery would trust the next appends, which are below the old recovery point.
-            self.logs.checkpoint_recovery_points();
+            self.logs.checkpoint_directory(&partition.directory());
         }
         let now = self.runtime.now();
         match result {

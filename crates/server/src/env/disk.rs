@@ -58,12 +58,28 @@ struct DataDir {
     /// The descriptor for `syncfs`, which reports the write errors since the descriptor was opened. `None` if
     /// the kernel or the file system does not report them.
     handle: Option<File>,
+    syncfs_failure: SyncFailure,
     /// The directory, kept open so that it can be synced after a rename even if no file descriptor is left.
     spare: Option<File>,
     monitor: Arc<DiskMonitor>,
     closer: Arc<Closer>,
     /// Bytes that this process has written to the directory since its last `syncfs`.
     written: Arc<AtomicU64>,
+}
+
+/// Remembers a failed `syncfs`. The kernel reports a write error once per descriptor, so another caller would
+/// succeed, and acknowledge lost records, before the directory goes offline.
+#[derive(Debug, Default)]
+struct SyncFailure(Mutex<Option<Errno>>);
+
+impl SyncFailure {
+    /// Runs one `sync` at a time. After a disk failure, returns that error instead.
+    fn check(&self, sync: impl FnOnce() -> Result<(), Errno>) -> Result<(), Errno> {
+        let mut failure = self.0.lock();
+        let result = failure.map_or_else(sync, Err);
+        *failure = result.err().filter(|error| !ottla_storage::is_temporary(&(*error).into()));
+        result
+    }
 }
 
 impl RealDisk {
@@ -73,6 +89,7 @@ impl RealDisk {
         let data_dir = |path: &PathBuf| DataDir {
             path: path.clone(),
             handle: File::open(path).ok().filter(syncfs_reports_errors),
+            syncfs_failure: SyncFailure::default(),
             spare: File::open(path).ok(),
             monitor: Arc::default(),
             closer: Arc::default(),
@@ -226,7 +243,9 @@ impl Disk for RealDisk {
     /// 5.8) or the file system would not report errors, or if `syncs` individual fsyncs would be faster,
     /// since `syncfs` also flushes other programs' dirty data.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
-        let Some(DataDir { handle: Some(handle), written, .. }) = self.data_dir(path) else {
+        let Some(DataDir { handle: Some(handle), syncfs_failure, written, .. }) =
+            self.data_dir(path)
+        else {
             return Ok(false);
         };
         let threshold = (syncs as u64).saturating_mul(BYTES_PER_SYNC).min(BYTES_OF_OTHERS_MAX);
@@ -237,7 +256,7 @@ impl Disk for RealDisk {
         }
         let before = written.load(Ordering::Relaxed);
         let _operation = self.monitor(path).begin_sync(before.saturating_add(of_others));
-        match rustix::fs::syncfs(handle) {
+        match syncfs_failure.check(|| rustix::fs::syncfs(handle)) {
             Err(error) if is_unsupported(error) => return Ok(false),
             done => done?,
         }
@@ -451,6 +470,15 @@ mod tests {
     use ottla_testkit::scratch;
 
     use super::*;
+
+    #[test]
+    fn a_failed_syncfs_fails_the_later_ones_unless_the_disk_was_only_full() {
+        let failure = SyncFailure::default();
+        assert_eq!(failure.check(|| Err(Errno::NOSPC)), Err(Errno::NOSPC));
+        assert_eq!(failure.check(|| Ok(())), Ok(()));
+        assert_eq!(failure.check(|| Err(Errno::IO)), Err(Errno::IO));
+        assert_eq!(failure.check(|| Ok(())), Err(Errno::IO));
+    }
 
     #[test]
     fn parts_beyond_the_systems_limit_are_all_written() {

@@ -3,7 +3,7 @@
 mod session;
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -325,6 +325,7 @@ impl FetchWait {
     /// Adds a session's pending partitions to the targets, and registers their waiters.
     fn add_targets(&mut self, ctx: &Context<'_>, pending: Vec<Pending>, may_join: Option<bool>) {
         self.targets.reserve(pending.len());
+        let mut failed = BTreeMap::new();
         for Pending { key, partition, rank, is_repeated, waiter } in pending {
             let found = find(ctx, &key, partition.topic.as_deref(), self.may_follow);
             match (&found, waiter) {
@@ -335,9 +336,12 @@ impl FetchWait {
             if !is_repeated {
                 let may_join = Cell::new(may_join);
                 self.targets.push(Target { rank, may_join, ..Target::new(key, &partition, found) });
-            } else if found.is_err()
-                && let Some(target) = self.targets.iter_mut().find(|target| target.key == key)
-            {
+            } else if found.is_err() {
+                failed.insert(key, found);
+            }
+        }
+        for target in &mut self.targets {
+            if let Some(found) = failed.remove(&target.key) {
                 target.found = found;
             }
         }
