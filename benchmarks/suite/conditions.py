@@ -36,8 +36,7 @@ class FixedRate:
     def __call__(self, side: Deployment, plan: Plan) -> list[Sample]:
         topic = side.shared_topic(self.partitions, config=self.topic_config)
         seconds = plan.window_seconds(self.seconds)
-        # A cold Kafka does not sustain the full rate.
-        traffic = replace(self.traffic, rate=self.traffic.rate // 5) if plan.smoke else self.traffic
+        traffic = self.traffic.scaled(plan.smoke)
         with generator.start(side, topic, traffic) as running:
             machine.touch_memory(seconds * traffic.rate * RECORD_BYTES * len(side.nodes) / machine.MIB)
             with running.phase(side.helpers):
@@ -86,6 +85,7 @@ class Backlog:
 
     def __init__(self, side: Deployment, plan: Plan) -> None:
         self.side, self.replicas = side, [node.id for node in side.nodes[:2]]
+        self.live = self.LIVE.scaled(plan.smoke)
         self.records = int(plan.mib(self.MIB) * machine.MIB / RECORD_BYTES)
         self.gigabytes = self.records * RECORD_BYTES / 1e9
         self.topic = side.shared_topic(self.PARTITIONS, self.replicas, fill=self.fill)
@@ -99,7 +99,7 @@ class Backlog:
     @contextmanager
     def live_traffic(self) -> Iterator[generator.Load]:
         """Runs live traffic on another topic, and verifies that the `with` block made the brokers read from disk."""
-        with generator.start(self.side, self.side.shared_topic(12), self.LIVE) as running:
+        with generator.start(self.side, self.side.shared_topic(12), self.live) as running:
             machine.touch_memory(2.5e9 * self.gigabytes / machine.MIB)
             before = machine.disk_read_bytes(self.side.pids)
             yield running

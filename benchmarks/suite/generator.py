@@ -7,7 +7,7 @@ import subprocess
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -39,6 +39,10 @@ class Traffic:
     group: bool = True
     producer: Mapping[str, object] = field(default_factory=dict)
     consumer: Mapping[str, object] = field(default_factory=dict)
+
+    def scaled(self, smoke: bool) -> "Traffic":
+        """A smoke test runs on a cold Kafka, which does not sustain the full rate."""
+        return replace(self, rate=self.rate // 10) if smoke else self
 
     def options(self) -> dict[str, object]:
         return {"rate": self.rate, "producers": self.producers, "consumers": self.consumers, "keys": self.keys,

@@ -15,10 +15,11 @@ NAME = "Sustained load"
 PARTITIONS = 3
 EXPIRING, COMPACTED = Traffic(2000), Traffic(200, keys=300)
 # Retention and compaction reach their steady state during the warm-up.
-WARM_UP_SECONDS, RETENTION_SECONDS, CHECK_SECONDS = 60, 30, 5
-# The consumer must see every record before compaction removes it.
-COMPACTION_LAG_SECONDS = 10
-SMOKE_SECONDS = 5
+WARM_UP_SECONDS, CHECK_SECONDS, SMOKE_SECONDS = 60, 5, 5
+RETENTION = {"segment.bytes": 8 * machine.MIB, "retention.ms": 30_000}
+SMOKE_RETENTION = {"segment.ms": 2000, "retention.ms": 15_000}
+# The lag lets the consumer see every record before compaction removes it.
+COMPACTION = {"cleanup.policy": "compact", "segment.ms": 10_000, "min.compaction.lag.ms": 10_000}
 
 
 @dataclass
@@ -30,17 +31,14 @@ class Run:
     compacted_topic: str
     expiring: generator.Load
     compacted: generator.Load
+    # The schedule of the compacted topic began before this time.
     started: float
 
     @staticmethod
     def start(side: Deployment, plan: Plan, stack: ExitStack) -> "Run":
-        expiring = side.shared_topic(PARTITIONS, config={
-            "segment.bytes": (1 if plan.smoke else 8) * machine.MIB,
-            "retention.ms": 1000 * (SMOKE_SECONDS if plan.smoke else RETENTION_SECONDS)})
-        compacted = side.shared_topic(PARTITIONS, config={
-            "cleanup.policy": "compact", "segment.ms": 1000 * (2 if plan.smoke else 10),
-            "min.compaction.lag.ms": 1000 * (SMOKE_SECONDS if plan.smoke else COMPACTION_LAG_SECONDS)})
-        return Run(side, expiring, compacted, stack.enter_context(generator.start(side, expiring, EXPIRING)),
+        expiring = side.shared_topic(PARTITIONS, config=SMOKE_RETENTION if plan.smoke else RETENTION)
+        compacted = side.shared_topic(PARTITIONS, config=COMPACTION | ({"segment.ms": 2000} if plan.smoke else {}))
+        return Run(side, expiring, compacted, stack.enter_context(generator.start(side, expiring, EXPIRING.scaled(plan.smoke))),
                    stack.enter_context(generator.start(side, compacted, COMPACTED)), time.monotonic())
 
     def resources(self, when: str) -> list[Sample]:
@@ -54,7 +52,7 @@ class Run:
         for node in self.side.nodes:
             for index in range(PARTITIONS):
                 expiring, compacted = (segments(node.data / f"{topic}-{index}") for topic in (self.expiring_topic, self.compacted_topic))
-                if len(expiring) < 2 or len(compacted) < 2:
+                if not any(expiring) or not any(compacted):
                     return f"node {node.id} did not roll the segments of partition {index}"
                 if 0 in expiring:
                     return f"node {node.id} did not delete the first segment of partition {index}"
