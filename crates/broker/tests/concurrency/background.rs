@@ -115,12 +115,17 @@ impl Fixture {
             configs: configs.iter().map(config).collect(),
             ..Default::default()
         };
-        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: i32::MAX, ..Default::default() };
         assert_eq!(self.call(7, &request).topics[0].error_code, 0);
     }
 
     fn delete(&self, name: &str) {
-        let request = DeleteTopicsRequest { topic_names: vec![name.into()], ..Default::default() };
+        let request = DeleteTopicsRequest {
+            topic_names: vec![name.into()],
+            timeout_ms: i32::MAX,
+            ..Default::default()
+        };
         assert_eq!(self.call(5, &request).responses[0].error_code, 0);
     }
 
