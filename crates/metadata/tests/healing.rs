@@ -177,7 +177,8 @@ fn a_plan_skips_the_partitions_that_changed_while_it_was_computed() {
     let task = planning_task(&mut healing);
     let topic_id = healing.cluster.image().topic("t").unwrap().id;
     let replicas = Some(vec![1]);
-    let change = m::PartitionChangeRecord { topic_id, replicas, ..Default::default() };
+    let change =
+        m::PartitionChangeRecord { topic_id, partition_id: 0, replicas, ..Default::default() };
     healing.cluster.append(&[ottla_metadata::VersionedRecord::v0(change)]);
     assert_eq!(healing.adding(), NOBODY);
     task.run();
