@@ -58,6 +58,10 @@ impl ReplicaPublisher {
     }
 
     pub(super) fn apply_delta(&self, before: &Image, image: &Image, delta: &Difference) {
+        if !delta.topic_configs.is_empty() {
+            // A topic may no longer be tiered. Its skipped replicas are unchanged, so the delta omits them.
+            self.logs.schedule_retry();
+        }
         // Apply configurations first, so a shrunken ISR never commits under an old `min.insync.replicas`.
         let configure = |topic| self.logs.configure_topic(image, topic);
         match delta.broker_configs {

@@ -82,7 +82,12 @@ impl LogManager {
         {
             tracing::warn!("failed to open {}-{index}: {error}; retrying later", topic.name);
         }
-        if !postponed.scheduled.swap(true, Ordering::AcqRel) {
+        self.schedule_retry();
+    }
+
+    /// Schedules [`LogJob::OpenPartitions`] if any replica is postponed.
+    pub(crate) fn schedule_retry(&self) {
+        if self.has_postponed() && !self.postponed.scheduled.swap(true, Ordering::AcqRel) {
             self.runtime.retry(LogJob::OpenPartitions);
         }
     }

@@ -250,14 +250,13 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
     assert_eq!(leader, follower);
 }
 
-#[test]
-fn a_directory_with_a_tiered_topic_prevents_startup_and_stays_unchanged() {
+/// A stopped node whose topic `t` has `remote.storage.enable=true`, which only a Kafka controller accepts.
+fn with_tiered_topic() -> Cluster {
     use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};
     let mut cluster = Cluster::start(1);
     cluster.create("t", &[1]);
     let end = cluster.node(1).broker.image().provenance();
     cluster.kill(1);
-    // What Kafka leaves: the setting, and leader epochs that begin before the first local segment.
     let setting = m::ConfigRecord {
         resource_type: 2,
         resource_name: "t".into(),
@@ -272,6 +271,26 @@ fn a_directory_with_a_tiered_topic_prevents_startup_and_stays_unchanged() {
     let (disk, log) =
         (cluster.disks[0].clone(), "/data/__cluster_metadata-0/00000000000000000000.log");
     disk.put(log, &[&disk.get(log).unwrap()[..], &batches[0].bytes[..]].concat());
+    cluster
+}
+
+#[test]
+fn a_skipped_replica_is_created_when_its_topic_is_no_longer_tiered() {
+    let mut cluster = with_tiered_topic();
+    cluster.disks[0].remove_dir_all(Path::new("/data/t-0")).unwrap();
+    cluster.start_node(1);
+    let id = cluster.node(1).broker.image().topic("t").unwrap().id;
+    let is_open = |cluster: &Cluster| cluster.node(1).broker.partitions.get(id, 0).is_some();
+    assert!(!is_open(&cluster));
+    cluster.configure((2, "t"), &[("remote.storage.enable", "false")]);
+    cluster.until(is_open, "hosting the replica");
+}
+
+#[test]
+fn a_directory_with_a_tiered_topic_prevents_startup_and_stays_unchanged() {
+    let mut cluster = with_tiered_topic();
+    let disk = cluster.disks[0].clone();
+    // Kafka leaves leader epochs that begin before the first local segment.
     disk.remove_file(Path::new("/data/t-0/00000000000000000000.log")).unwrap();
     disk.put("/data/t-0/00000000000000000041.log", b"");
     disk.put("/data/t-0/leader-epoch-checkpoint", b"0\n2\n0 0\n1 20\n");
