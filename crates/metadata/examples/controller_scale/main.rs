@@ -4,7 +4,6 @@
 //!
 //! A call covers what the quorum does under its lock, apart from the write to the log: it decides a command, and
 //! encodes, replays and commits the records. A violated invariant ends the run with a panic.
-#![expect(clippy::disallowed_methods, reason = "a benchmark reads its memory usage from /proc")]
 
 mod cluster;
 mod scenario;
