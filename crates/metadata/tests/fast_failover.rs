@@ -12,6 +12,7 @@ use ottla_config::BrokerConfig;
 use ottla_metadata::ControllerConfig;
 use ottla_metadata::fast_failover::Observer;
 use ottla_protocol::ids::BrokerId;
+use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::{ErrorCode, messages as m};
 
 const STEP_MS: u64 = 50;
@@ -206,8 +207,10 @@ fn brokers_that_were_fenced_early_count_against_the_minority() {
 #[test]
 fn a_broker_that_no_other_can_replace_keeps_its_session() {
     let mut world = World::new(3);
-    let topic_names = vec!["t".into()];
-    world.cluster.run(m::DeleteTopicsRequest { topic_names, ..Default::default() });
+    let topic = DeleteTopicState { name: Some("t".into()), ..Default::default() };
+    let topics = vec![topic];
+    world.cluster.run(m::DeleteTopicsRequest { topics, timeout_ms: 1000, ..Default::default() });
+    assert!(world.cluster.image().topic("t").is_none());
     world.cluster.create("single", &[&[3]]);
     assert_eq!(world.freeze(3), 9);
 }
@@ -291,20 +294,16 @@ fn a_delayed_observation_does_not_count() {
     let mut world = World::new(3);
     world.await_heartbeat(3);
     world.frozen.insert(3);
-    let now = world.cluster.now();
-    world.run_for(2500);
-    // The controller is not yet ready to fence when broker 2 writes its complete evidence.
-    world.cluster.controller.review_silent_brokers(Duration::from_secs(1), now);
-    world.run_for(600);
-    world.muted.insert(2);
-    world.run_for(300);
-    world.frozen.insert(2);
     world.run_for(2000);
+    world.muted.insert(2);
+    world.run_for(1200);
+    // Broker 2 writes a heartbeat with complete evidence, which arrives 1.6 s after its last response.
+    world.brokers.get_mut(&2).unwrap().in_flight = None;
+    world.run_for(400);
+    world.muted.clear();
+    world.step();
     assert!(world.cluster.image().is_alive(BrokerId(3)));
-    let delayed = world.brokers.get_mut(&2).unwrap().in_flight.take().unwrap();
-    world.cluster.run(delayed);
-    world.run_for(1000);
-    assert!(world.cluster.image().is_alive(BrokerId(3)));
+    assert_eq!(world.seconds_until_fenced(3), 0, "the next heartbeat has a fresh token");
 }
 
 #[test]
