@@ -14,14 +14,16 @@ pub(super) struct Placement<S, G> {
     pub(super) limit: usize,
 }
 
+type Queue<S, G, J> = VecDeque<(Placement<S, G>, J)>;
+
 /// The jobs that have not finished. Within a group, sequences take turns.
 pub(super) struct Backlog<S, G, J> {
     /// For each sequence with an unfinished job, the jobs behind that one.
-    sequences: BTreeMap<S, VecDeque<(Placement<S, G>, J)>>,
+    sequences: BTreeMap<S, Queue<S, G, J>>,
     /// The groups are few, so they are never removed.
     groups: BTreeMap<G, Group<S, G, J>>,
     /// The jobs that may start now.
-    ready: VecDeque<(Placement<S, G>, J)>,
+    ready: Queue<S, G, J>,
 }
 
 struct Group<S, G, J> {
@@ -29,7 +31,7 @@ struct Group<S, G, J> {
     /// The jobs that are ready or running.
     admitted: usize,
     /// The jobs that are first in their sequence and wait only for the limit.
-    waiting: VecDeque<(Placement<S, G>, J)>,
+    waiting: Queue<S, G, J>,
 }
 
 impl<S: Ord + Copy, G: Ord + Copy, J> Backlog<S, G, J> {
