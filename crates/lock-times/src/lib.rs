@@ -10,7 +10,7 @@ mod statistics;
 use std::ops::{Deref, DerefMut};
 use std::panic::Location;
 use std::sync::OnceLock;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use self::statistics::Statistics;
 
@@ -130,6 +130,15 @@ impl Condvar {
     /// See [`parking_lot::Condvar::wait`].
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         guard.pause(|inner| self.0.wait(inner));
+    }
+
+    /// See [`parking_lot::Condvar::wait_for`].
+    pub fn wait_for<T>(
+        &self,
+        guard: &mut MutexGuard<'_, T>,
+        timeout: Duration,
+    ) -> parking_lot::WaitTimeoutResult {
+        guard.pause(|inner| self.0.wait_for(inner, timeout))
     }
 
     /// See [`parking_lot::Condvar::wait_until`].
