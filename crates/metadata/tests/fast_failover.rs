@@ -29,7 +29,7 @@ struct World {
     muted: BTreeSet<i32>,
     /// Brokers that do not take part, like Kafka's.
     legacy: BTreeSet<i32>,
-    /// Who checked whom.
+    /// The observer and the suspect of each check.
     checks: BTreeSet<(i32, i32)>,
     reasons: Vec<String>,
 }

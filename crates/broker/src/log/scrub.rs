@@ -40,7 +40,7 @@ pub(super) struct Scrubber {
     state: Mutex<State>,
 }
 
-/// What the scrubbers share, in the order of the directories. The lock is never held during I/O.
+/// The shared state of the scrubbers, in the order of the directories. The lock is never held during I/O.
 pub(super) struct ScrubSummaries(Mutex<Vec<Summary>>);
 
 #[derive(Default, Clone)]

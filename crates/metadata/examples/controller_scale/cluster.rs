@@ -29,7 +29,7 @@ const KAFKA_BATCH_BYTES_MAX: usize = 8 << 20;
 /// Reads a counter of work, such as CPU time.
 pub(super) type Meter = fn() -> u64;
 
-/// What an operation cost, in the unit of the [`Meter`].
+/// The cost of an operation, in the unit of the [`Meter`].
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Cost {
     pub(super) calls: u64,

@@ -23,7 +23,7 @@ pub(super) struct Report {
     pub(super) observations: Vec<Observation>,
 }
 
-/// What an observer knows about one suspect.
+/// An observer's state for one suspect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Observation {
     pub(super) suspect: Suspect,

@@ -46,7 +46,7 @@ struct Slot {
     waiter: Option<Arc<Waiter>>,
 }
 
-/// What the partitions' waiters share with the session. Its lock is a leaf.
+/// The state that the partitions' waiters share with the session. Its lock is a leaf.
 #[derive(Default)]
 struct Signal {
     /// The partitions whose waiters have fired. Only a request creates new waiters, and it drains this list.
@@ -71,7 +71,7 @@ pub(crate) struct Pending {
     pub(crate) waiter: Option<Arc<Waiter>>,
 }
 
-/// What a response said about one partition.
+/// The result of one partition in a response.
 pub(crate) struct Outcome<'a> {
     pub(crate) key: &'a FetchKey,
     pub(crate) want: FetchWant,
