@@ -12,7 +12,7 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_config::{BrokerConfig, Kind, Type, Valid, refuse_unsafe};
@@ -180,10 +180,9 @@ impl Node {
             });
         }
         let mut node = Self { child, dir, stream: None, log };
-        let mut said = String::new();
+        let (mut said, deadline) = (String::new(), Instant::now() + HANGS);
         loop {
-            let line =
-                node.log.recv_timeout(HANGS).map_err(|_| format!("does not start: {said}"))?;
+            let line = node.next_line(deadline).map_err(|_| format!("does not start: {said}"))?;
             if let Some((_, rest)) = line.split_once("listens on PLAINTEXT ") {
                 let stream = TcpStream::connect(rest.split(',').next().unwrap_or_default());
                 node.stream = Some(stream.map_err(|error| format!("connecting: {error}"))?);
@@ -191,6 +190,12 @@ impl Node {
             }
             said = line;
         }
+    }
+
+    /// Times out at `deadline` even if the node keeps logging.
+    fn next_line(&self, deadline: Instant) -> Result<String, mpsc::RecvTimeoutError> {
+        let left = deadline.checked_duration_since(Instant::now());
+        self.log.recv_timeout(left.ok_or(mpsc::RecvTimeoutError::Timeout)?)
     }
 
     fn call<R: Request>(&self, version: i16, request: &R) -> Result<R::Response, String> {
@@ -215,9 +220,9 @@ impl Node {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
         // The channel ends with the process.
-        let mut panics = Vec::new();
+        let (mut panics, deadline) = (Vec::new(), Instant::now() + HANGS);
         loop {
-            match self.log.recv_timeout(HANGS) {
+            match self.next_line(deadline) {
                 Ok(line) if line.contains("panicked") || line.contains("internal error") => {
                     panics.push(line)
                 }
@@ -242,7 +247,8 @@ fn fine(what: &str, code: i16) -> Result<(), String> {
 
 /// Asks until the answer has no error that passes.
 fn until(what: &str, ask: impl Fn() -> Result<i16, String>) -> Result<(), String> {
-    for _ in 0..600 {
+    let deadline = Instant::now() + HANGS;
+    while Instant::now() < deadline {
         match ask()? {
             // The coordinator is being made, is loading, or waits longer for the disk than it may.
             7 | 14..=16 => std::thread::sleep(Duration::from_millis(20)),
