@@ -19,6 +19,10 @@ use crate::outages::Outages;
 use crate::periodic::ElectionCheck;
 use crate::recovery::Recovery;
 
+/// The controller is not idle while this many batches are uncommitted. More no-op records would only put a slow disk
+/// further behind.
+const UNCOMMITTED_BEFORE_NO_OP_MAX: usize = 8;
+
 /// What does not change while the controller runs.
 #[derive(Debug, Clone)]
 pub struct ControllerConfig {
@@ -382,6 +386,7 @@ impl Controller {
     fn next_idle(&self) -> Monotonic {
         match self.config.idle_interval {
             Duration::ZERO => Monotonic::NEVER,
+            _ if self.pending.len() >= UNCOMMITTED_BEFORE_NO_OP_MAX => Monotonic::NEVER,
             interval => self.last_append.plus(interval),
         }
     }

@@ -272,6 +272,22 @@ fn an_idle_controller_writes_no_op_records() {
 }
 
 #[test]
+fn no_op_records_do_not_pile_up_while_nothing_is_committed() {
+    let mut cluster = Cluster::new();
+    let mut at = cluster.image().provenance();
+    let mut appended = 0;
+    cluster.millis = 500;
+    while appended < 100 && cluster.controller.due(cluster.now()) == [Command::NoOp] {
+        at.offset = at.offset.plus(1);
+        cluster.controller.replay(at, &[m::NoOpRecord::default().into()]).unwrap();
+        appended += 1;
+    }
+    assert_eq!(appended, 8);
+    cluster.controller.commit(at.offset.plus(1));
+    assert_eq!(cluster.controller.due(cluster.now()), [Command::NoOp]);
+}
+
+#[test]
 fn an_activated_log_is_not_bootstrapped_again() {
     let mut cluster = Cluster::new();
     assert!(cluster.records(Command::Activate).is_empty());
