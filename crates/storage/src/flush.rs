@@ -13,6 +13,7 @@ use crate::location::{Directory, LogLocation, ext};
 use crate::log::{Log, PendingAbortEntry};
 use crate::names::NamesWork;
 use crate::txn_index;
+use crate::unsynced_files::UnsyncedFiles;
 
 /// A flush that nobody waits for writes a producer snapshot after this part of
 /// [`LogConfig::snapshot_bytes`](crate::LogConfig::snapshot_bytes).
@@ -41,9 +42,7 @@ pub struct Flushed {
 /// snapshot, before that is written: a start after a crash trusts index entries below the newest
 /// snapshot and makes the others anew. A sealed segment is synced as a whole.
 pub struct FlushWork {
-    files: Vec<Arc<dyn DiskFile>>,
-    /// One of them was closed since it was written: see [`crate::OpenFiles`].
-    was_closed: bool,
+    files: UnsyncedFiles,
     small: SmallFiles,
     sync_names: bool,
     sync_parent: bool,
@@ -88,13 +87,8 @@ impl FlushWork {
     /// A full disk when a small file could not be written: it may be tried again. After any other
     /// error, a failed sync above all, nothing may be assumed durable: the directory goes offline.
     pub fn run(&self) -> io::Result<()> {
-        for file in &self.files {
-            file.sync().map_err(never_full)?;
-        }
         let loc = &self.small.loc;
-        if self.was_closed {
-            loc.disk.sync_tree(&loc.dir, usize::MAX).map_err(never_full)?;
-        }
+        self.files.make_durable(loc)?;
         self.small.retire()?;
         let mut directory = loc.directory.lock();
         if !directory.ours {
@@ -248,7 +242,7 @@ impl Log {
 
     fn flush_work_with(&mut self, snapshot: bool) -> Result<FlushWork, StorageError> {
         self.write_indexes_before(snapshot)?;
-        let files = self.files_to_sync(snapshot)?;
+        let files = self.unsynced_files(snapshot)?;
         let small = self.small_files(snapshot);
         Ok(self.flush_of(files, small))
     }
@@ -266,13 +260,9 @@ impl Log {
         }
     }
 
-    fn flush_of(
-        &self,
-        (files, was_closed): (Vec<Arc<dyn DiskFile>>, bool),
-        (small, covers): (SmallFiles, Flushed),
-    ) -> FlushWork {
+    fn flush_of(&self, files: UnsyncedFiles, (small, covers): (SmallFiles, Flushed)) -> FlushWork {
         let (sync_names, sync_parent) = (self.unsynced.names.pending(), self.unsynced.new_dir);
-        FlushWork { files, was_closed, small, sync_names, sync_parent, covers }
+        FlushWork { files, small, sync_names, sync_parent, covers }
     }
 
     fn small_files(&mut self, snapshot: bool) -> (SmallFiles, Flushed) {
@@ -352,7 +342,7 @@ impl Log {
     fn try_close(&mut self, now: Now) -> Result<(), StorageError> {
         let last = self.cut_to_size()?;
         let small = self.small_files(last.snapshot);
-        let work = self.flush_of(self.files_to_sync(last.indexes)?, small);
+        let work = self.flush_of(self.unsynced_files(last.indexes)?, small);
         if !work.is_empty() {
             work.run().context("sync", &self.loc.dir)?;
             self.flushed(work.covers, now);
@@ -456,35 +446,6 @@ impl Log {
         });
     }
 
-    /// The files, and whether one was closed since the last flush.
-    fn files_to_sync(&self, indexes: bool) -> Result<(Vec<Arc<dyn DiskFile>>, bool), StorageError> {
-        let loc = &self.loc;
-        let (mut files, mut was_closed) = (Vec::new(), false);
-        let active = self.segments.len().saturating_sub(1);
-        for (at, segment) in self.segments.iter().enumerate().rev() {
-            let is_active = at == active;
-            if segment.durable && !is_active {
-                continue;
-            }
-            was_closed |= segment.take_closed();
-            let open = |ext| loc.open(&loc.path(segment.base, ext), OpenMode::ReadWrite);
-            if !is_active || self.unsynced.flushed < self.next_offset {
-                files.push(segment.file(loc)?);
-                if segment.txn_len > 0 {
-                    files.push(open(ext::TXN_INDEX)?);
-                }
-            }
-            if !is_active || indexes {
-                files.push(segment.index.handle(loc)?);
-                files.push(segment.time_index.handle(loc)?);
-            }
-            if !segment.snapshot_durable && self.snapshots.binary_search(&segment.base).is_ok() {
-                files.push(open(ext::SNAPSHOT)?);
-            }
-        }
-        Ok((files, was_closed))
-    }
-
     /// Writes the leader epochs if they changed.
     pub(crate) fn write_epochs(&mut self) -> Result<(), StorageError> {
         if self.unsynced.epochs.pending() {
@@ -522,7 +483,7 @@ fn temporary(path: &Path) -> PathBuf {
 
 /// A sync that found no room has lost the pages it was to write, as after any other error: it must
 /// not look like a write that may be tried again.
-fn never_full(error: io::Error) -> io::Error {
+pub(crate) fn never_full(error: io::Error) -> io::Error {
     if is_full(&error) { io::Error::other(error) } else { error }
 }
 

@@ -36,6 +36,7 @@ mod tail;
 mod tail_cache;
 mod truncate;
 mod txn_index;
+mod unsynced_files;
 mod validate;
 
 pub use append::Appended;

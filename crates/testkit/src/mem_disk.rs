@@ -214,6 +214,12 @@ impl MemDisk {
         self.inner.lock().faults.counts.get(&kind).copied().unwrap_or(0)
     }
 
+    /// How many handles are open.
+    #[must_use]
+    pub fn open_handles(&self) -> usize {
+        self.inner.lock().state.inodes.values().map(|inode| inode.open).sum()
+    }
+
     /// Starts to record operations for [`MemDisk::take_ops`].
     pub fn record_ops(&self) {
         self.inner.lock().faults.log.get_or_insert_default();

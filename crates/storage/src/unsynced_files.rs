@@ -1,0 +1,116 @@
+//! The segment files that a flush syncs, with a limit on the descriptors that it holds.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::disk::{DiskFile, OpenMode};
+use crate::error::StorageError;
+use crate::flush::never_full;
+use crate::location::{LogLocation, ext};
+use crate::log::Log;
+use crate::segment::Segment;
+
+/// A flush holds the files of at most this many segments open. Without a limit, a log that is far ahead of its
+/// disk would need more descriptors than the process has, and could never be flushed again.
+const OPEN_SEGMENTS_MAX: usize = 16;
+
+/// The files of a log's segments that are not durable yet.
+#[derive(Default)]
+pub(crate) struct UnsyncedFiles {
+    /// The files of the newest segments.
+    open: Vec<Arc<dyn DiskFile>>,
+    /// The files that the older segments may have.
+    older: Vec<PathBuf>,
+    /// Whether a file was closed since it was written: see [`crate::OpenFiles`].
+    was_closed: bool,
+}
+
+impl UnsyncedFiles {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(crate) fn make_durable(&self, loc: &LogLocation) -> io::Result<()> {
+        for file in &self.open {
+            file.sync().map_err(never_full)?;
+        }
+        if !self.was_closed && self.older.is_empty() {
+            return Ok(());
+        }
+        let is_synced = loc.disk.sync_tree(&loc.dir, usize::MAX).map_err(never_full)?;
+        if is_synced || self.older.is_empty() { Ok(()) } else { self.sync_older(loc) }
+    }
+
+    /// Opens one file at a time.
+    fn sync_older(&self, loc: &LogLocation) -> io::Result<()> {
+        for path in &self.older {
+            match loc.disk.open(path, OpenMode::ReadWrite) {
+                Ok(file) => file.sync().map_err(never_full)?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        // A segment that was deleted meanwhile has not been synced, so a crash must not bring it back.
+        match loc.disk.sync_dir(&loc.dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            synced => synced.map_err(never_full),
+        }
+    }
+}
+
+impl Log {
+    /// Collects the files that a flush must sync. `indexes` adds those of the active segment.
+    pub(crate) fn unsynced_files(&self, indexes: bool) -> Result<UnsyncedFiles, StorageError> {
+        let mut files = UnsyncedFiles::default();
+        let Some((active, sealed)) = self.segments.split_last() else { return Ok(files) };
+        let records = self.unsynced.flushed < self.next_offset;
+        self.open_unsynced(active, Parts { records, indexes }, &mut files)?;
+        let sealed = sealed.iter().rev().filter(|segment| !segment.durable);
+        for segment in sealed.clone().take(OPEN_SEGMENTS_MAX - 1) {
+            self.open_unsynced(segment, Parts { records: true, indexes: true }, &mut files)?;
+        }
+        for segment in sealed.clone().skip(OPEN_SEGMENTS_MAX - 1) {
+            let extensions = ext::SEGMENT.into_iter().chain([ext::SNAPSHOT]);
+            files.older.extend(extensions.map(|ext| self.loc.path(segment.base, ext)));
+        }
+        // Clear the marks last, so that the retry after a failed open still finds them.
+        for segment in sealed.chain([active]) {
+            files.was_closed |= segment.take_closed();
+        }
+        Ok(files)
+    }
+
+    fn open_unsynced(
+        &self,
+        segment: &Segment,
+        parts: Parts,
+        files: &mut UnsyncedFiles,
+    ) -> Result<(), StorageError> {
+        let loc = &self.loc;
+        let open = |ext| loc.open(&loc.path(segment.base, ext), OpenMode::ReadWrite);
+        if parts.records {
+            files.open.push(segment.file(loc)?);
+            if segment.txn_len > 0 {
+                files.open.push(open(ext::TXN_INDEX)?);
+            }
+        }
+        if parts.indexes {
+            files.open.push(segment.index.handle(loc)?);
+            files.open.push(segment.time_index.handle(loc)?);
+        }
+        if !segment.snapshot_durable && self.snapshots.binary_search(&segment.base).is_ok() {
+            files.open.push(open(ext::SNAPSHOT)?);
+        }
+        Ok(())
+    }
+}
+
+/// The parts of a segment to sync.
+#[derive(Clone, Copy)]
+struct Parts {
+    /// The log file and the transaction index.
+    records: bool,
+    /// The offset index and the time index.
+    indexes: bool,
+}
