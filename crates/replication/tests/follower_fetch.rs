@@ -22,9 +22,10 @@ use ottla_protocol::messages::{
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_protocol::{ErrorCode, MetadataRecord, Records};
 use ottla_replication::partition::{Directory, Partition};
-use ottla_replication::{LocalLogs, ReplicaJob, ReplicaManager};
+use ottla_replication::{LocalLogs, Partitions, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
 use ottla_storage::LogConfig;
+use parking_lot::Mutex;
 
 const MIB: i32 = 1 << 20;
 const WAIT_MS: i32 = 500;
@@ -35,6 +36,9 @@ const SYNCED: u8 = 128;
 struct FakeLogs {
     directories: Vec<Arc<Directory>>,
     checkpoints: AtomicUsize,
+    partitions: Arc<Partitions>,
+    /// The recovery point and log end offset of partition 0 at the last checkpoint.
+    checkpointed: Mutex<Option<(Offset, Offset)>>,
 }
 
 impl LocalLogs for FakeLogs {
@@ -48,6 +52,8 @@ impl LocalLogs for FakeLogs {
 
     fn checkpoint_recovery_points(&self) {
         self.checkpoints.fetch_add(1, Ordering::Relaxed);
+        let partition = self.partitions.get(TOPIC_ID, 0).unwrap();
+        *self.checkpointed.lock() = Some((partition.recovery_point(), partition.log_end_offset()));
     }
 }
 
@@ -74,7 +80,12 @@ impl Follower {
         let image = image([topic].into_iter().chain((0..partitions).map(partition)));
         let deps = Deps::new(settings, Arc::clone(&image));
         let directories = (0..partitions).map(|at| deps.create_partition_at(at).directory());
-        let logs = Arc::new(FakeLogs { directories: directories.collect(), checkpoints: 0.into() });
+        let logs = Arc::new(FakeLogs {
+            directories: directories.collect(),
+            checkpoints: 0.into(),
+            partitions: Arc::clone(&deps.partitions),
+            checkpointed: Mutex::default(),
+        });
         let manager = ReplicaManager::new(
             deps.runtime.clone(),
             deps.cache.clone(),
@@ -276,6 +287,36 @@ fn a_truncation_into_the_leaders_range_checkpoints_the_recovery_point() {
     follower.run(only(follower.deps.runtime.take_jobs()));
     assert_eq!(follower.partition(0).log_end_offset(), Offset(0));
     assert_eq!(follower.logs.checkpoints.load(Ordering::Relaxed), 1);
+    assert_eq!(*follower.logs.checkpointed.lock(), Some((Offset(0), Offset(1))));
+}
+
+#[test]
+fn the_recovery_point_is_checkpointed_before_the_log_is_truncated() {
+    let mut follower = Follower::new(1, &[]);
+    follower.start();
+    let options = BatchOptions {
+        base_offset: Offset(0),
+        leader_epoch: LeaderEpoch(0),
+        ..BatchOptions::default()
+    };
+    let mut batch = BatchBuilder::new(options);
+    for _ in 0..2 {
+        batch.append(follower.deps.runtime.now().wall, None, Some(b"value")).unwrap();
+    }
+    let records = Some(Records::Bytes(batch.build().unwrap().into()));
+    follower.respond(0, vec![PartitionData { records, ..Default::default() }]);
+    follower.run(ReplicaJob::Flush(follower.partition(0)));
+    // The leader's epoch ends inside the batch, so the whole batch is removed.
+    let diverging_epoch = EpochEndOffset { epoch: 0, end_offset: 1, ..Default::default() };
+    let response = vec![PartitionData { diverging_epoch, ..Default::default() }];
+    let truncation = only(follower.respond(0, response));
+    follower.run(truncation);
+    assert_eq!(*follower.logs.checkpointed.lock(), Some((Offset(0), Offset(2))));
+    assert_eq!(follower.partition(0).log_end_offset(), Offset(0));
+
+    follower.respond(0, vec![follower.record(0, 10)]);
+    follower.run(ReplicaJob::Flush(follower.partition(0)));
+    assert_eq!(follower.partition(0).recovery_point(), Offset(1));
 }
 
 #[test]
