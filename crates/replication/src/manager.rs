@@ -33,9 +33,11 @@ pub trait LocalLogs: Send + Sync {
     fn flush(&self, partition: &Arc<Partition>);
     /// Writes the recovery point and log start offset checkpoints that are out of date. Blocks.
     fn checkpoint_recovery_points(&self);
-    /// Does the same for one log directory, without waiting for the others. Blocks.
-    fn checkpoint_directory(&self, _directory: &Directory) {
+    /// Does the same for one log directory, without waiting for the others. Returns whether both
+    /// checkpoints are up to date. Blocks.
+    fn checkpoint_directory(&self, _directory: &Directory) -> bool {
         self.checkpoint_recovery_points();
+        true
     }
 }
 

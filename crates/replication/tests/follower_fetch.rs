@@ -5,7 +5,7 @@ mod fake;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use fake::{Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 use ottla_config::{ThrottledReplicas, TopicConfig};
@@ -36,6 +36,7 @@ const SYNCED: u8 = 128;
 struct FakeLogs {
     directories: Vec<Arc<Directory>>,
     checkpoints: AtomicUsize,
+    is_full: AtomicBool,
     partitions: Arc<Partitions>,
     /// The recovery point and log end offset of partition 0 at the last checkpoint.
     checkpointed: Mutex<Option<(Offset, Offset)>>,
@@ -54,6 +55,11 @@ impl LocalLogs for FakeLogs {
         self.checkpoints.fetch_add(1, Ordering::Relaxed);
         let partition = self.partitions.get(TOPIC_ID, 0).unwrap();
         *self.checkpointed.lock() = Some((partition.recovery_point(), partition.log_end_offset()));
+    }
+
+    fn checkpoint_directory(&self, _directory: &Directory) -> bool {
+        self.checkpoint_recovery_points();
+        !self.is_full.load(Ordering::Relaxed)
     }
 }
 
@@ -83,6 +89,7 @@ impl Follower {
         let logs = Arc::new(FakeLogs {
             directories: directories.collect(),
             checkpoints: 0.into(),
+            is_full: false.into(),
             partitions: Arc::clone(&deps.partitions),
             checkpointed: Mutex::default(),
         });
@@ -317,6 +324,27 @@ fn the_recovery_point_is_checkpointed_before_the_log_is_truncated() {
     follower.respond(0, vec![follower.record(0, 10)]);
     follower.run(ReplicaJob::Flush(follower.partition(0)));
     assert_eq!(follower.partition(0).recovery_point(), Offset(1));
+}
+
+#[test]
+fn a_truncation_waits_until_its_checkpoint_can_be_written() {
+    let mut follower = Follower::new(1, &[]);
+    follower.start();
+    follower.respond(0, vec![follower.record(0, 10)]);
+    let partition = follower.partition(0);
+    follower.run(ReplicaJob::Flush(Arc::clone(&partition)));
+    follower.logs.is_full.store(true, Ordering::Relaxed);
+    let truncation = only(follower.respond(0, vec![diverged(0)]));
+    follower.run(truncation);
+    assert_eq!((partition.recovery_point(), partition.log_end_offset()), (Offset(1), Offset(1)));
+
+    follower.logs.is_full.store(false, Ordering::Relaxed);
+    assert_eq!(follower.forgotten(0), [0]);
+    follower.respond(0, Vec::new());
+    follower.pass(1000);
+    let truncation = only(follower.respond(0, vec![diverged(0)]));
+    follower.run(truncation);
+    assert_eq!(partition.log_end_offset(), Offset(0));
 }
 
 #[test]

@@ -253,11 +253,10 @@ impl LocalLogs for LogManager {
         self.run_all(DirectoryWork::RecoveryPoints);
     }
 
-    fn checkpoint_directory(&self, directory: &Directory) {
+    fn checkpoint_directory(&self, directory: &Directory) -> bool {
         let is_closed = self.is_closed.read();
-        if let Some(state) = self.state_of(directory).filter(|_| !*is_closed) {
-            self.checkpoint_logs(state);
-        }
+        let state = self.state_of(directory).filter(|_| !*is_closed);
+        state.is_some_and(|state| self.checkpoint_log_offsets(&state.directory))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A job *claims* a partition before it changes the log. A claimed partition is neither fetched nor moved to
 //! another fetcher, so the response of a previous fetcher can never truncate records that the next one appended.
-//! A claim outlasts a leader change, so that no append precedes the checkpoint of a truncation.
+//! A claim outlasts a leader change, so that only one job at a time changes a log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -14,7 +14,7 @@ use ottla_protocol::{ErrorCode, Records};
 
 use super::assignment::Assignment;
 use super::fetcher::FetcherId;
-use crate::partition::{FollowerLog, LeaderOffsets, Partition, PartitionError};
+use crate::partition::{Directory, FollowerLog, LeaderOffsets, Partition, PartitionError};
 use crate::{FetchFound, FollowerStep, PartitionKey, ReplicaJob, ReplicaManager};
 
 /// The outcome of a follower fetch, which [`ReplicaJob::Replicate`] processes.
@@ -137,23 +137,21 @@ impl ReplicaManager {
     }
 
     fn apply_syncing(&self, changes: &[Change], now: Now) {
-        let mut stale = BTreeMap::new();
-        let apply = |change: &Change| {
-            let recovery_point = change.partition.recovery_point();
-            let result = self.apply_change(change, now);
-            if change.partition.recovery_point() < recovery_point {
-                let directory = change.partition.directory();
-                stale.insert(directory.id, directory);
-            }
-            result
-        };
-        let results: Vec<_> = changes.iter().map(apply).collect();
-        for directory in stale.values() {
-            // Checkpoint the lowered recovery point before the next append. Otherwise crash recovery would
-            // trust unsynced records below the old recovery point.
-            self.logs.checkpoint_directory(directory);
+        // Prepare all truncations first, so that one checkpoint per directory covers them.
+        let stale: Vec<_> = changes.iter().map(Change::begin_truncation).collect();
+        let mut written = BTreeMap::new();
+        for (change, directory) in changes.iter().zip(stale) {
+            let is_checkpointed = directory.is_none_or(|directory| {
+                let write = || self.logs.checkpoint_directory(&directory);
+                *written.entry(directory.id).or_insert_with(write)
+            });
+            let result = if is_checkpointed {
+                self.apply_change(change, now)
+            } else {
+                Err(change.partition.cancel_truncation())
+            };
+            self.end_change(change, result);
         }
-        changes.iter().zip(results).for_each(|(change, result)| self.end_change(change, result));
     }
 
     /// Handles one partition of a response. If the log must change, claims the partition and returns the change.
@@ -243,6 +241,12 @@ impl ReplicaManager {
 }
 
 impl Change {
+    /// Calls [`Partition::begin_truncation`] if the change is a truncation.
+    fn begin_truncation(&self) -> Option<Arc<Directory>> {
+        let (epoch, end) = self.diverging?;
+        self.partition.begin_truncation(Some(epoch), end, self.assignment.leader_epoch)
+    }
+
     fn may_sync(&self, now: Now) -> bool {
         let records = records(&self.data);
         self.diverging.is_some()

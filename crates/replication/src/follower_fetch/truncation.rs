@@ -75,12 +75,12 @@ impl ReplicaManager {
         }
         let Assignment { key, fetcher, leader_epoch, .. } = assignment;
         let before = partition.follower_log().end;
-        let recovery_point = partition.recovery_point();
-        let result = partition.truncate_to_range(start, end, leader_epoch);
-        if partition.recovery_point() < recovery_point {
-            // Crash recovery would trust the next appends, which are below the old recovery point.
-            self.logs.checkpoint_directory(&partition.directory());
-        }
+        let stale = partition.begin_truncation(None, end, leader_epoch);
+        let result = if stale.is_none_or(|directory| self.logs.checkpoint_directory(&directory)) {
+            partition.truncate_to_range(start, end, leader_epoch)
+        } else {
+            Err(partition.cancel_truncation())
+        };
         let now = self.runtime.now();
         match result {
             Ok(log) => {

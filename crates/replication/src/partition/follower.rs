@@ -1,11 +1,13 @@
 //! A replica as follower: appends the leader's batches and truncates the log.
 
+use std::sync::Arc;
+
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::batches;
 use ottla_runtime::wait::update_and_wake;
 use ottla_storage::StorageError;
 
-use super::{Partition, PartitionError, State};
+use super::{Directory, Partition, PartitionError, State};
 
 /// The position of a follower's log, which its next fetch reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +78,47 @@ impl Partition {
         })
     }
 
+    /// Prepares a truncation to the leader's end offset `end` of the diverging `epoch`, or of its whole log.
+    /// Returns the directory whose checkpoints the caller must write first, if any. The caller then truncates,
+    /// or calls [`Partition::cancel_truncation`].
+    ///
+    /// The replica may be elected and append as soon as it is truncated. After a crash, a stale recovery point
+    /// would make recovery trust those unsynced records, and a stale log start offset would hide them.
+    pub(crate) fn begin_truncation(
+        &self,
+        epoch: Option<LeaderEpoch>,
+        end: Offset,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<Arc<Directory>> {
+        self.check_online().ok()?;
+        let mut state = self.state.lock();
+        state.check_following(leader_epoch).ok()?;
+        let end = epoch.map_or(end, |epoch| state.divergence(epoch, end).1);
+        let log_end = state.log.log_end_offset();
+        if end >= log_end {
+            return None;
+        }
+        // A truncation removes the whole batch that contains `end`.
+        let batch = state.log.read(end, 1, log_end, true);
+        let end = batch.map_or(end, |batch| batch.base_offset.min(end));
+        state.truncating_to = Some(end);
+        let directory = self.directory();
+        directory.changed.everything();
+        let checkpointed_max = state.log.flushed_offset().max(state.log.log_start_offset());
+        (checkpointed_max > end).then_some(directory)
+    }
+
+    /// Abandons a truncation whose checkpoints could not be written. Returns the error to report.
+    pub(crate) fn cancel_truncation(&self) -> PartitionError {
+        if let Err(offline) = self.check_online() {
+            return offline;
+        }
+        self.state.lock().truncating_to = None;
+        self.directory.load().changed.everything();
+        let cause = "failed to write the checkpoints that must precede a truncation; retrying";
+        PartitionError::DiskFull(cause.to_owned())
+    }
+
     /// Truncates a diverged log, given the leader's end offset `end` of the diverging `epoch` (KIP-595).
     pub(crate) fn truncate_diverged(
         &self,
@@ -84,13 +127,10 @@ impl Partition {
         leader_epoch: LeaderEpoch,
     ) -> Result<FollowerLog, PartitionError> {
         self.truncate_with(leader_epoch, |state| {
-            let log_end = state.log.log_end_offset();
-            let (local_epoch, local_end) = state.log.end_offset_for_epoch(epoch);
-            let local_end = if local_epoch == LeaderEpoch::NONE { Offset::ZERO } else { local_end };
-            let end = end.min(local_end).min(log_end);
+            let (last_epoch, end) = state.divergence(epoch, end);
             state.log.truncate_to(end)?;
             // The next fetch reports this epoch, to continue the search for the divergence point.
-            Ok(FollowerLog { last_epoch: local_epoch.min(epoch), ..state.follower_log() })
+            Ok(FollowerLog { last_epoch, ..state.follower_log() })
         })
     }
 
@@ -120,15 +160,28 @@ impl Partition {
     ) -> Result<FollowerLog, PartitionError> {
         self.check_online()?;
         let mut state = self.state.lock();
+        if state.truncating_to.take().is_some() {
+            self.directory.load().changed.everything();
+        }
         state.check_following(leader_epoch)?;
-        let log = change(&mut state).map_err(|error| self.storage_failed(&error))?;
+        let result = change(&mut state);
+        // A truncation that fails on a full disk has still removed the records.
+        let log = state.follower_log();
         state.high_watermark = state.high_watermark.min(log.end).max(log.start);
         self.directory.load().changed.everything();
-        Ok(log)
+        result.map_err(|error| self.storage_failed(&error))
     }
 }
 
 impl State {
+    /// Returns the last epoch and the end offset that this log may share with the leader, whose `epoch` ends
+    /// at `end`.
+    fn divergence(&self, epoch: LeaderEpoch, end: Offset) -> (LeaderEpoch, Offset) {
+        let (local_epoch, local_end) = self.log.end_offset_for_epoch(epoch);
+        let local_end = if local_epoch == LeaderEpoch::NONE { Offset::ZERO } else { local_end };
+        (local_epoch.min(epoch), end.min(local_end).min(self.log.log_end_offset()))
+    }
+
     fn follower_log(&self) -> FollowerLog {
         FollowerLog {
             end: self.log.log_end_offset(),

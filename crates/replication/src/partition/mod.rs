@@ -132,6 +132,8 @@ struct State {
     /// Acknowledgements and the high watermark wait for fsync (`flush.messages=1`).
     synced_acks: bool,
     high_watermark: Offset,
+    /// The log end offset after a pending truncation. It limits the offsets that checkpoints record.
+    truncating_to: Option<Offset>,
     flush: Flush,
     append_waiters: WaitList,
     /// Waiters that are woken only on every [`APPENDS_PER_WAKE`]th append.
@@ -166,6 +168,7 @@ impl Partition {
             removed: None,
             synced_acks,
             high_watermark,
+            truncating_to: None,
             flush: Flush::Idle,
             append_waiters: WaitList::default(),
             batch_waiters: WaitList::default(),
@@ -306,10 +309,11 @@ impl Partition {
         self.state.lock().log.log_end_offset()
     }
 
-    /// Returns the recovery point: all offsets below it are synced to disk.
+    /// Returns the recovery point: all offsets below it are synced to disk, and no pending truncation removes them.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
-        self.state.lock().log.flushed_offset()
+        let state = self.state.lock();
+        state.after_truncation(state.log.flushed_offset())
     }
 
     /// Returns the log start offset if a restart could not derive it from the segment files. That is so if it
@@ -317,7 +321,7 @@ impl Partition {
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
         let state = self.state.lock();
-        let start = state.log.log_start_offset();
+        let start = state.after_truncation(state.log.log_start_offset());
         let first = state.log.segment_bases().next().unwrap_or(Offset::ZERO);
         (start > first || state.log.is_retiring()).then_some(start)
     }
@@ -493,6 +497,11 @@ impl State {
             _ if leader_only && !self.is_leader => Err(PartitionError::NotLeader),
             _ => Ok(()),
         }
+    }
+
+    /// Limits `offset` to the log end offset after a pending truncation.
+    fn after_truncation(&self, offset: Offset) -> Offset {
+        self.truncating_to.map_or(offset, |end| end.min(offset))
     }
 
     fn offsets(&self) -> Offsets {
