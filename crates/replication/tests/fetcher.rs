@@ -84,6 +84,22 @@ fn a_lost_session_begins_anew_with_everything() {
 }
 
 #[test]
+fn the_request_after_a_failure_closes_the_old_session() {
+    let mut fetcher = fetcher(2);
+    fetcher.plan(at(0)).unwrap();
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    fetcher.taken_in();
+    fetcher.plan(at(1)).unwrap();
+    fetcher.failed(at(2));
+    let plan = fetcher.plan(at(1002)).unwrap();
+    assert_eq!((plan.session_id, plan.session_epoch), (77, 0));
+    assert_eq!(named(&plan), [(0, 0), (1, 0)]);
+    assert!(fetcher.answered(0, ErrorCode::None, at(1003)));
+    fetcher.taken_in();
+    assert_eq!(fetcher.plan(at(1003)).unwrap().session_id, 0);
+}
+
+#[test]
 fn an_answer_for_an_earlier_state_changes_nothing() {
     let mut fetcher = fetcher(1);
     fetcher.plan(at(0)).unwrap();

@@ -246,6 +246,24 @@ fn a_response_is_not_applied_to_a_partition_that_moved_to_another_fetcher() {
 }
 
 #[test]
+fn a_partition_that_returns_to_its_fetcher_learns_the_high_watermark_again() {
+    let mut follower = Follower::new(2, &[]);
+    follower.start();
+    follower.respond(0, vec![follower.record(0, 10)]);
+    follower.resize("2");
+    assert_eq!(follower.listed(1), [(0, 1)]);
+    follower.resize("1");
+    // This response is discarded, and the leader does not repeat a high watermark within a session.
+    follower.respond(0, vec![PartitionData { high_watermark: 1, ..Default::default() }]);
+    let request = follower.request(0);
+    assert_eq!((request.session_id, request.session_epoch), (7, 0));
+    assert_eq!(follower.listed(0), [(0, 1), (1, 0)]);
+    follower.respond(0, vec![PartitionData { high_watermark: 1, ..Default::default() }]);
+    assert_eq!(follower.partition(0).high_watermark(), Offset(1));
+    assert_eq!(follower.request(0).session_epoch, 1);
+}
+
+#[test]
 fn a_partition_moves_only_after_its_truncation_and_checkpoint() {
     let mut follower = Follower::new(2, &[("num.replica.fetchers", "2")]);
     follower.start();
