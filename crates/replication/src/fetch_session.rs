@@ -32,7 +32,7 @@ pub struct FetchWish {
 /// The contents of the next Fetch request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchPlan {
-    /// The fetch session id; 0 for a new session.
+    /// The fetch session id. With epoch 0, it is the session to close, or 0 if there is none.
     pub session_id: i32,
     /// The session's epoch.
     pub session_epoch: i32,
@@ -276,18 +276,20 @@ impl Fetcher {
                 ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch
             );
             self.begin_session();
-            if !session_only {
+            if session_only {
+                self.session_id = 0;
+            } else {
                 self.next_at = now.plus(self.backoff);
             }
             return false;
         }
+        self.session_id = session_id;
         if session_id == 0 {
             // The leader created no session, so every request is a full fetch.
             self.begin_session();
             self.in_flight = true;
             return true;
         }
-        self.session_id = session_id;
         self.session_epoch =
             if self.session_epoch == i32::MAX { 1 } else { self.session_epoch + 1 };
         true
@@ -298,9 +300,10 @@ impl Fetcher {
         self.in_flight = false;
     }
 
+    /// Makes the next request a full fetch. It carries the old session id, so that the leader frees that session.
     fn begin_session(&mut self) {
         self.in_flight = false;
-        (self.session_id, self.session_epoch) = (0, NEW_SESSION);
+        self.session_epoch = NEW_SESSION;
         self.forgotten.clear();
         let waiting: BTreeSet<_> = self.delayed.iter().map(|(_, key)| *key).collect();
         self.changed =
