@@ -97,6 +97,8 @@ pub struct Fetcher {
     /// The partitions that the next request must list.
     changed: BTreeSet<PartitionKey>,
     forgotten: BTreeSet<PartitionKey>,
+    /// The partitions whose offsets in the last response were discarded as stale.
+    discarded: BTreeSet<PartitionKey>,
     /// The number of times that a partition received records.
     appends: u64,
     /// The delayed partitions, ordered by the end of their delay.
@@ -116,6 +118,7 @@ impl Fetcher {
             partitions: BTreeMap::new(),
             changed: BTreeSet::new(),
             forgotten: BTreeSet::new(),
+            discarded: BTreeSet::new(),
             appends: 0,
             delayed: BTreeSet::new(),
             session_id: 0,
@@ -167,6 +170,10 @@ impl Fetcher {
         self.end_delays(now);
         if self.is_idle() {
             return None;
+        }
+        // The leader does not repeat a high watermark for a partition that stays in the session.
+        if !std::mem::take(&mut self.discarded).is_disjoint(&self.changed) {
+            self.begin_session();
         }
         let mut partitions = Vec::with_capacity(self.changed.len());
         for key in std::mem::take(&mut self.changed) {
@@ -317,10 +324,15 @@ impl Fetcher {
         response: &FetchFound,
         now: Monotonic,
     ) -> FollowerStep {
-        let Some(state) = self.partitions.get_mut(&key) else { return FollowerStep::Nothing };
-        if state.sent != Some(state.position) || now < state.until {
+        let state = self.partitions.get_mut(&key);
+        let current =
+            state.filter(|state| state.sent == Some(state.position) && now >= state.until);
+        let Some(state) = current else {
+            if response.error == ErrorCode::None {
+                self.discarded.insert(key);
+            }
             return FollowerStep::Nothing;
-        }
+        };
         match response.error {
             ErrorCode::None => match response.diverging {
                 Some((epoch, end)) => FollowerStep::Truncate(epoch, end),

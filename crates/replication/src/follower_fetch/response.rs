@@ -174,9 +174,10 @@ impl ReplicaManager {
             high_watermark: Offset(data.high_watermark),
         };
         let mut state = self.fetchers.state.lock();
+        // The session must also see the response for a partition that has left it, which may return.
+        let step = state.fetchers.get_mut(&id)?.session.step(key, &status, now.monotonic);
         let assignment = state.get(key).filter(|assignment| assignment.fetcher == id)?;
-        let diverging = match state.fetchers.get_mut(&id)?.session.step(key, &status, now.monotonic)
-        {
+        let diverging = match step {
             FollowerStep::Append => None,
             FollowerStep::Truncate(epoch, end) => Some((epoch, end)),
             FollowerStep::AskOffsets => {
