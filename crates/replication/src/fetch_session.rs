@@ -32,7 +32,7 @@ pub struct FetchWish {
 /// The contents of the next Fetch request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchPlan {
-    /// The fetch session id; 0 for a new session.
+    /// The fetch session id. With epoch 0, it is the session to close, or 0 if there is none.
     pub session_id: i32,
     /// The session's epoch.
     pub session_epoch: i32,
@@ -97,6 +97,8 @@ pub struct Fetcher {
     /// The partitions that the next request must list.
     changed: BTreeSet<PartitionKey>,
     forgotten: BTreeSet<PartitionKey>,
+    /// The partitions whose offsets in the last response were discarded as stale.
+    discarded: BTreeSet<PartitionKey>,
     /// The number of times that a partition received records.
     appends: u64,
     /// The delayed partitions, ordered by the end of their delay.
@@ -116,6 +118,7 @@ impl Fetcher {
             partitions: BTreeMap::new(),
             changed: BTreeSet::new(),
             forgotten: BTreeSet::new(),
+            discarded: BTreeSet::new(),
             appends: 0,
             delayed: BTreeSet::new(),
             session_id: 0,
@@ -167,6 +170,10 @@ impl Fetcher {
         self.end_delays(now);
         if self.is_idle() {
             return None;
+        }
+        // The leader does not repeat a high watermark for a partition that stays in the session.
+        if !std::mem::take(&mut self.discarded).is_disjoint(&self.changed) {
+            self.begin_session();
         }
         let mut partitions = Vec::with_capacity(self.changed.len());
         for key in std::mem::take(&mut self.changed) {
@@ -276,18 +283,20 @@ impl Fetcher {
                 ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch
             );
             self.begin_session();
-            if !session_only {
+            if session_only {
+                self.session_id = 0;
+            } else {
                 self.next_at = now.plus(self.backoff);
             }
             return false;
         }
+        self.session_id = session_id;
         if session_id == 0 {
             // The leader created no session, so every request is a full fetch.
             self.begin_session();
             self.in_flight = true;
             return true;
         }
-        self.session_id = session_id;
         self.session_epoch =
             if self.session_epoch == i32::MAX { 1 } else { self.session_epoch + 1 };
         true
@@ -298,9 +307,10 @@ impl Fetcher {
         self.in_flight = false;
     }
 
+    /// Makes the next request a full fetch. It carries the old session id, so that the leader frees that session.
     fn begin_session(&mut self) {
         self.in_flight = false;
-        (self.session_id, self.session_epoch) = (0, NEW_SESSION);
+        self.session_epoch = NEW_SESSION;
         self.forgotten.clear();
         let waiting: BTreeSet<_> = self.delayed.iter().map(|(_, key)| *key).collect();
         self.changed =
@@ -314,10 +324,15 @@ impl Fetcher {
         response: &FetchFound,
         now: Monotonic,
     ) -> FollowerStep {
-        let Some(state) = self.partitions.get_mut(&key) else { return FollowerStep::Nothing };
-        if state.sent != Some(state.position) || now < state.until {
+        let state = self.partitions.get_mut(&key);
+        let current =
+            state.filter(|state| state.sent == Some(state.position) && now >= state.until);
+        let Some(state) = current else {
+            if response.error == ErrorCode::None {
+                self.discarded.insert(key);
+            }
             return FollowerStep::Nothing;
-        }
+        };
         match response.error {
             ErrorCode::None => match response.diverging {
                 Some((epoch, end)) => FollowerStep::Truncate(epoch, end),
