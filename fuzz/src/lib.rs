@@ -7,7 +7,10 @@
 mod batches;
 mod broker;
 mod config;
+#[path = "../../crates/metadata/tests/common/mod.rs"]
+mod controller_support;
 mod files;
+mod heartbeat;
 mod input;
 mod kerberos;
 mod log;
@@ -28,6 +31,7 @@ pub use batches::batches;
 pub use broker::broker;
 pub use config::config;
 pub use files::files;
+pub use heartbeat::heartbeat;
 pub use kerberos::kerberos;
 pub use log::log;
 pub use messages::{message, request};
@@ -60,4 +64,5 @@ pub const TARGETS: &[Target] = &[
     Target { name: "trust", run: trust, seeds: trust::seeds, rounds: 10_000 },
     Target { name: "kerberos", run: kerberos, seeds: kerberos::seeds, rounds: 20_000 },
     Target { name: "records", run: records, seeds: records::seeds, rounds: 100_000 },
+    Target { name: "heartbeat", run: heartbeat, seeds: heartbeat::seeds, rounds: 3_000 },
 ];

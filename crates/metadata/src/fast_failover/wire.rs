@@ -110,6 +110,61 @@ fn get_suspect(data: &mut &[u8]) -> Suspect {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Random, SplitMix64};
+
+    fn any_suspect(random: &mut SplitMix64) -> Suspect {
+        Suspect { id: BrokerId(random.next_u64() as i32), epoch: random.next_u64() as i64 }
+    }
+
+    fn any_observation(random: &mut SplitMix64) -> Observation {
+        Observation {
+            suspect: any_suspect(random),
+            silence: Duration::from_millis(random.next_u64() >> 32),
+            was_reached: random.below(2) == 1,
+        }
+    }
+
+    #[test]
+    fn any_report_and_assignment_is_read_back_up_to_the_limit() {
+        for seed in 0..500 {
+            let random = &mut SplitMix64(seed);
+            let (count, token) = (random.below(SUSPECTS_MAX + 8), random.next_u64());
+            let observations = (0..count).map(|_| any_observation(random)).collect();
+            let mut report = Report { token, observations };
+            let mut request = BrokerHeartbeatRequest::default();
+            report.attach(&mut request);
+            report.observations.truncate(SUSPECTS_MAX);
+            assert_eq!(Report::read(&request), Some(report), "seed {seed}");
+
+            let suspects = (0..count).map(|_| any_suspect(random)).collect();
+            let mut assignment = Assignment { controller: any_suspect(random).id, token, suspects };
+            let mut response = BrokerHeartbeatResponse::default();
+            assignment.attach(&mut response);
+            assignment.suspects.truncate(SUSPECTS_MAX);
+            assert_eq!(Assignment::read(&response), Some(assignment), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn arbitrary_bytes_are_read_only_if_they_hold_whole_entries() {
+        let mut random = SplitMix64(1);
+        for len in 0..1500_usize {
+            let data: bytes::Bytes = (0..len).map(|_| random.next_u64() as u8).collect();
+            let entries = |header: usize, entry: usize| {
+                let rest = len.checked_sub(header).filter(|rest| rest.is_multiple_of(entry));
+                rest.map(|rest| (rest / entry).min(SUSPECTS_MAX))
+            };
+            let mut request = BrokerHeartbeatRequest::default();
+            request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.clone() });
+            let count = Report::read(&request).map(|report| report.observations.len());
+            assert_eq!(count, entries(8, 17), "a report of {len} bytes");
+
+            let mut response = BrokerHeartbeatResponse::default();
+            response.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data });
+            let count = Assignment::read(&response).map(|assignment| assignment.suspects.len());
+            assert_eq!(count, entries(12, 12), "an assignment of {len} bytes");
+        }
+    }
 
     #[test]
     fn a_report_is_read_back_and_a_truncated_one_never_panics() {
