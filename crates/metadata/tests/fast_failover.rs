@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use common::{Cluster, config, incarnation, registration};
 use ottla_config::BrokerConfig;
-use ottla_metadata::ControllerConfig;
 use ottla_metadata::fast_failover::Observer;
+use ottla_metadata::{Command, ControllerConfig};
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::{ErrorCode, messages as m};
@@ -348,4 +348,25 @@ fn a_new_controller_uses_the_evidence_about_its_frozen_predecessor() {
     world.cluster.controller.activate(world.cluster.now());
     world.muted.clear();
     assert_eq!(world.seconds_until_fenced(3), 1);
+}
+
+#[test]
+fn a_broker_that_becomes_the_last_isr_member_after_the_verdict_keeps_its_session() {
+    let mut world = World::with(3, ControllerConfig { unclean_election: true, ..config() });
+    world.cluster.create("pair", &[&[3, 2]]);
+    world.frozen.insert(3);
+    let deadline = world.cluster.millis + 5000;
+    while world.cluster.controller.fencing_reason(world.cluster.now()).is_none() {
+        assert!(world.cluster.millis < deadline, "the controller reaches no verdict");
+        world.cluster.millis += STEP_MS;
+        world.step_broker(1);
+        world.step_broker(2);
+        let now = world.cluster.now();
+        world.cluster.controller.review_silent_brokers(Duration::ZERO, now);
+    }
+    // Broker 2 leaves the ISR and is unfenced again before the controller acts on the verdict.
+    world.cluster.beat(2, true, false);
+    world.cluster.beat(2, false, false);
+    world.cluster.run(Command::FenceStale);
+    assert!(world.cluster.image().is_alive(BrokerId(3)));
 }
