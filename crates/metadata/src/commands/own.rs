@@ -40,7 +40,7 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
 fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedRecord> {
     let stale = env.beats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
     // One at a time: the next is decided by an image in which this one is fenced.
-    let id = stale.first().copied().or_else(|| env.detector.take_verdict());
+    let id = stale.first().copied().or_else(|| env.detector.take_verdict(env.image));
     let Some(broker) = id.and_then(|id| env.image.broker(id)).filter(|broker| !broker.fenced)
     else {
         return Vec::new();

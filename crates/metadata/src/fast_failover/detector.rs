@@ -191,9 +191,12 @@ impl Detector {
         self.verdict.as_ref()
     }
 
-    /// Returns the broker of the verdict, which the caller fences.
-    pub(crate) fn take_verdict(&mut self) -> Option<BrokerId> {
+    /// Returns the broker of the verdict, which the caller fences. An ISR may have shrunk since the review.
+    pub(crate) fn take_verdict(&mut self, image: &Image) -> Option<BrokerId> {
         let id = self.verdict.take()?.id;
+        if self.risks_unclean_election(image, id) {
+            return None;
+        }
         self.peers.get_mut(&id)?.suspicion.is_fenced_early = true;
         Some(id)
     }
