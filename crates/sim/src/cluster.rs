@@ -12,6 +12,7 @@ pub use crate::faults::schedule::FaultKind;
 use crate::model::Counts;
 pub use crate::mutation::ClusterMutation as Mutation;
 use crate::profile::Profile;
+use crate::topology::Topology;
 use crate::trace::Trace;
 use crate::violation::{Counterexample, Failure};
 
@@ -68,6 +69,12 @@ pub struct Report {
     pub healing_moves: u64,
     /// The number of frozen or isolated brokers that had to be fenced early, and were.
     pub fast_failovers: u64,
+}
+
+/// Whether the seed begins with a fault that fast failover must judge. This does not run the seed.
+#[must_use]
+pub fn tests_fast_failover(seed: u64) -> bool {
+    Topology::of_seed(seed, Profile::Cluster { is_3_9: false }).0.tests_fast_failover
 }
 
 /// Runs a seed.

@@ -114,6 +114,9 @@ pub(crate) struct Topology {
     pub(crate) is_self_healing: bool,
     /// Whether `quorum-state` is deleted before every start, as Strimzi does.
     pub(crate) deletes_quorum_state: bool,
+    /// Whether the run begins with a single fault that fast failover must judge. Overlapping faults almost never
+    /// leave it a case that the checkers can decide.
+    pub(crate) tests_fast_failover: bool,
     cleaner_threads: u64,
     /// `num.replica.alter.log.dirs.threads`; 0 for its default.
     mover_threads: u64,
@@ -122,7 +125,13 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    pub(crate) fn new(profile: Profile, rng: &mut Rng) -> Self {
+    /// Returns the topology of a seed, and the generator for the rest of its run.
+    pub(crate) fn of_seed(seed: u64, profile: Profile) -> (Self, Rng) {
+        let mut rng = Rng::new(seed ^ 0x636c_7573_7465_7273);
+        (Self::new(profile, &mut rng).with_operations(profile, &mut Rng::new(seed)), rng)
+    }
+
+    fn new(profile: Profile, rng: &mut Rng) -> Self {
         match profile {
             Profile::SingleNode { is_transactional } => Self::single_node(is_transactional, rng),
             Profile::Cluster { is_3_9 } => Self::cluster(is_3_9, rng),
@@ -151,6 +160,7 @@ impl Topology {
             has_small_segments: false,
             is_self_healing: false,
             deletes_quorum_state: false,
+            tests_fast_failover: false,
             cleaner_threads: 1,
             mover_threads: 0,
             fetchers: 1,
@@ -187,6 +197,7 @@ impl Topology {
             has_small_segments: rng.chance(1, 3),
             is_self_healing: false,
             deletes_quorum_state: false,
+            tests_fast_failover: false,
             cleaner_threads: 1,
             mover_threads: 0,
             fetchers: 1,
@@ -194,16 +205,18 @@ impl Topology {
     }
 
     /// Chooses how the cluster is operated. A separate generator keeps these draws from changing a seed's others.
-    pub(crate) fn with_operations(self, profile: Profile, rng: &mut Rng) -> Self {
+    fn with_operations(self, profile: Profile, rng: &mut Rng) -> Self {
         let has_spare = self.brokers > self.replicas;
         let is_self_healing =
             rng.chance(if has_spare { 6 } else { 1 }, 10) && !profile.is_single_node();
+        let has_fast_failover = self.has_default_timeouts && self.brokers >= 3 && self.replicas > 1;
         Self {
             is_self_healing,
             deletes_quorum_state: rng.chance(1, 3),
             cleaner_threads: rng.between(1, 4),
             mover_threads: rng.below(4),
             fetchers: rng.between(1, 4),
+            tests_fast_failover: has_fast_failover && !self.is_changing && rng.chance(1, 4),
             ..self
         }
     }

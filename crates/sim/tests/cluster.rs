@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ottla_sim::cluster::{FaultKind, Mutation, Options, Outcome, run, simulate};
+use ottla_sim::cluster::{
+    FaultKind, Mutation, Options, Outcome, run, simulate, tests_fast_failover,
+};
 use ottla_sim::{Counts, Mutation as Defect, ViolationKind as Kind};
 
 /// The most seeds that are tried with a defect.
@@ -61,7 +63,8 @@ fn self_healing_reassigns_partitions() {
 
 #[test]
 fn a_silent_broker_is_fenced_early() {
-    assert!((0..TRIES).any(|seed| simulate(seed, &Options::default()).fast_failovers > 0));
+    let mut seeds = (0..TRIES).filter(|seed| tests_fast_failover(*seed)).take(20);
+    assert!(seeds.any(|seed| simulate(seed, &Options::default()).fast_failovers > 0));
 }
 
 #[test]

@@ -113,9 +113,7 @@ impl Simulation {
         trace: Trace,
     ) -> Self {
         let is_single_node = profile.is_single_node();
-        let mut rng = Rng::new(seed ^ 0x636c_7573_7465_7273);
-        let topology =
-            Topology::new(profile, &mut rng).with_operations(profile, &mut Rng::new(seed));
+        let (topology, mut rng) = Topology::of_seed(seed, profile);
         let workload = Workload::new(profile, topology, &mut rng);
         let machine = |id| {
             let storage = Storage::new(id, topology, mutation.common(), &mut rng);

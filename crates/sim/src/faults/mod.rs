@@ -206,6 +206,15 @@ impl Simulation {
                     *until = end.max(*until);
                 }
             }
+            Variant::ControllerLinks => {
+                let links = self.topology.controllers().flat_map(|to| [(id, to), (to, id)]);
+                self.network.partitions.push(NetworkPartition {
+                    victims: Vec::new(),
+                    blocked: links.collect(),
+                    is_complete: false,
+                    until: end,
+                });
+            }
         }
         FollowUp::Expire
     }

@@ -120,6 +120,9 @@ pub(crate) enum Variant {
     ClockStep(i64),
     /// Only the job queues that are not empty stall.
     BusyQueues,
+    /// A broker loses its links to the dedicated controllers. The other brokers reach it and its session outlasts
+    /// the fault, so it counts as healthy.
+    ControllerLinks,
 }
 
 /// The faults of a run with their start times.
@@ -192,7 +195,26 @@ fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
         }
         faults.push((at, fault));
     }
+    if topology.tests_fast_failover {
+        for (at, _) in &mut faults {
+            *at += 12 * SECOND;
+        }
+        let fault = failover_fault(topology, rng);
+        faults.push((rng.between(5 * SECOND, 6 * SECOND), fault));
+    }
     faults
+}
+
+/// Chooses a fault that stops a broker's heartbeats for longer than fast failover waits.
+fn failover_fault(topology: Topology, rng: &mut Rng) -> Fault {
+    let node = rng.between(1, topology.brokers as u64) as NodeId;
+    let (kind, variant, duration) = if topology.has_dedicated_controllers && rng.chance(1, 2) {
+        (FaultKind::PartialPartition, Some(Variant::ControllerLinks), 4 * SECOND)
+    } else {
+        let kind = *rng.pick(&[FaultKind::Pause, FaultKind::PowerLoss]);
+        (kind, None, rng.between(6 * SECOND, 12 * SECOND))
+    };
+    Fault { kind, node, peer: None, duration, triggers: Vec::new(), variant }
 }
 
 /// Makes a fault wait for a message, most often AlterPartition, because durability depends on ISR changes.
