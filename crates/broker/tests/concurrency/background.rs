@@ -336,6 +336,72 @@ fn work_on_the_same_log_waits_for_a_compaction_step() {
 }
 
 #[test]
+fn a_hung_compaction_of_a_deleted_log_postpones_only_its_successor() {
+    let fixture = Fixture::new(&[]).with_dirty_log();
+    fixture.while_hung(
+        || fixture.run_all(is_cleaner),
+        || {
+            fixture.delete("t");
+            ["t", "other"].iter().for_each(|name| fixture.create(name, 1, &[]));
+            fixture.produce("other", 0..3);
+            assert!(!fixture.disk.tree().iter().any(|path| path.contains("/t-0/")));
+        },
+    );
+    fixture.pass(1000);
+    fixture.produce("t", 0..3);
+    assert_eq!(fixture.numbers("t"), [0, 1, 2]);
+}
+
+#[test]
+fn a_hung_compaction_does_not_stop_retention_in_other_logs() {
+    let fixture = Fixture::new(&[("log.dirs", DIR)]).with_dirty_log();
+    let configs = [("internal.segment.bytes", "20000"), ("retention.bytes", "20000")];
+    fixture.create("other", 1, &configs);
+    fixture.produce("other", 0..100);
+    fixture.while_hung(|| fixture.run_all(is_cleaner), || fixture.node.broker.run(Job::Retention));
+    assert!(fixture.numbers("other").len() < 50, "retention did not run");
+}
+
+#[test]
+fn a_move_that_waits_for_a_hung_target_does_not_block_its_source() {
+    for source in [DIR, MORE] {
+        let fixture = Fixture::new(&[]);
+        let names = ["a", "b", "c", "d"];
+        names.iter().for_each(|name| fixture.create(name, 1, &[]));
+        let (local, remote): (Vec<&str>, Vec<&str>) =
+            names.into_iter().partition(|name| fixture.directory(name) == source);
+        fixture.start_move(local[0]);
+        fixture.run_all(|_| true);
+        fixture.produce(remote[0], 0..3);
+        fixture.tick(100);
+        let is_checkpoint = |job: &Job| matches!(job.sequence(), JobSequence::Checkpoints(_));
+        let checkpoint = || fixture.run_all(|job| is_checkpoint(job) && !is_in(job, source));
+        thread::scope(|scope| {
+            fixture.while_hung(checkpoint, || {
+                scope.spawn(|| fixture.run_all(is_mover));
+                thread::sleep(Duration::from_millis(100));
+                fixture.delete(local[1]);
+            });
+        });
+        assert_ne!(fixture.directory(local[0]), source);
+    }
+}
+
+#[test]
+fn the_source_checkpoints_drop_a_replica_after_its_move() {
+    let fixture = Fixture::new(&[]);
+    fixture.create("t", 1, &[]);
+    fixture.produce("t", 0..3);
+    fixture.pass(1000);
+    let source = fixture.directory("t");
+    let listed = |dir| fixture.checkpointed(dir, checkpoint::HIGH_WATERMARK, "t");
+    assert_eq!(listed(source), Some(Offset(3)));
+    fixture.start_move("t");
+    (0..10).for_each(|_| fixture.pass(100));
+    assert_eq!((listed(source), listed(fixture.directory("t"))), (None, Some(Offset(3))));
+}
+
+#[test]
 fn the_switch_of_a_move_waits_for_a_checkpoint_of_either_directory() {
     for hung in [DIR, MORE] {
         let fixture = Fixture::new(&[]);
