@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::ids::{Now, Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition};
 use ottla_storage::dirs::{CleanShutdown, DirsError, log_dir_name};
-use ottla_storage::{StorageError, checkpoint};
+use ottla_storage::{Log, StorageError, checkpoint};
 
 use super::LogManager;
 use super::claims::LogName;
@@ -14,6 +14,32 @@ use super::tasks::DirectoryState;
 /// The time limit for syncing a directory's logs one by one at shutdown: a supervisor may kill the process a
 /// few seconds after its stop signal.
 const CLOSE_TIMEOUT_MS: i64 = 4000;
+
+/// The last offsets of a log that a move has replaced. A crash restores that log until the name of its
+/// replacement is durable, so its directory's checkpoints must keep listing it.
+#[derive(Clone, Copy)]
+pub(super) struct ReplacedLog {
+    log_start: Offset,
+    recovery_point: Offset,
+    high_watermark: Offset,
+}
+
+impl ReplacedLog {
+    pub(super) fn new(log: &Log, high_watermark: Offset) -> Self {
+        let (log_start, recovery_point) = (log.log_start_offset(), log.flushed_offset());
+        Self { log_start, recovery_point, high_watermark }
+    }
+
+    /// Returns the log's offset for the checkpoint file `name`.
+    fn entry(&self, name: &str) -> Option<Offset> {
+        match name {
+            checkpoint::LOG_START => Some(self.log_start),
+            checkpoint::RECOVERY_POINT => Some(self.recovery_point),
+            checkpoint::HIGH_WATERMARK => Some(self.high_watermark),
+            _ => None,
+        }
+    }
+}
 
 impl LogManager {
     /// Writes `replication-offset-checkpoint` if a high watermark changed.
@@ -54,7 +80,10 @@ impl LogManager {
         if directory.changed.take_recovery_points() {
             let point = |partition: &Partition| Some(partition.recovery_point());
             match self.write_checkpoint(directory, checkpoint::RECOVERY_POINT, point) {
-                Some(offsets) => offsets.iter().for_each(|(p, offset)| p.checkpointed(*offset)),
+                Some(offsets) => {
+                    let local = offsets.iter().filter(|(p, _)| p.directory().id == directory.id);
+                    local.for_each(|(p, offset)| p.checkpointed(*offset));
+                }
                 None => {
                     directory.changed.recovery_point();
                     is_written = false;
@@ -79,6 +108,17 @@ impl LogManager {
             self.checkpoint_logs(state);
         }
         !directory.checkpoints.lock().contains(name)
+    }
+
+    /// Stops listing the log that a move has replaced in `directory`. Waits for a running checkpoint, which may
+    /// have read the offsets of the replacement.
+    pub(super) fn forget_replaced(&self, directory: &Directory, name: LogName) {
+        let mut deleted = directory.checkpoints.lock();
+        if let Some(state) = self.state_of(directory) {
+            state.replaced.lock().remove(&name);
+        }
+        deleted.insert(name);
+        directory.changed.everything();
     }
 
     /// Writes the checkpoint file `name`. Returns the offset written for each open log; `None` on failure.
@@ -107,8 +147,8 @@ impl LogManager {
         }
     }
 
-    /// Writes `entries` to a checkpoint file, with the entries of the logs that are not open yet. Without those,
-    /// their deleted records would reappear after a crash.
+    /// Writes `entries` to a checkpoint file, with the entries of the logs that are not open yet and of each
+    /// [`ReplacedLog`]. Without those, their deleted records would reappear after a crash.
     pub(super) fn write_entries<'a>(
         &self,
         directory: &Directory,
@@ -119,6 +159,14 @@ impl LogManager {
         let mut all = self.directories.iter().zip(&self.recovery);
         let recovery = all.find(|(other, _)| other.id == directory.id).map(|(_, state)| state);
         let mut entries: Vec<_> = entries.collect();
+        // Read these after `entries`: a move may switch a log at any time, but registers the old one first.
+        let replaced = self.state_of(directory).map(|state| state.replaced.lock().clone());
+        let replaced = replaced.unwrap_or_default();
+        for ((topic, index), log) in &replaced {
+            let topic: &str = topic;
+            entries.retain(|entry| (entry.0, entry.1) != (topic, *index));
+            entries.extend(log.entry(name).map(|offset| (topic, *index, offset)));
+        }
         entries.extend(postponed.iter().filter_map(|(topic, index)| {
             Some((&**topic, *index, recovery?.entry(name, topic, *index)?))
         }));

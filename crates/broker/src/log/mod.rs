@@ -5,13 +5,13 @@
 //! - A log's claim (`claims.rs`) excludes retention, compaction steps, the switch of a move and the opening of a
 //!   log with the same name from each other. Flushes, the copy steps of a move and the scrubber need none: like
 //!   fetches, they work on files that they open under the partition's lock.
-//! - A directory's checkpoint lock guards all its checkpoint files. The switch of a move holds those of both
-//!   directories until the new name is durable.
+//! - A directory's checkpoint lock guards all its checkpoint files. The switch of a move holds the target's
+//!   until the new name is durable, and never that of the source at the same time.
 //! - One cleaner at a time has a log name, and one mover at a time a future log.
 //! - Every task holds `is_closed` for reading, so shutdown waits for running tasks and later ones do nothing.
 //!
-//! Lock order: `is_closed`, a claim or a scrubber, checkpoint locks in the order of the directories, replica
-//! moves, partition. The other locks of this module are held neither during I/O nor while one of those is taken.
+//! Lock order: `is_closed`, a claim or a scrubber, one checkpoint lock, replica moves, partition.
+//! The other locks of this module are held neither during I/O nor while one of those is taken.
 
 pub(crate) mod append;
 mod assignments;

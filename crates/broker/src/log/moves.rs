@@ -26,6 +26,7 @@ use ottla_storage::dirs::{self, LogKind, PartitionMetadata};
 use ottla_storage::{AppendError, Log, OpenLog, StorageError, checkpoint};
 use parking_lot::Mutex;
 
+use super::checkpoints::ReplacedLog;
 use super::claims::{Claim, log_name};
 use super::tasks::Task;
 use super::throttle::Throttle;
@@ -490,16 +491,14 @@ impl LogManager {
         }
         let (old, target) = (partition.directory(), Arc::clone(&future.target));
         // Until the new name is durable, a crash may restore either log, so both directories' checkpoints must
-        // list the replica. A checkpoint that is written meanwhile would omit it from one of them.
-        let both = self.directories.iter().filter(|dir| [old.id, target.id].contains(&dir.id));
-        let mut checkpoints: Vec<_> = both.map(|dir| dir.checkpoints.lock()).collect();
+        // list the replica. The target writes none meanwhile. The source lists a `ReplacedLog` instead, so that
+        // a hung target does not block it.
+        let mut checkpoints = target.checkpoints.lock();
         if !partition.hold_flushes() {
             return Ok(false);
         }
-        // Each directory may be left with entries for a log that it does not have.
-        for stale in &mut checkpoints {
-            stale.insert(log_name(partition));
-        }
+        // The target may be left with an entry for a log that it does not have.
+        checkpoints.insert(log_name(partition));
         let switched = self.finish_switch(partition, future, &claim);
         if !matches!(switched, Ok(true)) {
             if partition.release_flushes() {
@@ -515,12 +514,12 @@ impl LogManager {
         }
         let name = &partition.name;
         target.changed.everything();
-        old.changed.everything();
         // Make followers report their disk state again: the leader may still think that it is full.
         target.changed.condition();
         self.runtime.schedule(self.runtime.monotonic());
         let synced = dirs::sync_names(self.disk(), &target.path);
         drop(checkpoints);
+        self.forget_replaced(&old, log_name(partition));
         if let Err(error) = synced {
             // Keep the old log: the rename of the new one is not durable.
             target.cleanup_failed(&format!("failed to delete the old log of {name}"), &error);
@@ -559,6 +558,8 @@ impl LogManager {
         }
         let now = self.runtime.now();
         let Some(log) = future.log.as_mut() else { return Ok(false) };
+        let Some(source) = self.state_of(&partition.directory()) else { return Ok(false) };
+        let high_watermark = partition.high_watermark();
         partition.switch_log(log, &future.target, |log, current| -> MoveResult<bool> {
             if current.log_start_offset() != start || !copy_tail(log, current, now)? {
                 return Ok(false);
@@ -568,6 +569,8 @@ impl LogManager {
             }
             self.disk().rename(&from, &to)?;
             log.moved_to(&to, current.flushed_offset());
+            let replaced = ReplacedLog::new(current, high_watermark.min(current.log_end_offset()));
+            source.replaced.lock().insert(log_name(partition), replaced);
             Ok(true)
         })
     }

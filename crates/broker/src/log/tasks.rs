@@ -3,6 +3,7 @@
 //! Each log directory has three [`JobSequence`]s, so a slow disk delays no other disk, and neither a deletion nor
 //! a `syncfs` delays the same disk's checkpoints. Each cleaner and each mover is a sequence too.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::DeleteWork;
 use parking_lot::Mutex;
 
+use super::checkpoints::ReplacedLog;
+use super::claims::LogName;
 use super::cleaner::CleanerOffsets;
 use super::flusher::FlushTimes;
 use super::scrub::Scrubber;
@@ -79,6 +82,8 @@ pub(super) struct DirectoryState {
     queued: AtomicU8,
     pub(super) flush_times: Mutex<FlushTimes>,
     pub(super) cleaner_offsets: Mutex<CleanerOffsets>,
+    /// The logs that are moving out of the directory, from their switch until it is durable.
+    pub(super) replaced: Mutex<BTreeMap<LogName, ReplacedLog>>,
     pub(super) scrubber: Scrubber,
     /// The result of the last disk usage check; `None` if it failed.
     pub(super) usage: Mutex<Option<DiskUsage>>,
@@ -154,6 +159,7 @@ impl DirectoryState {
             queued: AtomicU8::new(0),
             flush_times: Mutex::default(),
             cleaner_offsets: Mutex::default(),
+            replaced: Mutex::default(),
             scrubber: Scrubber::new(directory),
             usage: Mutex::default(),
         })
