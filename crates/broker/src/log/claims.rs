@@ -4,12 +4,16 @@
 //! claim. They work by path and partly outside the partition's lock, so the claim belongs to the log's name: a
 //! re-created topic waits for the last task of its predecessor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::Partition;
 use parking_lot::{Condvar, Mutex};
+
+/// How long the metadata publisher and retention wait for a claim. Its holder may be stuck on a hung disk.
+pub(super) const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A topic name and a partition index, which together name a log's directory.
 pub(super) type LogName = (ByteString, PartitionIndex);
@@ -28,25 +32,51 @@ pub(super) struct Claims {
 #[derive(Default)]
 struct Tickets {
     issued: u64,
-    serving: u64,
+    /// The holder's ticket, followed by those of the waiters.
+    queue: VecDeque<u64>,
 }
 
 /// Exclusive access to the file names of one log, until it is dropped.
 pub(super) struct Claim<'a> {
     claims: &'a Claims,
     name: LogName,
+    ticket: u64,
 }
 
 impl Claims {
     /// Blocks until the earlier claims on the log are released. A thread may hold only one claim.
     pub(super) fn claim(&self, name: LogName) -> Claim<'_> {
+        let claim = self.enqueue(name);
+        self.released.wait_while(&mut self.tickets.lock(), |all| claim.is_waiting(all));
+        claim
+    }
+
+    /// Like [`Claims::claim`], but returns `None` after `timeout`.
+    pub(super) fn try_claim(&self, name: LogName, timeout: Duration) -> Option<Claim<'_>> {
+        let claim = self.enqueue(name);
+        let mut all = self.tickets.lock();
+        if claim.is_waiting(&all) {
+            self.released.wait_while_for(&mut all, |all| claim.is_waiting(all), timeout);
+        }
+        let is_held = !claim.is_waiting(&all);
+        // Dropping the claim takes this lock.
+        drop(all);
+        is_held.then_some(claim)
+    }
+
+    fn enqueue(&self, name: LogName) -> Claim<'_> {
         let mut all = self.tickets.lock();
         let tickets = all.entry(name.clone()).or_default();
         let ticket = tickets.issued;
         tickets.issued += 1;
-        self.released
-            .wait_while(&mut all, |all| all.get(&name).is_some_and(|t| t.serving < ticket));
-        Claim { claims: self, name }
+        tickets.queue.push_back(ticket);
+        Claim { claims: self, name, ticket }
+    }
+}
+
+impl Claim<'_> {
+    fn is_waiting(&self, all: &BTreeMap<LogName, Tickets>) -> bool {
+        all.get(&self.name).is_some_and(|tickets| tickets.queue.front() != Some(&self.ticket))
     }
 }
 
@@ -54,8 +84,8 @@ impl Drop for Claim<'_> {
     fn drop(&mut self) {
         let mut all = self.claims.tickets.lock();
         let Some(tickets) = all.get_mut(&self.name) else { return };
-        tickets.serving += 1;
-        if tickets.serving == tickets.issued {
+        tickets.queue.retain(|ticket| *ticket != self.ticket);
+        if tickets.queue.is_empty() {
             all.remove(&self.name);
         } else {
             self.claims.released.notify_all();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_config::TopicConfig;
@@ -17,6 +18,7 @@ use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
 use parking_lot::Mutex;
 
+use super::claims::CLAIM_TIMEOUT;
 use super::recovery::RecoveryState;
 use super::{LogJob, LogManager, topic_config};
 
@@ -102,7 +104,13 @@ impl LogManager {
         partition: &PartitionImage,
     ) {
         // Wait for a task that still works on a deleted log of this name: it would touch the new log's files.
-        let _claim = self.claims.claim((ByteString::from(&*topic.name), index));
+        // Wait only once, because that task may be stuck and this thread publishes the metadata.
+        let is_retry = self.postponed.partitions.lock().contains(&(topic.id, index));
+        let timeout = if is_retry { Duration::ZERO } else { CLAIM_TIMEOUT };
+        let name = (ByteString::from(&*topic.name), index);
+        let Some(_claim) = self.claims.try_claim(name, timeout) else {
+            return self.postpone(topic, index, &OpenError::Claimed);
+        };
         self.open_claimed(topic, config, index, partition);
     }
 
@@ -372,6 +380,8 @@ enum OpenError {
     Checkpoint,
     #[error("the checkpoints cannot be rewritten until the other logs are open")]
     Starting,
+    #[error("a background task still works on an earlier log with this name")]
+    Claimed,
 }
 
 impl OpenError {
@@ -379,7 +389,7 @@ impl OpenError {
         match self {
             Self::Storage(error) => !error.is_fatal(),
             Self::Dirs(error) => error.is_temporary(),
-            Self::Checkpoint | Self::Starting => true,
+            Self::Checkpoint | Self::Starting | Self::Claimed => true,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use ottla_replication::partition::{Directory, Partition, PartitionError};
 
-use super::claims::log_name;
+use super::claims::{CLAIM_TIMEOUT, log_name};
 use super::{DirectoryWork, LogManager};
 
 impl LogManager {
@@ -20,7 +20,10 @@ impl LogManager {
     }
 
     fn apply_retention(&self, partition: &Partition) -> Result<(), PartitionError> {
-        let _claim = self.claims.claim(log_name(partition));
+        let Some(_claim) = self.claims.try_claim(log_name(partition), CLAIM_TIMEOUT) else {
+            tracing::info!(partition = %partition.name, "postponed retention until the next check: a compaction or a move is using the log");
+            return Ok(());
+        };
         let now = self.runtime.now();
         let retired =
             partition.update_log(|log, offsets| log.enforce_retention(offsets.high_watermark, now));
