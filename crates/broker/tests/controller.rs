@@ -742,6 +742,20 @@ fn an_idle_controller_writes_only_if_the_idle_interval_is_set() {
 }
 
 #[test]
+fn no_op_records_do_not_pile_up_behind_a_slow_metadata_sync() {
+    let node = Node::start_with(&formatted(), &[("metadata.max.idle.interval.ms", "1")]).unwrap();
+    let before = node.broker.image().provenance().offset;
+    for _ in 0..100 {
+        node.world.advance(1);
+        node.broker.tick();
+    }
+    node.run_jobs();
+    assert_eq!(node.broker.image().provenance().offset, before.plus(4));
+    node.pass(1);
+    assert_eq!(node.broker.image().provenance().offset, before.plus(5));
+}
+
+#[test]
 fn a_follower_needs_a_snapshot_only_beyond_the_retention_limits() {
     for (limit, needs_snapshot) in [
         (("metadata.max.retention.ms", "60000"), false),
