@@ -19,6 +19,10 @@ use crate::outages::Outages;
 use crate::periodic::ElectionCheck;
 use crate::recovery::Recovery;
 
+/// The controller writes no no-op record while this many batches are uncommitted. Otherwise, on a disk that is
+/// slower than `metadata.max.idle.interval.ms`, each flush could take longer than the one before.
+const IDLE_PENDING_MAX: usize = 4;
+
 /// What does not change while the controller runs.
 #[derive(Debug, Clone)]
 pub struct ControllerConfig {
@@ -382,6 +386,7 @@ impl Controller {
     fn next_idle(&self) -> Monotonic {
         match self.config.idle_interval {
             Duration::ZERO => Monotonic::NEVER,
+            _ if self.pending.len() >= IDLE_PENDING_MAX => Monotonic::NEVER,
             interval => self.last_append.plus(interval),
         }
     }
