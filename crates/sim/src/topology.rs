@@ -90,7 +90,7 @@ pub(crate) struct Topology {
     pub(crate) brokers: usize,
     controllers: usize,
     initial_voters: usize,
-    has_dedicated_controllers: bool,
+    pub(crate) has_dedicated_controllers: bool,
     /// Whether the quorum is static: `controller.quorum.voters` names the voters instead of the metadata log.
     pub(crate) is_static: bool,
     /// Whether controllers join and leave the quorum during the run.

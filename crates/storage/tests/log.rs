@@ -260,17 +260,6 @@ fn a_flush_tells_what_was_lost_while_the_file_was_closed() {
     assert!(log.flush_work().unwrap().run().is_err(), "the record is lost");
 }
 
-/// Rolls `count` segments of one record without a flush, on a node that keeps one file open.
-fn log_with_unflushed_segments(disk: &MemDisk, count: i64) -> Log {
-    let disk = LogDisk::new(Arc::new(disk.clone()), OpenFiles::new(1));
-    let (mut log, _) = Log::open(disk, DIR.into(), small(), clean()).unwrap();
-    for offset in 0..count {
-        append(&mut log, &batch(offset, &["x"])).unwrap();
-        log.roll(at(0)).unwrap();
-    }
-    log
-}
-
 #[test]
 fn a_flush_of_many_segments_holds_few_descriptors_and_syncs_all() {
     for has_syncfs in [true, false] {
@@ -278,7 +267,13 @@ fn a_flush_of_many_segments_holds_few_descriptors_and_syncs_all() {
         if !has_syncfs {
             disk.refuse_tree_syncs();
         }
-        let work = log_with_unflushed_segments(&disk, 200).flush_work().unwrap();
+        let one_file = LogDisk::new(Arc::new(disk.clone()), OpenFiles::new(1));
+        let (mut log, _) = Log::open(one_file, DIR.into(), small(), clean()).unwrap();
+        for offset in 0..200 {
+            append(&mut log, &batch(offset, &["x"])).unwrap();
+            log.roll(at(0)).unwrap();
+        }
+        let work = log.flush_work().unwrap();
         assert!(disk.open_handles() <= 80, "{} descriptors", disk.open_handles());
         work.run().unwrap();
         let (log, _) = open(&disk.crash_drop_all(), &small(), unclean(Offset(200))).unwrap();
