@@ -245,8 +245,8 @@ fn what_is_acknowledged_is_on_every_replica_in_sync() {
     let node = node();
     let (mut client, mut controller) = (node.connect(), node.connect_controller());
     let epoch = join(&node, &mut controller, 7);
-    for name in ["a", "b", "c", "d"] {
-        assert_eq!(create_topic(&node, &mut client, name, 2), 0);
+    for number in 0..20 {
+        assert_eq!(create_topic(&node, &mut client, &format!("topic-{number}"), 2), 0);
     }
     node.run_jobs();
     let image = node.broker.image();

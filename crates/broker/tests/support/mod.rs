@@ -8,9 +8,10 @@
     reason = "a test that panics has failed"
 )]
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -65,11 +66,11 @@ struct WorldState {
 
 impl World {
     fn new() -> Arc<Self> {
-        // Every start is an incarnation of its own.
-        static STARTS: AtomicU64 = AtomicU64::new(7);
+        // Every start has its own incarnation id. The seeds of one test do not depend on the other tests.
+        thread_local!(static STARTS: Cell<u64> = const { Cell::new(7) });
         let state = WorldState {
             millis: 0,
-            rng: Rng::new(STARTS.fetch_add(1, Ordering::Relaxed)),
+            rng: Rng::new(STARTS.replace(STARTS.get() + 1)),
             jobs: VecDeque::new(),
             calls: Vec::new(),
             limits: None,
