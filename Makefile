@@ -29,7 +29,7 @@ test:           ## lints, unit tests, simulation and client conformance, without
 	scripts/test check unit conformance
 
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
-	scripts/test licenses unit-slow system
+	scripts/test --background unit-slow licenses system
 
 check:          ## formatting, lints, types, crate graph, links
 	scripts/check
