@@ -160,6 +160,16 @@ impl Condvar {
             self.wait(guard);
         }
     }
+
+    /// See [`parking_lot::Condvar::wait_while_for`].
+    pub fn wait_while_for<T>(
+        &self,
+        guard: &mut MutexGuard<'_, T>,
+        condition: impl FnMut(&mut T) -> bool,
+        timeout: Duration,
+    ) -> parking_lot::WaitTimeoutResult {
+        guard.pause(|inner| self.0.wait_while_for(inner, condition, timeout))
+    }
 }
 
 impl<G> Guard<G> {
