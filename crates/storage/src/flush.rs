@@ -261,7 +261,8 @@ impl Log {
     }
 
     fn flush_of(&self, files: UnsyncedFiles, (small, covers): (SmallFiles, Flushed)) -> FlushWork {
-        let (sync_names, sync_parent) = (self.unsynced.names.pending(), self.unsynced.new_dir);
+        let sync_names = self.unsynced.names.pending() || files.needs_directory_sync();
+        let sync_parent = self.unsynced.new_dir;
         FlushWork { files, small, sync_names, sync_parent, covers }
     }
 

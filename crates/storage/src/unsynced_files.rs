@@ -31,6 +31,12 @@ impl UnsyncedFiles {
         self.open.is_empty()
     }
 
+    /// Whether the flush must also sync the directory. It skips an older segment that is deleted meanwhile, so a
+    /// crash must not bring that segment back.
+    pub(crate) const fn needs_directory_sync(&self) -> bool {
+        !self.older.is_empty()
+    }
+
     pub(crate) fn make_durable(&self, loc: &LogLocation) -> io::Result<()> {
         for file in &self.open {
             file.sync().map_err(never_full)?;
@@ -39,7 +45,7 @@ impl UnsyncedFiles {
             return Ok(());
         }
         let is_synced = loc.disk.sync_tree(&loc.dir, usize::MAX).map_err(never_full)?;
-        if is_synced || self.older.is_empty() { Ok(()) } else { self.sync_older(loc) }
+        if is_synced { Ok(()) } else { self.sync_older(loc) }
     }
 
     /// Opens one file at a time.
@@ -51,11 +57,7 @@ impl UnsyncedFiles {
                 Err(error) => return Err(error),
             }
         }
-        // A segment that was deleted meanwhile has not been synced, so a crash must not bring it back.
-        match loc.disk.sync_dir(&loc.dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            synced => synced.map_err(never_full),
-        }
+        Ok(())
     }
 }
 
