@@ -248,7 +248,7 @@ fn fine(what: &str, code: i16) -> Result<(), String> {
 /// Asks until the answer has no error that passes.
 fn until(what: &str, ask: impl Fn() -> Result<i16, String>) -> Result<(), String> {
     let deadline = Instant::now() + HANGS;
-    while Instant::now() < deadline {
+    for _ in (0..600).take_while(|_| Instant::now() < deadline) {
         match ask()? {
             // The coordinator is being made, is loading, or waits longer for the disk than it may.
             7 | 14..=16 => std::thread::sleep(Duration::from_millis(20)),
