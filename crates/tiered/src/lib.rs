@@ -1,0 +1,31 @@
+//! Tiered storage (KIP-405), without threads, clocks or sockets.
+//!
+//! - [`RemoteLog`], [`Lineage`]: a partition's remote segments, and which of their offsets a replica may use.
+//! - [`metadata`]: reads and writes `__remote_log_metadata`.
+//! - [`layout`]: the objects of a segment, in the format of Aiven's plug-in.
+//! - [`reader`]: serves Fetch and ListOffsets requests from a bounded cache of downloads.
+//! - [`RemoteLogManager`]: copies segments, applies remote retention and deletes the segments of deleted topics.
+//! - [`ObjectStore`]: the interface that the server and the simulation implement.
+
+mod job;
+pub mod layout;
+mod lineage;
+mod manager;
+pub mod metadata;
+mod problems;
+mod quota;
+pub mod reader;
+mod remote_log;
+mod retention;
+mod segment;
+mod stats;
+mod store;
+
+pub use job::RemoteJob;
+pub use lineage::Lineage;
+pub use manager::{RemoteDeps, RemoteLogManager};
+pub use problems::{ProblemKind, Problems};
+pub use remote_log::{Located, RemoteLog};
+pub use segment::{MetadataEvent, RemoteSegment, SegmentState, SegmentUpdate};
+pub use stats::{PartitionStatus, RemoteStats, TopicStats};
+pub use store::{ObjectBody, ObjectStore, OnDone, StoreError, StoreErrorKind};

@@ -1,0 +1,79 @@
+//! A replica's history of leader epochs, which decides whether a remote record is one of its own.
+//!
+//! After an unclean election, remote storage holds records that the current leader has replaced. Two logs that
+//! have the same epoch at an offset are identical up to that offset, so the epochs tell the two kinds apart.
+
+use ottla_protocol::ids::{LeaderEpoch, Offset};
+use ottla_storage::{EpochEntry, Log};
+
+use crate::RemoteSegment;
+
+/// A snapshot of a replica's leader epochs and offsets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lineage {
+    /// The leader epochs from the log start offset on, oldest first.
+    pub epochs: Vec<EpochEntry>,
+    /// The first offset in either tier.
+    pub log_start: Offset,
+    /// The first offset on the local disk.
+    pub local_start: Offset,
+    /// The log end offset.
+    pub log_end: Offset,
+}
+
+impl Lineage {
+    /// Takes a snapshot of a log.
+    #[must_use]
+    pub fn of(log: &Log) -> Self {
+        Self {
+            epochs: log.epochs().to_vec(),
+            log_start: log.log_start_offset(),
+            local_start: log.local_log_start_offset(),
+            log_end: log.log_end_offset(),
+        }
+    }
+
+    /// Returns the last offset of `segment` that belongs to this lineage. All earlier offsets of the segment
+    /// then belong to it too. `None` if none at or above the log start offset does.
+    #[must_use]
+    pub fn shared_end(&self, segment: &RemoteSegment) -> Option<Offset> {
+        let mut next_start = segment.end.plus(1);
+        for entry in segment.epochs.iter().rev() {
+            if let Some((start, end)) = self.range_of(entry.epoch) {
+                let first = start.max(entry.start_offset).max(segment.start).max(self.log_start);
+                let end = end.min(next_start);
+                if first < end {
+                    return Some(end.plus(-1));
+                }
+            }
+            next_start = next_start.min(entry.start_offset);
+        }
+        None
+    }
+
+    /// Whether all of `segment` belongs to this lineage.
+    #[must_use]
+    pub fn contains(&self, segment: &RemoteSegment) -> bool {
+        self.shared_end(segment) == Some(segment.end)
+    }
+
+    /// Returns the epochs of the offsets `start..=end`, with the first one beginning at `start`.
+    #[must_use]
+    pub fn epochs_between(&self, start: Offset, end: Offset) -> Vec<EpochEntry> {
+        let first = self.epochs.partition_point(|entry| entry.start_offset <= start);
+        let entries = self.epochs.iter().skip(first.saturating_sub(1));
+        let mut epochs: Vec<_> =
+            entries.take_while(|entry| entry.start_offset <= end).copied().collect();
+        if let Some(first) = epochs.first_mut() {
+            first.start_offset = start;
+        }
+        epochs
+    }
+
+    /// Returns the first offset of `epoch` and the offset after its last.
+    fn range_of(&self, epoch: LeaderEpoch) -> Option<(Offset, Offset)> {
+        let at = self.epochs.binary_search_by_key(&epoch, |entry| entry.epoch).ok()?;
+        let end = self.epochs.get(at + 1).map_or(self.log_end, |next| next.start_offset);
+        Some((self.epochs.get(at)?.start_offset, end.min(self.log_end)))
+    }
+}

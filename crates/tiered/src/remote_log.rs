@@ -1,0 +1,152 @@
+//! The remote segments of one partition.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::Offset;
+
+use crate::{Lineage, MetadataEvent, RemoteSegment, SegmentState, SegmentUpdate};
+
+/// The result of replaying a partition's metadata events. A clone is cheap and does not change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoteLog {
+    /// By end offset and id. Segments overlap, because each replica rolls at its own offsets.
+    segments: OrdMap<(Offset, Uuid), Arc<RemoteSegment>>,
+    ends: OrdMap<Uuid, Offset>,
+    /// The largest `end - start` of any segment so far, which bounds the search for an offset.
+    span_max: i64,
+    deleted_through: Offset,
+}
+
+/// A readable segment, as one replica sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Located {
+    /// The segment.
+    pub segment: Arc<RemoteSegment>,
+    /// The last offset of the segment that is in the replica's lineage. Later records must not be served.
+    pub end: Offset,
+}
+
+impl Default for RemoteLog {
+    fn default() -> Self {
+        Self::restore([], Offset::NONE)
+    }
+}
+
+impl RemoteLog {
+    /// Rebuilds the state that [`RemoteLog::segments`] and [`RemoteLog::deleted_through`] returned.
+    pub fn restore(
+        segments: impl IntoIterator<Item = RemoteSegment>,
+        deleted_through: Offset,
+    ) -> Self {
+        let mut log =
+            Self { segments: OrdMap::new(), ends: OrdMap::new(), span_max: 0, deleted_through };
+        segments.into_iter().for_each(|segment| log.insert(segment));
+        log
+    }
+
+    /// Applies an event. As in Kafka, a repeated or invalid transition and an update of an unknown segment
+    /// change nothing: a former leader may write them at any time.
+    pub fn apply(&mut self, event: MetadataEvent) {
+        match event {
+            MetadataEvent::Add(segment) => {
+                if segment.state == SegmentState::CopyStarted && self.get(segment.id).is_none() {
+                    self.insert(segment);
+                }
+            }
+            MetadataEvent::Update(update) => self.update(update),
+        }
+    }
+
+    fn insert(&mut self, segment: RemoteSegment) {
+        self.span_max = self.span_max.max(segment.end.0.saturating_sub(segment.start.0));
+        self.ends.insert(segment.id, segment.end);
+        self.segments.insert((segment.end, segment.id), Arc::new(segment));
+    }
+
+    fn update(&mut self, update: SegmentUpdate) {
+        let known = self.get(update.id).filter(|known| known.state.may_become(update.state));
+        let Some(known) = known.cloned() else { return };
+        if known.state == SegmentState::CopyFinished {
+            self.deleted_through = self.deleted_through.max(known.end);
+        }
+        if update.state == SegmentState::DeleteFinished {
+            self.segments.remove(&(known.end, known.id));
+            self.ends.remove(&known.id);
+            return;
+        }
+        self.insert(RemoteSegment {
+            broker: update.broker,
+            event_time: update.event_time,
+            custom_metadata: update.custom_metadata.or_else(|| known.custom_metadata.clone()),
+            state: update.state,
+            ..RemoteSegment::clone(&known)
+        });
+    }
+
+    /// Returns the segment with this id, unless its deletion has finished.
+    #[must_use]
+    pub fn get(&self, id: Uuid) -> Option<&Arc<RemoteSegment>> {
+        self.segments.get(&(*self.ends.get(&id)?, id))
+    }
+
+    /// Returns the segments in every state, by end offset.
+    pub fn segments(&self) -> impl DoubleEndedIterator<Item = &Arc<RemoteSegment>> {
+        self.segments.values()
+    }
+
+    /// Returns the readable segments that end at or above `offset`, by end offset.
+    pub fn finished_from(&self, offset: Offset) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        let segments = self.segments.range((offset, Uuid::ZERO)..).map(|(_, segment)| segment);
+        segments.filter(|segment| segment.state == SegmentState::CopyFinished)
+    }
+
+    /// Returns the number of segments in every state.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.segments.len()
+    }
+
+    /// Whether no segment remains.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.segments.is_empty()
+    }
+
+    /// Returns the largest end offset of a readable segment whose deletion has begun, or -1.
+    #[must_use]
+    pub const fn deleted_through(&self) -> Offset {
+        self.deleted_through
+    }
+
+    /// Finds a readable segment that holds the record that `lineage` has at `offset`.
+    #[must_use]
+    pub fn find(&self, offset: Offset, lineage: &Lineage) -> Option<Located> {
+        self.holding(offset).find_map(|segment| {
+            let end = lineage.shared_end(segment).filter(|end| *end >= offset)?;
+            Some(Located { segment: Arc::clone(segment), end })
+        })
+    }
+
+    /// Returns the first local offset that is not in remote storage. Local retention may delete the offsets
+    /// below it.
+    ///
+    /// Only segments that lie wholly in the lineage count, because a new follower starts from the producer
+    /// snapshot at the end of one. Unlike Kafka's highest remote offset, the result never skips a gap.
+    #[must_use]
+    pub fn first_uncopied(&self, lineage: &Lineage) -> Offset {
+        let mut next = lineage.local_start;
+        while let Some(segment) = self.holding(next).find(|segment| lineage.contains(segment)) {
+            next = segment.end.plus(1);
+        }
+        next
+    }
+
+    /// Returns the readable segments whose range includes `offset`, in any lineage.
+    fn holding(&self, offset: Offset) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        let last_end = offset.0.saturating_add(self.span_max);
+        let near = self.finished_from(offset).take_while(move |segment| segment.end.0 <= last_end);
+        near.filter(move |segment| segment.start <= offset)
+    }
+}

@@ -1,0 +1,74 @@
+//! The object store, as tiered storage uses it.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+/// Receives the result of an operation. It may use the CPU for milliseconds, but must not block.
+pub type OnDone<T> = Box<dyn FnOnce(Result<T, StoreError>) + Send>;
+
+/// A bucket or directory. No method blocks, and none calls `then` before it returns. Every operation has a
+/// deadline and calls `then` once, unless the node stops first.
+///
+/// A failed `put` or `delete` may still take effect, even later.
+pub trait ObjectStore: Send + Sync + 'static {
+    /// Creates or replaces an object. It appears whole or not at all, and is durable on success.
+    fn put(&self, key: String, body: Arc<dyn ObjectBody>, then: OnDone<()>);
+    /// Reads an object, or a non-empty range of it. A range that extends past the end is shortened.
+    fn get(&self, key: String, range: Option<Range<u64>>, then: OnDone<Bytes>);
+    /// Deletes objects. A missing object is not an error.
+    fn delete(&self, keys: Vec<String>, then: OnDone<()>);
+    /// Checks that the bucket exists and accepts the credentials, without writing to it.
+    fn check(&self, then: OnDone<()>);
+    /// Returns the store's URL for messages, without credentials.
+    fn location(&self) -> &str;
+}
+
+/// The content of an upload, which the store reads piece by piece.
+pub trait ObjectBody: Send + Sync + 'static {
+    /// Returns the next few megabytes, or `None` at the end. Blocks on the local disk.
+    ///
+    /// # Errors
+    /// The content is no longer available. The store must then abort the upload.
+    fn next_piece(&self) -> std::io::Result<Option<Bytes>>;
+}
+
+/// The class of a [`StoreError`], which determines the remedy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreErrorKind {
+    /// The object does not exist.
+    NotFound,
+    /// The bucket, container or root directory does not exist.
+    NoBucket,
+    /// The credentials are missing or wrong, or lack a permission.
+    Denied,
+    /// The store is unreachable, overloaded or too slow.
+    Unavailable,
+    /// [`ObjectBody::next_piece`] failed.
+    Body,
+}
+
+/// A failed operation on the object store.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct StoreError {
+    /// The class of the error.
+    pub kind: StoreErrorKind,
+    /// The operation, the object and the cause, on one line and without credentials.
+    pub message: String,
+}
+
+impl StoreError {
+    /// Returns what the operator should do about the error.
+    #[must_use]
+    pub const fn remedy(&self) -> &'static str {
+        match self.kind {
+            StoreErrorKind::NotFound => "restore the object from a backup of the bucket",
+            StoreErrorKind::NoBucket => "create the bucket, or correct its name and restart",
+            StoreErrorKind::Denied => "correct the credentials or the bucket's permissions",
+            StoreErrorKind::Unavailable => "check the object store and the network path to it",
+            StoreErrorKind::Body => "check the log directory",
+        }
+    }
+}
