@@ -7,6 +7,8 @@
 //! - [`RemoteLogManager`]: copies segments, applies remote retention and deletes the segments of deleted topics.
 //! - [`ObjectStore`]: the interface that the server and the simulation implement.
 
+#[cfg(test)]
+mod fixtures;
 mod job;
 pub mod layout;
 mod lineage;
@@ -23,7 +25,7 @@ mod store;
 
 pub use job::RemoteJob;
 pub use lineage::Lineage;
-pub use manager::{RemoteDeps, RemoteLogManager};
+pub use manager::{LocalCleanup, RemoteDeps, RemoteLogManager};
 pub use problems::{ProblemKind, Problems};
 pub use remote_log::{Located, RemoteLog};
 pub use segment::{MetadataEvent, RemoteSegment, SegmentState, SegmentUpdate};

@@ -57,7 +57,7 @@ impl Lineage {
         self.shared_end(segment) == Some(segment.end)
     }
 
-    /// Returns the epochs of the offsets `start..=end`, with the first one beginning at `start`.
+    /// Returns the epochs of the offsets `start..=end`, of which the first does not begin below `start`.
     #[must_use]
     pub fn epochs_between(&self, start: Offset, end: Offset) -> Vec<EpochEntry> {
         let first = self.epochs.partition_point(|entry| entry.start_offset <= start);
@@ -65,7 +65,7 @@ impl Lineage {
         let mut epochs: Vec<_> =
             entries.take_while(|entry| entry.start_offset <= end).copied().collect();
         if let Some(first) = epochs.first_mut() {
-            first.start_offset = start;
+            first.start_offset = first.start_offset.max(start);
         }
         epochs
     }
@@ -75,5 +75,37 @@ impl Lineage {
         let at = self.epochs.binary_search_by_key(&epoch, |entry| entry.epoch).ok()?;
         let end = self.epochs.get(at + 1).map_or(self.log_end, |next| next.start_offset);
         Some((self.epochs.get(at)?.start_offset, end.min(self.log_end)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{lineage, segment};
+
+    #[test]
+    fn a_segment_is_shared_up_to_the_last_offset_with_the_same_epoch() {
+        let lineage = lineage(&[(1, 10), (3, 20), (6, 30)], [10, 10, 40]);
+        let cases: [(_, &[_], _); 8] = [
+            ((12, 25), &[(1, 12), (3, 20)], Some(25)),
+            ((0, 15), &[(0, 0), (1, 5)], Some(15)),
+            ((12, 25), &[(1, 12)], Some(19)),
+            ((12, 25), &[(1, 12), (2, 16)], Some(15)),
+            ((20, 29), &[(2, 20)], None),
+            ((22, 29), &[(1, 22)], None),
+            ((0, 9), &[(1, 0)], None),
+            ((35, 45), &[(6, 35)], Some(39)),
+        ];
+        for ((start, end), epochs, shared) in cases {
+            let segment = segment(start, end, epochs);
+            assert_eq!(lineage.shared_end(&segment), shared.map(Offset), "{segment:?}");
+        }
+    }
+
+    #[test]
+    fn a_copied_segment_lists_only_its_own_epochs() {
+        let lineage = lineage(&[(0, 0), (2, 46), (5, 51)], [0, 0, 60]);
+        let epochs = lineage.epochs_between(Offset(41), Offset(50));
+        assert_eq!(epochs, segment(41, 50, &[(0, 41), (2, 46)]).epochs);
     }
 }

@@ -150,3 +150,49 @@ impl RemoteLog {
         near.filter(move |segment| segment.start <= offset)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{finished, lineage, segment};
+
+    fn update(segment: &RemoteSegment, state: SegmentState) -> MetadataEvent {
+        MetadataEvent::Update(segment.update(state, segment.broker, segment.event_time))
+    }
+
+    #[test]
+    fn only_a_finished_copy_is_readable_and_a_late_event_does_not_revive_it() {
+        let (segment, lineage) = (segment(0, 9, &[(0, 0)]), lineage(&[(0, 0)], [0, 0, 20]));
+        let mut log = RemoteLog::default();
+        for (event, is_readable) in [
+            (MetadataEvent::Add(segment.clone()), false),
+            (update(&segment, SegmentState::CopyFinished), true),
+            (MetadataEvent::Add(segment.clone()), true),
+            (update(&segment, SegmentState::DeleteFinished), true),
+            (update(&segment, SegmentState::DeleteStarted), false),
+            (update(&segment, SegmentState::CopyFinished), false),
+            (update(&segment, SegmentState::DeleteFinished), false),
+            (update(&segment, SegmentState::CopyFinished), false),
+        ] {
+            log.apply(event.clone());
+            assert_eq!(log.find(Offset(5), &lineage).is_some(), is_readable, "{event:?}");
+        }
+        assert!(log.is_empty());
+        assert_eq!(log.deleted_through(), Offset(9));
+    }
+
+    #[test]
+    fn records_of_a_discarded_branch_are_neither_found_nor_count_as_copied() {
+        let log = finished([segment(0, 9, &[(0, 0)]), segment(10, 29, &[(0, 10)])]);
+        let lineage = lineage(&[(0, 0), (1, 15)], [0, 0, 40]);
+        assert_eq!(log.find(Offset(12), &lineage).map(|found| found.end), Some(Offset(14)));
+        assert_eq!(log.find(Offset(15), &lineage), None);
+        assert_eq!(log.first_uncopied(&lineage), Offset(10));
+    }
+
+    #[test]
+    fn copying_resumes_at_a_gap() {
+        let log = finished([(0, 9), (5, 14), (20, 29)].map(|(a, b)| segment(a, b, &[(0, a)])));
+        assert_eq!(log.first_uncopied(&lineage(&[(0, 0)], [0, 3, 40])), Offset(15));
+    }
+}

@@ -65,7 +65,7 @@ pub struct RemoteSegment {
     pub broker: BrokerId,
     /// The time of the latest event.
     pub event_time: Timestamp,
-    /// The leader epochs of its records, oldest first. The first begins at `start`.
+    /// The leader epochs of its records, oldest first.
     pub epochs: Vec<EpochEntry>,
     /// The size of the local segment file.
     pub size_bytes: u32,
@@ -83,6 +83,20 @@ impl RemoteSegment {
     pub fn last_epoch(&self) -> LeaderEpoch {
         let last = self.epochs.iter().rfind(|entry| entry.start_offset <= self.end);
         last.map_or(LeaderEpoch::NONE, |entry| entry.epoch)
+    }
+
+    /// Returns the event with which `broker` changes this segment's state.
+    #[must_use]
+    pub fn update(&self, state: SegmentState, broker: BrokerId, now: Timestamp) -> SegmentUpdate {
+        SegmentUpdate {
+            topic: self.topic.clone(),
+            partition: self.partition,
+            id: self.id,
+            broker,
+            event_time: now,
+            custom_metadata: self.custom_metadata.clone(),
+            state,
+        }
     }
 }
 

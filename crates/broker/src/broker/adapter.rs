@@ -13,6 +13,7 @@ use ottla_rpc::{
     TrafficClass, Transport,
 };
 use ottla_runtime::{MemoryPlan, MetadataCache, Runtime, Scheduler};
+use ottla_tiered::metadata::RemoteLogMetadata;
 
 use crate::Broker;
 use crate::broker::env::Env;
@@ -179,5 +180,6 @@ components! {
     ReplicaManager = |broker| &broker.replicas;
     Coordinators = |broker| &broker.coordinators;
     SharePartitionManager = |broker| &broker.shares;
+    RemoteLogMetadata = |broker| &broker.tiered.metadata;
     () = |_broker| &();
 }

@@ -2,12 +2,14 @@
 //! `server` provides real implementations, and `sim` simulated ones.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::MemoryPlan;
+use ottla_tiered::ObjectStore;
 
 use crate::Broker;
 use crate::broker::Call;
@@ -68,6 +70,12 @@ pub trait Env: Send + Sync + 'static {
     /// Sends a request to another node, and passes the response or error to [`Call::complete`]. An
     /// environment without a network drops the request.
     fn send(&self, _call: Call) {}
+
+    /// Returns the object store of tiered storage. A broker that enables tiered storage calls this once, and
+    /// does not start without a store.
+    fn object_store(&self) -> Option<Arc<dyn ObjectStore>> {
+        None
+    }
 
     /// Answers a query from another node's web console; `None` if this node has no console. May block.
     fn report(&self, _broker: &Broker, _request: &[u8]) -> Option<Bytes> {

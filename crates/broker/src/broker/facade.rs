@@ -16,6 +16,7 @@ use ottla_rpc::{
 use ottla_runtime::wait::Waiter;
 use ottla_security::{Ask, Operation, Resource};
 use ottla_storage::Disk;
+use ottla_tiered::RemoteLogManager;
 
 use crate::Broker;
 use crate::broker::env::Env;
@@ -35,6 +36,12 @@ impl Broker {
     #[must_use]
     pub fn disk(&self) -> &dyn Disk {
         self.logs.disk()
+    }
+
+    /// Returns the remote log manager; `None` unless this node is a broker with tiered storage.
+    #[must_use]
+    pub fn remote_log(&self) -> Option<&RemoteLogManager> {
+        self.tiered.manager.as_deref()
     }
 
     /// Returns the current configuration, including dynamic settings.

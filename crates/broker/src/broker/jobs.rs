@@ -13,6 +13,7 @@ use ottla_replication::{Fetched, FitReplica, ReplicaJob};
 use ottla_rpc::{CommandResult, Probe};
 use ottla_runtime::wait::Promise;
 use ottla_storage::{ColdRead, DeleteWork};
+use ottla_tiered::RemoteJob;
 
 use crate::Broker;
 #[doc(hidden)]
@@ -109,6 +110,8 @@ pub enum Job {
     Scrub,
     /// Does background work in one log directory, or runs one step of a cleaner or a mover.
     Log(LogTask),
+    /// Runs one step of tiered storage. It never waits for the object store.
+    Remote(RemoteJob),
 }
 
 impl Job {
@@ -147,7 +150,8 @@ impl Job {
             | Self::Scrub
             | Self::Delete(_)
             | Self::RemoveDirectory(_)
-            | Self::Log(_) => JobQueue::Background,
+            | Self::Log(_)
+            | Self::Remote(_) => JobQueue::Background,
         }
     }
 
@@ -166,6 +170,10 @@ impl Job {
             Self::Replicate(fetched) => JobSequence::Fetcher(fetched.leader(), fetched.fetcher()),
             Self::Watch | Self::Clean | Self::Move | Self::Scrub => JobSequence::Health,
             Self::Log(task) => task.sequence(),
+            Self::Remote(job) => match job.partition() {
+                Some(key) => JobSequence::Partition((key.topic_id, key.index)),
+                None => JobSequence::Remote,
+            },
             _ => JobSequence::Node,
         }
     }
@@ -179,6 +187,7 @@ impl Job {
             | Self::Committed(partition)
             | Self::Fetch(partition, _) => Some(partition.directory()),
             Self::Log(task) => task.directory().cloned(),
+            Self::Remote(job) => job.directory().cloned(),
             _ => None,
         }
     }
@@ -226,6 +235,7 @@ impl std::fmt::Debug for Job {
             Self::Delete(_) => f.write_str("delete segments"),
             Self::RemoveDirectory(path) => write!(f, "remove {}", path.display()),
             Self::Log(task) => task.fmt(f),
+            Self::Remote(job) => job.fmt(f),
         }
     }
 }
@@ -306,6 +316,12 @@ impl From<Box<DeadLetterWork>> for Job {
     }
 }
 
+impl From<RemoteJob> for Job {
+    fn from(job: RemoteJob) -> Self {
+        Self::Remote(job)
+    }
+}
+
 impl From<Probe> for Job {
     fn from(probe: Probe) -> Self {
         Self::ProbeBroker(probe)
@@ -346,6 +362,7 @@ impl Broker {
             Job::ShareForgotten(key) => self.coordinators.share_state_fenced(&key),
             Job::DeadLetters(work) => self.shares.write_dead_letters(work),
             Job::Log(task) => self.logs.run_task(task),
+            Job::Remote(job) => job.run(),
             Job::Retention => self.logs.run_all(DirectoryWork::Retention),
             Job::ExpireProducers => self.logs.run_all(DirectoryWork::ExpireProducers),
             Job::FlushAged => self.logs.run_all(DirectoryWork::FlushAged),

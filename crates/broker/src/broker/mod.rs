@@ -8,6 +8,7 @@ pub mod jobs;
 mod publish;
 mod replica_publisher;
 pub(crate) mod startup;
+mod tiered;
 mod timers;
 
 use std::sync::Arc;
@@ -17,11 +18,13 @@ use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::{Partitions, ReplicaManager};
 use ottla_rpc::BrokerLiveness;
 use ottla_runtime::MetadataCache;
+use ottla_tiered::RemoteLogManager;
 
 use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
 use crate::broker::jobs::Due;
 use crate::broker::replica_publisher::ReplicaPublisher;
+use crate::broker::tiered::TieredStorage;
 use crate::clients::admission::Admission;
 use crate::clients::auto_topics::AutoTopics;
 use crate::clients::fetch_sessions::FetchSessions;
@@ -51,6 +54,7 @@ pub struct Broker {
     liveness: Arc<BrokerLiveness>,
     logs: Arc<LogManager>,
     replicas: Arc<ReplicaManager>,
+    tiered: TieredStorage,
     coordinators: Arc<Coordinators>,
     shares: SharePartitionManager,
     lifecycle: Arc<NodeLifecycle>,
@@ -90,6 +94,7 @@ pub struct Components<'a> {
     pub(crate) partitions: &'a Partitions,
     pub(crate) logs: &'a LogManager,
     pub(crate) replicas: &'a ReplicaManager,
+    pub(crate) remote: Option<&'a RemoteLogManager>,
     pub(crate) coordinators: &'a Coordinators,
     pub(crate) shares: &'a SharePartitionManager,
     pub(crate) lifecycle: &'a NodeLifecycle,
@@ -120,6 +125,7 @@ impl Broker {
             partitions: &self.partitions,
             logs: &self.logs,
             replicas: &self.replicas,
+            remote: self.remote_log(),
             coordinators: &self.coordinators,
             shares: &self.shares,
             lifecycle: &self.lifecycle,
@@ -175,6 +181,7 @@ impl Broker {
     fn check_health(&self, now: Now) {
         self.quotas.report_throttled(&self.observability.health, now);
         self.logs.report_offline_directories(now);
+        self.tiered.report_problems(&self.observability.health, now);
         internal_topics::check_health(
             &self.cache,
             &self.observability.health,
@@ -186,6 +193,7 @@ impl Broker {
     /// Fails pending requests, resigns the leaderships, closes the logs and marks the shutdown as clean.
     pub fn shut_down(&self) {
         let now = self.env().now();
+        self.tiered.manager.iter().for_each(|manager| manager.close());
         self.coordinators.unload_all(now);
         self.lifecycle.shut_down_locally(&|| self.commit_and_publish());
         for due in self.runtime.timers.drain() {

@@ -25,6 +25,7 @@ use crate::broker::adapter::EnvAdapter;
 use crate::broker::env::Env;
 use crate::broker::jobs::{Due, Job};
 use crate::broker::replica_publisher::ReplicaPublisher;
+use crate::broker::tiered::{TieredDeps, TieredStorage};
 use crate::clients::admission::Admission;
 use crate::clients::fetch_sessions::FetchSessions;
 use crate::clients::librdkafka::{DisconnectedProducers, FencedBrokers};
@@ -79,6 +80,9 @@ pub enum StartError {
     /// The controller rejected the registration.
     #[error("the controller rejected this node: {}; {}", .0, rejection_advice(*.0))]
     Refused(ErrorCode),
+    /// Tiered storage is enabled, but unusable.
+    #[error("failed to start tiered storage: {0}")]
+    TieredStorage(String),
 }
 
 impl Broker {
@@ -149,16 +153,27 @@ impl Broker {
             health: health.clone(),
             metrics: metrics.clone(),
         };
-        let logs =
-            Arc::new(LogManager::open(deps, disk, open_files, dirs, directories, known_topics)?);
-        let replicas = Arc::new(ReplicaManager::new(
+        let logs = LogManager::open(deps, disk.clone(), open_files, dirs, directories, known_topics);
+        let logs = Arc::new(logs?);
+        let tiered = TieredStorage::new(TieredDeps {
+            runtime: runtime.clone(),
+            cache: cache.clone(),
+            peers: runtime.peers(&cache, &liveness),
+            quorum: quorum.clone(),
+            partitions: partitions.clone(),
+            logs: logs.clone(),
+            disk,
+        })
+        .map_err(StartError::TieredStorage)?;
+        let replicas = ReplicaManager::new(
             runtime.clone(),
             cache.clone(),
             runtime.peers(&cache, &liveness),
             quorum.clone(),
             logs.clone(),
             partitions.clone(),
-        ));
+        );
+        let replicas = Arc::new(replicas.with_remote_logs(tiered.remote_logs()));
         let shares = SharePartitionManager::new(ShareDeps {
             runtime: runtime.clone(),
             cache: cache.clone(),
@@ -219,6 +234,7 @@ impl Broker {
             partitions,
             logs,
             replicas,
+            tiered,
             coordinators,
             shares,
             lifecycle,
@@ -256,7 +272,7 @@ impl Broker {
     /// requests unfencing.
     ///
     /// # Errors
-    /// The controller rejects this broker, a log directory holds a tiered topic, or no file descriptor was
+    /// The controller rejects this broker, a log directory holds a tiered topic that this broker cannot serve, or no file descriptor was
     /// left to prepare the log directories.
     pub fn serve(self: &Arc<Self>) -> Result<(), StartError> {
         // Clone the image and release the lock, so that metadata publishing does not wait for the fsyncs.
@@ -284,6 +300,7 @@ impl Broker {
             self.runtime.timers.add(now.monotonic.plus_millis(after_ms), due);
         }
         self.logs.checkpoint_recovered();
+        self.tiered.manager.iter().for_each(|manager| manager.start());
         self.env().schedule(self.runtime.timers.next());
         Ok(())
     }

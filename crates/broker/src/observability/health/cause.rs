@@ -47,6 +47,12 @@ pub enum Cause {
     Quota,
     /// A share group cannot write to its dead-letter topic.
     DeadLetters,
+    /// The object store of tiered storage is unusable, or a segment cannot be copied to it.
+    RemoteStorage,
+    /// `__remote_log_metadata` is unavailable or incomplete.
+    RemoteMetadata,
+    /// An object in remote storage is missing or corrupt.
+    RemoteObject,
 }
 
 impl Cause {
@@ -74,6 +80,9 @@ impl Cause {
             Self::Connections => "connections",
             Self::Quota => "quota",
             Self::DeadLetters => "dead-letters",
+            Self::RemoteStorage => "remote-storage",
+            Self::RemoteMetadata => "remote-metadata",
+            Self::RemoteObject => "remote-object",
         }
     }
 
@@ -88,6 +97,9 @@ impl Cause {
                 | Self::CoordinatorTopic
                 | Self::CoordinatorLoad
                 | Self::CorruptBatch
+                | Self::RemoteStorage
+                | Self::RemoteMetadata
+                | Self::RemoteObject
         )
     }
 
@@ -100,7 +112,10 @@ impl Cause {
             | Self::CoordinatorLoad
             | Self::CorruptBatch
             | Self::DiskLow
-            | Self::Certificate => None,
+            | Self::Certificate
+            | Self::RemoteStorage
+            | Self::RemoteMetadata
+            | Self::RemoteObject => None,
             Self::OpenFiles | Self::InSyncReplicas | Self::Connections | Self::Quota => {
                 Some(60_000)
             }

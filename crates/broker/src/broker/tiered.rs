@@ -1,0 +1,101 @@
+//! Connects tiered storage to the log manager, the controller and the health issues.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_config::RemoteStorageConfig;
+use ottla_protocol::ids::Now;
+use ottla_replication::partition::Partition;
+use ottla_replication::{Partitions, RemoteLogs};
+use ottla_rpc::PeerClient;
+use ottla_runtime::MetadataCache;
+use ottla_storage::Disk;
+use ottla_tiered::metadata::{MetadataDeps, RemoteLogMetadata};
+use ottla_tiered::{LocalCleanup, ProblemKind, Problems, RemoteDeps, RemoteLogManager};
+
+use crate::broker::adapter::EnvAdapter;
+use crate::log::LogManager;
+use crate::observability::health::{Cause, HealthIssues};
+use crate::quorum::MetadataQuorum;
+
+/// The components of tiered storage.
+pub(super) struct TieredStorage {
+    /// The client of `__remote_log_metadata`. It stays idle without a manager.
+    pub(super) metadata: Arc<RemoteLogMetadata>,
+    /// `None` unless this node is a broker with tiered storage.
+    pub(super) manager: Option<Arc<RemoteLogManager>>,
+}
+
+pub(super) struct TieredDeps {
+    pub(super) runtime: Arc<EnvAdapter>,
+    pub(super) cache: Arc<MetadataCache>,
+    pub(super) peers: PeerClient<RemoteLogMetadata>,
+    pub(super) quorum: Arc<MetadataQuorum>,
+    pub(super) partitions: Arc<Partitions>,
+    pub(super) logs: Arc<LogManager>,
+    pub(super) disk: Arc<dyn Disk>,
+}
+
+impl TieredStorage {
+    /// Creates the components, or returns why the configuration cannot be used.
+    pub(super) fn new(deps: TieredDeps) -> Result<Self, String> {
+        let TieredDeps { runtime, cache, peers, quorum, partitions, logs, disk } = deps;
+        let broker_config = cache.static_config();
+        let config = match broker_config.is_broker() {
+            true => RemoteStorageConfig::from_broker(broker_config).map_err(|e| e.to_string())?,
+            false => None,
+        };
+        let problems = Arc::new(Problems::default());
+        let metadata = RemoteLogMetadata::new(MetadataDeps {
+            runtime: runtime.clone(),
+            flushes: runtime.clone(),
+            cache: cache.clone(),
+            peers,
+            controller: quorum.clone(),
+            partitions: partitions.clone(),
+            disk,
+            snapshot_directory: PathBuf::from(broker_config.metadata_log_dir()),
+            topic: config.as_ref().map(|config| config.metadata_topic.clone()).unwrap_or_default(),
+            is_only_node: quorum.is_alone(),
+            problems: problems.clone(),
+        });
+        let Some(config) = config else { return Ok(Self { metadata, manager: None }) };
+        let store = runtime.env.object_store().ok_or("the host provides no object store")?;
+        let manager = RemoteLogManager::new(RemoteDeps {
+            runtime,
+            cache,
+            controller: quorum,
+            partitions,
+            logs,
+            metadata: metadata.clone(),
+            store,
+            config,
+            problems,
+        });
+        Ok(Self { metadata, manager: Some(manager) })
+    }
+
+    /// Returns the source from which followers rebuild their state.
+    pub(super) fn remote_logs(&self) -> Option<Arc<dyn RemoteLogs>> {
+        let manager: Arc<dyn RemoteLogs> = self.manager.clone()?;
+        Some(manager)
+    }
+
+    /// Replaces the health issues of tiered storage with its current problems.
+    pub(super) fn report_problems(&self, health: &HealthIssues, now: Now) {
+        let Some(manager) = &self.manager else { return };
+        for (kind, cause) in [
+            (ProblemKind::Store, Cause::RemoteStorage),
+            (ProblemKind::Metadata, Cause::RemoteMetadata),
+            (ProblemKind::Object, Cause::RemoteObject),
+        ] {
+            health.replace_all(cause, manager.problems().of(kind), now);
+        }
+    }
+}
+
+impl LocalCleanup for LogManager {
+    fn request_retention(&self, partition: &Arc<Partition>) {
+        self.request_retention_of(partition);
+    }
+}

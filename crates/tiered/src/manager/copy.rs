@@ -1,0 +1,400 @@
+//! Copies a leader's sealed segments to remote storage, one at a time per partition.
+//!
+//! A copy writes COPY_SEGMENT_STARTED, uploads the objects, and writes COPY_SEGMENT_FINISHED. After a failure
+//! the same leader resumes at the failed step with the same segment id, so an outage adds no metadata.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_config::{Tiering, keys};
+use ottla_protocol::ids::LeaderEpoch;
+use ottla_replication::PartitionKey;
+use ottla_replication::partition::{Offsets, Partition, PartitionName};
+use ottla_storage::{EpochEntry, Log, SegmentCopy, StorageError};
+
+use super::RemoteLogManager;
+use super::slots::Slots;
+use crate::layout::Upload;
+use crate::quota::QuotaLimit;
+use crate::{
+    Lineage, MetadataEvent, ProblemKind, RemoteLog, RemoteSegment, SegmentState, StoreError,
+};
+
+/// How soon after a copy the partition's status is updated. The update takes time linear in its segments.
+const STATUS_DELAY_MS: i64 = 1000;
+
+/// The copies of all partitions.
+#[derive(Default)]
+pub(super) struct Copies {
+    slots: Slots,
+    progress: BTreeMap<PartitionKey, Progress>,
+}
+
+/// The state of a partition that has segments to copy.
+#[derive(Default)]
+struct Progress {
+    /// The copy to resume after a failure.
+    failed: Option<Attempt>,
+    failures: u32,
+    /// Whether a timer will request the next copy.
+    is_delayed: bool,
+    is_cancelled: Arc<AtomicBool>,
+}
+
+#[derive(Clone)]
+struct Attempt {
+    name: PartitionName,
+    leader_epoch: LeaderEpoch,
+    segment: Arc<RemoteSegment>,
+    /// Whether all objects are stored. They may be in use from then on, even if the confirmation timed out.
+    is_uploaded: bool,
+}
+
+/// The next segment that a leader may copy.
+struct Candidate {
+    local: Arc<SegmentCopy>,
+    epochs: Vec<EpochEntry>,
+    /// The bytes of the local log that follow the segment.
+    bytes_after: u64,
+}
+
+impl Copies {
+    pub(super) fn running(&self) -> usize {
+        self.slots.running()
+    }
+
+    /// Returns the partitions whose copy waits or runs.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionKey> {
+        self.slots.members().iter().copied()
+    }
+}
+
+impl RemoteLogManager {
+    /// Queues a partition for copying, unless it is waiting out a backoff or the quota.
+    pub(super) fn request_copy(&self, key: PartitionKey) {
+        let mut copies = self.copies.lock();
+        if !copies.progress.entry(key).or_default().is_delayed {
+            copies.slots.request(key);
+        }
+        drop(copies);
+        self.start_copies();
+    }
+
+    /// Aborts a partition's upload, and forgets its failures.
+    pub(super) fn cancel_copy(&self, key: PartitionKey, name: &PartitionName) {
+        let Some(progress) = self.copies.lock().progress.remove(&key) else { return };
+        progress.is_cancelled.store(true, Ordering::Release);
+        self.deps.problems.resolve(ProblemKind::Store, &name.to_string());
+        progress.failed.iter().for_each(|attempt| self.abandon(attempt));
+    }
+
+    fn start_copies(&self) {
+        let limit = self.deps.cache.config().get(keys::REMOTE_LOG_MANAGER_COPIER_THREAD_POOL_SIZE);
+        let admitted = self.copies.lock().slots.admit(limit);
+        for key in admitted {
+            let job = self.replica_job("copy a segment", key, move |this| this.copy_next(key));
+            self.deps.runtime.submit(job);
+        }
+    }
+
+    /// Runs with a slot, which every path releases through [`Self::end_copy`].
+    fn copy_next(&self, key: PartitionKey) {
+        let (Some(partition), Some(remote)) = (self.partition(key), self.loaded_log(key)) else {
+            return self.end_copy(key, None);
+        };
+        self.update_highest_remote(&partition, &remote);
+        let leader_epoch = partition.leader_epoch();
+        let found = match self.candidate(&partition, leader_epoch, &remote) {
+            Ok(found) => found,
+            Err(cause) => return self.copy_failed(key, &partition.name, None, &cause),
+        };
+        let Some(candidate) = found else {
+            self.cancel_copy(key, &partition.name);
+            return self.end_copy(key, None);
+        };
+        let now = self.deps.runtime.monotonic();
+        if let Some(delay) = self.copy_quota.delay(self.copy_limit(), now) {
+            // Check again every second, because the quota is a dynamic setting.
+            let delay = delay.min(Duration::from_secs(1));
+            self.stats.copy_throttle_ms.add(u64::try_from(delay.as_millis()).unwrap_or(0));
+            return self.end_copy(key, Some(delay));
+        }
+        self.stats.topic(&partition.name.topic).copy_requests.add(1);
+        let attempt = self.resume_or_begin(&partition.name, leader_epoch, &candidate, &remote);
+        if attempt.is_uploaded {
+            return self.confirm(attempt);
+        }
+        self.copy_quota.record(candidate.local.size_bytes.into(), self.copy_limit(), now);
+        if remote.get(attempt.segment.id).is_some() {
+            return self.upload(attempt, candidate.local);
+        }
+        let event = MetadataEvent::Add(RemoteSegment::clone(&attempt.segment));
+        let then = self.callback(move |this, result: Result<(), String>| match result {
+            Ok(()) => {
+                let upload = move |this: &Self| this.upload(attempt, candidate.local);
+                this.deps.runtime.submit(this.replica_job("upload a segment", key, upload));
+            }
+            Err(cause) => this.attempt_failed(attempt, &cause),
+        });
+        self.deps.metadata.write(vec![event], then);
+    }
+
+    /// Returns the segment to copy now, or the reason why none can be copied.
+    fn candidate(
+        &self,
+        partition: &Partition,
+        leader_epoch: LeaderEpoch,
+        remote: &RemoteLog,
+    ) -> Result<Option<Candidate>, String> {
+        let tiering = partition.topic_config().tiering().filter(|tiering| !tiering.copy_disabled);
+        let Some(tiering) = tiering else { return Ok(None) };
+        let select = |log: &Log, offsets| next_segment(log, offsets, remote);
+        let Ok(found) = partition.with_log(Some(leader_epoch), select) else { return Ok(None) };
+        let found = found.map_err(|error| format!("{error}; check the log directory"))?;
+        let now = self.deps.runtime.now().wall;
+        let is_due = |candidate: &Candidate| {
+            let age_ms = now.0.saturating_sub(candidate.local.max_timestamp.0);
+            has_reached_lag(tiering, age_ms, candidate.bytes_after)
+        };
+        let Some(candidate) = found.filter(is_due) else { return Ok(None) };
+        if self.deps.config.is_default_directory && self.deps.cache.image().broker_count() > 1 {
+            return Err("the other brokers cannot read this node's default remote directory; move its \
+                        content to shared storage and set ottla.remote.storage.url on every node"
+                .to_owned());
+        }
+        if candidate.epochs.is_empty() {
+            let next = candidate.local.next;
+            return Err(format!(
+                "the records below offset {next} have no leader epoch; delete them, or disable tiering"
+            ));
+        }
+        Ok(Some(candidate))
+    }
+
+    fn resume_or_begin(
+        &self,
+        name: &PartitionName,
+        leader_epoch: LeaderEpoch,
+        candidate: &Candidate,
+        remote: &RemoteLog,
+    ) -> Attempt {
+        let key = PartitionKey { topic_id: name.topic_id, index: name.index };
+        let local = &candidate.local;
+        let failed = self.copies.lock().progress.entry(key).or_default().failed.take();
+        if let Some(attempt) = failed {
+            let is_same = attempt.leader_epoch == leader_epoch
+                && (attempt.segment.start, attempt.segment.end.plus(1)) == (local.base, local.next);
+            let state = remote.get(attempt.segment.id).map(|segment| segment.state);
+            if is_same && state == Some(SegmentState::CopyStarted) {
+                return attempt;
+            }
+            self.abandon(&attempt);
+        }
+        let segment = RemoteSegment {
+            topic: name.topic.clone(),
+            partition: key,
+            id: self.deps.runtime.random_uuid(),
+            start: local.base,
+            end: local.next.plus(-1),
+            max_timestamp: local.max_timestamp,
+            broker: self.deps.cache.node_id(),
+            event_time: self.deps.runtime.now().wall,
+            epochs: candidate.epochs.clone(),
+            size_bytes: local.size_bytes,
+            custom_metadata: None,
+            is_txn_index_empty: !local.has_aborts,
+            state: SegmentState::CopyStarted,
+        };
+        Attempt { name: name.clone(), leader_epoch, segment: Arc::new(segment), is_uploaded: false }
+    }
+
+    fn upload(&self, attempt: Attempt, local: Arc<SegmentCopy>) {
+        let key = attempt.segment.partition;
+        let flag = self.copies.lock().progress.get(&key).map(|p| Arc::clone(&p.is_cancelled));
+        let Some(flag) = flag else { return self.end_copy(key, None) };
+        let indexes = match local.read_indexes() {
+            Ok(indexes) => indexes,
+            Err(error) => {
+                return self.attempt_failed(attempt, &format!("{error}; check the log directory"));
+            }
+        };
+        let this = self.this.clone();
+        let is_cancelled = Arc::new(move || {
+            flag.load(Ordering::Acquire) || this.upgrade().is_none_or(|this| !this.is_running())
+        });
+        let upload = Upload { segment: Arc::clone(&attempt.segment), local, indexes, is_cancelled };
+        let then = self.callback(move |this, result| this.on_uploaded(attempt, result));
+        self.layout.upload(&self.deps.store, upload, then);
+    }
+
+    fn on_uploaded(&self, attempt: Attempt, result: Result<Option<Bytes>, StoreError>) {
+        let custom_metadata = match result {
+            Ok(custom_metadata) => custom_metadata,
+            Err(error) => return self.attempt_failed(attempt, &format!("{error}; {}", error.remedy())),
+        };
+        let limit = self.deps.cache.config().get(keys::REMOTE_LOG_METADATA_CUSTOM_METADATA_MAX_BYTES);
+        let size = custom_metadata.as_ref().map_or(0, Bytes::len);
+        if usize::try_from(limit).is_ok_and(|limit| size > limit) {
+            let cause = format!(
+                "its custom metadata has {size} bytes; raise \
+                 remote.log.metadata.custom.metadata.max.bytes={limit}"
+            );
+            return self.attempt_failed(attempt, &cause);
+        }
+        let segment = Arc::new(RemoteSegment { custom_metadata, ..RemoteSegment::clone(&attempt.segment) });
+        self.confirm(Attempt { segment, is_uploaded: true, ..attempt });
+    }
+
+    /// Writes COPY_SEGMENT_FINISHED. A former leader may do so too: it copied only committed records.
+    fn confirm(&self, attempt: Attempt) {
+        let event = self.event(&attempt.segment, SegmentState::CopyFinished);
+        let then = self.callback(move |this, result: Result<(), String>| match result {
+            Ok(()) => this.on_confirmed(&attempt),
+            Err(cause) => this.attempt_failed(attempt, &cause),
+        });
+        self.deps.metadata.write(vec![event], then);
+    }
+
+    fn on_confirmed(&self, attempt: &Attempt) {
+        let Attempt { name, segment, .. } = attempt;
+        let key = segment.partition;
+        let state = self.loaded_log(key).map(|log| log.get(segment.id).map(|found| found.state));
+        if let Some(None | Some(SegmentState::DeleteStarted)) = state {
+            // Another broker began to delete the segment during the upload, and may have missed objects.
+            self.delete_objects(segment);
+        }
+        tracing::debug!("copied {segment} to remote storage");
+        self.stats.topic(&name.topic).copy_bytes.add(segment.size_bytes.into());
+        self.deps.problems.resolve(ProblemKind::Store, &name.to_string());
+        if let Some(progress) = self.copies.lock().progress.get_mut(&key) {
+            progress.failures = 0;
+        }
+        self.end_copy(key, Some(Duration::ZERO));
+        self.queue_check(key, self.task_interval_ms().min(STATUS_DELAY_MS));
+    }
+
+    fn attempt_failed(&self, attempt: Attempt, cause: &str) {
+        let (key, name) = (attempt.segment.partition, attempt.name.clone());
+        self.copy_failed(key, &name, Some(attempt), cause);
+    }
+
+    fn copy_failed(
+        &self,
+        key: PartitionKey,
+        name: &PartitionName,
+        attempt: Option<Attempt>,
+        cause: &str,
+    ) {
+        let mut copies = self.copies.lock();
+        let Some(progress) = copies.progress.get_mut(&key) else {
+            drop(copies);
+            attempt.iter().for_each(|attempt| self.abandon(attempt));
+            return self.end_copy(key, None);
+        };
+        progress.failed = attempt.or(progress.failed.take());
+        progress.failures = progress.failures.saturating_add(1);
+        let failures = progress.failures;
+        // Report under the lock, so that a concurrent cancellation resolves the problem afterwards.
+        self.deps.problems.report(ProblemKind::Store, &name.to_string(), || {
+            format!(
+                "failed to copy a segment of {name} to remote storage: {cause}. Its local log grows until \
+                 the copy succeeds"
+            )
+        });
+        drop(copies);
+        self.stats.topic(&name.topic).copy_errors.add(1);
+        self.end_copy(key, Some(self.backoff(failures)));
+    }
+
+    /// Releases the slot, and requests the partition's next copy after `delay`.
+    fn end_copy(&self, key: PartitionKey, delay: Option<Duration>) {
+        let mut copies = self.copies.lock();
+        copies.slots.release(key);
+        match (delay, copies.progress.get_mut(&key)) {
+            (Some(Duration::ZERO), Some(_)) => copies.slots.request(key),
+            (Some(delay), Some(progress)) => {
+                progress.is_delayed = true;
+                let job = self.job("resume copying", Some(key), move |this| this.end_delay(key));
+                self.deps.runtime.submit_at(self.deps.runtime.monotonic().plus(delay), job);
+            }
+            _ => {}
+        }
+        drop(copies);
+        self.start_copies();
+    }
+
+    fn end_delay(&self, key: PartitionKey) {
+        let was_delayed = |progress: &mut Progress| std::mem::take(&mut progress.is_delayed);
+        if self.copies.lock().progress.get_mut(&key).is_some_and(was_delayed) {
+            self.request_copy(key);
+        }
+    }
+
+    /// Deletes the objects of a copy that this broker will never confirm. The metadata keeps naming them, so
+    /// the leader deletes them again later.
+    fn abandon(&self, attempt: &Attempt) {
+        if !attempt.is_uploaded {
+            self.delete_objects(&attempt.segment);
+        }
+    }
+
+    fn delete_objects(&self, segment: &Arc<RemoteSegment>) {
+        let (keys, segment) = (self.layout.keys(segment), Arc::clone(segment));
+        let then = move |result: Result<(), StoreError>| {
+            if let Err(error) = result {
+                tracing::debug!("failed to delete the objects of the unfinished {segment}: {error}");
+            }
+        };
+        self.deps.store.delete(keys, Box::new(then));
+    }
+
+    fn backoff(&self, failures: u32) -> Duration {
+        let config = self.deps.cache.config();
+        let initial_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS) as f64;
+        let max_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS);
+        // Kafka retries at the next task interval, so a longer backoff would surprise.
+        let max_ms = max_ms.min(self.task_interval_ms()) as f64;
+        let delay_ms = (initial_ms * f64::from(1u32 << failures.saturating_sub(1).min(20))).min(max_ms);
+        let spread = (self.deps.runtime.random() % 2001) as f64 / 1000.0 - 1.0;
+        let jitter = 1.0 + spread * config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_JITTER);
+        Duration::from_secs_f64((delay_ms * jitter / 1000.0).clamp(0.001, 86_400.0))
+    }
+
+    fn copy_limit(&self) -> QuotaLimit {
+        let config = self.deps.cache.config();
+        QuotaLimit {
+            bytes_per_second: config.get(keys::REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND),
+            window_count: config.get(keys::REMOTE_LOG_MANAGER_COPY_QUOTA_WINDOW_NUM),
+            window_seconds: config.get(keys::REMOTE_LOG_MANAGER_COPY_QUOTA_WINDOW_SIZE_SECONDS),
+        }
+    }
+}
+
+/// Returns the sealed segment with the first offset that is not copied, if all its transactions have ended.
+fn next_segment(
+    log: &Log,
+    offsets: Offsets,
+    remote: &RemoteLog,
+) -> Result<Option<Candidate>, StorageError> {
+    let lineage = Lineage::of(log);
+    let uncopied = remote.first_uncopied(&lineage);
+    let mut segments = log.segment_summaries().skip_while(|segment| segment.next <= uncopied);
+    let next = segments.next().filter(|next| next.is_sealed && next.next <= offsets.last_stable);
+    let Some(next) = next.filter(|_| log.is_tiered()) else { return Ok(None) };
+    Ok(log.segment_to_copy(next.base)?.map(|local| Candidate {
+        local: Arc::new(local),
+        epochs: lineage.epochs_between(next.base, next.next.plus(-1)),
+        bytes_after: segments.map(|segment| u64::from(segment.size_bytes)).sum(),
+    }))
+}
+
+/// Applies `remote.copy.lag.ms` and `remote.copy.lag.bytes`.
+fn has_reached_lag(tiering: Tiering, age_ms: i64, bytes_after: u64) -> bool {
+    let Tiering { copy_lag_ms, copy_lag_bytes, .. } = tiering;
+    copy_lag_ms == 0
+        || (0..=age_ms).contains(&copy_lag_ms)
+        || u64::try_from(copy_lag_bytes).is_ok_and(|lag| bytes_after >= lag)
+}

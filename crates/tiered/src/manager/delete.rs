@@ -1,0 +1,167 @@
+//! Deletes remote segments: DELETE_SEGMENT_STARTED, the objects, then DELETE_SEGMENT_FINISHED.
+//!
+//! The keys come from the metadata alone. After a failure or a crash, the segments are still named there, and
+//! the next round selects them again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use ottla_config::keys;
+use ottla_protocol::ids::Monotonic;
+use ottla_replication::PartitionKey;
+
+use super::RemoteLogManager;
+use super::slots::Slots;
+use crate::{ProblemKind, RemoteSegment, SegmentState, StoreError};
+
+/// The most segments that are deleted in one step.
+const SEGMENTS_PER_STEP: usize = 100;
+
+/// The subject of the problem that failed deletions raise.
+const SUBJECT: &str = "deletions";
+
+/// How long that problem stays open without a new failure, beyond one task interval. By then another broker
+/// has taken the work over.
+const FAILURE_TIMEOUT_MS: i64 = 120_000;
+
+/// The reason for a deletion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    /// The leader no longer needs the segments.
+    Retention,
+    /// The topic was deleted, or its tiering was disabled.
+    Orphaned,
+}
+
+type Segments = Vec<Arc<RemoteSegment>>;
+
+/// The deletions of all partitions.
+#[derive(Default)]
+pub(super) struct Deletions {
+    slots: Slots,
+    pending: BTreeMap<PartitionKey, (Reason, VecDeque<Arc<RemoteSegment>>)>,
+    failed_at: Option<Monotonic>,
+}
+
+impl Deletions {
+    /// Returns the partitions whose deletion waits or runs.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionKey> {
+        self.slots.members().iter().copied()
+    }
+
+    pub(super) fn includes(&self, key: PartitionKey) -> bool {
+        self.slots.members().contains(&key)
+    }
+}
+
+impl RemoteLogManager {
+    /// Replaces the segments that a partition has yet to delete.
+    pub(super) fn request_deletion(&self, key: PartitionKey, segments: Segments, reason: Reason) {
+        let mut deletions = self.deletions.lock();
+        if segments.is_empty() {
+            deletions.pending.remove(&key);
+            return;
+        }
+        deletions.pending.insert(key, (reason, segments.into()));
+        deletions.slots.request(key);
+        drop(deletions);
+        self.start_deletions();
+    }
+
+    pub(super) fn expire_deletion_failure(&self) {
+        let (now, timeout_ms) = (self.deps.runtime.monotonic(), self.task_interval_ms());
+        let is_old = |at: &mut Monotonic| now >= at.plus_millis(timeout_ms).plus_millis(FAILURE_TIMEOUT_MS);
+        if self.deletions.lock().failed_at.take_if(is_old).is_some() {
+            self.deps.problems.resolve(ProblemKind::Store, SUBJECT);
+        }
+    }
+
+    fn start_deletions(&self) {
+        let config = self.deps.cache.config();
+        let limit = config.get(keys::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE);
+        let admitted = self.deletions.lock().slots.admit(limit);
+        for key in admitted {
+            let job = self.job("delete remote segments", Some(key), move |this| this.mark_next(key));
+            self.deps.runtime.submit(job);
+        }
+    }
+
+    /// Runs with a slot, which every path releases through [`Self::end_deletion`].
+    fn mark_next(&self, key: PartitionKey) {
+        let step = self.deletions.lock().pending.get_mut(&key).map(|(reason, segments)| {
+            let count = segments.len().min(SEGMENTS_PER_STEP);
+            (*reason, segments.drain(..count).collect::<Segments>())
+        });
+        let (Some((reason, segments)), Some(log)) = (step, self.loaded_log(key)) else {
+            return self.end_deletion(key, false);
+        };
+        if reason == Reason::Orphaned && !self.is_orphaned(&self.deps.cache.image(), key) {
+            // Tiering was enabled again, so the leader may rely on the remaining segments.
+            return self.end_deletion(key, false);
+        }
+        let segments: Segments = segments.iter().filter_map(|old| log.get(old.id)).cloned().collect();
+        let unmarked = segments.iter().filter(|segment| segment.state != SegmentState::DeleteStarted);
+        let events: Vec<_> =
+            unmarked.map(|segment| self.event(segment, SegmentState::DeleteStarted)).collect();
+        if events.is_empty() {
+            return self.delete_marked(key, segments);
+        }
+        let then = self.callback(move |this, result: Result<(), String>| match result {
+            Ok(()) => this.delete_marked(key, segments),
+            Err(cause) => this.deletion_failed(key, &segments, &cause),
+        });
+        self.deps.metadata.write(events, then);
+    }
+
+    fn delete_marked(&self, key: PartitionKey, segments: Segments) {
+        let Some(first) = segments.first() else { return self.end_deletion(key, true) };
+        self.stats.topic(&first.topic).delete_requests.add(segments.len() as u64);
+        let keys = segments.iter().flat_map(|segment| self.layout.keys(segment)).collect();
+        let then = self.callback(move |this, result: Result<(), StoreError>| match result {
+            Ok(()) => this.finish_deletion(key, segments),
+            Err(error) => {
+                this.deletion_failed(key, &segments, &format!("{error}; {}", error.remedy()));
+            }
+        });
+        self.deps.store.delete(keys, then);
+    }
+
+    fn finish_deletion(&self, key: PartitionKey, segments: Segments) {
+        let finish = |segment: &Arc<RemoteSegment>| self.event(segment, SegmentState::DeleteFinished);
+        let events = segments.iter().map(finish).collect();
+        let then = self.callback(move |this, result: Result<(), String>| match result {
+            Ok(()) => {
+                segments.iter().for_each(|segment| tracing::debug!("deleted remote {segment}"));
+                this.deletions.lock().failed_at = None;
+                this.deps.problems.resolve(ProblemKind::Store, SUBJECT);
+                this.end_deletion(key, true);
+            }
+            Err(cause) => this.deletion_failed(key, &segments, &cause),
+        });
+        self.deps.metadata.write(events, then);
+    }
+
+    fn deletion_failed(&self, key: PartitionKey, segments: &Segments, cause: &str) {
+        if let Some(first) = segments.first() {
+            self.stats.topic(&first.topic).delete_errors.add(segments.len() as u64);
+            self.deletions.lock().failed_at = Some(self.deps.runtime.monotonic());
+            self.deps.problems.report(ProblemKind::Store, SUBJECT, || {
+                format!("failed to delete remote {first}: {cause}. The deletion is retried")
+            });
+        }
+        self.end_deletion(key, false);
+    }
+
+    /// Releases the slot. Unless `continues` is set, the remaining segments wait for the next round.
+    fn end_deletion(&self, key: PartitionKey, continues: bool) {
+        let mut deletions = self.deletions.lock();
+        deletions.slots.release(key);
+        if continues && deletions.pending.get(&key).is_some_and(|(_, left)| !left.is_empty()) {
+            deletions.slots.request(key);
+        } else {
+            deletions.pending.remove(&key);
+        }
+        drop(deletions);
+        self.start_deletions();
+    }
+}

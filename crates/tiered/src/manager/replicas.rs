@@ -1,0 +1,240 @@
+//! Tracks the local replicas of tiered topics: their highest remote offset and, on leaders, remote retention.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_config::TopicConfig;
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
+use ottla_replication::PartitionKey;
+use ottla_replication::partition::{Offsets, Partition, PartitionName};
+use ottla_storage::Log;
+
+use super::RemoteLogManager;
+use super::delete::Reason;
+use crate::retention::{self, LeaderLog, Retention, RetentionPlan};
+use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment};
+
+/// How soon a replica is checked again while its metadata is loading.
+const LOADING_RETRY_MS: i64 = 500;
+
+/// A local replica of a tiered topic.
+pub(super) struct Replica {
+    name: PartitionName,
+    leader_epoch: LeaderEpoch,
+    is_leader: bool,
+    /// Whether a check is queued, so that a hung disk does not pile them up.
+    is_queued: bool,
+    pub(super) status: Option<PartitionStatus>,
+}
+
+impl RemoteLogManager {
+    /// Lists the tiered replicas, subscribes to their metadata, and checks those that are new or changed leader.
+    pub(super) fn refresh_replicas(&self) {
+        let (mut current, mut changed) = (BTreeMap::new(), Vec::new());
+        let (image, all) = (self.deps.cache.image(), self.deps.partitions.all());
+        let tiered = all.iter().filter(|partition| partition.topic_config().tiering().is_some());
+        let mut replicas = self.replicas.lock();
+        for partition in tiered {
+            let name = &partition.name;
+            let key = PartitionKey { topic_id: name.topic_id, index: name.index };
+            let Some(state) = image.partition(key.topic_id, key.index) else { continue };
+            let mut replica = replicas.remove(&key).unwrap_or_else(|| Replica {
+                name: name.clone(),
+                leader_epoch: LeaderEpoch::NONE,
+                is_leader: false,
+                is_queued: false,
+                status: None,
+            });
+            if replica.leader_epoch != state.leader_epoch {
+                replica.leader_epoch = state.leader_epoch;
+                replica.is_leader = state.leader() == Some(self.deps.cache.node_id());
+                changed.push(key);
+            }
+            current.insert(key, replica);
+        }
+        let mut subscribed: BTreeSet<_> = current.keys().copied().collect();
+        let removed = std::mem::replace(&mut *replicas, current);
+        drop(replicas);
+
+        for (key, replica) in removed {
+            self.stop_leading(key, &replica.name);
+            if replica.is_leader {
+                self.orphans.lock().adopt(key);
+            }
+        }
+        subscribed.extend(self.orphans.lock().adopted());
+        subscribed.extend(self.copies.lock().partitions());
+        subscribed.extend(self.deletions.lock().partitions());
+        self.deps.metadata.subscribe(subscribed);
+        changed.into_iter().for_each(|key| self.queue_check(key, 0));
+    }
+
+    pub(super) fn check_replicas(&self) {
+        let keys: Vec<_> = self.replicas.lock().keys().copied().collect();
+        keys.into_iter().for_each(|key| self.queue_check(key, 0));
+    }
+
+    pub(super) fn queue_check(&self, key: PartitionKey, delay_ms: i64) {
+        let was_queued = |replica: &mut Replica| std::mem::replace(&mut replica.is_queued, true);
+        if self.replicas.lock().get_mut(&key).is_none_or(was_queued) {
+            return;
+        }
+        let job = self.replica_job("check a tiered replica", key, move |this| this.check(key));
+        match delay_ms {
+            0 => self.deps.runtime.submit(job),
+            _ => self.deps.runtime.submit_after(delay_ms, job),
+        }
+    }
+
+    fn check(&self, key: PartitionKey) {
+        if let Some(replica) = self.replicas.lock().get_mut(&key) {
+            replica.is_queued = false;
+        }
+        let Some(partition) = self.partition(key) else { return };
+        let Some(remote) = self.loaded_log(key) else {
+            return self.queue_check(key, LOADING_RETRY_MS.min(self.task_interval_ms()));
+        };
+        self.update_highest_remote(&partition, &remote);
+        match leader_log(&partition) {
+            Some(leader) => self.lead(key, &partition, &leader),
+            None => self.stop_leading(key, &partition.name),
+        }
+    }
+
+    /// Tells the log which of its segments local retention may delete.
+    pub(super) fn update_highest_remote(&self, partition: &Arc<Partition>, remote: &RemoteLog) {
+        let has_advanced = partition.update_log(|log, _| {
+            if !log.is_tiered() {
+                return Ok(false);
+            }
+            let before = log.highest_remote_offset().unwrap_or(Offset::NONE);
+            let highest = highest_remote(remote, &Lineage::of(log));
+            log.set_highest_remote_offset(highest);
+            Ok(highest > before)
+        });
+        if has_advanced.unwrap_or(false) {
+            self.deps.logs.request_retention(partition);
+        }
+    }
+
+    /// Applies remote retention, updates the status and starts copying.
+    fn lead(&self, key: PartitionKey, partition: &Arc<Partition>, leader: &LeaderLog) {
+        // Read the metadata after the log, so that it has every segment that local retention has relied on.
+        let Some(remote) = self.loaded_log(key) else { return };
+        let now = self.deps.runtime.now();
+        let plan = retention::plan(&remote, leader, limits(&partition.topic_config()), now.wall);
+        let status = self.status_of(&partition.name, &remote, leader, &plan, now.monotonic);
+        if status.copy_lag_segments > 0 {
+            self.request_copy(key);
+        } else {
+            self.cancel_copy(key, &partition.name);
+        }
+        if let Some(replica) = self.replicas.lock().get_mut(&key) {
+            replica.status = Some(status);
+        }
+        self.report_gap(&partition.name, plan.gap);
+        if self.advance_log_start(partition, leader, plan.log_start) {
+            self.request_deletion(key, plan.obsolete, Reason::Retention);
+        }
+    }
+
+    /// Returns false if the log has followed another leader since the snapshot `leader` was taken.
+    fn advance_log_start(&self, partition: &Arc<Partition>, leader: &LeaderLog, to: Offset) -> bool {
+        if to <= leader.lineage.log_start {
+            return true;
+        }
+        let advanced = partition.update_log(|log, _| {
+            let is_same = log.is_tiered()
+                && log.latest_epoch() == leader.lineage.epochs.last().map(|entry| entry.epoch)
+                && log.log_end_offset() >= leader.lineage.log_end;
+            if is_same {
+                log.increase_log_start_offset(to);
+            }
+            Ok(is_same)
+        });
+        let has_advanced = advanced.unwrap_or(false);
+        if has_advanced {
+            tracing::debug!(partition = %partition.name, "remote retention moved the log start offset to {to}");
+            self.deps.logs.request_retention(partition);
+        }
+        has_advanced
+    }
+
+    fn report_gap(&self, name: &PartitionName, gap: Option<(Offset, Offset)>) {
+        let (problems, subject) = (&self.deps.problems, name.to_string());
+        let Some((first, last)) = gap else {
+            return problems.resolve(ProblemKind::Metadata, &subject);
+        };
+        problems.report(ProblemKind::Metadata, &subject, || {
+            format!(
+                "consumers cannot read offsets {first} to {last} of {name}: they are not on the local disk, \
+                 and __remote_log_metadata names no segment for them. Restore that topic, or give the records \
+                 up by deleting those below offset {}",
+                last.plus(1)
+            )
+        });
+    }
+
+    fn stop_leading(&self, key: PartitionKey, name: &PartitionName) {
+        if let Some(replica) = self.replicas.lock().get_mut(&key) {
+            replica.status = None;
+        }
+        self.cancel_copy(key, name);
+        self.report_gap(name, None);
+    }
+
+    fn status_of(
+        &self,
+        name: &PartitionName,
+        remote: &RemoteLog,
+        leader: &LeaderLog,
+        plan: &RetentionPlan,
+        started: Monotonic,
+    ) -> PartitionStatus {
+        let lineage = &leader.lineage;
+        let uncopied = remote.first_uncopied(lineage);
+        let lagging = leader.local.iter().filter(|local| local.is_sealed && local.next > uncopied);
+        let size = |segment: &Arc<RemoteSegment>| u64::from(segment.size_bytes);
+        PartitionStatus {
+            name: name.clone(),
+            local_start: lineage.local_start,
+            highest_remote: highest_remote(remote, lineage),
+            local_bytes: leader.local.iter().map(|local| u64::from(local.size_bytes)).sum(),
+            remote_bytes: remote.finished_from(Offset::ZERO).map(size).sum(),
+            remote_segments: remote.len() as u64,
+            copy_lag_bytes: lagging.clone().map(|local| u64::from(local.size_bytes)).sum(),
+            copy_lag_segments: lagging.count() as u64,
+            delete_lag_bytes: plan.obsolete.iter().map(size).sum(),
+            delete_lag_segments: plan.obsolete.len() as u64,
+            total_bytes: plan.total_bytes,
+            computed_in: self.deps.runtime.monotonic().since(started),
+        }
+    }
+}
+
+/// Takes a snapshot of a tiered log that this broker leads.
+fn leader_log(partition: &Partition) -> Option<LeaderLog> {
+    let leader_epoch = partition.leader_epoch();
+    let snapshot = |log: &Log, offsets: Offsets| {
+        log.is_tiered().then(|| LeaderLog {
+            lineage: Lineage::of(log),
+            leader_epoch,
+            high_watermark: offsets.high_watermark,
+            local: log.segment_summaries().collect(),
+        })
+    };
+    partition.with_log(Some(leader_epoch), snapshot).ok().flatten()
+}
+
+/// Returns the last offset that is copied, or -1 if no retained offset is.
+fn highest_remote(remote: &RemoteLog, lineage: &Lineage) -> Offset {
+    let uncopied = remote.first_uncopied(lineage);
+    if uncopied > lineage.log_start { uncopied.plus(-1) } else { Offset::NONE }
+}
+
+fn limits(config: &TopicConfig) -> Retention {
+    match config.delete {
+        true => Retention { ms: config.retention_ms, bytes: config.retention_bytes },
+        false => Retention { ms: -1, bytes: -1 },
+    }
+}

@@ -1,0 +1,248 @@
+//! Decides which remote segments a leader deletes, and how far its log start offset advances.
+
+use std::sync::Arc;
+
+use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use ottla_storage::SegmentSummary;
+
+use crate::{Lineage, Located, RemoteLog, RemoteSegment, SegmentState};
+
+/// A consistent snapshot of a leader's log.
+#[derive(Debug, Clone)]
+pub(crate) struct LeaderLog {
+    pub(crate) lineage: Lineage,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) high_watermark: Offset,
+    pub(crate) local: Vec<SegmentSummary>,
+}
+
+/// `retention.ms` and `retention.bytes`; -1 is unlimited.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Retention {
+    pub(crate) ms: i64,
+    pub(crate) bytes: i64,
+}
+
+/// The outcome of [`plan`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RetentionPlan {
+    /// The new log start offset, which the leader applies before it deletes anything.
+    pub(crate) log_start: Offset,
+    /// The segments to delete, oldest first.
+    pub(crate) obsolete: Vec<Arc<RemoteSegment>>,
+    /// The first retained offsets that are in neither tier, as an inclusive range.
+    pub(crate) gap: Option<(Offset, Offset)>,
+    /// A lower bound on the size of the log in both tiers, before the deletions.
+    pub(crate) total_bytes: u64,
+}
+
+/// A remote segment that continues the leader's log.
+struct Link {
+    /// The first offset that no earlier link holds.
+    first: Offset,
+    located: Located,
+}
+
+impl Link {
+    /// Counts a segment only if all its records are new to the chain. Overlaps thus never make the log look
+    /// larger than it is, which would delete retained records (KAFKA-20732).
+    fn bytes(&self) -> u64 {
+        let Located { segment, end } = &self.located;
+        let is_whole = segment.start == self.first && segment.end == *end;
+        if is_whole { u64::from(segment.size_bytes) } else { 0 }
+    }
+
+    fn next(&self) -> Offset {
+        self.located.end.plus(1)
+    }
+}
+
+/// Applies `retention` to the remote segments of a partition at the time `now`.
+pub(crate) fn plan(
+    remote: &RemoteLog,
+    leader: &LeaderLog,
+    retention: Retention,
+    now: Timestamp,
+) -> RetentionPlan {
+    let lineage = &leader.lineage;
+    let chain = chain(remote, lineage);
+    let chain_end = chain.last().map_or(lineage.log_start, Link::next);
+    let local_only = leader.local.iter().filter(|segment| segment.base >= chain_end);
+    let local_bytes: u64 = local_only.map(|segment| u64::from(segment.size_bytes)).sum();
+    let total_bytes = local_bytes + chain.iter().map(Link::bytes).sum::<u64>();
+
+    // An earlier leader may have deleted segments without this replica learning its log start offset. A gap
+    // alone proves nothing: the metadata may be incomplete, and a skipped record never comes back.
+    let available = chain.first().map_or(lineage.local_start, |link| link.first);
+    let deleted_end = remote.deleted_through().plus(1);
+    let mut log_start = available.min(lineage.local_start).min(deleted_end).max(lineage.log_start);
+
+    let mut remaining = total_bytes;
+    for link in chain.iter().take_while(|link| link.next() <= leader.high_watermark) {
+        remaining -= link.bytes();
+        let age_ms = now.0.saturating_sub(link.located.segment.max_timestamp.0);
+        let is_too_old = retention.ms >= 0 && age_ms > retention.ms;
+        let is_excess = u64::try_from(retention.bytes).is_ok_and(|limit| remaining >= limit);
+        if !is_too_old && !is_excess {
+            break;
+        }
+        log_start = link.next();
+    }
+
+    let gap = first_gap(&chain, log_start, lineage.local_start);
+    let covered_end = gap.map_or_else(|| remote.first_uncopied(lineage), |(first, _)| first);
+    let is_obsolete = |segment: &&Arc<RemoteSegment>| match segment.state {
+        SegmentState::DeleteStarted => true,
+        _ if is_before(segment, leader, log_start) => true,
+        // An interrupted copy. Its leader may still confirm it, so other segments must hold its records.
+        SegmentState::CopyStarted => segment.end < covered_end && lineage.contains(segment),
+        SegmentState::CopyFinished | SegmentState::DeleteFinished => false,
+    };
+    let obsolete = remote.segments().filter(is_obsolete).cloned().collect();
+    RetentionPlan { log_start, obsolete, gap, total_bytes }
+}
+
+/// Returns the segments that hold the lineage's offsets, in order. The chain continues after a gap.
+fn chain(remote: &RemoteLog, lineage: &Lineage) -> Vec<Link> {
+    let (mut links, mut next) = (Vec::new(), lineage.log_start);
+    loop {
+        if let Some(located) = remote.find(next, lineage) {
+            let link = Link { first: next, located };
+            next = link.next();
+            links.push(link);
+            continue;
+        }
+        let later = remote.finished_from(next).filter(|segment| segment.start > next);
+        let shared = later.filter(|segment| lineage.shared_end(segment).is_some());
+        let Some(start) = shared.map(|segment| segment.start).min() else { return links };
+        next = start;
+    }
+}
+
+fn first_gap(chain: &[Link], log_start: Offset, local_start: Offset) -> Option<(Offset, Offset)> {
+    let mut next = log_start;
+    for link in chain.iter().filter(|link| link.next() > log_start) {
+        if link.first > next {
+            let end = link.first.min(local_start);
+            return (next < end).then(|| (next, end.plus(-1)));
+        }
+        next = link.next();
+    }
+    (next < local_start).then(|| (next, local_start.plus(-1)))
+}
+
+/// Whether a segment precedes the log that starts at `log_start`, by its offsets or by its epochs.
+///
+/// A segment with a later epoch may belong to a newer leader, whatever its offsets.
+fn is_before(segment: &RemoteSegment, leader: &LeaderLog, log_start: Offset) -> bool {
+    let epochs = &leader.lineage.epochs;
+    let at = epochs.partition_point(|entry| entry.start_offset <= log_start).saturating_sub(1);
+    let first_epoch = epochs.get(at).map(|entry| entry.epoch);
+    let last_epoch = segment.last_epoch();
+    if segment.end < log_start {
+        return last_epoch <= first_epoch.unwrap_or(leader.leader_epoch);
+    }
+    first_epoch.is_some_and(|first| last_epoch < first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{finished, lineage, segment};
+
+    const FOREVER: Retention = Retention { ms: -1, bytes: -1 };
+
+    /// A leader in its latest epoch whose local segments hold ten offsets and 100 bytes each.
+    fn leader(epochs: &[(i32, i64)], offsets: [i64; 3]) -> LeaderLog {
+        let lineage = lineage(epochs, offsets);
+        let bases = (lineage.local_start.0..lineage.log_end.0).step_by(10);
+        let summary = |base| SegmentSummary {
+            base: Offset(base),
+            next: Offset(base + 10),
+            size_bytes: 100,
+            is_sealed: true,
+        };
+        LeaderLog {
+            leader_epoch: lineage.epochs.last().unwrap().epoch,
+            high_watermark: lineage.log_end,
+            local: bases.map(summary).collect(),
+            lineage,
+        }
+    }
+
+    fn outcome(plan: &RetentionPlan) -> (i64, Vec<(i64, i64)>) {
+        (plan.log_start.0, plan.obsolete.iter().map(|s| (s.start.0, s.end.0)).collect())
+    }
+
+    fn in_epoch_0(ranges: &[(i64, i64)]) -> RemoteLog {
+        finished(ranges.iter().map(|&(start, end)| segment(start, end, &[(0, start)])))
+    }
+
+    #[test]
+    fn size_retention_counts_records_in_both_tiers_once() {
+        let remote = in_epoch_0(&[(0, 9), (10, 19), (20, 29), (30, 39)]);
+        let leader = leader(&[(0, 0)], [0, 0, 50]);
+        let plan = plan(&remote, &leader, Retention { ms: -1, bytes: 350 }, Timestamp(0));
+        assert_eq!(plan.total_bytes, 500);
+        assert_eq!(outcome(&plan), (10, vec![(0, 9)]));
+    }
+
+    #[test]
+    fn overlapping_segments_neither_inflate_the_size_nor_stop_retention() {
+        let remote = in_epoch_0(&[(0, 9), (5, 14), (10, 19), (15, 24), (25, 34)]);
+        let leader = leader(&[(0, 0)], [0, 35, 45]);
+        let by_size = plan(&remote, &leader, Retention { ms: -1, bytes: 450 }, Timestamp(0));
+        assert_eq!(outcome(&by_size), (0, vec![]));
+        // A segment's largest timestamp is its end offset.
+        let by_time = plan(&remote, &leader, Retention { ms: 80, bytes: -1 }, Timestamp(100));
+        assert_eq!(outcome(&by_time), (20, vec![(0, 9), (5, 14), (10, 19)]));
+    }
+
+    #[test]
+    fn retention_stops_at_the_high_watermark() {
+        let remote = in_epoch_0(&[(0, 9), (10, 19)]);
+        let leader = LeaderLog { high_watermark: Offset(15), ..leader(&[(0, 0)], [0, 0, 20]) };
+        let plan = plan(&remote, &leader, Retention { ms: 0, bytes: 0 }, Timestamp(100));
+        assert_eq!(outcome(&plan), (10, vec![(0, 9)]));
+    }
+
+    #[test]
+    fn a_gap_advances_the_log_start_only_if_its_segments_were_deleted() {
+        let segments = || in_epoch_0(&[(20, 29)]).segments().map(|s| (**s).clone()).collect::<Vec<_>>();
+        let leader = leader(&[(0, 0)], [0, 30, 40]);
+        for (deleted_through, log_start, gap) in
+            [(-1, 0, Some((0, 19))), (9, 10, Some((10, 19))), (19, 20, None), (25, 20, None)]
+        {
+            let remote = RemoteLog::restore(segments(), Offset(deleted_through));
+            let plan = plan(&remote, &leader, FOREVER, Timestamp(0));
+            assert_eq!(outcome(&plan), (log_start, vec![]), "deleted through {deleted_through}");
+            assert_eq!(plan.gap, gap.map(|(first, last)| (Offset(first), Offset(last))));
+        }
+    }
+
+    #[test]
+    fn a_former_leader_keeps_the_segments_of_its_successor() {
+        let remote = finished([segment(0, 9, &[(0, 0)]), segment(5, 14, &[(0, 5), (3, 8)])]);
+        let plan = plan(&remote, &leader(&[(0, 20)], [20, 20, 30]), FOREVER, Timestamp(0));
+        assert_eq!(outcome(&plan), (20, vec![(0, 9)]));
+    }
+
+    #[test]
+    fn a_discarded_branch_is_deleted_once_the_log_starts_in_a_later_epoch() {
+        let remote = finished([segment(0, 19, &[(0, 0)]), segment(20, 39, &[(0, 20)])]);
+        let shares_a_prefix = leader(&[(0, 0), (1, 10)], [0, 10, 30]);
+        assert_eq!(outcome(&plan(&remote, &shares_a_prefix, FOREVER, Timestamp(0))), (0, vec![]));
+        let shares_nothing = plan(&remote, &leader(&[(1, 10)], [10, 10, 30]), FOREVER, Timestamp(0));
+        assert_eq!(outcome(&shares_nothing), (10, vec![(0, 19), (20, 39)]));
+    }
+
+    #[test]
+    fn an_interrupted_copy_is_deleted_only_after_another_copy_has_finished() {
+        let mut remote = in_epoch_0(&[(0, 9)]);
+        for (start, end) in [(2, 7), (5, 14)] {
+            remote.apply(crate::MetadataEvent::Add(segment(start, end, &[(0, start)])));
+        }
+        let plan = plan(&remote, &leader(&[(0, 0)], [0, 0, 20]), FOREVER, Timestamp(0));
+        assert_eq!(outcome(&plan), (0, vec![(2, 7)]));
+    }
+}
