@@ -300,6 +300,34 @@ const OF_LOG_IN: &[&str] = &[
     "sasl.mechanism.inter.broker.protocol",
 ];
 
+/// Settings that apply only with tiered storage, which the nodes of this file lack.
+const OF_TIERED_STORAGE: &[&str] = &[
+    "follower.fetch.last.tiered.offset.enable",
+    "log.local.retention.bytes",
+    "log.local.retention.ms",
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
+    "remote.fetch.max.wait.ms",
+    "remote.list.offsets.request.timeout.ms",
+    "remote.log.index.file.cache.total.size.bytes",
+    "remote.log.manager.copier.thread.pool.size",
+    "remote.log.manager.copy.max.bytes.per.second",
+    "remote.log.manager.expiration.thread.pool.size",
+    "remote.log.manager.fetch.max.bytes.per.second",
+    "remote.log.reader.threads",
+];
+
+/// The settings behind `TopicConfig::tiering`, which `ottla-config` tests.
+const OF_TIERED_TOPICS: &[&str] = &[
+    "local.retention.bytes",
+    "local.retention.ms",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
+];
+
 fn node() -> Node {
     let node = Node::start(&formatted()).unwrap();
     create(&node, "t");
@@ -379,6 +407,7 @@ fn the_tables_have_every_setting_that_may_change_and_has_a_reader() {
         .chain(OF_NODE.iter().map(|row| row.0))
         .chain(OF_CONNECTIONS.iter().map(|row| row.0))
         .chain(OF_SELF_HEALING.iter().copied())
+        .chain(OF_TIERED_STORAGE.iter().copied())
         .chain(
             [TESTED_ALONE, REFUSED, OF_OTHER_GROUPS, OF_DEAD_LETTERS, OF_KEYS, OF_LOG_IN].concat(),
         );
@@ -391,6 +420,7 @@ fn the_tables_have_every_setting_that_may_change_and_has_a_reader() {
         .collect();
     let rows = OF_TOPICS.iter().map(|row| row.0).chain(OF_REPLICATION.iter().copied());
     let rows = rows.chain(["errors.deadletterqueue.group.enable"]);
+    let rows = rows.chain(OF_TIERED_TOPICS.iter().copied());
     assert_eq!(rows.collect::<BTreeSet<_>>(), want);
 }
 

@@ -211,7 +211,6 @@ fn cases(node: &Node, taken: u16) -> Vec<(String, Want)> {
         (provided, Starts),
         ("num.partitions=0".to_owned(), Rejected("num.partitions=0")),
         ("authorizer.class.name=com.example.Mine".to_owned(), Rejected("com.example.Mine")),
-        ("remote.log.storage.system.enable=true".to_owned(), Rejected("tiered storage")),
         (with("SSL", ""), Rejected("ssl.keystore.location")),
         (tls("ssl.keystore.type=PKCS11"), Rejected("PKCS11")),
         (tls("ssl.cipher.suites=TLS_RSA_WITH_AES_128_CBC_SHA"), Rejected("cipher suites")),
@@ -234,6 +233,30 @@ fn cases(node: &Node, taken: u16) -> Vec<(String, Want)> {
     ]
 }
 
+fn tiered_storage_cases(node: &Node) -> Vec<(String, Want)> {
+    use Want::{Local, Rejected, Starts};
+    let bucket = node.path("bucket");
+    fs::create_dir(&bucket).unwrap();
+    let (enable, package) =
+        ("remote.log.storage.system.enable=true", "io.aiven.kafka.tieredstorage");
+    let plugin = |more: &str| {
+        format!(
+            "{enable}\nremote.log.storage.manager.class.name={package}.RemoteStorageManager\n\
+             rsm.config.storage.backend.class={package}.storage.filesystem.FileSystemStorage\n\
+             rsm.config.storage.root={bucket}\nrsm.config.chunk.size=4194304\n{more}"
+        )
+    };
+    vec![
+        (enable.to_owned(), Starts),
+        (format!("ottla.remote.storage.url=file://{bucket}"), Starts),
+        (plugin("rsm.config.fetch.chunk.cache.size=1000"), Starts),
+        ("ottla.remote.storage.url=bucket".to_owned(), Rejected("an absolute path")),
+        (plugin("remote.log.storage.manager.class.name=a.Mine"), Rejected("a.Mine")),
+        (plugin("rsm.config.storage.proxy.host=127.0.0.1"), Rejected("SOCKS5")),
+        (plugin("rsm.config.encryption.enabled=true"), Local("encryption", "encryption.enabled")),
+    ]
+}
+
 #[test]
 fn start_doctor_and_migrate_check_agree() {
     let (node, taken) = (Node::new("agree"), TcpListener::bind("127.0.0.1:0").unwrap());
@@ -246,7 +269,8 @@ fn start_doctor_and_migrate_check_agree() {
     );
     node.format(CLUSTER, &["--standalone"]);
     let mut disagreements = Vec::new();
-    for (more, want) in cases(&node, taken.local_addr().unwrap().port()) {
+    let general = cases(&node, taken.local_addr().unwrap().port());
+    for (more, want) in general.into_iter().chain(tiered_storage_cases(&node)) {
         let remote =
             described(&node.configure(1, "broker,controller", &format!("{quorum}\n{more}")));
         let says =

@@ -7,6 +7,7 @@ use crate::def::Support;
 use crate::error::Warning;
 use crate::keys::{Kind, find_broker};
 use crate::providers;
+use crate::remote_storage::PluginNames;
 use crate::secrets::Provided;
 use crate::value::{Value, trim};
 
@@ -15,16 +16,19 @@ const UNDECLARED: [&str; 3] =
     ["super.users", "allow.everyone.if.no.acl.found", "sasl.oauthbearer.header.urlencode"];
 
 /// Keys whose values are paths.
-const PATHS: [&str; 3] = ["log.dirs", "log.dir", "metadata.log.dir"];
+const PATHS: [&str; 4] = ["log.dirs", "log.dir", "metadata.log.dir", "ottla.remote.storage.url"];
 
 /// What to say about settings that somebody gave: names nobody declared, keys without effect here, and
 /// variables that no config provider replaced.
 pub(crate) fn about(given: &Settings, provided: &Provided) -> Vec<Warning> {
-    let unknown = given.keys().filter(|name| !is_known(name)).map(|name| {
+    let plugins = PluginNames::of(given);
+    let unknown = given.keys().filter(|name| !is_known(name) && !plugins.contains(name));
+    let unknown = unknown.map(|name| {
         let advice = advice(name).map_or_else(String::new, |advice| format!(". {advice}"));
         Warning(format!("{name} is not a broker configuration key; ignored{advice}"))
     });
-    let written = given.iter().filter(|(name, _)| is_known(name) && !provided.contains(name));
+    let is_read = |name: &str| is_known(name) || plugins.is_read(name);
+    let written = given.iter().filter(|(name, _)| is_read(name) && !provided.contains(name));
     let literal = written.filter(|(name, text)| has_variable(name, text)).map(|(name, _)| {
         Warning(format!(
             "{name} contains a variable or ~, which is not expanded: only config.providers \
@@ -38,7 +42,8 @@ pub(crate) fn about(given: &Settings, provided: &Provided) -> Vec<Warning> {
     let idle: Vec<&str> = given.keys().filter(idle).map(String::as_str).collect();
     let idle = (!idle.is_empty())
         .then(|| Warning(format!("settings without effect in this release: {}", idle.join(", "))));
-    unknown.chain(literal).chain(idle).chain(overridden_fast_failover(given)).collect()
+    let general = unknown.chain(literal).chain(idle).chain(overridden_fast_failover(given));
+    general.chain(plugins.warnings()).collect()
 }
 
 /// Warns if fast failover is enabled explicitly, but a session timing turns it off.

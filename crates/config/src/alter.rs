@@ -10,6 +10,7 @@ use crate::def::{KeyDef, Type, UpdateMode};
 use crate::error::{AlterError, ConfigError};
 use crate::group::validate_group;
 use crate::keys::{Kind, find_broker};
+use crate::tiering;
 use crate::topic::validate_topic;
 use crate::value::{Value, split_list};
 
@@ -65,7 +66,7 @@ pub fn apply(
     broker: &BrokerConfig,
 ) -> Result<Delta, AlterError> {
     let after = changed(kind, existing, changes)?;
-    validate(kind, &after, broker)?;
+    validate_change(kind, existing, &after, broker)?;
     Ok(delta(existing, &after))
 }
 
@@ -84,7 +85,7 @@ pub fn replace(
         .map(|(name, value)| Change { name, operation: Operation::Set, value: *value })
         .collect();
     let after = changed(kind, &Settings::new(), &changes)?;
-    validate(kind, &after, broker)?;
+    validate_change(kind, existing, &after, broker)?;
     Ok(delta(existing, &after))
 }
 
@@ -118,6 +119,19 @@ pub fn validate(kind: Kind, settings: &Settings, broker: &BrokerConfig) -> Resul
         Kind::ClientMetrics => ClientMetricsConfig::new(settings).map(drop),
         Kind::Broker => Ok(()),
     }
+}
+
+fn validate_change(
+    kind: Kind,
+    before: &Settings,
+    after: &Settings,
+    broker: &BrokerConfig,
+) -> Result<(), AlterError> {
+    validate(kind, after, broker)?;
+    if kind == Kind::Topic {
+        tiering::validate_change(before, after)?;
+    }
+    Ok(())
 }
 
 /// Applies changes to a layer of dynamic broker settings: that of one broker, or of all.
@@ -162,6 +176,7 @@ fn apply_to_layer(
         return Err(AlterError::InvalidRequest(problem));
     }
     check_update_modes(layer, &after)?;
+    check_plugin_settings(changes, current)?;
     let other = match layer {
         BrokerLayer::OneBroker => current.layer(crate::Source::DynamicDefaultBroker),
         BrokerLayer::AllBrokers => current.layer(crate::Source::DynamicBroker),
@@ -324,6 +339,18 @@ fn check_update_modes(layer: BrokerLayer, settings: &Settings) -> Result<(), Alt
         }
     }
     Ok(())
+}
+
+/// Rejects writes to the settings of tiered storage plug-ins. Deleting a stored one is allowed.
+fn check_plugin_settings(changes: &[Change<'_>], current: &BrokerConfig) -> Result<(), AlterError> {
+    let mut written = changes.iter().filter(|change| change.operation != Operation::Delete);
+    match written.find(|change| current.is_plugin_setting(change.name)) {
+        Some(change) => Err(AlterError::InvalidRequest(format!(
+            "{} cannot be changed dynamically: edit the configuration file",
+            change.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Keys and certificates are reloaded listener by listener.

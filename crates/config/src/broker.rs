@@ -14,6 +14,7 @@ use crate::keys::{self, Kind, find_broker};
 use crate::listener::{Listener, SecurityProtocol, Server, Voter, server, voter};
 use crate::network::{Input, Network};
 use crate::providers::{self, Host};
+use crate::remote_storage::{self, PluginNames};
 use crate::secrets::{self, Provided};
 use crate::value::Value;
 
@@ -149,6 +150,11 @@ impl BrokerConfig {
             }
         }
         spell_node_id(&mut settings);
+        // A URL enables tiered storage, and `DescribeConfigs` reports that under Kafka's key.
+        if remote_storage::is_enabled(&settings) {
+            let key = keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name();
+            settings.entry(key.to_owned()).or_insert_with(|| "true".to_owned());
+        }
         for row in Kind::Broker.keys().filter(|row| row.default == Default::Required) {
             if !settings.contains_key(row.name) {
                 return Err(missing(row, &settings));
@@ -200,6 +206,12 @@ impl BrokerConfig {
             settings
         };
         let (use_cluster, use_broker) = (usable(cluster, false), usable(broker, true));
+        let stored = use_cluster.keys().chain(use_broker.keys());
+        warnings.extend(stored.filter(|name| self.is_plugin_setting(name)).map(|name| {
+            Warning(format!(
+                "the dynamic setting {name} is ignored: the key is read only at startup"
+            ))
+        }));
         let value = |(row, old): (&'static KeyDef, &Value)| {
             let text = use_broker.get(row.name).or_else(|| use_cluster.get(row.name));
             let text = text.or_else(|| self.file.get(row.name));
@@ -224,6 +236,11 @@ impl BrokerConfig {
     /// A message without the values that config providers supplied.
     pub fn redact(&self, message: &str) -> String {
         self.provided.redact(message)
+    }
+
+    /// Whether a name has the prefix of the remote storage plug-in or of the remote log metadata manager.
+    pub(crate) fn is_plugin_setting(&self, name: &str) -> bool {
+        PluginNames::of(&self.file).contains(name)
     }
 
     pub(crate) fn provided(&self) -> &Provided {

@@ -8,6 +8,7 @@ use crate::group::{
 };
 use crate::keys;
 use crate::listener;
+use crate::tiering;
 use crate::value::{Value, split_pairs};
 
 /// Checks a whole configuration.
@@ -15,6 +16,7 @@ pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     check_roles(config)?;
     check_directories(config)?;
     check_log(config)?;
+    tiering::check_defaults(config)?;
     check_network(config)?;
     check_replication(config)?;
     check_own(config)?;

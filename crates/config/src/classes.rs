@@ -98,7 +98,7 @@ const RULES: &[(&str, Rule)] = &[
     ("group.share.persister.class.name", Rule::Harmless),
     ("group.share.dlq.manager.class.name", Rule::Harmless),
     ("group.streams.topology.description.plugin.class", Rule::Harmless),
-    // Enabling tiered storage prevents startup, so these two are never used.
+    // These two matter only with tiered storage, and `remote_storage` checks them then.
     ("remote.log.storage.manager.class.name", Rule::Harmless),
     ("remote.log.metadata.manager.class.name", Rule::Harmless),
 ];

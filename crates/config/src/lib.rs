@@ -22,9 +22,11 @@ pub mod properties;
 pub mod providers;
 mod quota;
 mod reference;
+mod remote_storage;
 mod safety;
 mod secrets;
 mod static_sasl;
+mod tiering;
 mod topic;
 mod value;
 
@@ -48,7 +50,12 @@ pub use listener::{Listener, SecurityProtocol, Server, Voter};
 pub use log_level::log_directives;
 pub use quota::QuotaEntity;
 pub use reference::reference_markdown;
+pub use remote_storage::{
+    AzureConfig, Backend, CustomMetadataFields, DEFAULT_REMOTE_DIRECTORY, GcsConfig,
+    MetadataTopicConfig, RemoteStorageConfig, S3Config, Secret,
+};
 pub use safety::{Feature, IMPLEMENTED, refuse_unsafe};
 pub use secrets::settings_of_file;
+pub use tiering::{REMOTE_LOG_METADATA_TOPIC, Tiering, enables_tiering, may_be_tiered};
 pub use topic::{CompressionType, ThrottledReplicas, TimestampType, TopicConfig, validate_topic};
 pub use value::{Value, duration_ms};

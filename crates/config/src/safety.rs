@@ -3,7 +3,7 @@
 use crate::broker::{BrokerConfig, Source};
 use crate::error::ConfigError;
 use crate::listener::SecurityProtocol;
-use crate::{classes, keys, providers, secrets};
+use crate::{classes, keys, providers, remote_storage, secrets};
 
 /// Something Kafka does for safety that a configuration may ask for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -19,7 +19,8 @@ pub enum Feature {
 }
 
 /// What is implemented. A feature that gets done is added here, and its refusal is gone.
-pub const IMPLEMENTED: &[Feature] = &[Feature::Authorizer, Feature::Sasl, Feature::Tls];
+pub const IMPLEMENTED: &[Feature] =
+    &[Feature::Authorizer, Feature::Sasl, Feature::Tls, Feature::TieredStorage];
 
 /// Refuses a configuration that asks for protection this build does not have.
 ///
@@ -61,7 +62,7 @@ fn refuse_without(config: &BrokerConfig, implemented: &[Feature]) -> Result<(), 
                 .to_owned(),
         );
     }
-    Ok(())
+    remote_storage::check_supported(config)
 }
 
 /// Rejects classes that Ottla does not implement, and credentials that are unresolved placeholders.

@@ -9,7 +9,8 @@ use crate::def::KeyDef;
 use crate::error::{ConfigError, Warning};
 use crate::keys::{Kind, find_broker};
 use crate::properties::{self, Property};
-use crate::providers::{self, Host};
+use crate::providers::{self, Expanded, Host};
+use crate::remote_storage::{PluginNames, contains_secret_setting};
 
 const HIDDEN: &str = "[hidden]";
 
@@ -27,27 +28,46 @@ impl Provided {
     /// Replaces the placeholders in every setting that Ottla reads.
     pub(crate) fn resolve(settings: &mut Settings, host: &dyn Host) -> Result<Self, ConfigError> {
         let written = settings.clone();
-        let mut provided = BTreeMap::new();
+        let mut provided = Self::default();
         let is_resolved = |name: &&String| advice::is_known(name) && !providers::is_setting(name);
         for name in written.keys().filter(is_resolved) {
             let expanded = providers::expand(&written, name, host)?;
-            if expanded.values.is_empty() {
-                continue;
-            }
-            if is_credential(name) && !expanded.unresolved.is_empty() {
-                return Err(providers::unresolved_credential(name));
-            }
-            settings.insert(name.clone(), expanded.text);
-            provided.insert(name.clone(), expanded.values);
+            provided.replace(settings, name, expanded, is_credential(name))?;
         }
-        Ok(Self(provided))
+        // The resolved settings determine the plug-in prefixes, and whether the node reads them.
+        let resolved = settings.clone();
+        let plugins = PluginNames::of(&resolved);
+        for name in written.keys().filter(|name| plugins.is_read(name)) {
+            let expanded = providers::expand(&written, name, host)?;
+            provided.replace(settings, name, expanded, plugins.is_secret(name))?;
+        }
+        Ok(provided)
+    }
+
+    fn replace(
+        &mut self,
+        settings: &mut Settings,
+        name: &str,
+        expanded: Expanded,
+        is_secret: bool,
+    ) -> Result<(), ConfigError> {
+        if expanded.values.is_empty() {
+            return Ok(());
+        }
+        if is_secret && !expanded.unresolved.is_empty() {
+            return Err(providers::unresolved_credential(name));
+        }
+        settings.insert(name.to_owned(), expanded.text);
+        self.0.insert(name.to_owned(), expanded.values);
+        Ok(())
     }
 
     /// The values that a validation error can repeat. Redacting credentials from a message that also repeats a
     /// client's text would let that client confirm guesses.
     pub(crate) fn without_credentials(&self) -> Self {
-        let others =
-            self.0.iter().filter(|(name, _)| !is_credential(name) && !name.ends_with(".url"));
+        let is_plain =
+            |name: &str| advice::is_known(name) && !is_credential(name) && !name.ends_with(".url");
+        let others = self.0.iter().filter(|(name, _)| is_plain(name));
         Self(others.map(|(name, values)| (name.clone(), values.clone())).collect())
     }
 
@@ -121,9 +141,12 @@ pub(crate) fn is_url_with_credentials(name: &str, value: &str) -> bool {
 /// Whether a stray backslash has joined a credential's line to the value of a setting that is not hidden.
 fn swallows_credential(Property { key, value, .. }: &Property) -> bool {
     let mut credentials = Kind::Broker.keys().filter(|row| row.sensitive());
-    find_broker(key).is_some_and(|row| !row.sensitive())
-        && value.contains('=')
-        && credentials.any(|row| value.contains(&format!("{}=", row.name)))
+    let may_be_shown =
+        find_broker(key).map_or_else(|| key.starts_with("rsm.config."), |row| !row.sensitive());
+    contains_secret_setting(value)
+        || (may_be_shown
+            && value.contains('=')
+            && credentials.any(|row| value.contains(&format!("{}=", row.name))))
 }
 
 fn looks_like_setting(Property { key, value, .. }: &Property) -> bool {

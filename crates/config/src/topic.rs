@@ -5,6 +5,7 @@ use crate::def::KeyDef;
 use crate::error::{ConfigError, Warning};
 use crate::key::KeyType;
 use crate::keys::Kind;
+use crate::tiering::{self, TieringSettings};
 use crate::value::Value;
 
 /// Codec of stored batches.
@@ -116,6 +117,8 @@ pub struct TopicConfig {
     pub segment_ms: i64,
     /// `unclean.leader.election.enable`.
     pub unclean_leader_election: bool,
+    /// Read through [`Self::tiering`].
+    pub(crate) remote: TieringSettings,
 }
 
 impl TopicConfig {
@@ -145,6 +148,15 @@ impl TopicConfig {
             }
             let warning = |problem| Warning(unreadable("a topic setting", row, &problem));
             warnings.extend(problem.map(warning));
+        }
+        // Compaction would end tiering, and with it access to the remote segments.
+        if config.remote.is_enabled && config.compact && !overrides.contains_key("cleanup.policy") {
+            config.compact = false;
+            warnings.push(Warning(
+                "compact in the broker's log.cleanup.policy is ignored because the topic has \
+                 remote.storage.enable=true; set the topic's cleanup.policy"
+                    .to_owned(),
+            ));
         }
         // The internal key wins over the public one, whatever the order of names.
         if let Some(text) = overrides.get("internal.segment.bytes") {
@@ -186,6 +198,7 @@ impl TopicConfig {
             segment_jitter_ms: -1,
             segment_ms: 0,
             unclean_leader_election: true,
+            remote: TieringSettings::default(),
         }
     }
 
@@ -219,6 +232,13 @@ impl TopicConfig {
             "min.cleanable.dirty.ratio" => set(&mut self.min_cleanable_dirty_ratio, value),
             "min.insync.replicas" => set(&mut self.min_insync_replicas, value),
             "preallocate" => set(&mut self.preallocate, value),
+            "local.retention.bytes" => set(&mut self.remote.local_retention_bytes, value),
+            "local.retention.ms" => set(&mut self.remote.local_retention_ms, value),
+            "remote.copy.lag.bytes" => set(&mut self.remote.copy_lag_bytes, value),
+            "remote.copy.lag.ms" => set(&mut self.remote.copy_lag_ms, value),
+            "remote.log.copy.disable" => set(&mut self.remote.is_copy_disabled, value),
+            "remote.log.delete.on.disable" => set(&mut self.remote.deletes_on_disable, value),
+            "remote.storage.enable" => set(&mut self.remote.is_enabled, value),
             "retention.bytes" => set(&mut self.retention_bytes, value),
             "retention.ms" => set(&mut self.retention_ms, value),
             "segment.bytes" => set(&mut self.segment_bytes, value),
@@ -234,7 +254,7 @@ impl TopicConfig {
 /// Checks all overrides a topic would have.
 ///
 /// # Errors
-/// The first key nobody declared, value out of range, contradiction, or wish for tiered storage.
+/// The first key nobody declared, value out of range, or contradiction.
 pub fn validate_topic(overrides: &Settings, broker: &BrokerConfig) -> Result<(), ConfigError> {
     for (name, text) in overrides {
         let row = Kind::Topic
@@ -252,12 +272,7 @@ pub fn validate_topic(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
             "min.compaction.lag.ms={min} is greater than max.compaction.lag.ms={max}"
         )));
     }
-    if effective("remote.storage.enable", overrides, broker) == Value::Bool(true) {
-        return Err(ConfigError::Unsafe(
-            "remote.storage.enable=true: tiered storage is not supported".to_owned(),
-        ));
-    }
-    Ok(())
+    tiering::validate(overrides, broker)
 }
 
 /// The value of a topic key: the override, else what the broker supplies.
@@ -367,6 +382,12 @@ mod tests {
             segment_jitter_ms: 0,
             segment_ms: 604_800_000,
             unclean_leader_election: false,
+            remote: TieringSettings {
+                local_retention_ms: -2,
+                local_retention_bytes: -2,
+                copy_lag_bytes: -1,
+                ..TieringSettings::default()
+            },
         };
         assert_eq!(got, want);
     }
@@ -413,11 +434,6 @@ mod tests {
                 "x",
                 "leader.replication.throttled.replicas=x: expected * or comma-separated \
                  partition:broker pairs",
-            ),
-            (
-                "remote.storage.enable",
-                "true",
-                "remote.storage.enable=true: tiered storage is not supported",
             ),
         ] {
             let error = validate_topic(&settings(&[(key, value)]), &broker).unwrap_err();

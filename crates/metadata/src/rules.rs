@@ -21,6 +21,16 @@ pub(crate) fn values(image: &Image, resource: &ConfigResource) -> ConfigMap {
     image.config(resource).cloned().unwrap_or_default()
 }
 
+/// Rejects `remote.storage.enable=true` for a topic that is never tiered.
+pub(crate) fn check_may_be_tiered(topic: &str) -> Result<(), ApiError> {
+    if ottla_config::may_be_tiered(topic) {
+        return Ok(());
+    }
+    let message =
+        format!("remote.storage.enable=true: the internal topic {topic} cannot use tiered storage");
+    Err(ApiError::new(ErrorCode::InvalidConfig, message))
+}
+
 impl From<ottla_config::AlterError> for ApiError {
     fn from(error: ottla_config::AlterError) -> Self {
         let code = match error {

@@ -168,3 +168,50 @@ fn replacing_drops_what_is_not_named_but_the_clusters_min_isr() {
         ["log.retention.ms", "min.insync.replicas"]
     );
 }
+
+#[test]
+fn internal_topics_are_never_tiered_and_tiered_topics_never_compacted() {
+    use m::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+    const ENABLE: &str = "remote.storage.enable";
+    const METADATA: &str = "__remote_log_metadata";
+    let settings = [("remote.log.storage.system.enable", "true")];
+    let broker = ottla_config::BrokerConfig::load(None, &settings).unwrap().0.into();
+    let mut cluster =
+        Cluster::with(ottla_metadata::ControllerConfig { broker, ..common::config() });
+    cluster.start_broker(1, common::incarnation(1));
+    for (name, code) in [("t", 0), (METADATA, 40), ("__consumer_offsets", 40)] {
+        let tiered = CreatableTopicConfig {
+            name: ENABLE.into(),
+            value: Some("true".into()),
+            ..Default::default()
+        };
+        let topic = CreatableTopic {
+            name: name.into(),
+            num_partitions: 1,
+            replication_factor: 1,
+            configs: vec![tiered],
+            ..Default::default()
+        };
+        let create =
+            m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1, ..Default::default() };
+        let response: m::CreateTopicsResponse = cluster.ask(create);
+        assert_eq!(response.topics[0].error_code, code, "{name}");
+    }
+    cluster.create(METADATA, &[&[1]]);
+    for (kind, name, key, value, code) in [
+        (TOPIC, METADATA, ENABLE, "true", 40),
+        (TOPIC, METADATA, ENABLE, "false", 0),
+        (TOPIC, "t", ENABLE, "false", 40),
+        (TOPIC, "t", "cleanup.policy", "compact", 40),
+        (BROKER, "", "log.cleanup.policy", "compact", 40),
+        (BROKER, "1", "log.cleanup.policy", "delete,compact", 40),
+        (BROKER, "", "log.local.retention.ms", "-1", 42),
+        (TOPIC, "t", "cleanup.policy", "delete", 0),
+        (BROKER, "", "log.cleanup.policy", "compact", 0),
+    ] {
+        let response: m::IncrementalAlterConfigsResponse =
+            cluster.ask(request(vec![resource(kind, name, &[(key, SET, Some(value))])]));
+        let result = &response.responses[0];
+        assert_eq!(result.error_code, code, "{name} {key}={value}: {:?}", result.error_message);
+    }
+}

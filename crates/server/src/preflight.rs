@@ -1,11 +1,12 @@
 //! The checks that can reject a start. [`run`] is their only list: startup builds the node from its result,
 //! `ottla doctor` runs it on this machine, and `ottla migrate check` on the settings that a node describes.
 //!
-//! No check changes a file or starts a thread, so all of them also run beside a live node.
+//! No check changes a file or leaves a thread running, so all of them also run beside a live node.
 
 mod described;
 mod directories;
 mod metadata;
+mod remote_storage;
 mod report;
 
 use std::io::ErrorKind;
@@ -84,6 +85,7 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
     report.check("settings", Some("values, classes and placeholders"), || check_settings(config));
     report.check("TLS", None, || tls::check_settings(config));
     report.check("SASL", None, || sasl::check_settings(config));
+    remote_storage::check(config, report);
 
     let stores = uses(config, [Ssl, SaslSsl]).then_some("key and trust stores");
     let keys = report.check_machine("TLS", stores, || TlsKeys::open(config));

@@ -135,8 +135,8 @@ const OLD: [&str; 8] = [
 ];
 
 fn is_key(key: &str) -> bool {
-    let has_prefix =
-        ["listener.name.", "config.providers."].iter().any(|prefix| key.starts_with(prefix));
+    let prefixes = ["listener.name.", "config.providers.", "rsm.config.", "rlmm.config."];
+    let has_prefix = prefixes.iter().any(|prefix| key.starts_with(prefix));
     Kind::Broker.find(key).is_some() || OLD.contains(&key) || has_prefix
 }
 
@@ -200,6 +200,7 @@ mod tests {
             ("KAFKA_NUM_PARTITIONS", "num.partitions"),
             ("KAFKA_CFG_NUM_PARTITIONS", "num.partitions"),
             ("KAFKA_BROKER_ID", "broker.id"),
+            ("KAFKA_RSM_CONFIG_STORAGE_S3_REGION", "rsm.config.storage.s3.region"),
             ("KAFKA_ADVERTISED_HOST_NAME", "advertised.host.name"),
             ("KAFKA_OTTLA_ADMIN_LISTENER", "ottla.admin.listener"),
             (

@@ -1,23 +1,59 @@
-//! Tiered storage, which is not available: the keys are known so that files with them parse.
+//! Tiered storage. The settings under the plug-in prefixes have no rows; `remote_storage` reads them.
 
 use crate::def::Default::{Is, Null};
 use crate::def::KeyDef;
 use crate::def::Valid::{AtLeast, NonEmpty, Ratio};
 
 pub(super) const KEYS: &[KeyDef] = &[
+    KeyDef::string(
+        "ottla.remote.storage.url",
+        Is(""),
+        "Where remote segments are stored: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, \
+         `az://CONTAINER/PREFIX`, `file:///PATH` or an absolute path. Setting it enables tiered \
+         storage. Region, endpoint and credentials come from `rsm.config.*` or the environment.",
+    )
+    .high()
+    .read(),
+    KeyDef::string(
+        "ottla.remote.storage.metadata.endpoint",
+        Is(""),
+        "URL of the instance metadata service that supplies credentials when none are configured; \
+         empty for the cloud's standard address.",
+    )
+    .low()
+    .read(),
+    KeyDef::long(
+        "ottla.remote.storage.cache.bytes",
+        Is("134217728"),
+        "Memory for records downloaded from remote storage.",
+    )
+    .valid(AtLeast(1))
+    .read(),
+    KeyDef::long(
+        "ottla.remote.storage.read.ahead.bytes",
+        Is("67108864"),
+        "How far downloads from remote storage may run ahead of a consumer; 0 disables read-ahead. \
+         The default is limited to half of `ottla.remote.storage.cache.bytes`.",
+    )
+    .valid(AtLeast(0))
+    .read(),
     KeyDef::boolean(
         "remote.log.storage.system.enable",
         Is("false"),
-        "Whether tiered storage is enabled. Not supported: enabling it prevents startup.",
+        "Whether tiered storage is enabled; controllers need it too. Setting \
+         `ottla.remote.storage.url` makes it true by default. Without a store, a single node uses \
+         the directory `remote-storage` in its first log directory.",
     )
-    .refused(),
+    .read(),
     KeyDef::string(
         "remote.log.storage.manager.class.name",
         Null,
-        "Java class that stores segments in remote storage. Ottla cannot load Java classes.",
+        "Java class that stores remote segments. Ottla implements \
+         `io.aiven.kafka.tieredstorage.RemoteStorageManager` itself; with tiered storage, any \
+         other class prevents startup.",
     )
     .valid(NonEmpty)
-    .unused(),
+    .read(),
     KeyDef::string(
         "remote.log.storage.manager.class.path",
         Null,
@@ -27,17 +63,18 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "remote.log.storage.manager.impl.prefix",
         Is("rsm.config."),
-        "Prefix of the keys passed to the remote storage manager.",
+        "Prefix of the settings of the store, which have the names of Aiven's plug-in.",
     )
     .valid(NonEmpty)
-    .unused(),
+    .read(),
     KeyDef::string(
         "remote.log.metadata.manager.class.name",
         Is("org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager"),
-        "Java class that stores the metadata of remote segments. Ottla cannot load Java classes.",
+        "Java class that stores the metadata of remote segments. Ottla implements the default \
+         itself; with tiered storage, any other class prevents startup.",
     )
     .valid(NonEmpty)
-    .unused(),
+    .read(),
     KeyDef::string(
         "remote.log.metadata.manager.class.path",
         Null,
@@ -47,10 +84,10 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "remote.log.metadata.manager.impl.prefix",
         Is("rlmm.config."),
-        "Prefix of the keys passed to the remote log metadata manager.",
+        "Prefix of the settings of the topic `__remote_log_metadata`.",
     )
     .valid(NonEmpty)
-    .unused(),
+    .read(),
     KeyDef::string(
         "remote.log.metadata.manager.listener.name",
         Null,
@@ -65,16 +102,16 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .valid(AtLeast(0))
     .low()
-    .unused(),
+    .read(),
     KeyDef::long(
         "remote.log.index.file.cache.total.size.bytes",
         Is("1073741824"),
-        "Disk space for indexes fetched from remote storage.",
+        "Upper limit on the memory that caches the indexes of remote segments.",
     )
     .valid(AtLeast(1))
     .low()
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::long(
         "remote.log.index.file.cache.ttl.ms",
         Is("900000"),
@@ -94,19 +131,19 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "remote.log.manager.copier.thread.pool.size",
         Is("10"),
-        "Number of threads that copy segments to remote storage.",
+        "Maximum number of segments that a broker copies to remote storage at once.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.log.manager.expiration.thread.pool.size",
         Is("10"),
-        "Number of threads that delete expired segments from remote storage.",
+        "Maximum number of deletions from remote storage that a broker runs at once.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.log.manager.follower.thread.pool.size",
         Is("2"),
@@ -122,7 +159,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .valid(AtLeast(1))
     .low()
-    .unused(),
+    .read(),
     KeyDef::long(
         "remote.log.manager.task.retry.backoff.ms",
         Is("500"),
@@ -131,7 +168,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     .valid(AtLeast(1))
     .low()
     .internal()
-    .unused(),
+    .read(),
     KeyDef::long(
         "remote.log.manager.task.retry.backoff.max.ms",
         Is("30000"),
@@ -140,7 +177,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     .valid(AtLeast(1))
     .low()
     .internal()
-    .unused(),
+    .read(),
     KeyDef::double(
         "remote.log.manager.task.retry.jitter",
         Is("0.2"),
@@ -149,74 +186,74 @@ pub(super) const KEYS: &[KeyDef] = &[
     .valid(Ratio(0.0, 0.5))
     .low()
     .internal()
-    .unused(),
+    .read(),
     KeyDef::long(
         "remote.log.manager.copy.max.bytes.per.second",
         Is("9223372036854775807"),
-        "Maximum bytes per second copied to remote storage.",
+        "Maximum bytes per second that a broker copies to remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.log.manager.copy.quota.window.num",
         Is("11"),
         "Number of sample windows for the remote copy quota.",
     )
     .valid(AtLeast(1))
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.log.manager.copy.quota.window.size.seconds",
         Is("1"),
         "Duration of each sample window for the remote copy quota.",
     )
     .valid(AtLeast(1))
-    .unused(),
+    .read(),
     KeyDef::long(
         "remote.log.manager.fetch.max.bytes.per.second",
         Is("9223372036854775807"),
-        "Maximum bytes per second fetched from remote storage.",
+        "Maximum bytes per second that a broker fetches from remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.log.manager.fetch.quota.window.num",
         Is("11"),
         "Number of sample windows for the remote fetch quota.",
     )
     .valid(AtLeast(1))
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.log.manager.fetch.quota.window.size.seconds",
         Is("1"),
         "Duration of each sample window for the remote fetch quota.",
     )
     .valid(AtLeast(1))
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.log.reader.threads",
         Is("10"),
-        "Number of threads that read from remote storage.",
+        "Maximum number of concurrent downloads from remote storage.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.log.reader.max.pending.tasks",
         Is("100"),
-        "Maximum number of queued remote reads.",
+        "Maximum number of queued downloads from remote storage.",
     )
     .valid(AtLeast(1))
-    .unused(),
+    .read(),
     KeyDef::int(
         "remote.fetch.max.wait.ms",
         Is("500"),
-        "How long a Fetch request waits for remote storage.",
+        "How long a Fetch request waits for remote storage. The download continues afterwards.",
     )
     .valid(AtLeast(1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::long(
         "remote.list.offsets.request.timeout.ms",
         Is("30000"),
@@ -224,7 +261,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .valid(AtLeast(1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::long(
         "log.local.retention.bytes",
         Is("-2"),
@@ -233,7 +270,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .valid(AtLeast(-2))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::long(
         "log.local.retention.ms",
         Is("-2"),
@@ -241,31 +278,33 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .valid(AtLeast(-2))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::long(
         "log.remote.copy.lag.bytes",
         Is("-1"),
-        "Minimum distance, in bytes, from the log end before a segment is copied to remote \
-         storage; -1 derives it from the local retention.",
+        "Bytes that must follow a segment before it is copied to remote storage, unless it \
+         reaches `log.remote.copy.lag.ms` first; 0 copies at once, and -1 uses the local \
+         retention size.",
     )
     .valid(AtLeast(-1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::long(
         "log.remote.copy.lag.ms",
         Is("0"),
-        "Minimum age of a segment before it is copied to remote storage; -1 derives it from the \
-         local retention.",
+        "Age at which a segment is copied to remote storage, unless it reaches \
+         `log.remote.copy.lag.bytes` first; 0 copies at once, and -1 uses the local retention \
+         time.",
     )
     .valid(AtLeast(-1))
     .cluster_wide()
-    .unused(),
+    .read(),
     KeyDef::boolean(
         "follower.fetch.last.tiered.offset.enable",
         Is("false"),
-        "Whether a new follower starts at the last offset in remote storage instead of \
-         replicating the whole log.",
+        "Whether an empty follower starts after the last offset in remote storage instead of at \
+         the leader's first local offset.",
     )
     .cluster_wide()
-    .unused(),
+    .read(),
 ];

@@ -125,7 +125,7 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     )
     .valid(AtLeast(-2))
     .synonyms(&["log.local.retention.bytes"])
-    .unused(),
+    .read(),
     KeyDef::long(
         "local.retention.ms",
         Is("-2"),
@@ -133,7 +133,7 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     )
     .valid(AtLeast(-2))
     .synonyms(&["log.local.retention.ms"])
-    .unused(),
+    .read(),
     KeyDef::long(
         "max.compaction.lag.ms",
         Is("9223372036854775807"),
@@ -223,38 +223,43 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     KeyDef::long(
         "remote.copy.lag.bytes",
         Is("-1"),
-        "Minimum distance, in bytes, from the log end before a segment is copied to remote \
-         storage.",
+        "Bytes that must follow a segment before it is copied to remote storage, unless it \
+         reaches `remote.copy.lag.ms` first; 0 copies at once, and -1 uses the local retention \
+         size.",
     )
     .valid(AtLeast(-1))
     .synonyms(&["log.remote.copy.lag.bytes"])
-    .unused(),
+    .read(),
     KeyDef::long(
         "remote.copy.lag.ms",
         Is("0"),
-        "Minimum age of a segment before it is copied to remote storage.",
+        "Age at which a segment is copied to remote storage, unless it reaches \
+         `remote.copy.lag.bytes` first; 0 copies at once, and -1 uses the local retention time.",
     )
     .valid(AtLeast(-1))
     .synonyms(&["log.remote.copy.lag.ms"])
-    .unused(),
+    .read(),
     KeyDef::boolean(
         "remote.log.copy.disable",
         Is("false"),
         "Whether copying to remote storage is disabled. Existing remote segments remain readable.",
     )
-    .unused(),
+    .read(),
     KeyDef::boolean(
         "remote.log.delete.on.disable",
         Is("false"),
-        "Whether disabling tiered storage deletes the remote segments.",
+        "Whether disabling tiered storage deletes the remote segments. It must be true to disable \
+         tiered storage.",
     )
-    .unused(),
+    .read(),
     KeyDef::boolean(
         "remote.storage.enable",
         Is("false"),
-        "Whether tiered storage is enabled for this topic. Not supported: enabling it is rejected.",
+        "Whether the topic's sealed segments are copied to remote storage. Compacted and internal \
+         topics cannot be tiered.",
     )
-    .refused(),
+    .keeps("true")
+    .read(),
     KeyDef::long(
         "retention.bytes",
         Is("-1"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{BrokerLayer, Change, Kind, Operation};
+use ottla_config::{BrokerLayer, Change, Kind, Operation, Settings, TopicConfig, enables_tiering};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{
@@ -18,7 +18,7 @@ use crate::healing::LEDGER_KEY;
 use crate::image::ConfigResource;
 use crate::image::convert::text;
 use crate::record::VersionedRecord;
-use crate::rules::{effective_broker, values};
+use crate::rules::{check_may_be_tiered, effective_broker, values};
 
 const MIN_ISR: &str = "min.insync.replicas";
 
@@ -153,6 +153,7 @@ fn alter(
             let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
             let existing = values(env.image, &resource);
             let delta = ottla_config::apply(kind, &existing, changes, &broker)?;
+            check_internal_topic(&resource, &delta)?;
             records(env, &resource, &delta)
         }
         Target::Broker(layer, resource, id) => {
@@ -162,9 +163,62 @@ fn alter(
                 false => ottla_config::apply_other_broker(changes, &broker)?,
             };
             check_login_modules(&delta)?;
+            check_default_policy(env, &resource, &delta)?;
             records(env, &resource, &delta)
         }
     }
+}
+
+/// Rejects a change that enables tiered storage for an internal topic.
+fn check_internal_topic(resource: &ConfigResource, delta: &Delta) -> Result<(), ApiError> {
+    if resource.kind == ConfigResource::TOPIC && enables_tiering(&applied(Settings::new(), delta)) {
+        check_may_be_tiered(&resource.name)?;
+    }
+    Ok(())
+}
+
+/// Rejects a change of the brokers' default cleanup policy that would compact a tiered topic.
+fn check_default_policy(
+    env: &Env<'_, '_>,
+    resource: &ConfigResource,
+    delta: &Delta,
+) -> Result<(), ApiError> {
+    if !delta.iter().any(|(key, _)| key == "log.cleanup.policy") {
+        return Ok(());
+    }
+    let after = applied(values(env.image, resource), delta);
+    let (broker, _) = match resource.name.is_empty() {
+        true => env.config.broker.with_dynamic(after, Settings::new()),
+        false => {
+            let cluster = values(env.image, &ConfigResource::default_broker());
+            env.config.broker.with_dynamic(cluster, after)
+        }
+    };
+    if !TopicConfig::defaults(&broker).compact {
+        return Ok(());
+    }
+    let inheriting = env.image.configs().find(|(other, overrides)| {
+        other.kind == ConfigResource::TOPIC
+            && enables_tiering(overrides)
+            && !overrides.contains_key("cleanup.policy")
+    });
+    let Some((topic, _)) = inheriting else { return Ok(()) };
+    let message = format!(
+        "log.cleanup.policy would compact the tiered topic {}; first set cleanup.policy=delete on \
+         every topic with remote.storage.enable=true",
+        topic.name
+    );
+    Err(ApiError::new(ErrorCode::InvalidConfig, message))
+}
+
+fn applied(mut settings: Settings, delta: &Delta) -> Settings {
+    for (key, value) in delta {
+        match value {
+            Some(value) => settings.insert(key.clone(), value.clone()),
+            None => settings.remove(key),
+        };
+    }
+    settings
 }
 
 /// Rejects a `sasl.jaas.config` that is malformed or names a login module that Ottla does not implement.
@@ -187,6 +241,7 @@ fn replace(
             let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
             let existing = values(env.image, &resource);
             let delta = ottla_config::replace(kind, &existing, settings, &broker)?;
+            check_internal_topic(&resource, &delta)?;
             records(env, &resource, &delta)
         }
         Target::Broker(_, resource, _) => {

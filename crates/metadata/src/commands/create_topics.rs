@@ -170,7 +170,11 @@ fn failure(topic: &CreatableTopic, error: &ApiError) -> CreatableTopicResult {
 
 fn configs(topic: &CreatableTopic, broker: &BrokerConfig) -> Result<ConfigMap, ApiError> {
     let given: Vec<_> = topic.configs.iter().map(|c| (&*c.name, c.value.as_deref())).collect();
-    Ok(ottla_config::for_new_topic(&given, broker)?)
+    let configs = ottla_config::for_new_topic(&given, broker)?;
+    if ottla_config::enables_tiering(&configs) {
+        crate::rules::check_may_be_tiered(&topic.name)?;
+    }
+    Ok(configs)
 }
 
 /// Replicas by the controller's choice.

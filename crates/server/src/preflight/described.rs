@@ -3,7 +3,7 @@
 use ottla_config::keys::find_broker;
 use ottla_config::{BrokerConfig, ConfigError, Settings, Source};
 
-use super::{Check, Scope, Verdict, inspect};
+use super::{Check, Scope, Verdict, inspect, remote_storage};
 use crate::config::Loaded;
 
 /// Stands in for a password, so that the checks see that it is set.
@@ -99,8 +99,8 @@ impl Layers {
         };
         let scope = Scope::Described { cluster: &self.cluster, broker: &self.broker };
         let checks = inspect(&loaded, scope).into_checks().into_iter();
-        // The checks of classes look at one value each; those of listeners combine several.
-        let combines = |check: &Check| ["TLS", "SASL"].contains(&check.name);
+        // The checks of classes look at one value each; those of listeners and stores combine several.
+        let combines = |check: &Check| ["TLS", "SASL", remote_storage::AREA].contains(&check.name);
         checks
             .map(|check| if combines(&check) { self.unless_incomplete(check) } else { check })
             .collect()

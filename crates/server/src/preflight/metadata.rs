@@ -36,6 +36,9 @@ pub(crate) fn check_image(config: &BrokerConfig, image: &Image) -> Result<(), St
     }
     let [cluster, broker] = dynamic_settings(config, image);
     check_safety(&config.with_dynamic(cluster, broker).0)?;
+    if config.has_tiered_storage() {
+        return Ok(());
+    }
     let node_id = BrokerId(config.node_id());
     Ok(check_not_tiered(&RealDisk::default(), &all_dirs(config), image, node_id)?)
 }

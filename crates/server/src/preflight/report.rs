@@ -24,7 +24,7 @@ pub enum Verdict {
     Passed,
     /// The node starts and logs this warning.
     Warning,
-    /// The node does not start.
+    /// The node does not start, or cannot use its remote storage.
     Failed,
     /// The check needs the node's files, secrets or addresses.
     NotChecked,

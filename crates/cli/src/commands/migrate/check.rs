@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_metadata::features::{self, MetadataVersion};
 use ottla_protocol::messages::DescribeQuorumRequest;
 use ottla_server::preflight::unsupported_feature;
@@ -19,7 +20,8 @@ use crate::io::output::Out;
 pub(super) const EXAMPLES: &str =
     "The check is read-only. It runs the checks of `ottla start` on the settings that each broker and
 controller describes, and names those that need the node's files or secrets; for these, run
-`ottla doctor --local --config server.properties` on each node.
+`ottla doctor --local --config server.properties` on each node. Nodes hide the values of
+rsm.config.* and rlmm.config.*, so only that command checks the settings of a tiered storage plug-in.
 
 Examples:
   ottla migrate check -b kafka-1:9092
@@ -28,8 +30,8 @@ Examples:
 
 const VERSION: &str = "upgrade Ottla, or move the cluster to a version that Ottla supports";
 const QUORUM: &str = "migrate the metadata from ZooKeeper to KRaft with Kafka 3.9 first";
-const TIERED: &str = "Ottla does not support tiered storage; move the topic's data back to local storage first \
-     (remote.log.delete.on.disable=false keeps it readable until then)";
+const TIERED: &str = "Ottla reads remote log metadata only from this topic in its own cluster; keep the cluster \
+     on Kafka while the metadata is stored elsewhere";
 const HEALTH: &str =
     "run `ottla cluster health` for details; the migration stops a node only when that is safe";
 
@@ -116,13 +118,21 @@ async fn topics(cluster: &mut Cluster) -> Outcome<Finding> {
     let topics = cluster.all_topics().await?;
     let names = crate::client::topic_names(&topics);
     let values = cluster.topic_config_values(&names, &[REMOTE]).await?;
-    let mut remote =
-        values.iter().filter(|(_, found)| found.get(REMOTE).is_some_and(|v| v == "true"));
-    Ok(match remote.next() {
-        Some((name, _)) => {
-            Finding::failed("topics", format!("topic {name} has {REMOTE}=true"), TIERED)
+    let is_tiered = |value: &str| value.eq_ignore_ascii_case("true");
+    let tiered = values.iter().filter(|(_, found)| found.get(REMOTE).is_some_and(|v| is_tiered(v)));
+    let has_metadata = names.iter().any(|name| *name == REMOTE_LOG_METADATA_TOPIC);
+    Ok(match tiered.count() {
+        0 => Finding::ok("topics", format!("{} topics, none with remote storage", names.len())),
+        count if has_metadata => {
+            Finding::ok("topics", format!("{} topics, {count} with remote storage", names.len()))
         }
-        None => Finding::ok("topics", format!("{} topics, none with remote storage", names.len())),
+        count => {
+            let found = format!(
+                "{count} topics have {REMOTE}=true, but {REMOTE_LOG_METADATA_TOPIC} does not exist \
+                 or this user may not describe it"
+            );
+            Finding::failed("topics", found, TIERED)
+        }
     })
 }
 
