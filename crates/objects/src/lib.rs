@@ -1,1 +1,74 @@
-//! Object stores.
+//! The object stores of tiered storage: Amazon S3, Google Cloud Storage, Azure Blob Storage and a directory.
+//!
+//! [`open`] returns an [`ObjectStore`] that runs on its own threads, so a slow store never occupies the
+//! broker's. Dropping it abandons the operations in progress without waiting for them.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "this crate is an edge: it reaches clocks, files and the network for tiered storage"
+)]
+
+mod blocking;
+mod cloud;
+mod directory;
+mod failure;
+mod source;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use ottla_config::{Backend, RemoteStorageConfig};
+use ottla_tiered::ObjectStore;
+
+use crate::cloud::Environment;
+use crate::store::Store;
+
+/// The settings or credentials of an object store cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to open the remote storage {location}: {cause}")]
+pub struct OpenError {
+    location: String,
+    cause: String,
+}
+
+/// Opens the configured store without sending a request. Creates the directory if it is the default one.
+///
+/// # Errors
+/// A setting or a credentials file is invalid, or threads cannot be started.
+pub fn open(config: &RemoteStorageConfig) -> Result<Arc<dyn ObjectStore>, OpenError> {
+    let error = |cause| OpenError { location: config.backend.to_string(), cause };
+    let store = Store::new(config, &Environment::of_process()).map_err(error)?;
+    if let Backend::Directory(root) = &config.backend
+        && config.is_default_directory
+    {
+        directory::create_root(root).map_err(|cause| error(cause.to_string()))?;
+    }
+    Ok(Arc::new(store))
+}
+
+/// Checks that the store exists and accepts the credentials, without changing anything.
+///
+/// # Errors
+/// The cause and the remedy, if the check fails or takes longer than `timeout`.
+pub fn check_blocking(config: &RemoteStorageConfig, timeout: Duration) -> Result<(), String> {
+    // The broker creates the default directory when it starts.
+    if config.is_default_directory
+        && matches!(&config.backend, Backend::Directory(root) if !root.exists())
+    {
+        return Ok(());
+    }
+    let store = open(config).map_err(|error| error.to_string())?;
+    let (sender, receiver) = mpsc::channel();
+    store.check(Box::new(move |result| drop(sender.send(result))));
+    match receiver.recv_timeout(timeout) {
+        Ok(result) => result.map_err(|error| format!("{error}; {}", error.remedy())),
+        Err(_) => Err(format!(
+            "failed to check {}: no response within {} ms; check the object store, the network \
+             path to it and the source of the credentials",
+            store.location(),
+            timeout.as_millis()
+        )),
+    }
+}

@@ -1,0 +1,83 @@
+//! The client of Azure Blob Storage.
+
+use std::sync::Arc;
+
+use object_store::azure::{AzureConfigKey as Key, MicrosoftAzureBuilder};
+use ottla_config::{AzureConfig, RemoteStorageConfig};
+use reqwest::Url;
+
+use crate::cloud::credentials::Attributed;
+use crate::cloud::transport::Transport;
+use crate::cloud::{Client, Environment, parse_endpoint, require_printable, retry_config};
+
+/// The variables of the standard credential chain.
+const CHAIN_VARIABLES: [(&str, Key); 10] = [
+    ("AZURE_STORAGE_KEY", Key::AccessKey),
+    ("AZURE_STORAGE_ACCOUNT_KEY", Key::AccessKey),
+    ("AZURE_STORAGE_SAS_TOKEN", Key::SasKey),
+    ("AZURE_TENANT_ID", Key::AuthorityId),
+    ("AZURE_CLIENT_ID", Key::ClientId),
+    ("AZURE_CLIENT_SECRET", Key::ClientSecret),
+    ("AZURE_FEDERATED_TOKEN_FILE", Key::FederatedTokenFile),
+    ("AZURE_AUTHORITY_HOST", Key::AuthorityHost),
+    ("AZURE_MSI_RESOURCE_ID", Key::MsiResourceId),
+    ("IDENTITY_ENDPOINT", Key::MsiEndpoint),
+];
+
+pub(crate) fn client(
+    azure: &AzureConfig,
+    config: &RemoteStorageConfig,
+    environment: &Environment,
+) -> Result<Client, String> {
+    let url = azure.endpoint.as_deref().map(parse_endpoint).transpose()?;
+    let account = azure
+        .account
+        .as_deref()
+        .or_else(|| url.as_ref().and_then(account_of))
+        .or_else(|| environment.get("AZURE_STORAGE_ACCOUNT_NAME"))
+        .or_else(|| environment.get("AZURE_STORAGE_ACCOUNT"))
+        .ok_or("the storage account is unknown; set its name or its endpoint")?;
+    require_printable("the storage account's name", account)?;
+    let mut builder = MicrosoftAzureBuilder::new()
+        .with_account(account)
+        .with_container_name(&azure.container)
+        .with_retry(retry_config(config))
+        .with_http_connector(Transport::new(config.request_timeout, false)?);
+    if let Some(endpoint) = &azure.endpoint {
+        builder = builder.with_endpoint(endpoint.clone());
+    }
+    let builder = match (&azure.account_key, &azure.sas_token) {
+        (Some(key), _) => builder.with_access_key(key.expose()),
+        (None, Some(token)) => builder.with_config(Key::SasKey, token.expose()),
+        (None, None) => with_credential_chain(builder, azure, environment)?,
+    };
+    Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
+}
+
+/// Returns the account that an endpoint names: in its path for an emulator, otherwise in its host name.
+fn account_of(endpoint: &Url) -> Option<&str> {
+    let in_path = endpoint.path_segments()?.next().filter(|segment| !segment.is_empty());
+    in_path.or_else(|| endpoint.host_str()?.split('.').next())
+}
+
+fn with_credential_chain(
+    builder: MicrosoftAzureBuilder,
+    azure: &AzureConfig,
+    environment: &Environment,
+) -> Result<MicrosoftAzureBuilder, String> {
+    let mut chain = builder.clone();
+    for (name, key) in CHAIN_VARIABLES {
+        if let Some(value) = environment.get(name) {
+            chain = chain.with_config(key, value.trim());
+        }
+    }
+    if let Some(endpoint) = &azure.metadata_endpoint {
+        parse_endpoint(endpoint)?;
+        let base = endpoint.trim_end_matches('/');
+        chain = chain.with_msi_endpoint(format!("{base}/metadata/identity/oauth2/token"));
+    }
+    let client = chain.build().map_err(|error| error.to_string())?;
+    let origin = "none are configured, and the environment's identity failed";
+    let provider = Some(Arc::clone(client.credentials()));
+    Ok(builder.with_credentials(Arc::new(Attributed { origin, provider })))
+}

@@ -1,0 +1,83 @@
+//! Classifies the errors of `object_store`.
+//!
+//! Their text is not reported: it contains URLs and response bodies, which can hold tokens and signatures. The
+//! crate exposes the status and the body only as text, so they are parsed from it.
+
+use std::error::Error;
+
+use object_store::client::{HttpError, HttpErrorKind};
+use ottla_tiered::StoreErrorKind;
+
+use crate::cloud::credentials::NoCredentials;
+use crate::failure::Failure;
+
+/// Precedes the status and the body of a failed request.
+const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
+
+/// Precedes the body of a response that has the status 200 and contains an error.
+const BODY_PREFIX: &str = "Server returned error response: ";
+
+/// The most characters that are reported of a cause or an error code.
+const TEXT_CHARS_MAX: usize = 200;
+
+pub(super) fn classify(error: &object_store::Error) -> Failure {
+    let outermost: &(dyn Error + 'static) = error;
+    let chain: Vec<_> = std::iter::successors(Some(outermost), |&error| error.source()).collect();
+    if let Some(missing) = chain.iter().find_map(|error| error.downcast_ref::<NoCredentials>()) {
+        return Failure::new(StoreErrorKind::Denied, missing.to_string());
+    }
+    let is_not_found = matches!(error, object_store::Error::NotFound { .. });
+    let innermost = chain.last().map(ToString::to_string).unwrap_or_default();
+    if let Some(response) = innermost.strip_prefix(STATUS_PREFIX) {
+        let status = response.get(..3).and_then(|digits| digits.parse().ok());
+        return from_response(status.unwrap_or(0), response, is_not_found);
+    }
+    if let Some(body) = innermost.strip_prefix(BODY_PREFIX) {
+        return from_response(200, body, false);
+    }
+    let cause: String = innermost.chars().take(TEXT_CHARS_MAX).collect();
+    let transport = chain.iter().find_map(|error| error.downcast_ref::<HttpError>());
+    match transport.map(HttpError::kind) {
+        Some(HttpErrorKind::Timeout) => Failure::unavailable("the request timed out"),
+        Some(HttpErrorKind::Connect) => Failure::unavailable(format!("failed to connect: {cause}")),
+        // Each result in one of Azure's batches has only a status and a reason phrase.
+        None if innermost.contains("container does not exist") => {
+            Failure::new(StoreErrorKind::NoBucket, "the container does not exist")
+        }
+        None if is_not_found => Failure::new(StoreErrorKind::NotFound, "the object does not exist"),
+        None if innermost.contains("code: 403") => Failure::new(StoreErrorKind::Denied, cause),
+        _ => Failure::unavailable(cause),
+    }
+}
+
+/// `is_not_found` says that the request was for an object, and not for a batch of them.
+fn from_response(status: u16, body: &str, is_not_found: bool) -> Failure {
+    let code = element(body, "Code");
+    let kind = match (status, code.unwrap_or_default()) {
+        (_, "NoSuchBucket" | "InvalidBucketName" | "ContainerNotFound") => StoreErrorKind::NoBucket,
+        (404, "" | "NoSuchKey" | "BlobNotFound" | "NotFound") if is_not_found => {
+            StoreErrorKind::NotFound
+        }
+        (401 | 403, _)
+        | (_, "AuthorizationHeaderMalformed" | "ExpiredToken" | "InvalidToken")
+        | (_, "InvalidAuthenticationInfo" | "InvalidTokenId") => StoreErrorKind::Denied,
+        _ => StoreErrorKind::Unavailable,
+    };
+    let named = code.map(|code| format!(" {code}")).unwrap_or_default();
+    let region = element(body, "Region").filter(|_| code == Some("AuthorizationHeaderMalformed"));
+    let region = region.map(|name| format!(" (the bucket's region is {name})")).unwrap_or_default();
+    Failure {
+        kind,
+        cause: format!("HTTP {status}{named}{region}"),
+        status: Some(status),
+        code: code.map(str::to_owned),
+    }
+}
+
+/// Returns the text of an XML element, if it is a single word.
+fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = body.split_once(format!("<{name}>").as_str())?;
+    let (text, _) = rest.split_once('<')?;
+    let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    (is_word && (1..=TEXT_CHARS_MAX).contains(&text.len())).then_some(text)
+}

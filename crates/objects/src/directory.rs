@@ -1,0 +1,237 @@
+//! A directory as an object store. A key is a path below the root, as in Aiven's `FileSystemStorage`.
+//!
+//! This does not use `object_store`'s `LocalFileSystem`, which recreates a missing root and reports the objects
+//! below one as missing. An unmounted volume would then look like an empty bucket.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_config::RemoteStorageConfig;
+use ottla_tiered::StoreErrorKind;
+use rustix::fs::Access;
+
+use crate::blocking::Blocking;
+use crate::failure::{Failure, buffer_size};
+use crate::source::Source;
+
+/// The most file operations that run at once.
+pub(crate) const THREADS_MAX: usize = 32;
+
+/// The number of staging names per key, `KEY#0` and up. Each upload takes a free one, so that a stalled upload
+/// cannot publish another's file, and a deletion finds them all without listing the directory.
+const STAGING_NAMES: usize = 8;
+
+/// How often an upload recreates directories that concurrent deletions have removed.
+const CREATE_ATTEMPTS: usize = 8;
+
+pub(crate) struct Directory {
+    root: Arc<Path>,
+    disk: Blocking,
+}
+
+/// The file of an unfinished upload.
+struct Staged {
+    file: File,
+    path: PathBuf,
+}
+
+impl Directory {
+    pub(crate) fn new(root: &Path, config: &RemoteStorageConfig) -> Result<Self, String> {
+        let disk = Blocking::new(THREADS_MAX, config.operation_timeout);
+        let directory = Self { root: Arc::from(root), disk };
+        match directory.path(&format!("{}topic", config.key_prefix)) {
+            Ok(_) => Ok(directory),
+            Err(failure) => Err(format!("{}; change the key prefix", failure.cause)),
+        }
+    }
+
+    pub(crate) async fn put(&self, key: &str, source: &Source<'_>) -> Result<(), Failure> {
+        let path = self.path(key)?;
+        let target = path.clone();
+        let staged = Arc::new(self.run(move |root| stage(root, &target)).await?);
+        if let Err(failure) = self.write(&staged, source).await {
+            // If this fails too, the deletion of the key removes the file.
+            let _ = self.run(move |root| discard(root, &staged)).await;
+            return Err(failure);
+        }
+        self.run(move |root| publish(root, &staged, &path)).await
+    }
+
+    pub(crate) async fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, Failure> {
+        let (root, path) = (Arc::clone(&self.root), self.path(key)?);
+        let read = move || {
+            let failed = |error: io::Error| classify(&root, &error);
+            let file = File::open(&path).map_err(|error| match failed(error) {
+                failure if failure.kind == StoreErrorKind::Unavailable && is_missing(&path) => {
+                    Failure::new(StoreErrorKind::NotFound, "the file does not exist")
+                }
+                failure => failure,
+            })?;
+            let size = file.metadata().map_err(failed)?.len();
+            let (start, end) = range.as_ref().map_or((0, size), |range| (range.start, range.end));
+            let length = end.min(size).saturating_sub(start);
+            let mut bytes = vec![0; buffer_size(length, range.is_some())?];
+            file.read_exact_at(&mut bytes, start).map_err(failed)?;
+            Ok(Bytes::from(bytes))
+        };
+        self.disk.run(read).await
+    }
+
+    pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
+        let mut paths = Vec::new();
+        for key in keys {
+            let path = self.path(key)?;
+            // The staging files go first, so that a stalled upload cannot publish one afterwards.
+            paths.extend(staging_paths(&path));
+            paths.push(path);
+        }
+        self.run(move |root| remove(root, &paths)).await
+    }
+
+    pub(crate) async fn check(&self) -> Result<(), Failure> {
+        let check = |root: &Path| -> io::Result<()> {
+            require_directory(root)?;
+            Ok(rustix::fs::access(root, Access::WRITE_OK | Access::EXEC_OK)?)
+        };
+        self.run(check).await
+    }
+
+    async fn write(&self, staged: &Arc<Staged>, source: &Source<'_>) -> Result<(), Failure> {
+        while let Some(piece) = source.next_piece().await? {
+            let staged = Arc::clone(staged);
+            self.run(move |_| (&staged.file).write_all(&piece)).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the file of `key`. Keys can come from remote log metadata, so they are confined to the root.
+    fn path(&self, key: &str) -> Result<PathBuf, Failure> {
+        let is_name = |part: Component<'_>| matches!(part, Component::Normal(_));
+        if key.is_empty() || !Path::new(key).components().all(is_name) {
+            let cause = format!("the key {key:?} is not a relative path without \".\" and \"..\"");
+            return Err(Failure::new(StoreErrorKind::Denied, cause));
+        }
+        Ok(self.root.join(key))
+    }
+
+    /// Runs `work` with the root on the blocking pool.
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let root = Arc::clone(&self.root);
+        self.disk.run(move || work(&root).map_err(|error| classify(&root, &error))).await
+    }
+}
+
+/// Creates the root durably, unless it exists.
+pub(crate) fn create_root(root: &Path) -> io::Result<()> {
+    if root.is_dir() {
+        return Ok(());
+    }
+    fs::create_dir_all(root)?;
+    sync_directory(&root.join(".."))
+}
+
+fn classify(root: &Path, error: &io::Error) -> Failure {
+    let is_absent =
+        |error: io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+    if require_directory(root).is_err_and(is_absent) {
+        let cause = "the directory does not exist, or its volume is not mounted";
+        return Failure::new(StoreErrorKind::NoBucket, cause);
+    }
+    let kind = match error.kind() {
+        ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => StoreErrorKind::Denied,
+        _ => StoreErrorKind::Unavailable,
+    };
+    Failure::new(kind, error.to_string())
+}
+
+fn is_missing(path: &Path) -> bool {
+    matches!(path.try_exists(), Ok(false))
+}
+
+fn require_directory(path: &Path) -> io::Result<()> {
+    if fs::metadata(path)?.is_dir() { Ok(()) } else { Err(ErrorKind::NotADirectory.into()) }
+}
+
+fn staging_paths(path: &Path) -> impl Iterator<Item = PathBuf> {
+    (0..STAGING_NAMES).map(move |number| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!("#{number}"));
+        PathBuf::from(name)
+    })
+}
+
+/// Returns the directories between `path` and `root`, innermost first and without the root.
+fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
+    path.ancestors().skip(1).take_while(|parent| *parent != root).collect()
+}
+
+/// Creates a staging file for `path` and its directories, but never the root.
+fn stage(root: &Path, path: &Path) -> io::Result<Staged> {
+    for _ in 1..CREATE_ATTEMPTS {
+        match try_stage(root, path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            result => return result,
+        }
+    }
+    try_stage(root, path)
+}
+
+fn try_stage(root: &Path, path: &Path) -> io::Result<Staged> {
+    for parent in parents(root, path).into_iter().rev() {
+        ignore(ErrorKind::AlreadyExists, fs::create_dir(parent))?;
+    }
+    for path in staging_paths(path) {
+        match File::create_new(&path) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            created => return created.map(|file| Staged { file, path }),
+        }
+    }
+    Err(io::Error::other(format!("{STAGING_NAMES} uploads of this object are unfinished")))
+}
+
+/// Renames the staging file to `path`, or else removes it. The caller must not remove it after a timeout:
+/// another upload could take its name, and this call would publish that unfinished file.
+fn publish(root: &Path, staged: &Staged, path: &Path) -> io::Result<()> {
+    if let Err(error) = staged.file.sync_all().and_then(|()| fs::rename(&staged.path, path)) {
+        let _ = discard(root, staged);
+        return Err(error);
+    }
+    // Existing directories are synced too, because the upload that created them may not have finished.
+    parents(root, path).into_iter().chain([root]).try_for_each(sync_directory)
+}
+
+fn discard(root: &Path, staged: &Staged) -> io::Result<()> {
+    remove(root, std::slice::from_ref(&staged.path))
+}
+
+/// Durably removes files, and the directories that this leaves empty.
+fn remove(root: &Path, paths: &[PathBuf]) -> io::Result<()> {
+    for path in paths {
+        ignore(ErrorKind::NotFound, fs::remove_file(path))?;
+    }
+    let chains: BTreeSet<_> = paths.iter().map(|path| parents(root, path)).collect();
+    for chain in chains {
+        let remains = |parent: &&Path| ignore(ErrorKind::NotFound, fs::remove_dir(parent)).is_err();
+        let innermost = chain.into_iter().find(remains).unwrap_or(root);
+        ignore(ErrorKind::NotFound, sync_directory(innermost))?;
+    }
+    // Without the root, a missing file does not prove that the object is gone.
+    require_directory(root)
+}
+
+fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+fn ignore(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
+}

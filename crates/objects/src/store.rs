@@ -1,0 +1,154 @@
+//! The [`ObjectStore`]: runs the operations of a bucket or a directory on its own runtime.
+
+use std::num::NonZero;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_config::{Backend, RemoteStorageConfig};
+use ottla_tiered::{ObjectBody, ObjectStore, OnDone};
+use tokio::runtime::{Builder, Runtime};
+use tracing::Dispatch;
+use tracing::instrument::WithSubscriber;
+
+use crate::cloud::{self, Bucket, Environment};
+use crate::directory::{self, Directory};
+use crate::failure::Failure;
+use crate::source::{UPLOADS_MAX, Uploads};
+
+/// The blocking threads for callbacks and DNS lookups, which no hung disk can occupy.
+const CALLBACK_THREADS: usize = 16;
+
+pub(crate) struct Store {
+    /// `None` only while the store is being dropped.
+    runtime: Option<Runtime>,
+    location: String,
+    target: Arc<Target>,
+    uploads: Arc<Uploads>,
+}
+
+enum Target {
+    Bucket(Bucket),
+    Directory(Directory),
+}
+
+impl Store {
+    pub(crate) fn new(
+        config: &RemoteStorageConfig,
+        environment: &Environment,
+    ) -> Result<Self, String> {
+        let bucket = |client| Bucket::new(client, config).map(Target::Bucket);
+        let target = match &config.backend {
+            Backend::Directory(root) => Target::Directory(Directory::new(root, config)?),
+            Backend::S3(s3) => bucket(cloud::s3::client(s3, config, environment)?)?,
+            Backend::Gcs(gcs) => bucket(cloud::gcs::client(gcs, config, environment)?)?,
+            Backend::Azure(azure) => bucket(cloud::azure::client(azure, config, environment)?)?,
+        };
+        let (workers, buffered_bytes) = match &target {
+            // A worker hashes a whole part at once, so downloads need a second one.
+            Target::Bucket(bucket) => {
+                let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+                (cores.clamp(2, 4), bucket.buffered_bytes())
+            }
+            Target::Directory(_) => (1, 0),
+        };
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(workers)
+            .max_blocking_threads(directory::THREADS_MAX + UPLOADS_MAX + CALLBACK_THREADS)
+            .thread_name("ottla-objects")
+            .enable_all()
+            .build()
+            .map_err(|error| format!("failed to start threads: {error}"))?;
+        Ok(Self {
+            runtime: Some(runtime),
+            location: config.backend.to_string(),
+            target: Arc::new(target),
+            uploads: Arc::new(Uploads::new(config, buffered_bytes)),
+        })
+    }
+
+    /// Runs `operation`, and then `then` on the blocking pool. `action` is worded to follow "failed to".
+    fn submit<T: Send + 'static>(
+        &self,
+        action: String,
+        then: OnDone<T>,
+        operation: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) {
+        let Some(runtime) = &self.runtime else { return };
+        // `object_store` logs every retry at INFO, which would flood the log during an outage.
+        let running = runtime.spawn(operation.with_subscriber(Dispatch::none()));
+        runtime.spawn(async move {
+            let result = match running.await {
+                Ok(result) => result,
+                Err(error) if error.is_cancelled() => return,
+                Err(_) => Err(Failure::unavailable("internal error")),
+            };
+            let result = result.map_err(|failure| failure.into_error(&action));
+            let called = tokio::task::spawn_blocking(move || then(result)).await;
+            if called.is_err_and(|error| error.is_panic()) {
+                tracing::error!("internal error after the attempt to {action}; restart the node");
+            }
+        });
+    }
+}
+
+impl ObjectStore for Store {
+    fn put(&self, key: String, body: Arc<dyn ObjectBody>, then: OnDone<()>) {
+        let (target, uploads) = (Arc::clone(&self.target), Arc::clone(&self.uploads));
+        self.submit(format!("upload {key} to {}", self.location), then, async move {
+            let source = uploads.start(body).await;
+            match &*target {
+                Target::Bucket(bucket) => bucket.put(&key, &source).await,
+                Target::Directory(directory) => directory.put(&key, &source).await,
+            }
+        });
+    }
+
+    fn get(&self, key: String, range: Option<Range<u64>>, then: OnDone<Bytes>) {
+        let target = Arc::clone(&self.target);
+        self.submit(format!("read {key} from {}", self.location), then, async move {
+            match &*target {
+                Target::Bucket(bucket) => bucket.get(&key, range).await,
+                Target::Directory(directory) => directory.get(&key, range).await,
+            }
+        });
+    }
+
+    fn delete(&self, keys: Vec<String>, then: OnDone<()>) {
+        let target = Arc::clone(&self.target);
+        let objects = match keys.as_slice() {
+            [] => "no objects".to_owned(),
+            [key] => key.clone(),
+            [first, rest @ ..] => format!("{first} and {} more", rest.len()),
+        };
+        self.submit(format!("delete {objects} from {}", self.location), then, async move {
+            match &*target {
+                Target::Bucket(bucket) => bucket.delete(&keys).await,
+                Target::Directory(directory) => directory.delete(&keys).await,
+            }
+        });
+    }
+
+    fn check(&self, then: OnDone<()>) {
+        let target = Arc::clone(&self.target);
+        self.submit(format!("check {}", self.location), then, async move {
+            match &*target {
+                Target::Bucket(bucket) => bucket.check().await,
+                Target::Directory(directory) => directory.check().await,
+            }
+        });
+    }
+
+    fn location(&self) -> &str {
+        &self.location
+    }
+}
+
+impl Drop for Store {
+    fn drop(&mut self) {
+        // A plain drop would wait for the blocking pool, and panics on the thread of any runtime.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
