@@ -142,3 +142,33 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions of __consumer_offsets are offline or loading; their groups cannot commit and have no lag series"
+  # Only brokers with tiered storage have these series.
+  - name: ottla-tiered-storage
+    rules:
+      # Raise the times for topics whose remote.copy.lag.ms or remote.copy.lag.bytes delays copies on purpose.
+      - alert: OttlaRemoteCopyLagGrowing
+        expr: >-
+          min_over_time(kafka_server_brokertopicmetrics_remotecopylagsegments{topic!=""}[15m])
+          > max_over_time(kafka_server_brokertopicmetrics_remotecopylagsegments{topic!=""}[15m] offset 30m)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} falls behind in copying {{ $labels.topic }} to remote storage; its disk keeps the segments"
+      - alert: OttlaRemoteCopyErrors
+        expr: increase(kafka_server_brokertopicmetrics_remotecopyerrors_total{topic=""}[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails to copy segments to remote storage; see its /readyz"
+      - alert: OttlaRemoteDeleteErrors
+        expr: increase(kafka_server_brokertopicmetrics_remotedeleteerrors_total{topic=""}[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} fails to delete segments from remote storage; see its /readyz"
+      - alert: OttlaRemoteFetchErrors
+        expr: increase(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic=""}[5m]) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} fails to serve records from remote storage; see its /readyz"

@@ -33,3 +33,30 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cause: certificate, instance: "2", listener: A}
             exp_annotations: {summary: "The certificate of A at 2 expires in 3 days"}
+  - interval: 1m
+    input_series:
+      - {series: 'kafka_server_brokertopicmetrics_remotecopylagsegments{instance="1",topic="growing"}', values: 0+1x90}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopylagsegments{instance="1",topic="steady"}', values: 5x90}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopylagsegments{instance="1"}', values: 5+1x90}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopyerrors_total{instance="1"}', values: 0+1x90}
+      - {series: 'kafka_server_brokertopicmetrics_remotecopyerrors_total{instance="1",topic="growing"}', values: 0+1x90}
+      - {series: 'kafka_server_brokertopicmetrics_remotedeleteerrors_total{instance="1"}', values: 0x77 1x12}
+      - {series: 'kafka_server_brokertopicmetrics_remotefetcherrors_total{instance="2"}', values: 0+1x90}
+    alert_rule_test:
+      - alertname: OttlaRemoteCopyLagGrowing
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "1", topic: growing}
+            exp_annotations: {summary: "1 falls behind in copying growing to remote storage; its disk keeps the segments"}
+      - alertname: OttlaRemoteCopyErrors
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "1"}
+            exp_annotations: {summary: "1 fails to copy segments to remote storage; see its /readyz"}
+      # A single failure raises no alert.
+      - {alertname: OttlaRemoteDeleteErrors, eval_time: 80m, exp_alerts: []}
+      - alertname: OttlaRemoteFetchErrors
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "2"}
+            exp_annotations: {summary: "2 fails to serve records from remote storage; see its /readyz"}

@@ -6,6 +6,7 @@ mod closer;
 pub(crate) mod disk;
 mod disk_monitor;
 pub(crate) mod job_queues;
+pub(crate) mod object_store;
 mod timer;
 
 use std::cell::RefCell;
@@ -23,6 +24,7 @@ use ottla_config::BrokerConfig;
 use ottla_console::Host;
 use ottla_net::NetServer;
 use ottla_protocol::ids::{Monotonic, Now};
+use ottla_tiered::ObjectStore;
 
 use self::clock::Clock;
 use self::disk::RealDisk;
@@ -55,6 +57,8 @@ pub struct RealEnv {
     health: OnceLock<Arc<HealthMonitor>>,
     memory: MemoryPlan,
     pub(crate) audit: Arc<AuditLog>,
+    /// `None` unless this is a broker with tiered storage.
+    object_store: Option<Arc<dyn ObjectStore>>,
 }
 
 impl RealEnv {
@@ -69,6 +73,7 @@ impl RealEnv {
         connections_max: u32,
         keys: &Arc<TlsKeys>,
         disk: &Arc<RealDisk>,
+        object_store: Option<Arc<dyn ObjectStore>>,
     ) -> Self {
         Self {
             clock,
@@ -88,6 +93,7 @@ impl RealEnv {
             health: OnceLock::new(),
             memory: crate::process::memory::plan(),
             audit: Arc::default(),
+            object_store,
         }
     }
 
@@ -114,7 +120,7 @@ impl RealEnv {
     }
 
     /// Closes the connections to other nodes, stops the timers, runs the queued jobs and flushes the audit
-    /// log.
+    /// log. It does not wait for the operations of the object store.
     pub fn stop(&self) {
         if let Some(health) = self.health.get() {
             health.stop();
@@ -170,6 +176,10 @@ impl Env for RealEnv {
 
     fn memory(&self) -> MemoryPlan {
         self.memory
+    }
+
+    fn object_store(&self) -> Option<Arc<dyn ObjectStore>> {
+        self.object_store.clone()
     }
 
     fn run_blocking(&self, work: &mut dyn FnMut()) {

@@ -71,6 +71,9 @@ pub enum StartError {
     /// A listener's TLS keys or settings cannot be used.
     #[error("{0}")]
     Tls(String),
+    /// The object store of tiered storage cannot be opened.
+    #[error("{0}")]
+    RemoteStorage(String),
     /// An operating system call failed, such as starting a thread or installing a signal handler.
     #[error("failed to {what}: {error}")]
     System {
@@ -94,6 +97,7 @@ impl StartError {
                 Self::LogIn { listener, error: config.redact(&error) }
             }
             Self::Tls(message) => Self::Tls(config.redact(&message)),
+            Self::RemoteStorage(message) => Self::RemoteStorage(config.redact(&message)),
             other => other,
         }
     }

@@ -7,6 +7,7 @@ pub(crate) mod latency;
 mod partitions;
 mod raft;
 mod rates;
+mod remote;
 mod replicas;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
 use self::rates::RateWindow;
+use self::remote::RemoteTotals;
 use crate::env::RealEnv;
 use crate::peers::RaftTraffic;
 use crate::process::usage;
@@ -40,6 +42,7 @@ const OTHER: &str = "other";
 pub(crate) struct ScrapeState {
     pub(crate) lag: LagCache,
     rates: Mutex<RateWindow>,
+    remote: Mutex<RemoteTotals>,
     raft_traffic: Arc<RaftTraffic>,
     /// Held during a scrape, so that scrapes occupy only one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
@@ -51,6 +54,7 @@ impl ScrapeState {
         Self {
             lag: LagCache::default(),
             rates: Mutex::new(RateWindow::new(broker, runtime.metrics())),
+            remote: Mutex::default(),
             raft_traffic: Arc::clone(&env.peers.raft_traffic),
             turn: Arc::default(),
         }
@@ -152,6 +156,7 @@ fn render(status: &NodeStatus) -> String {
     );
     raft::render(&mut page, &status.broker, &status.scrapes.raft_traffic);
     status.scrapes.rates.lock().render(&mut page, &status.broker);
+    remote::render(&mut page, &status.broker, &mut status.scrapes.remote.lock());
     transactions(&mut page, &status.broker);
     quotas(&mut page, &status.broker);
     clients(&mut page, &status.broker);

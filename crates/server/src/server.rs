@@ -20,10 +20,10 @@ use self::log_loader::{LoadProgress, open_logs};
 use self::waiting::Waiting;
 use crate::admin::{self, AdminListener};
 use crate::config::{Loaded, Options};
-use crate::env::RealEnv;
 use crate::env::clock::Clock;
 use crate::env::disk::RealDisk;
 use crate::env::job_queues::fatal_exit;
+use crate::env::{RealEnv, object_store};
 use crate::error::StartError;
 use crate::format::{all_dirs, auto_format};
 use crate::health::HealthMonitor;
@@ -245,8 +245,8 @@ impl Node {
         let dirs = preflight::open_dirs(&(Arc::clone(&disk) as _), loaded)?;
         let net = NetServer::new();
         let controller = ControllerNet { net: NetServer::new(), runtime: controller_runtime()? };
-        let limit = descriptors.connections();
-        let env = Arc::new(RealEnv::new(clock, &net, &controller.net, limit, &keys, &disk));
+        let (limit, store) = (descriptors.connections(), object_store::open(loaded)?);
+        let env = Arc::new(RealEnv::new(clock, &net, &controller.net, limit, &keys, &disk, store));
         let audit = env.audit.start(config.get(keys::OTTLA_AUDIT_LOG_FILE), config.node_id());
         audit.map_err(StartError::system("open the audit log"))?;
         let start = StartBroker {

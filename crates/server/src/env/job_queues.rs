@@ -91,6 +91,8 @@ enum Group {
     Directory(Uuid),
     /// The background work of all log directories, which `background.threads` limits.
     Background,
+    /// The tiered storage jobs of the log directory with this id, or of none. They never delay local retention.
+    Remote(Option<Uuid>),
     /// Jobs whose sequences are few, so that each may have a thread: those of replica fetchers, cleaners
     /// and movers, and the health checks.
     Unlimited,
@@ -161,6 +163,10 @@ impl JobQueues {
 
     fn placement(&self, job: &Job) -> Placement<JobSequence, Group> {
         let (group, limit) = match (job, job.directory()) {
+            // These may have a sequence per partition, so they need a limit even without a directory.
+            (Job::Remote(_), dir) => {
+                (Group::Remote(dir.map(|dir| dir.id)), self.cores.max(THREADS_MIN))
+            }
             (_, None) => (Group::Unlimited, usize::MAX),
             (Job::Log(_), Some(_)) => (Group::Background, self.background_threads()),
             (Job::Flush(_), Some(dir)) => {

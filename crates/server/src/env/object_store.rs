@@ -1,0 +1,34 @@
+//! Opens the object store of tiered storage.
+
+use std::sync::Arc;
+
+use ottla_config::RemoteStorageConfig;
+use ottla_tiered::ObjectStore;
+
+use crate::config::Loaded;
+use crate::error::StartError;
+
+/// Returns the store of a broker with tiered storage. It sends no request, so an outage of the store does not
+/// prevent a start.
+pub(crate) fn open(loaded: &Loaded) -> Result<Option<Arc<dyn ObjectStore>>, StartError> {
+    if !loaded.config.is_broker() {
+        return Ok(None);
+    }
+    let config = RemoteStorageConfig::from_broker(&loaded.config)
+        .map_err(|error| StartError::config(loaded.file.as_deref(), error))?;
+    config.as_ref().map(open_backend).transpose().map_err(StartError::RemoteStorage)
+}
+
+#[cfg(feature = "object-storage")]
+fn open_backend(config: &RemoteStorageConfig) -> Result<Arc<dyn ObjectStore>, String> {
+    ottla_objects::open(config).map_err(|error| error.to_string())
+}
+
+#[cfg(not(feature = "object-storage"))]
+fn open_backend(config: &RemoteStorageConfig) -> Result<Arc<dyn ObjectStore>, String> {
+    Err(format!(
+        "failed to open the remote storage {}: this build has no object stores; build ottla-server \
+         with the feature object-storage, or disable tiered storage",
+        config.backend
+    ))
+}
