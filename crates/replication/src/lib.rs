@@ -20,7 +20,7 @@ mod throttle;
 
 pub use fetch_delay::Followers;
 pub use fetch_session::{FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep, PartitionKey};
-pub use follower_fetch::{Fetched, FitReplica};
+pub use follower_fetch::{Fetched, FitReplica, RemoteBoundary, RemoteLogs};
 pub use isr::{
     FollowerFetch, IsrMember, IsrWish, Leader, LeaderState, alter_partition, partition_errors,
 };

@@ -15,7 +15,7 @@ use ottla_runtime::{MetadataCache, Scheduler};
 
 use crate::Partitions;
 use crate::fetch_delay::Followers;
-use crate::follower_fetch::{Fetched, Fetchers, FitReplica};
+use crate::follower_fetch::{Fetched, Fetchers, FitReplica, RemoteLogs};
 use crate::isr::Proposals;
 use crate::leaderless::Leaderless;
 use crate::partition::{Directory, Partition};
@@ -58,6 +58,8 @@ pub struct ReplicaManager {
     peers: PeerClient<Self>,
     pub(crate) controller: Arc<dyn ControllerClient>,
     pub(crate) logs: Arc<dyn LocalLogs>,
+    /// `None` on a broker without tiered storage.
+    pub(crate) remote: Option<Arc<dyn RemoteLogs>>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) proposals: Proposals,
     followers: Followers,
@@ -84,6 +86,7 @@ impl ReplicaManager {
             peers,
             controller,
             logs,
+            remote: None,
             partitions,
             proposals,
             followers,
@@ -91,6 +94,12 @@ impl ReplicaManager {
             throttles,
             leaderless,
         }
+    }
+
+    /// Lets followers of tiered partitions rebuild their logs from remote storage.
+    #[must_use]
+    pub fn with_remote_logs(self, remote: Option<Arc<dyn RemoteLogs>>) -> Self {
+        Self { remote, ..self }
     }
 
     /// Sends the ISR changes and follower fetches that are due. Returns the next deadline.

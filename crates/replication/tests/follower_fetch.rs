@@ -2,6 +2,7 @@
 #![allow(clippy::panic, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 mod fake;
+mod remote_state;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ottla_protocol::ids::LeaderEpoch;
 
 use super::fetcher::{FetcherGroup, FetcherId, ReplicaFetcher};
+use super::remote_state::RebuildStatus;
 use crate::{FetchWish, PartitionKey};
 
 /// One assignment of a partition to a fetcher. Work that began under an earlier assignment is dropped.
@@ -39,6 +40,8 @@ pub(super) struct Assignments {
     /// The partitions that list this broker in their ISR but have no open log here. They are fetched with
     /// `STALLED_FETCH_BYTES`, so that the leader shrinks the ISR at once.
     pub(super) unopened: BTreeSet<PartitionKey>,
+    /// The partitions that are being rebuilt from remote storage, or whose last rebuild installed nothing.
+    pub(super) rebuilds: BTreeMap<PartitionKey, RebuildStatus>,
     /// The number of offline log directories at the last check.
     pub(super) failed_directories: usize,
     /// The claimed partitions that move to another fetcher when their claim ends.
@@ -87,6 +90,10 @@ impl Assignments {
         self.throttled.remove(&key);
         self.unopened.remove(&key);
         self.moving.remove(&key);
+        // A running rebuild removes its own entry, so that no second one starts before it ends.
+        if self.rebuilds.get(&key).is_some_and(|status| !status.is_running) {
+            self.rebuilds.remove(&key);
+        }
         if let Some(fetcher) = self.fetcher_of(key) {
             fetcher.forget(key);
         }

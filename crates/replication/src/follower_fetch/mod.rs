@@ -6,9 +6,11 @@
 mod assignment;
 mod fetch_size;
 mod fetcher;
+mod remote_state;
 mod response;
 mod truncation;
 
+pub use remote_state::{RemoteBoundary, RemoteLogs};
 pub use response::Fetched;
 pub use truncation::FitReplica;
 

@@ -177,6 +177,17 @@ impl ReplicaManager {
         // The session must also see the response for a partition that has left it, which may return.
         let step = state.fetchers.get_mut(&id)?.session.step(key, &status, now.monotonic);
         let assignment = state.get(key).filter(|assignment| assignment.fetcher == id)?;
+        let rebuilds = match step {
+            FollowerStep::Append => {
+                self.may_skip_tiered(&mut state, &partition, key, status.high_watermark)
+            }
+            _ => status.error == ErrorCode::OffsetMovedToTieredStorage,
+        };
+        if rebuilds {
+            drop(state);
+            self.begin_rebuild(assignment, partition);
+            return None;
+        }
         let diverging = match step {
             FollowerStep::Append => None,
             FollowerStep::Truncate(epoch, end) => Some((epoch, end)),
@@ -185,13 +196,7 @@ impl ReplicaManager {
                 self.request_leader_offsets(assignment, partition);
                 return None;
             }
-            FollowerStep::Nothing => {
-                if status.error == ErrorCode::OffsetMovedToTieredStorage {
-                    let cause = "the records are in tiered storage, which this broker does not support; reassign the replica";
-                    self.fetchers.log_failure(&partition, id.group.leader, &cause, now.monotonic);
-                }
-                return None;
-            }
+            FollowerStep::Nothing => return None,
         };
         state.claim(assignment).then_some(Change { assignment, partition, diverging, data })
     }
@@ -236,7 +241,7 @@ impl ReplicaManager {
         }
     }
 
-    fn retry_at(&self) -> Monotonic {
+    pub(super) fn retry_at(&self) -> Monotonic {
         self.runtime.monotonic().plus(self.cache.duration(keys::REPLICA_FETCH_BACKOFF_MS))
     }
 }

@@ -3,62 +3,54 @@
 use std::sync::Arc;
 
 use ottla_metadata::LeaderRecovery;
-use ottla_protocol::ids::Offset;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::assignment::Assignment;
 use super::position;
+use super::remote_state::Rebuilt;
 use crate::partition::{FollowerLog, Partition};
 use crate::{PartitionKey, ReplicaJob, ReplicaManager};
 
 /// A ListOffsets version that every Kafka 4 broker supports.
-const LIST_OFFSETS_VERSION: i16 = 9;
+pub(super) const LIST_OFFSETS_VERSION: i16 = 9;
 
 /// The ListOffsets timestamps that select the latest and the earliest offset.
 const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(super) const EARLIEST: i64 = -2;
 
-/// The input of [`ReplicaJob::FitReplica`]: a replica whose fetch offset is outside its leader's log.
+/// The input of [`ReplicaJob::FitReplica`]: a replica whose fetch offset is outside its leader's local log.
 pub struct FitReplica {
-    assignment: Assignment,
-    partition: Arc<Partition>,
-    /// The leader's log start and end offsets; `None` if a ListOffsets request failed.
-    leader_range: Option<(Offset, Offset)>,
+    pub(super) assignment: Assignment,
+    pub(super) partition: Arc<Partition>,
+    pub(super) fit: Fit,
+}
+
+/// How the replica's log changes.
+pub(super) enum Fit {
+    /// It is truncated into the leader's log start and end offsets; `None` if a ListOffsets request failed.
+    Range(Option<(Offset, Offset)>),
+    /// It is rebuilt from remote storage.
+    Rebuild(Rebuilt),
 }
 
 impl ReplicaManager {
     /// Handles OFFSET_OUT_OF_RANGE: requests the leader's offset range, then submits a [`FitReplica`].
     pub(super) fn request_leader_offsets(&self, assignment: Assignment, partition: Arc<Partition>) {
-        let Assignment { key, fetcher: from, leader_epoch: epoch, .. } = assignment;
-        let request = |timestamp| ListOffsetsRequest {
-            replica_id: self.cache.node_id().0,
-            topics: vec![ListOffsetsTopic {
-                name: partition.name.topic.clone(),
-                partitions: vec![ListOffsetsPartition {
-                    partition_index: key.index.0,
-                    current_leader_epoch: epoch.0,
-                    timestamp,
-                    ..ListOffsetsPartition::default()
-                }],
-                ..ListOffsetsTopic::default()
-            }],
-            ..ListOffsetsRequest::default()
-        };
-        let offset = |response: Option<ListOffsetsResponse>| {
-            let response = response?;
-            let partition = response.topics.first()?.partitions.first()?;
-            (partition.error_code == 0).then_some(Offset(partition.offset))
-        };
+        let Assignment { key, fetcher: from, .. } = assignment;
+        let request =
+            |timestamp| list_offsets(self.cache.node_id(), assignment, &partition, timestamp);
         // Omit the partition from fetches until both offsets are known.
         let retry_at = self.runtime.now().monotonic.plus_millis(self.isr_check_interval_ms());
         self.fetchers.with(from, |fetcher| fetcher.session.delay(key, retry_at));
         let (latest, earliest) = (request(LATEST), request(EARLIEST));
         let on_latest = move |manager: &Self, latest| {
-            let latest = offset(latest);
+            let latest = listed_offset(latest).ok();
             let on_earliest = move |manager: &Self, earliest| {
-                let leader_range = offset(earliest).zip(latest);
-                let job = FitReplica { assignment, partition, leader_range };
+                let fit = Fit::Range(listed_offset(earliest).ok().zip(latest));
+                let job = FitReplica { assignment, partition, fit };
                 manager.runtime.submit(ReplicaJob::FitReplica(job));
             };
             manager.send_to_leader(from, LIST_OFFSETS_VERSION, &earliest, on_earliest);
@@ -66,10 +58,25 @@ impl ReplicaManager {
         self.send_to_leader(from, LIST_OFFSETS_VERSION, &latest, on_latest);
     }
 
-    /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, and resumes fetching.
+    /// Truncates a replica into its leader's offset range after OFFSET_OUT_OF_RANGE, or rebuilds it after
+    /// OFFSET_MOVED_TO_TIERED_STORAGE. Then resumes fetching.
     pub fn truncate_to_leader(&self, job: FitReplica) {
-        let FitReplica { assignment, partition, leader_range } = job;
-        let Some((start, end)) = leader_range else { return };
+        let FitReplica { assignment, partition, fit } = job;
+        match fit {
+            Fit::Range(None) => return,
+            Fit::Range(Some(range)) => self.truncate_to_range(assignment, &partition, range),
+            Fit::Rebuild(rebuilt) => self.end_rebuild(assignment, &partition, rebuilt),
+        }
+        let next = self.fetch_from_leaders(self.runtime.now());
+        self.runtime.schedule(next);
+    }
+
+    fn truncate_to_range(
+        &self,
+        assignment: Assignment,
+        partition: &Partition,
+        (start, end): (Offset, Offset),
+    ) {
         if !self.fetchers.state.lock().claim(assignment) {
             return;
         }
@@ -81,19 +88,17 @@ impl ReplicaManager {
         } else {
             Err(partition.cancel_truncation())
         };
-        let now = self.runtime.now();
         match result {
             Ok(log) => {
-                self.log_truncation(key, &partition, before, &log);
+                self.log_truncation(key, partition, before, &log);
                 self.fetchers.state.lock().restart(assignment, position(&log, leader_epoch));
             }
             Err(error) => {
                 self.fetchers.state.lock().end_claim(assignment, |_| {});
-                self.fetchers.log_failure(&partition, fetcher.group.leader, &error, now.monotonic);
+                let now = self.runtime.monotonic();
+                self.fetchers.log_failure(partition, fetcher.group.leader, &error, now);
             }
         }
-        let next = self.fetch_from_leaders(now);
-        self.runtime.schedule(next);
     }
 
     /// Logs the offsets that a truncation removed. `end` is the log end offset before the truncation.
@@ -110,18 +115,62 @@ impl ReplicaManager {
         let image = self.cache.image();
         let state = image.partition(key.topic_id, key.index);
         let (first, last) = (log.end, end.0 - 1);
+        // A tiered log that diverges below its local log start offset also drops the records before that point.
+        let range = match log.end == log.start && partition.is_tiered() {
+            true => format!("the diverging offsets up to {last}"),
+            false => format!("offsets {first} to {last}"),
+        };
         // After an unclean election, the leader is `Recovering` until another replica is in sync with it.
         if state.is_some_and(|state| state.leader_recovery == LeaderRecovery::Recovering) {
             tracing::error!(
                 partition = %partition.name,
-                "offsets {first} to {last} are lost: the leader does not have them after an \
-                 unclean leader election"
+                "{range} are lost: the leader does not have them after an unclean leader election"
             );
         } else {
             tracing::info!(
                 partition = %partition.name,
-                "truncated offsets {first} to {last}, which the leader does not have"
+                "truncated {range}, which the leader does not have"
             );
         }
+    }
+}
+
+/// Builds the follower `from`'s request for one offset of its leader.
+pub(super) fn list_offsets(
+    from: BrokerId,
+    assignment: Assignment,
+    partition: &Partition,
+    timestamp: i64,
+) -> ListOffsetsRequest {
+    ListOffsetsRequest {
+        replica_id: from.0,
+        topics: vec![ListOffsetsTopic {
+            name: partition.name.topic.clone(),
+            partitions: vec![ListOffsetsPartition {
+                partition_index: assignment.key.index.0,
+                current_leader_epoch: assignment.leader_epoch.0,
+                timestamp,
+                ..ListOffsetsPartition::default()
+            }],
+            ..ListOffsetsTopic::default()
+        }],
+        ..ListOffsetsRequest::default()
+    }
+}
+
+/// Returns the offset in the response to [`list_offsets`], or the cause of the failure.
+pub(super) fn listed_offset(response: Option<ListOffsetsResponse>) -> Result<Offset, String> {
+    let topic = response.as_ref().and_then(|response| response.topics.first());
+    let found = topic.and_then(|topic| topic.partitions.first()).ok_or("no response")?;
+    check_code(found.error_code)?;
+    Ok(Offset(found.offset))
+}
+
+/// Converts a response's error code to a message.
+pub(super) fn check_code(code: i16) -> Result<(), String> {
+    match ErrorCode::from_code(code) {
+        Some(ErrorCode::None) => Ok(()),
+        Some(error) => Err(error.to_string()),
+        None => Err(format!("error code {code}")),
     }
 }

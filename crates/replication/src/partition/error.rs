@@ -4,6 +4,8 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_storage::{AppendError, ReadError};
 
+use super::Offsets;
+
 /// The reason why a partition operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionError {
@@ -67,6 +69,9 @@ pub enum PartitionError {
         /// The highest valid offset: the high watermark for DeleteRecords, otherwise the log end offset.
         end: Offset,
     },
+    /// The offset of a read is below the local log start offset. Holds the offsets at the time of the read.
+    #[error("the records are only in remote storage")]
+    MovedToTieredStorage(Offsets),
 }
 
 /// The reason why a local replica was removed.
@@ -104,7 +109,8 @@ impl PartitionError {
             | Self::NotLeader
             | Self::Append(_)
             | Self::Read(_)
-            | Self::OffsetOutOfRange { .. } => false,
+            | Self::OffsetOutOfRange { .. }
+            | Self::MovedToTieredStorage(_) => false,
         }
     }
 }
@@ -124,6 +130,7 @@ impl From<&PartitionError> for ErrorCode {
             PartitionError::Append(error) => error.code(),
             PartitionError::Read(error) => error.code(),
             PartitionError::OffsetOutOfRange { .. } => Self::OffsetOutOfRange,
+            PartitionError::MovedToTieredStorage(_) => Self::OffsetMovedToTieredStorage,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::batches;
 use ottla_runtime::wait::update_and_wake;
-use ottla_storage::StorageError;
+use ottla_storage::{RemoteState, StorageError};
 
 use super::{Directory, Partition, PartitionError, State};
 
@@ -98,6 +98,8 @@ impl Partition {
         if end >= log_end {
             return None;
         }
+        // The producer state at a remote-only offset is unknown, so such a truncation empties the log.
+        let end = state.log.restart_offset(end).unwrap_or(end);
         // A truncation removes the whole batch that contains `end`.
         let batch = state.log.read(end, 1, log_end, true);
         let end = batch.map_or(end, |batch| batch.base_offset.min(end));
@@ -128,7 +130,13 @@ impl Partition {
     ) -> Result<FollowerLog, PartitionError> {
         self.truncate_with(leader_epoch, |state| {
             let (last_epoch, end) = state.divergence(epoch, end);
+            let log = &state.log;
+            let empties =
+                log.is_tiered() && end < log.log_end_offset() && log.restart_offset(end).is_some();
             state.log.truncate_to(end)?;
+            if empties {
+                return Ok(state.follower_log());
+            }
             // The next fetch reports this epoch, to continue the search for the divergence point.
             Ok(FollowerLog { last_epoch, ..state.follower_log() })
         })
@@ -151,6 +159,49 @@ impl Partition {
             }
             Ok(state.follower_log())
         })
+    }
+
+    /// Like [`Partition::begin_truncation`], for [`Partition::install_remote_state`]. An installation that
+    /// fails leaves the log empty at the leader's log start offset, so the checkpoints must not exceed that.
+    pub(crate) fn begin_rebuild(
+        &self,
+        remote: &RemoteState,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<Arc<Directory>> {
+        self.check_online().ok()?;
+        let mut state = self.state.lock();
+        state.check_following(leader_epoch).ok()?;
+        if !state.may_install(remote) {
+            return None;
+        }
+        state.truncating_to = Some(remote.log_start);
+        let directory = self.directory();
+        directory.changed.everything();
+        let checkpointed_max = state.log.flushed_offset().max(state.log.log_start_offset());
+        (checkpointed_max > remote.log_start).then_some(directory)
+    }
+
+    /// Empties the log and restarts it after a remote segment. Returns false, and changes nothing, if the log
+    /// is not tiered or has already reached the end of that segment.
+    pub(crate) fn install_remote_state(
+        &self,
+        remote: &RemoteState,
+        leader_epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<bool, PartitionError> {
+        let mut is_installed = false;
+        self.truncate_with(leader_epoch, |state| {
+            if state.may_install(remote) {
+                state.log.install_remote_state(remote, now.wall)?;
+                // Only committed records are copied to remote storage.
+                state.high_watermark = remote.next_offset;
+                state.log.on_high_watermark(remote.next_offset);
+                is_installed = true;
+            }
+            Ok(state.follower_log())
+        })?;
+        update_and_wake(&self.state, State::take_waiters);
+        Ok(is_installed)
     }
 
     fn truncate_with(
@@ -180,6 +231,10 @@ impl State {
         let (local_epoch, local_end) = self.log.end_offset_for_epoch(epoch);
         let local_end = if local_epoch == LeaderEpoch::NONE { Offset::ZERO } else { local_end };
         (local_epoch.min(epoch), end.min(local_end).min(self.log.log_end_offset()))
+    }
+
+    fn may_install(&self, remote: &RemoteState) -> bool {
+        self.log.is_tiered() && self.log.log_end_offset() < remote.next_offset
     }
 
     fn follower_log(&self) -> FollowerLog {

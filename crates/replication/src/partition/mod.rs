@@ -260,7 +260,14 @@ impl Partition {
         {
             let mut state = self.state.lock();
             state.synced_acks = log_config.flush_messages == 1;
+            let was_tiered = state.log.is_tiered();
             state.log.update_config(log_config);
+            if state.log.is_tiered() != was_tiered {
+                // Disabling raises the log start offset to the local one.
+                state.high_watermark = state.high_watermark.max(state.log.log_start_offset());
+                state.take_waiters(&mut wakes);
+                self.directory.load().changed.everything();
+            }
             state.min_isr = min_isr(&config);
             state.advance_high_watermark(&mut wakes);
         }
@@ -317,13 +324,14 @@ impl Partition {
     }
 
     /// Returns the log start offset if a restart could not derive it from the segment files. That is so if it
-    /// lies inside the first segment, or if segments that retention removed have not been renamed yet.
+    /// lies inside the first segment, or if segments that retention removed have not been renamed yet. As in
+    /// Kafka, a tiered log always has an entry.
     #[must_use]
     pub fn log_start_to_checkpoint(&self) -> Option<Offset> {
         let state = self.state.lock();
         let start = state.after_truncation(state.log.log_start_offset());
         let first = state.log.segment_bases().next().unwrap_or(Offset::ZERO);
-        (start > first || state.log.is_retiring()).then_some(start)
+        (start > first || state.log.is_retiring() || state.log.is_tiered()).then_some(start)
     }
 
     /// Wakes `waiter` on the next append, or on another change that affects a follower's fetch response. A
@@ -357,6 +365,11 @@ impl Partition {
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.state.lock().is_leader
+    }
+
+    /// Whether the log is tiered.
+    pub(crate) fn is_tiered(&self) -> bool {
+        self.state.lock().log.is_tiered()
     }
 
     /// Whether the replica was removed from this broker.

@@ -78,7 +78,7 @@ impl Partition {
     /// Reads from the log.
     ///
     /// # Errors
-    /// Wrong leader epoch, not leader, offset out of range, directory offline.
+    /// Wrong leader epoch, not leader, offset out of range or only in remote storage, directory offline.
     pub fn read(&self, read: &Read) -> Result<ReadOutcome, PartitionError> {
         self.check_online()?;
         let state = self.state.lock();
@@ -90,6 +90,9 @@ impl Partition {
                 start: offsets.log_start,
                 end: offsets.log_end,
             });
+        }
+        if read.offset < state.log.local_log_start_offset() {
+            return Err(PartitionError::MovedToTieredStorage(offsets));
         }
         let upper_bound = match read.isolation {
             Isolation::Uncommitted => offsets.high_watermark,
@@ -208,7 +211,7 @@ impl Partition {
     }
 
     /// Reads batches for a move between log directories, on a leader or follower and up to the log end.
-    /// Returns the log start offset, the log end offset and the batches.
+    /// Returns the log start offset, the log end offset and the batches, if they are local.
     ///
     /// # Errors
     /// The replica was removed, the directory is offline, or an I/O error takes it offline now.
@@ -224,7 +227,7 @@ impl Partition {
             return Err(reason.into());
         }
         let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
-        if offset < start || offset >= end {
+        if offset < state.log.local_log_start_offset() || offset >= end {
             return Ok((start, end, None));
         }
         let slice = state.log.read(offset, bytes_max, end, true);

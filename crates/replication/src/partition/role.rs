@@ -67,7 +67,8 @@ impl Partition {
     /// Restores a newly opened log's checkpointed high watermark. Records above it may be unreplicated.
     pub fn restore_high_watermark(&self, high_watermark: Offset) {
         let mut state = self.state.lock();
-        let (start, end) = (state.log.log_start_offset(), state.log.log_end_offset());
+        // Only committed records leave the disk of a tiered log.
+        let (start, end) = (state.log.local_log_start_offset(), state.log.log_end_offset());
         state.high_watermark = high_watermark.max(start).min(end);
     }
 }

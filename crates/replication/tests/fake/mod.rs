@@ -19,7 +19,7 @@ use ottla_protocol::ids::{
 use ottla_protocol::messages::register_broker_record::BrokerEndpoint;
 use ottla_protocol::messages::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
-use ottla_protocol::{MetadataRecord, Uuid};
+use ottla_protocol::{ApiKey, MetadataRecord, Uuid};
 use ottla_replication::partition::{
     AppendOutcome, Directory, NodeDirs, Partition, PartitionName, Purpose,
 };
@@ -141,6 +141,10 @@ pub(crate) struct SentRequest {
 }
 
 impl SentRequest {
+    pub(crate) fn key(&self) -> ApiKey {
+        RequestFrame::parse(self.frame.clone()).unwrap().key
+    }
+
     pub(crate) fn decode<R: Request>(&self) -> R {
         RequestFrame::parse(self.frame.clone()).unwrap().decode().unwrap()
     }

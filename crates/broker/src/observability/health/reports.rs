@@ -40,6 +40,7 @@ impl HealthIssues {
             | PartitionError::Damaged(_)
             | PartitionError::Append(_)
             | PartitionError::Read(_)
+            | PartitionError::MovedToTieredStorage(_)
             | PartitionError::OffsetOutOfRange { .. } => {}
         }
     }
