@@ -74,6 +74,11 @@ impl Admission {
         self.update(|state| state.queue.remove(&ticket));
     }
 
+    /// Returns the part of the response budget that is not charged.
+    pub(crate) fn free_response_bytes(&self) -> usize {
+        self.plan.response_bytes().saturating_sub(self.state.lock().response_bytes)
+    }
+
     /// Charges `len` bytes to the response budget until the returned bytes are dropped.
     pub(crate) fn charge_bytes(self: &Arc<Self>, bytes: Bytes, len: usize) -> Bytes {
         self.update(|state| state.response_bytes += len);

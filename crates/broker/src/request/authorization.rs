@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_coordinator::TopicFilter;
 use ottla_protocol::ErrorCode;
 use ottla_security::{Ask, Operation, Reason, Resource, ResourceType};
@@ -21,6 +22,17 @@ impl Context<'_> {
             true => Ok(()),
             false => Err(authorization_error(resource.kind())),
         }
+    }
+
+    /// Like [`Self::check`], for producing to, fetching from or listing the offsets of a topic. Brokers do that
+    /// with `__remote_log_metadata`, for which ClusterAction is enough.
+    pub(super) fn check_records(&self, operation: Operation, topic: &str) -> Result<(), ErrorCode> {
+        if topic == REMOTE_LOG_METADATA_TOPIC
+            && self.authorize_quietly(Operation::ClusterAction, Resource::Cluster)
+        {
+            return Ok(());
+        }
+        self.check(operation, Resource::Topic(topic))
     }
 
     /// Whether the client may perform the operation. A denial is audited, and logged once per cause.

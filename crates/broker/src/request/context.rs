@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_metadata::Image;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, PartitionIndex};
@@ -21,11 +22,15 @@ use crate::clients::listener::Endpoint;
 use crate::clients::telemetry::ClientFacts;
 use crate::request::api::Row;
 use crate::request::burst::Burst;
+use crate::request::connection::Part;
 use crate::request::throttle::Usage;
 
 /// A response copies records from the logs' in-memory tail caches until it has this many bytes of them.
 /// Further records are sent from the segment files.
 const CACHED_BYTES_MAX: usize = 256 << 10;
+
+/// Smaller remote records are copied into the response, so that they do not keep a whole download in memory.
+const SPLICED_BYTES_MIN: usize = 64 << 10;
 
 /// One request's header, resolved to its row of the API table.
 #[derive(Debug, Clone)]
@@ -86,8 +91,9 @@ pub struct Context<'a> {
     pub waiter: &'a Arc<Waiter>,
     /// The burst that collects this request's batches, if several frames arrived together.
     pub(super) burst: Option<&'a Arc<Mutex<Burst>>>,
-    slices: RefCell<Vec<LogSlice>>,
-    /// The bytes of records copied into the response from the logs' tail caches.
+    /// The records that are spliced into the response.
+    attached: RefCell<Vec<Part>>,
+    /// The bytes of records copied into the response from memory.
     cached_bytes: Cell<usize>,
     /// When this call began, for measuring handler time. `now` may be older: several calls can share it.
     pub(super) began: Monotonic,
@@ -105,7 +111,7 @@ impl<'a> Context<'a> {
         waiter: &'a Arc<Waiter>,
     ) -> Self {
         let image = broker.image();
-        let (slices, usage) = (RefCell::default(), Cell::default());
+        let (attached, usage) = (RefCell::default(), Cell::default());
         let began = broker.env().monotonic();
         let (burst, cached_bytes) = (None, Cell::new(0));
         Self {
@@ -117,7 +123,7 @@ impl<'a> Context<'a> {
             image,
             waiter,
             burst,
-            slices,
+            attached,
             cached_bytes,
             began,
             usage,
@@ -226,16 +232,36 @@ impl<'a> Context<'a> {
             self.cached_bytes.set(self.cached_bytes.get() + bytes.len());
             return Records::Bytes(bytes);
         }
-        let mut slices = self.slices.borrow_mut();
-        let token = slices.len() as u64;
         let len = slice.len;
-        slices.push(slice);
+        self.splice(Part::Slice(slice), len)
+    }
+
+    /// Attaches records from remote storage. Large ones are sent without a copy, and count against the
+    /// response memory budget until then.
+    pub(super) fn attach_bytes(&self, bytes: Bytes) -> Records {
+        let size = bytes.len();
+        let is_copied = size < SPLICED_BYTES_MIN && self.cached_bytes.get() < CACHED_BYTES_MAX;
+        match u32::try_from(size) {
+            Ok(len @ 1..) if !is_copied => {
+                self.splice(Part::Bytes(self.admission.charge_bytes(bytes, size)), len)
+            }
+            _ => {
+                self.cached_bytes.set(self.cached_bytes.get() + size);
+                Records::Bytes(bytes)
+            }
+        }
+    }
+
+    fn splice(&self, part: Part, len: u32) -> Records {
+        let mut attached = self.attached.borrow_mut();
+        let token = attached.len() as u64;
+        attached.push(part);
         Records::External { token, len }
     }
 
-    /// Takes the attached log slices. A slice's index is the `token` of its `Records::External`.
-    pub(super) fn take_slices(&self) -> Vec<LogSlice> {
-        self.slices.take()
+    /// Takes the attached records. A part's index is the `token` of its `Records::External`.
+    pub(super) fn take_attached(&self) -> Vec<Part> {
+        self.attached.take()
     }
 }
 

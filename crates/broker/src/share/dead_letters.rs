@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_config::keys;
 use ottla_coordinator::{DeadLetters, ShareKey};
@@ -19,8 +20,10 @@ use ottla_protocol::records::{
     BatchBuilder, BatchOptions, Record, RecordHeader, WalkLimits, batches, records,
 };
 use ottla_protocol::{ErrorCode, Records};
-use ottla_replication::partition::{Isolation, Partition, Read};
+use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
 use ottla_rpc::{Sender, TrafficClass};
+use ottla_runtime::wait::{Waiter, Wake};
+use ottla_tiered::reader::Poll;
 
 use super::{SharePartitionManager, SharedPartition, settings};
 use crate::log::append::BatchValidator;
@@ -40,6 +43,13 @@ const BACKOFF_MAX_MS: i64 = 30_000;
 /// The interval between checks of whether an appended batch is replicated.
 const REPLICATION_CHECK_MS: i64 = 20;
 
+/// The interval between attempts to read source records from remote storage.
+const REMOTE_CHECK_MS: i64 = 100;
+
+/// How long the work waits for remote storage. Archiving records hold back the share partition, so their dead
+/// letters are then written without key and value.
+const REMOTE_WAIT_MS: i64 = 120_000;
+
 /// The maximum records in a dead-letter batch.
 const RECORDS_MAX: i64 = 500;
 
@@ -58,6 +68,8 @@ pub struct DeadLetterWork {
     remaining: VecDeque<DeadLetters>,
     failures: u32,
     appended: Option<Appended>,
+    /// When the work stops waiting for remote storage; `None` if the last remote read succeeded.
+    remote_deadline: Option<Monotonic>,
 }
 
 /// A dead-letter batch that is appended locally but may not be replicated yet.
@@ -94,7 +106,7 @@ enum TargetError {
 impl DeadLetterWork {
     pub(super) fn new(shared: &Arc<SharedPartition>, letters: Vec<DeadLetters>) -> Box<Self> {
         let (shared, remaining) = (Arc::clone(shared), letters.into());
-        Box::new(Self { shared, remaining, failures: 0, appended: None })
+        Box::new(Self { shared, remaining, failures: 0, appended: None, remote_deadline: None })
     }
 
     /// Returns the work for the Archiving records of a newly loaded share partition; `None` if it has none.
@@ -132,7 +144,17 @@ impl SharePartitionManager {
                 return self.archive_all(&work);
             }
         };
-        let (batch, last) = match self.dead_letter_batch(&work.shared, next, &target, now) {
+        let last = next.last.min(next.first.saturating_add(RECORDS_MAX - 1));
+        let sources = match target.copy_records {
+            true => self.sources(&mut work, next.first, last, now),
+            false => Ok(Some(Sources::empty(last))),
+        };
+        let Some(sources) = sources.transpose() else {
+            return self.deps.runtime.submit_at(now.monotonic.plus_millis(REMOTE_CHECK_MS), work);
+        };
+        let built = sources
+            .and_then(|sources| self.dead_letter_batch(&work.shared, next, &sources, &target, now));
+        let (batch, last) = match built {
             Ok(batch) => batch,
             Err(reason) => return self.dead_letters_failed(work, &reason),
         };
@@ -201,7 +223,7 @@ impl SharePartitionManager {
     ) {
         let data = PartitionProduceData {
             index: target.index.0,
-            records: Some(Records::from(bytes::Bytes::from(batch))),
+            records: Some(Records::from(Bytes::from(batch))),
             ..Default::default()
         };
         let topic = TopicProduceData {
@@ -351,14 +373,10 @@ impl SharePartitionManager {
         &self,
         shared: &SharedPartition,
         letters: DeadLetters,
+        sources: &Sources,
         target: &Target,
         now: Now,
     ) -> Result<(Vec<u8>, i64), String> {
-        let last = letters.last.min(letters.first.saturating_add(RECORDS_MAX - 1));
-        let sources = match target.copy_records {
-            true => sources(&shared.partition, letters.first, last)?,
-            false => Sources { found: BTreeMap::new(), until: last },
-        };
         let overhead = OVERHEAD_BYTES + shared.key.group.len();
         let mut batch = BatchBuilder::new(BatchOptions::default());
         let (mut bytes, mut until) = (0, letters.first);
@@ -384,6 +402,65 @@ impl SharePartitionManager {
             (bytes, until) = (bytes + size, offset);
         }
         Ok((batch.build().map_err(|error| error.to_string())?, until))
+    }
+
+    /// Reads the source records from `first` to `last`, or as many as fit in [`READ_BYTES`]. Returns `None`
+    /// while they have yet to arrive from remote storage.
+    fn sources(
+        &self,
+        work: &mut DeadLetterWork,
+        first: i64,
+        last: i64,
+        now: Now,
+    ) -> Result<Option<Sources>, String> {
+        let partition = &work.shared.partition;
+        let start = partition.offsets(None).map_err(|error| error.to_string())?.log_start.0;
+        if start > first {
+            return Ok(Some(Sources::empty(last.min(start - 1))));
+        }
+        let read = Read::blocking(Offset(first), Isolation::Uncommitted, READ_BYTES);
+        let bytes = match partition.read(&read) {
+            Ok(outcome) => match outcome.slice {
+                Some(slice) => Bytes::from(slice.read().map_err(|error| error.to_string())?),
+                None => Bytes::new(),
+            },
+            Err(PartitionError::MovedToTieredStorage(_)) => {
+                let Some(bytes) = self.remote_sources(work, &read, now) else { return Ok(None) };
+                bytes
+            }
+            Err(error) => return Err(error.to_string()),
+        };
+        Ok(Some(Sources::parse(&bytes, first, last)))
+    }
+
+    /// Reads remote-only batches. Returns `None` while they are awaited, and none after [`REMOTE_WAIT_MS`].
+    fn remote_sources(&self, work: &mut DeadLetterWork, read: &Read, now: Now) -> Option<Bytes> {
+        let waiter = Waiter::new(Arc::new(NoWake));
+        waiter.spend();
+        let reader = self.deps.remote.as_ref();
+        let cause = match reader.map(|reader| reader.read(&work.shared.partition, read, &waiter)) {
+            Some(Ok(Poll::Ready(found))) => {
+                work.remote_deadline = None;
+                return Some(found.records);
+            }
+            Some(Ok(Poll::Pending)) => "the download has not finished".to_owned(),
+            Some(Ok(Poll::Throttled(_))) => "remote reads are throttled".to_owned(),
+            Some(Err(error)) => error.to_string(),
+            None => "this broker has no tiered storage".to_owned(),
+        };
+        let deadline = now.monotonic.plus_millis(REMOTE_WAIT_MS);
+        if now.monotonic < *work.remote_deadline.get_or_insert(deadline) {
+            return None;
+        }
+        let (group, name) = (&work.key().group, &work.shared.partition.name);
+        self.deps.health.record(Cause::DeadLetters, group, now, || {
+            format!(
+                "share group {group} writes dead letters without key and value: failed to read \
+                 offset {} of {name} from remote storage within {REMOTE_WAIT_MS} ms: {cause}",
+                read.offset
+            )
+        });
+        Some(Bytes::new())
     }
 }
 
@@ -424,35 +501,40 @@ struct Sources {
     until: i64,
 }
 
-/// Reads the source records from `first` to `last`, or as many as fit in [`READ_BYTES`].
-fn sources(partition: &Partition, first: i64, last: i64) -> Result<Sources, String> {
-    let start = partition.offsets(None).map_err(|error| error.to_string())?.log_start.0;
-    let empty = |until| Sources { found: BTreeMap::new(), until };
-    if start > first {
-        return Ok(empty(last.min(start - 1)));
+impl Sources {
+    fn empty(until: i64) -> Self {
+        Self { found: BTreeMap::new(), until }
     }
-    let read = Read::blocking(Offset(first), Isolation::Uncommitted, READ_BYTES);
-    let outcome = partition.read(&read).map_err(|error| error.to_string())?;
-    let Some(slice) = outcome.slice else { return Ok(empty(last)) };
-    let bytes = slice.read().map_err(|error| error.to_string())?;
-    let mut sources = empty(first);
-    // Ignore an incomplete last batch: the read may end inside one.
-    for batch in batches(&bytes).map_while(Result::ok) {
-        if batch.header().base_offset.0 > last {
-            sources.until = last;
-            break;
-        }
-        for record in records(&batch, &LIMITS).into_iter().flatten() {
-            // An unreadable record gets a dead letter without key and value.
-            let Ok(record) = record else { break };
-            if (first..=last).contains(&record.offset.0) {
-                let content = (record.key.map(Cow::into_owned), record.value.map(Cow::into_owned));
-                sources.found.insert(record.offset.0, content);
+
+    /// Extracts the records from `first` to `last` that the batches in `bytes` contain.
+    fn parse(bytes: &[u8], first: i64, last: i64) -> Self {
+        let mut sources = Self::empty(if bytes.is_empty() { last } else { first });
+        // Ignore an incomplete last batch: the read may end inside one.
+        for batch in batches(bytes).map_while(Result::ok) {
+            if batch.header().base_offset.0 > last {
+                sources.until = last;
+                break;
             }
+            for record in records(&batch, &LIMITS).into_iter().flatten() {
+                // An unreadable record gets a dead letter without key and value.
+                let Ok(record) = record else { break };
+                if (first..=last).contains(&record.offset.0) {
+                    let content =
+                        (record.key.map(Cow::into_owned), record.value.map(Cow::into_owned));
+                    sources.found.insert(record.offset.0, content);
+                }
+            }
+            sources.until = batch.header().last_offset().0.clamp(first, last);
         }
-        sources.until = batch.header().last_offset().0.clamp(first, last);
+        sources
     }
-    Ok(sources)
+}
+
+/// Ignores wake-ups: the work polls remote storage on a timer.
+struct NoWake;
+
+impl Wake for NoWake {
+    fn wake(&self) {}
 }
 
 /// Returns the error message of a Produce response; `None` if the batch was written.

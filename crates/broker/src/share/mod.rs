@@ -26,8 +26,9 @@ use ottla_replication::partition::Partition;
 use ottla_rpc::{ControllerClient, PeerClient, Sender};
 use ottla_runtime::wait::Promise;
 use ottla_runtime::{MetadataCache, Scheduler};
+use ottla_tiered::reader::RemoteReader;
 use parking_lot::Mutex;
-pub(crate) use partition::{AcquireRequest, AcquiredBatches, SharedPartition};
+pub(crate) use partition::{AcquireRequest, AcquiredBatches, Batches, SharedPartition};
 pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession, ShareSessions};
 
 use crate::coordinator::Coordinators;
@@ -46,6 +47,8 @@ pub(crate) struct ShareDeps {
     pub(crate) controller: Arc<dyn ControllerClient>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) logs: Arc<LogManager>,
+    /// `None` on a broker without tiered storage.
+    pub(crate) remote: Option<Arc<RemoteReader>>,
     pub(crate) coordinators: Arc<Coordinators>,
     pub(crate) health: Arc<HealthIssues>,
     pub(crate) metrics: Arc<Metrics>,

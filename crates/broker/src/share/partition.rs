@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_config::{GroupConfig, OffsetReset};
 use ottla_coordinator::{
@@ -11,18 +12,24 @@ use ottla_coordinator::{
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
-use ottla_replication::partition::{Isolation, Partition, Read, ReadOutcome};
+use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
 use ottla_runtime::wait::{WaitList, Waiter, update_and_wake};
-use ottla_storage::{AbortedTxn, LogSlice, StorageError};
+use ottla_storage::{AbortedTxn, LogSlice};
+use ottla_tiered::reader::Poll;
 use parking_lot::Mutex;
 
 use super::{SharePartitionManager, limits, to_client_error};
+use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
 
 /// The idle time after which a share partition is evicted; the share coordinator still has its state.
 const IDLE_MS: i64 = 600_000;
 
 /// The maximum batches that one fetch reads from a partition.
 const BATCHES_MAX: usize = 1_000;
+
+/// The maximum bytes that one fetch reads from a partition in remote storage. The remote fetch quota is charged
+/// for all of them, although the member may acquire only a few records.
+const REMOTE_BYTES_MAX: u32 = 1 << 20;
 
 /// The delivery state of one partition for one share group, valid for one leader epoch.
 pub(crate) struct SharedPartition {
@@ -52,8 +59,45 @@ enum LoadState {
 /// The records that a member acquired from one partition.
 pub(crate) struct AcquiredBatches {
     /// The whole batches that contain the acquired records.
-    pub(crate) slice: LogSlice,
+    pub(crate) batches: Batches,
     pub(crate) acquired: Vec<Acquired>,
+}
+
+/// Record batches from either tier.
+pub(crate) enum Batches {
+    Local(LogSlice),
+    Remote(Bytes),
+}
+
+impl Batches {
+    /// Returns the size in bytes.
+    pub(crate) fn bytes(&self) -> u32 {
+        match self {
+            Self::Local(slice) => slice.len,
+            Self::Remote(bytes) => u32::try_from(bytes.len()).unwrap_or(u32::MAX),
+        }
+    }
+
+    fn truncate(&mut self, len: u32) {
+        match self {
+            Self::Local(slice) => slice.len = len,
+            Self::Remote(bytes) => bytes.truncate(len as usize),
+        }
+    }
+
+    /// Parses the header of the batch at position `at`.
+    fn header_at(&self, at: u32) -> std::io::Result<BatchHeader> {
+        let mut buffer = [0; BATCH_HEADER_LEN];
+        let bytes = match self {
+            Self::Local(slice) => {
+                let read = slice.file.read_at(&mut buffer, slice.position + u64::from(at))?;
+                buffer.get(..read)
+            }
+            Self::Remote(bytes) => bytes.get(at as usize..),
+        };
+        BatchHeader::parse(bytes.unwrap_or_default())
+            .map_err(|error| std::io::Error::other(error.to_string()))
+    }
 }
 
 /// A member's request to acquire records from one partition.
@@ -202,15 +246,15 @@ impl SharedPartition {
             let mut state = self.state.lock();
             let state = &mut *state;
             state.last_fetch = now.monotonic;
+            state.waiting.register(waiter);
+            self.partition.on_commit(waiter);
             if matches!(state.load_state, LoadState::New) {
-                let start = self.first_offset(shares, config.share_offset_reset, now)?;
+                let start = self.first_offset(shares, config.share_offset_reset, now, waiter)?;
                 if let Some(start) = start {
                     let records = SharePartition::new(limits(config), start.0, &[]);
                     state.load_state = LoadState::Ready(records);
                 }
             }
-            state.waiting.register(waiter);
-            self.partition.on_commit(waiter);
             let records = match &mut state.load_state {
                 LoadState::Failed(error) => return Err(*error),
                 LoadState::Loading | LoadState::New => return Ok(None),
@@ -221,10 +265,14 @@ impl SharedPartition {
                 true => Isolation::Committed,
                 false => Isolation::Uncommitted,
             };
-            self.acquire_from(shares, records, request, isolation, now)?
+            self.acquire_from(shares, records, request, isolation, now, waiter)?
         };
         if let Some(change) = change {
             drop(shares.persist(self, change));
+            if acquired.is_none() {
+                // The read found only aborted records, and the next one starts after them.
+                waiter.fire();
+            }
         }
         if acquired.is_some() {
             shares.deps.runtime.schedule(now.monotonic.plus_millis(limits(config).lock_ms));
@@ -239,22 +287,23 @@ impl SharedPartition {
         request: &AcquireRequest<'_>,
         isolation: Isolation,
         now: Now,
+        waiter: &Arc<Waiter>,
     ) -> Result<(Option<AcquiredBatches>, Option<ShareChange>), ErrorCode> {
         let offsets = self.partition.offsets(None).map_err(|error| ErrorCode::from(&error))?;
         records.log_starts_at(offsets.log_start.0);
         let Some(from) = records.next_offset() else { return Ok((None, None)) };
-        let outcome = match self.read(shares, Offset(from), request.bytes_max, isolation) {
+        let outcome = match self.read(shares, Offset(from), request.bytes_max, isolation, waiter) {
             // The group's start offset is beyond the log end offset, so there is nothing to deliver yet.
             Err(ErrorCode::OffsetOutOfRange) => return Ok((None, None)),
             outcome => outcome?,
         };
-        let Some(mut slice) = outcome.slice else { return Ok((None, None)) };
-        let batches = headers(&slice).map_err(|error| {
+        let Some((mut found, transactions)) = outcome else { return Ok((None, None)) };
+        let batches = headers(&found).map_err(|error| {
             tracing::warn!("failed to read {} for share groups: {error}", self.partition.name);
             ErrorCode::KafkaStorageError
         })?;
         let (aborted, deliverable): (Vec<_>, Vec<_>) =
-            batches.iter().partition(|(header, _)| is_aborted(header, &outcome.aborted));
+            batches.iter().partition(|(header, _)| is_aborted(header, &transactions));
         let range = |header: &BatchHeader| (header.base_offset.0, header.last_offset().0);
         let aborted: Vec<_> = aborted.iter().map(|(header, _)| range(header)).collect();
         let change = records.give_up(&aborted);
@@ -264,55 +313,73 @@ impl SharedPartition {
         let Some(last) = acquired.last().map(|acquired| acquired.last) else {
             return Ok((None, change));
         };
-        // End the slice after the last batch that contains acquired records.
+        // End after the last batch that contains acquired records.
         let end = batches.iter().find(|(header, _)| header.last_offset().0 >= last);
-        slice.len = end.map_or(slice.len, |(_, end)| *end);
-        Ok((Some(AcquiredBatches { slice, acquired }), change))
+        found.truncate(end.map_or(found.bytes(), |(_, end)| *end));
+        Ok((Some(AcquiredBatches { batches: found, acquired }), change))
     }
 
+    /// Reads batches and the aborted transactions that overlap them; `None` if there are none, or if they must
+    /// first be loaded from disk or from remote storage.
     fn read(
         &self,
         shares: &SharePartitionManager,
         offset: Offset,
         bytes_max: u32,
         isolation: Isolation,
-    ) -> Result<ReadOutcome, ErrorCode> {
+        waiter: &Arc<Waiter>,
+    ) -> Result<Option<(Batches, Vec<AbortedTxn>)>, ErrorCode> {
         let read = Read { waits: false, ..Read::blocking(offset, isolation, bytes_max) };
-        let outcome = self.partition.read(&read).map_err(|error| ErrorCode::from(&error))?;
-        if let Some(cold) = outcome.cold.clone() {
-            shares.deps.logs.load_cold(&self.partition, cold);
+        match self.partition.read(&read) {
+            Ok(outcome) => {
+                if let Some(cold) = outcome.cold {
+                    shares.deps.logs.load_cold(&self.partition, cold);
+                }
+                Ok(outcome.slice.map(|slice| (Batches::Local(slice), outcome.aborted)))
+            }
+            Err(PartitionError::MovedToTieredStorage(_)) => {
+                let reader = shares.deps.remote.as_ref().ok_or(ErrorCode::ReplicaNotAvailable)?;
+                let read = Read { bytes_max: bytes_max.min(REMOTE_BYTES_MAX), ..read };
+                let polled = reader.read(&self.partition, &read, waiter);
+                match polled.map_err(|error| ErrorCode::from(&error))? {
+                    Poll::Ready(found) if !found.records.is_empty() => {
+                        Ok(Some((Batches::Remote(found.records), found.aborted)))
+                    }
+                    Poll::Ready(_) | Poll::Pending | Poll::Throttled(_) => Ok(None),
+                }
+            }
+            Err(error) => Err(ErrorCode::from(&error)),
         }
-        Ok(outcome)
     }
 
-    /// Returns the start offset for a group without stored state; `None` while the lookup awaits a disk read.
+    /// Returns the start offset for a group without stored state; `None` while the lookup awaits the disk or
+    /// remote storage.
     fn first_offset(
         &self,
         shares: &SharePartitionManager,
         reset: OffsetReset,
         now: Now,
+        waiter: &Arc<Waiter>,
     ) -> Result<Option<Offset>, ErrorCode> {
-        let since = match reset {
-            OffsetReset::ByDuration(millis) => Some(Timestamp(now.wall.0.saturating_sub(millis))),
-            OffsetReset::Latest | OffsetReset::Earliest => None,
+        let OffsetReset::ByDuration(millis) = reset else {
+            let offsets = self.partition.offsets(None).map_err(|error| ErrorCode::from(&error))?;
+            let is_earliest = reset == OffsetReset::Earliest;
+            return Ok(Some(if is_earliest { offsets.log_start } else { offsets.high_watermark }));
         };
-        let found = self.partition.with_log_of((None, true), |log, offsets| match since {
-            Some(since) => {
-                let found = log.cached_reader().offset_for_timestamp(since)?;
-                Ok(found.map_or(offsets.high_watermark, |found| found.offset))
+        let search = TimeSearch {
+            query: TimeQuery::AtOrAfter(Timestamp(now.wall.0.saturating_sub(millis))),
+            leader_epoch: None,
+            leader_only: true,
+            may_block: false,
+            remote: shares.deps.remote.as_deref(),
+            waiter,
+        };
+        Ok(match shares.deps.logs.search_time(&self.partition, &search)? {
+            Searched::Done(found, offsets) => {
+                Some(found.map_or(offsets.high_watermark, |found| found.offset))
             }
-            None if reset == OffsetReset::Earliest => Ok(offsets.log_start),
-            None => Ok(offsets.high_watermark),
-        });
-        match found {
-            Ok(Ok(offset)) => Ok(Some(offset)),
-            Ok(Err(StorageError::Cold(cold))) => {
-                shares.deps.logs.load_cold(&self.partition, cold);
-                Ok(None)
-            }
-            Ok(Err(error)) => Err(ErrorCode::from(&self.partition.storage_failed(&error))),
-            Err(error) => Err(ErrorCode::from(&error)),
-        }
+            Searched::Cold | Searched::Remote(_) => None,
+        })
     }
 }
 
@@ -325,20 +392,15 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTxn]) -> bool {
         })
 }
 
-/// Returns the header and end position of each whole batch in `slice`.
-fn headers(slice: &LogSlice) -> std::io::Result<Vec<(BatchHeader, u32)>> {
+/// Returns the header and end position of each whole batch.
+fn headers(batches: &Batches) -> std::io::Result<Vec<(BatchHeader, u32)>> {
     let mut found = Vec::new();
-    let mut at = 0;
-    let mut bytes = [0; BATCH_HEADER_LEN];
-    while found.len() < BATCHES_MAX
-        && at + u32::try_from(bytes.len()).unwrap_or(u32::MAX) <= slice.len
-    {
-        let read = slice.file.read_at(&mut bytes, slice.position + u64::from(at))?;
-        let header = BatchHeader::parse(bytes.get(..read).unwrap_or_default())
-            .map_err(|error| std::io::Error::other(error.to_string()))?;
+    let (mut at, len) = (0, batches.bytes());
+    while found.len() < BATCHES_MAX && (len - at) as usize >= BATCH_HEADER_LEN {
+        let header = batches.header_at(at)?;
         let size = u32::try_from(header.size_in_bytes()).unwrap_or(u32::MAX);
         at = at.saturating_add(size);
-        if at > slice.len {
+        if at > len {
             break;
         }
         found.push((header, at));

@@ -1,5 +1,7 @@
-//! Fetch (KIP-74, 227, 320, 516): reads record batches from partitions, and waits for `min_bytes`.
+//! Fetch (KIP-74, 227, 320, 405, 516): reads record batches from partitions, and waits for `min_bytes`.
 
+mod remote;
+mod response;
 mod session;
 
 use std::cell::Cell;
@@ -9,20 +11,19 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_config::keys;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Offset};
-use ottla_protocol::messages::fetch_response::{
-    AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
-    PartitionData,
-};
+use ottla_protocol::messages::fetch_response::EpochEndOffset;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
-use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{
-    APPENDS_PER_WAKE, Isolation, Partition, PartitionError, Read, ReadOutcome,
+    APPENDS_PER_WAKE, Isolation, Offsets, Partition, PartitionError, Read, ReadOutcome,
 };
 use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
 use ottla_runtime::wait::Waiter;
 use ottla_security::Resource;
 
+use self::remote::{RemoteOutcome, RemotePass, RemoteWait};
+use self::response::{endpoints, partition_data, push};
 use self::session::{SessionUse, find};
 use super::{Handler, Operation, Reply, Rule, Wait, error_response, raft_fetch};
 use crate::broker::jobs::Job;
@@ -103,17 +104,20 @@ impl Handler for Fetch {
             started: ctx.now.monotonic,
             linger: Linger::No,
             deadline: ctx.deadline(wait_ms),
+            remote: RemoteWait::IDLE,
             is_cold: false,
             cold_loads: 0,
             is_read_current: true,
         };
         wait.resolve(ctx);
         let read = wait.read(ctx);
+        // A download may fire this call's waiter before the first poll, which must then read again.
+        wait.is_read_current = !read.remote.is_pending;
         if let Some(until) = wait.linger_until(ctx, &read) {
             wait.linger = Linger::Pending(until);
             return Reply::wait(wait);
         }
-        if read.is_enough(wait.bytes_min) || (request.max_wait_ms <= 0 && !read.is_cold()) {
+        if read.is_enough(wait.bytes_min) || (request.max_wait_ms <= 0 && !read.is_loading()) {
             return Reply::Now(wait.build_response(ctx, read));
         }
         Reply::wait(wait)
@@ -141,6 +145,8 @@ struct Target {
     /// Whether the follower is outside the ISR; `None` until its fetch is recorded. Once this is set, later
     /// polls of the request neither record the fetch nor check for divergence again.
     may_join: Cell<Option<bool>>,
+    /// The error of a remote read, which the request does not repeat.
+    remote_error: Cell<Option<ErrorCode>>,
     /// The place in the session's read order.
     rank: (bool, u64),
     has_records: bool,
@@ -159,6 +165,7 @@ impl Target {
             want: partition.want,
             reported: partition.told,
             may_join: Cell::new(None),
+            remote_error: Cell::new(None),
             rank: (false, 0),
             has_records: false,
             is_settled: false,
@@ -209,6 +216,7 @@ struct ReadPass {
     urgent: bool,
     /// The number of partitions whose records are not in the page cache.
     cold: usize,
+    remote: RemotePass,
 }
 
 enum Fetched {
@@ -217,17 +225,28 @@ enum Fetched {
     Diverging(ReadOutcome, EpochEndOffset),
     /// The consumer should fetch from this follower instead (KIP-392).
     Redirect(ReadOutcome, BrokerId),
+    /// The fetch offset is only in remote storage (KIP-405).
+    Remote(Offsets, RemoteOutcome),
 }
 
 impl ReadPass {
     fn is_enough(&self, bytes_min: i64) -> bool {
-        self.urgent || (self.bytes >= bytes_min && !self.is_cold())
+        self.urgent || (self.bytes >= bytes_min && !self.is_loading())
+    }
+
+    fn is_empty(&self) -> bool {
+        self.bytes == 0 && !self.urgent
+    }
+
+    /// Whether the only records to return have yet to arrive from disk or from remote storage.
+    fn is_loading(&self) -> bool {
+        (self.cold > 0 || self.remote.is_pending) && self.is_empty()
     }
 
     /// Whether records exist but none is in the page cache. The request then waits until they are loaded from
     /// disk, even beyond `max_wait_ms`.
     fn is_cold(&self) -> bool {
-        self.cold > 0 && self.bytes == 0 && !self.urgent
+        self.cold > 0 && self.is_empty()
     }
 }
 
@@ -259,6 +278,7 @@ struct FetchWait {
     started: Monotonic,
     linger: Linger,
     deadline: Monotonic,
+    remote: RemoteWait,
     /// Whether the request is waiting for a load from disk.
     is_cold: bool,
     /// The number of loads from disk that this request started.
@@ -289,6 +309,7 @@ impl Wait<FetchResponse> for FetchWait {
             return None;
         }
         let read = self.read(ctx);
+        let expired = self.remote.deadline().map_or(expired, |until| ctx.now.monotonic >= until);
         let is_finished = (expired || became_leader) && !self.is_cold;
         let done = read.is_enough(self.bytes_min) || is_finished;
         done.then(|| self.build_response(ctx, read))
@@ -298,7 +319,7 @@ impl Wait<FetchResponse> for FetchWait {
         match self.linger {
             Linger::Pending(until) | Linger::Until(until) => until,
             Linger::No if self.is_cold => Monotonic::NEVER,
-            Linger::No => self.deadline,
+            Linger::No => self.remote.next_poll(self.deadline),
         }
     }
 }
@@ -397,7 +418,8 @@ impl FetchWait {
             self.follower.is_some() && ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
         let has_no_partitions = self.targets.is_empty() && self.session.cached().is_none();
-        let mut pass = ReadPass { results, bytes: 0, urgent: has_no_partitions, cold: 0 };
+        let remote = RemotePass::EMPTY;
+        let mut pass = ReadPass { results, bytes: 0, urgent: has_no_partitions, cold: 0, remote };
         let mut left = self.bytes_max;
         // A response keeps its segment files open until it is sent.
         let mut files = (ctx.logs.open_files_max() / OPEN_FILES_DIVISOR).max(1);
@@ -406,7 +428,7 @@ impl FetchWait {
                 STALLED_FETCH_BYTES if self.follower.is_some() => left.min(STALLED_IN_SYNC_BYTES),
                 requested => left.min(u32::try_from(requested).unwrap_or(0)),
             };
-            let result = self.read_one(ctx, target, bytes_max, pass.bytes == 0);
+            let result = self.read_one(ctx, target, bytes_max, pass.bytes == 0, &mut pass.remote);
             match &result {
                 Ok(Fetched::Data(outcome)) => {
                     if let (Some(cold), Ok(partition)) = (&outcome.cold, &target.found) {
@@ -428,11 +450,17 @@ impl FetchWait {
                         (left, files, pass.urgent) = (0, usize::MAX, true);
                     }
                 }
+                Ok(Fetched::Remote(_, outcome)) => {
+                    left = left.saturating_sub(outcome.bytes());
+                    pass.bytes += i64::from(outcome.bytes());
+                    pass.urgent |= outcome.is_urgent();
+                }
                 Ok(Fetched::Diverging(..) | Fetched::Redirect(..)) | Err(_) => pass.urgent = true,
             }
             pass.results.push(result);
         }
         self.is_cold = pass.is_cold();
+        self.remote.update(ctx, &pass.remote, pass.is_empty());
         pass
     }
 
@@ -442,6 +470,7 @@ impl FetchWait {
         target: &Target,
         bytes_max: u32,
         first: bool,
+        remote: &mut RemotePass,
     ) -> Result<Fetched, ErrorCode> {
         let partition = target.found.as_ref().map_err(|&error| error)?;
         let want = target.want;
@@ -490,7 +519,12 @@ impl FetchWait {
             // From version 11, consumers may fetch from followers (KIP-392).
             leader_only: self.follower.is_some() || ctx.version() < 11,
         };
-        partition.read(&read).map(Fetched::Data).map_err(to_error)
+        match partition.read(&read) {
+            Err(PartitionError::MovedToTieredStorage(offsets)) => {
+                Ok(Fetched::Remote(offsets, remote.read(ctx, target, partition, &read)?))
+            }
+            result => result.map(Fetched::Data).map_err(to_error),
+        }
     }
 
     /// The preferred read replica: a follower in the consumer's rack.
@@ -535,8 +569,7 @@ impl FetchWait {
         let mut leaders = BTreeSet::new();
         for (target, result) in self.targets.iter_mut().zip(pass.results) {
             target.is_settled = target.settles(&result, self.isolation);
-            let (data, reported, has_records) =
-                self::partition_data(ctx, target, result, self.isolation);
+            let (data, reported, has_records) = partition_data(ctx, target, result, self.isolation);
             target.has_records = has_records;
             let error = data.error_code != 0
                 || data.diverging_epoch != EpochEndOffset::default()
@@ -623,103 +656,4 @@ fn record_follower_fetch(
         ctx.replicas.maybe_update_isr(id, ctx.now);
     }
     Ok(may_join)
-}
-
-/// Returns a partition's response, the offsets that it reports, and whether it has records.
-fn partition_data(
-    ctx: &Context<'_>,
-    target: &Target,
-    result: Result<Fetched, ErrorCode>,
-    isolation: Isolation,
-) -> (PartitionData, Told, bool) {
-    let mut data = PartitionData {
-        partition_index: target.key.partition,
-        high_watermark: -1,
-        records: Some(Records::default()),
-        aborted_transactions: None,
-        ..PartitionData::default()
-    };
-    target.count_request(result.is_err());
-    let outcome = match result {
-        Ok(Fetched::Data(outcome)) => outcome,
-        Ok(Fetched::Diverging(outcome, end)) => {
-            data.diverging_epoch = end;
-            outcome
-        }
-        Ok(Fetched::Redirect(outcome, replica)) => {
-            data.preferred_read_replica = replica.0;
-            outcome
-        }
-        Err(error) => {
-            ctx.metrics.failed_fetch.add(1);
-            if let (ErrorCode::KafkaStorageError, Ok(partition)) = (error, &target.found) {
-                ctx.health.on_read_error(partition, ctx.now);
-            }
-            data.error_code = error.code();
-            if target.found.is_err() {
-                data.aborted_transactions = Some(Vec::new());
-            }
-            let stale =
-                matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
-            if stale && ctx.version() >= 16 {
-                let FetchKey { topic_id, topic, partition } = &target.key;
-                let (leader_id, leader_epoch) = ctx.leader_of(*topic_id, topic, *partition);
-                data.current_leader =
-                    LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
-            }
-            return (data, Told::NOTHING, false);
-        }
-    };
-    let offsets = outcome.offsets;
-    data.high_watermark = offsets.high_watermark.0;
-    data.last_stable_offset = offsets.last_stable.0;
-    data.log_start_offset = offsets.log_start.0;
-    if isolation == Isolation::Committed {
-        let aborted = outcome.aborted.iter().map(|aborted| AbortedTransaction {
-            producer_id: aborted.producer_id.0,
-            first_offset: aborted.first_offset.0,
-            ..AbortedTransaction::default()
-        });
-        data.aborted_transactions = Some(aborted.collect());
-    }
-    let has_records = outcome.slice.is_some();
-    if let Some(slice) = outcome.slice {
-        let bytes = slice.len.into();
-        if isolation == Isolation::Replica {
-            ctx.metrics.replication_bytes_out.add(bytes);
-        } else {
-            ctx.metrics.bytes_out.add(bytes);
-            target.found.iter().for_each(|partition| partition.traffic.bytes_out.add(bytes));
-        }
-        data.records = Some(ctx.attach(slice));
-    }
-    let sent = Told { high_watermark: offsets.high_watermark.0, log_start: offsets.log_start.0 };
-    (data, sent, has_records)
-}
-
-fn push(topics: &mut Vec<FetchableTopicResponse>, key: &FetchKey, data: PartitionData) {
-    match topics.last_mut() {
-        Some(last) if last.topic_id == key.topic_id && last.topic == key.topic => {
-            last.partitions.push(data);
-        }
-        _ => topics.push(FetchableTopicResponse {
-            topic: key.topic.clone(),
-            topic_id: key.topic_id,
-            partitions: vec![data],
-            ..FetchableTopicResponse::default()
-        }),
-    }
-}
-
-fn endpoints(ctx: &Context<'_>, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint> {
-    ctx.endpoints()
-        .filter(|(id, ..)| leaders.contains(&id.0))
-        .map(|(id, endpoint, rack)| NodeEndpoint {
-            node_id: id.0,
-            host: endpoint.host.into(),
-            port: i32::from(endpoint.port),
-            rack,
-            ..NodeEndpoint::default()
-        })
-        .collect()
 }

@@ -38,6 +38,7 @@ impl Handler for InitProducerId {
 
 fn idempotent(ctx: &Context<'_>) -> Reply<InitProducerIdResponse> {
     if !ctx.authorize_by_type(Operation::Write, ResourceType::Topic)
+        && !writes_remote_log_metadata(ctx)
         && let Err(error) = ctx.check(Operation::IdempotentWrite, Resource::Cluster)
     {
         return Reply::Now(error_response(error));
@@ -53,6 +54,11 @@ fn idempotent(ctx: &Context<'_>) -> Reply<InitProducerIdResponse> {
         Ok(None) | Err(_) => Some(error_response(ErrorCode::CoordinatorLoadInProgress)),
     });
     Reply::now_or_wait(ctx, wait, false)
+}
+
+/// Whether the client is a broker, which writes `__remote_log_metadata` without a topic ACL.
+fn writes_remote_log_metadata(ctx: &Context<'_>) -> bool {
+    ctx.remote.is_some() && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster)
 }
 
 fn error_response(error: ErrorCode) -> InitProducerIdResponse {

@@ -1,4 +1,4 @@
-//! ListOffsets (KIP-79, 207, 734, 405, 1005, 1023): looks up offsets by timestamp.
+//! ListOffsets (KIP-79, 207, 734, 405, 1005, 1023, 1075): looks up offsets by timestamp.
 //!
 //! A group coordinator on another broker also asks for the timestamps of offsets: see [`crate::coordinator::lag`].
 
@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use ottla_config::keys;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex, Timestamp};
 use ottla_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -13,13 +14,14 @@ use ottla_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_replication::partition::Partition;
+use ottla_replication::partition::{Offsets, Partition};
 use ottla_security::Resource;
-use ottla_storage::{FoundTimestamp, StorageError};
+use ottla_storage::{FoundTimestamp, Log};
 
-use super::{Handler, Operation, Reply, Rule, wait_until};
+use super::{Handler, Operation, Reply, Rule, Wait, wait_until};
 use crate::coordinator::lag::{TIMESTAMPS_MAX, TIMESTAMPS_TIMEOUT_MS, read_tag, write_tag};
 use crate::log::RecordTimes;
+use crate::log::time_search::{Searched, TimeQuery, TimeSearch};
 use crate::request::context::Context;
 
 /// The special timestamps, with the version that introduced each.
@@ -37,8 +39,8 @@ const DEBUGGING_REPLICA: i32 = -2;
 
 const NOT_FOUND: Found = (Offset::NONE, Timestamp::NONE, LeaderEpoch::NONE);
 
-/// After this many background loads from disk, a request uses blocking reads: the page cache is evidently
-/// evicting the data before the request can read it.
+/// After this many rounds of background loads from disk, a request uses blocking reads: the page cache is
+/// evidently evicting the data before the request can read it.
 const COLD_LOADS_MAX: u32 = 1000;
 
 pub(super) struct ListOffsets;
@@ -51,6 +53,8 @@ enum Outcome {
     Found(Found),
     /// The data is being loaded from disk; the partition's waiters wake when the load completes.
     Cold,
+    /// Remote storage is awaited, until the request's waiter fires or this time is reached.
+    Remote(Monotonic),
 }
 
 impl Handler for ListOffsets {
@@ -63,70 +67,117 @@ impl Handler for ListOffsets {
         let is_from_coordinator = first
             .is_some_and(|p| read_tag(&p.unknown_tagged_fields).is_some())
             && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
-        let mut lookup = Lookup { request, is_from_coordinator, cold_loads: 0 };
-        if let Some(response) = lookup.try_respond(ctx) {
-            if is_from_coordinator {
-                return add_timestamps(ctx, &lookup.request, response);
-            }
-            return Reply::Now(response);
+        let timeout_ms = match request.timeout_ms {
+            timeout_ms @ 1.. => i64::from(timeout_ms),
+            _ => ctx.cache.config().get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS),
+        };
+        let mut lookup = Lookup {
+            results: vec![None; requested_partitions(&request).count()],
+            request,
+            is_from_coordinator,
+            cold_loads: 0,
+            remote_deadline: ctx.now.monotonic.plus_millis(timeout_ms),
+            poll_at: Monotonic::NEVER,
+        };
+        lookup.reject_duplicates();
+        match lookup.try_respond(ctx) {
+            Some(response) if is_from_coordinator => add_timestamps(ctx, &lookup.request, response),
+            Some(response) => Reply::Now(response),
+            None => Reply::wait(lookup),
         }
-        Reply::wait(wait_until(Monotonic::NEVER, move |ctx, _expired| {
-            for (name, index) in requested_partitions(&lookup.request) {
-                if let Ok(partition) = ctx.partition(name, index) {
-                    partition.on_commit(ctx.waiter);
-                }
-            }
-            lookup.try_respond(ctx)
-        }))
     }
 }
 
-/// A request that may have to wait for log data to be loaded from disk.
+/// A request that may have to wait for log data to be loaded from disk or from remote storage.
 struct Lookup {
     request: ListOffsetsRequest,
+    /// The result of each requested partition, in the order of the request; `None` while its lookup waits.
+    results: Vec<Option<Result<Found, ErrorCode>>>,
     /// Whether a broker sent the request. It may read every partition as a follower, so it needs no topic ACL.
     is_from_coordinator: bool,
     cold_loads: u32,
+    /// When the lookups that wait for remote storage fail with REQUEST_TIMED_OUT.
+    remote_deadline: Monotonic,
+    poll_at: Monotonic,
+}
+
+impl Wait<ListOffsetsResponse> for Lookup {
+    fn poll(&mut self, ctx: &Context<'_>, _expired: bool) -> Option<ListOffsetsResponse> {
+        let requested = requested_partitions(&self.request).zip(&self.results);
+        for ((name, index), _) in requested.filter(|(_, result)| result.is_none()) {
+            if let Ok(partition) = ctx.partition(name, index) {
+                partition.on_commit(ctx.waiter);
+            }
+        }
+        self.try_respond(ctx)
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.poll_at
+    }
 }
 
 impl Lookup {
-    /// Builds the response; `None` if data must first be loaded from disk.
-    fn try_respond(&mut self, ctx: &Context<'_>) -> Option<ListOffsetsResponse> {
-        let request = &self.request;
+    /// Fails the partitions that the request lists more than once.
+    fn reject_duplicates(&mut self) {
         let mut counts = BTreeMap::new();
-        for (name, index) in requested_partitions(request) {
-            *counts.entry((name.clone(), index)).or_insert(0) += 1;
+        for key in requested_partitions(&self.request) {
+            *counts.entry(key).or_insert(0) += 1;
         }
-        let mut duplicates = BTreeSet::new();
-        let mut topics = Vec::with_capacity(request.topics.len());
-        for topic in &request.topics {
-            let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for requested in &topic.partitions {
-                let index = requested.partition_index;
-                let key = (topic.name.clone(), index);
-                if counts.get(&key).is_some_and(|&count| count > 1) {
-                    // A duplicate partition gets a single INVALID_REQUEST entry.
-                    if duplicates.insert(key) {
-                        partitions.push(to_response(ctx, index, Err(ErrorCode::InvalidRequest)));
-                    }
-                    continue;
+        for (key, result) in requested_partitions(&self.request).zip(&mut self.results) {
+            if counts.get(&key).is_some_and(|&count| count > 1) {
+                *result = Some(Err(ErrorCode::InvalidRequest));
+            }
+        }
+    }
+
+    /// Advances every unfinished lookup, so that their loads run in parallel. Returns the response once all
+    /// have finished.
+    fn try_respond(&mut self, ctx: &Context<'_>) -> Option<ListOffsetsResponse> {
+        let (request, may_block) = (&self.request, self.cold_loads >= COLD_LOADS_MAX);
+        let requested = request
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(move |p| (&topic.name, p)));
+        let mut is_cold = false;
+        self.poll_at = Monotonic::NEVER;
+        for ((topic, requested), result) in requested.zip(&mut self.results) {
+            if result.is_some() {
+                continue;
+            }
+            let allowed = match self.is_from_coordinator {
+                true => Ok(()),
+                false => ctx.check_records(Operation::Describe, topic),
+            };
+            let found = allowed.and_then(|()| ctx.partition(topic, requested.partition_index));
+            match found.and_then(|found| list(ctx, &found, requested, request, may_block)) {
+                Ok(Outcome::Found(found)) => *result = Some(Ok(found)),
+                Ok(Outcome::Cold) => is_cold = true,
+                Ok(Outcome::Remote(retry_at)) if ctx.now.monotonic < self.remote_deadline => {
+                    self.poll_at = self.poll_at.min(retry_at).min(self.remote_deadline);
                 }
-                let allowed = match self.is_from_coordinator {
-                    true => Ok(()),
-                    false => ctx.check(Operation::Describe, Resource::Topic(&topic.name)),
-                };
-                let found = allowed.and_then(|()| ctx.partition(&topic.name, index));
-                let may_block = self.cold_loads >= COLD_LOADS_MAX;
-                let result = found.and_then(|p| list(ctx, &p, requested, request, may_block));
-                let result = match result {
-                    Ok(Outcome::Cold) => {
-                        self.cold_loads += 1;
-                        return None;
-                    }
-                    Ok(Outcome::Found(found)) => Ok(found),
-                    Err(error) => Err(error),
-                };
-                partitions.push(to_response(ctx, index, result));
+                Ok(Outcome::Remote(_)) => *result = Some(Err(ErrorCode::RequestTimedOut)),
+                Err(error) => *result = Some(Err(error)),
+            }
+        }
+        self.cold_loads += u32::from(is_cold);
+        self.results.iter().all(Option::is_some).then(|| self.build_response(ctx))
+    }
+
+    fn build_response(&self, ctx: &Context<'_>) -> ListOffsetsResponse {
+        let mut results = self.results.iter().flatten();
+        let mut duplicates = BTreeSet::new();
+        let mut topics = Vec::with_capacity(self.request.topics.len());
+        for topic in &self.request.topics {
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for (requested, result) in topic.partitions.iter().zip(&mut results) {
+                let index = requested.partition_index;
+                // A duplicate partition gets a single INVALID_REQUEST entry.
+                if *result != Err(ErrorCode::InvalidRequest)
+                    || duplicates.insert((&*topic.name, index))
+                {
+                    partitions.push(to_response(ctx, index, *result));
+                }
             }
             topics.push(ListOffsetsTopicResponse {
                 name: topic.name.clone(),
@@ -134,7 +185,7 @@ impl Lookup {
                 ..ListOffsetsTopicResponse::default()
             });
         }
-        Some(ListOffsetsResponse { topics, ..Default::default() })
+        ListOffsetsResponse { topics, ..Default::default() }
     }
 }
 
@@ -232,42 +283,55 @@ fn list(
     let epoch = (requested.current_leader_epoch >= 0)
         .then_some(LeaderEpoch(requested.current_leader_epoch));
     let leader_only = request.replica_id != DEBUGGING_REPLICA;
-    let found = partition.with_log_of((epoch, leader_only), |log, offsets| {
-        let end = match request.replica_id {
-            CONSUMER if request.isolation_level == 1 => offsets.last_stable,
-            CONSUMER => offsets.high_watermark,
-            _ => offsets.log_end,
-        };
-        // On a new leader, offsets at or above `end` may already be committed.
-        let is_unknown = request.replica_id == CONSUMER && offsets.is_young;
-        let below_end = |found: Option<FoundTimestamp>| match found.filter(|at| at.offset < end) {
-            None if is_unknown => Err(not_available(ctx)),
-            found => Ok(found.map_or(NOT_FOUND, triple)),
-        };
-        let reader = if may_block { log.reader() } else { log.cached_reader() };
-        Ok(match requested.timestamp {
-            LATEST if is_unknown => Err(not_available(ctx)),
-            LATEST => {
-                let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::NONE);
-                Ok((end, Timestamp::NONE, epoch))
-            }
-            EARLIEST | EARLIEST_LOCAL => {
-                let start = offsets.log_start;
-                let epoch = log.epoch_at(start).unwrap_or(LeaderEpoch::NONE);
-                Ok((start, Timestamp::NONE, epoch))
-            }
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOT_FOUND),
-            MAX_TIMESTAMP => below_end(reader.max_timestamp()?),
-            timestamp => below_end(reader.offset_for_timestamp(Timestamp(timestamp))?),
-        })
-    });
-    match found {
-        Ok(Ok(found)) => found.map(Outcome::Found),
-        Ok(Err(StorageError::Cold(cold))) => {
-            ctx.logs.load_cold(partition, cold);
-            Ok(Outcome::Cold)
+    let visible_end = |offsets: Offsets| match request.replica_id {
+        CONSUMER if request.isolation_level == 1 => offsets.last_stable,
+        CONSUMER => offsets.high_watermark,
+        _ => offsets.log_end,
+    };
+    // On a new leader, offsets at or above the visible end may already be committed.
+    let is_unknown = |offsets: Offsets| request.replica_id == CONSUMER && offsets.is_young;
+    let query = match requested.timestamp {
+        MAX_TIMESTAMP => TimeQuery::Largest,
+        timestamp @ 0.. => TimeQuery::AtOrAfter(Timestamp(timestamp)),
+        special => {
+            let found = partition.with_log_of((epoch, leader_only), |log, offsets| match special {
+                LATEST if is_unknown(offsets) => Err(not_available(ctx)),
+                LATEST => {
+                    let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::NONE);
+                    Ok((visible_end(offsets), Timestamp::NONE, epoch))
+                }
+                _ => Ok(tier_offset(log, special)),
+            });
+            return found.map_err(|error| ErrorCode::from(&error))?.map(Outcome::Found);
         }
-        Ok(Err(error)) => Err(ErrorCode::from(&partition.storage_failed(&error))),
-        Err(error) => Err(ErrorCode::from(&error)),
+    };
+    let remote = ctx.remote.map(|remote| remote.reader().as_ref());
+    let waiter = ctx.waiter;
+    let search = TimeSearch { query, leader_epoch: epoch, leader_only, may_block, remote, waiter };
+    match ctx.logs.search_time(partition, &search)? {
+        Searched::Done(found, offsets) => {
+            match found.filter(|found| found.offset < visible_end(offsets)) {
+                None if is_unknown(offsets) => Err(not_available(ctx)),
+                found => Ok(Outcome::Found(found.map_or(NOT_FOUND, triple))),
+            }
+        }
+        Searched::Cold => Ok(Outcome::Cold),
+        Searched::Remote(retry_at) => Ok(Outcome::Remote(retry_at)),
     }
+}
+
+/// Looks up the start or the end of a tier.
+fn tier_offset(log: &Log, timestamp: i64) -> Found {
+    let highest_remote = log.highest_remote_offset().filter(|_| log.is_tiered());
+    let offset = match timestamp {
+        EARLIEST_LOCAL if log.is_tiered() => Some(log.local_log_start_offset()),
+        LATEST_TIERED => highest_remote.filter(|highest| *highest >= Offset::ZERO),
+        EARLIEST_PENDING_UPLOAD => highest_remote
+            .map(|highest| highest.plus(1).max(log.log_start_offset()))
+            .filter(|pending| *pending < log.log_end_offset()),
+        _ => Some(log.log_start_offset()),
+    };
+    offset.map_or(NOT_FOUND, |offset| {
+        (offset, Timestamp::NONE, log.epoch_at(offset).unwrap_or(LeaderEpoch::NONE))
+    })
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytestring::ByteString;
-use ottla_config::keys;
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, keys};
 use ottla_metadata::names::{is_internal_topic, validate_topic_name};
 use ottla_metadata::{PartitionImage, TopicImage};
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
@@ -190,6 +190,10 @@ fn describe_requested(
                 Some(found) => describe(ctx, found, operations),
                 None if validate_topic_name(&name).is_err() => {
                     reject(ErrorCode::InvalidTopicException)
+                }
+                // Brokers create this topic: the default retention would delete metadata that is still needed.
+                None if &*name == REMOTE_LOG_METADATA_TOPIC => {
+                    reject(ErrorCode::UnknownTopicOrPartition)
                 }
                 None if create && !may_create(ctx, &name) => {
                     reject(ErrorCode::TopicAuthorizationFailed)

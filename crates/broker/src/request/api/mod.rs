@@ -612,7 +612,7 @@ pub(super) fn unsupported_version(ctx: &Context<'_>) -> ErasedReply {
     encode(ctx, &response).map_or_else(ErasedReply::Close, ErasedReply::Ready)
 }
 
-/// Encodes a response frame, splicing in the attached log slices.
+/// Encodes a response frame, splicing in the attached records.
 pub(super) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Response, String> {
     let request = ctx.request;
     let encoded =
@@ -625,7 +625,7 @@ pub(super) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Resp
                 );
                 format!("failed to encode the response: {error}")
             })?;
-    let mut slices: Vec<Option<_>> = ctx.take_slices().into_iter().map(Some).collect();
+    let mut attached: Vec<Option<_>> = ctx.take_attached().into_iter().map(Some).collect();
     let mut parts = Vec::with_capacity(encoded.splices.len() * 2 + 1);
     let mut bytes = encoded.bytes;
     let mut consumed = 0;
@@ -635,10 +635,8 @@ pub(super) fn encode<R: Message>(ctx: &Context<'_>, response: &R) -> Result<Resp
         if !head.is_empty() {
             parts.push(Part::Bytes(head));
         }
-        let slice = usize::try_from(splice.token).ok().and_then(|i| slices.get_mut(i)?.take());
-        parts.push(Part::Slice(
-            slice.ok_or("internal error: a log slice of the response is missing")?,
-        ));
+        let part = usize::try_from(splice.token).ok().and_then(|i| attached.get_mut(i)?.take());
+        parts.push(part.ok_or("internal error: the records of the response are missing")?);
     }
     if !bytes.is_empty() {
         parts.push(Part::Bytes(bytes));

@@ -400,10 +400,10 @@ pub(super) fn find(
 ) -> Result<Arc<Partition>, ErrorCode> {
     let found = if ctx.version() >= BY_ID {
         let found = ctx.image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-        ctx.check(Operation::Write, Resource::Topic(&found.name))?;
+        ctx.check_records(Operation::Write, &found.name)?;
         found
     } else {
-        ctx.check(Operation::Write, Resource::Topic(&topic.name))?;
+        ctx.check_records(Operation::Write, &topic.name)?;
         ctx.image.topic(&topic.name).ok_or(ErrorCode::UnknownTopicOrPartition)?
     };
     if is_internal_topic(&found.name) && *ctx.request.client_id != *ADMIN_CLIENT {

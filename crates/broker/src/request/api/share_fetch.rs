@@ -17,7 +17,7 @@ use super::share::{Acknowledgements, PartitionId, member};
 use super::{Handler, Operation, Reply, Rule, Wait, error_response};
 use crate::request::context::Context;
 use crate::share::{
-    AcquireRequest, AcquiredBatches, FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession,
+    AcquireRequest, AcquiredBatches, Batches, FINAL_EPOCH, INITIAL_EPOCH, Member, ShareSession,
     SharedPartition, settings,
 };
 
@@ -34,9 +34,11 @@ const UNCHECKED_PARTITIONS_MAX: usize = 1000;
 pub(super) struct ShareFetch;
 
 /// Whether a partition's error completes the fetch immediately. With any other error, such as the one for a
-/// partition that the group does not consume, the fetch keeps waiting for records or its deadline.
+/// partition that the group does not consume, or for unavailable remote records, the fetch keeps waiting for
+/// records or its deadline.
 fn is_urgent_error(error: ErrorCode) -> bool {
-    ![ErrorCode::UnknownServerError, COORDINATOR_MOVING].contains(&error)
+    ![ErrorCode::UnknownServerError, ErrorCode::ReplicaNotAvailable, COORDINATOR_MOVING]
+        .contains(&error)
 }
 
 impl Handler for ShareFetch {
@@ -204,7 +206,7 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
                 Ok(Some(found)) => {
                     let records: i64 = found.acquired.iter().map(|a| a.last - a.first + 1).sum();
                     left.records_max -= records;
-                    bytes_left = bytes_left.saturating_sub(found.slice.len);
+                    bytes_left = bytes_left.saturating_sub(found.batches.bytes());
                     taken.push((target.id, found));
                 }
                 Err(error) => {
@@ -231,7 +233,9 @@ impl ShareFetchWait {
         let lock_ms = self.settings.share_record_lock_duration_ms;
         let mut response =
             ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..Default::default() };
-        ctx.count_share_fetch(taken.iter().map(|(_, found)| u64::from(found.slice.len)).sum());
+        ctx.count_share_fetch(
+            taken.iter().map(|(_, found)| u64::from(found.batches.bytes())).sum(),
+        );
         let mut taken: BTreeMap<PartitionId, AcquiredBatches> = taken.into_iter().collect();
         let mut partitions: BTreeMap<PartitionId, Option<ErrorCode>> =
             self.acknowledged.partitions().map(|id| (id, None)).collect();
@@ -252,11 +256,15 @@ impl ShareFetchWait {
                 ..Default::default()
             };
             if let Some(fetched) = fetched {
-                ctx.metrics.bytes_out.add(fetched.slice.len.into());
+                let bytes = u64::from(fetched.batches.bytes());
+                ctx.metrics.bytes_out.add(bytes);
                 if let Some(partition) = ctx.partitions.get(id.0, id.1) {
-                    partition.traffic.bytes_out.add(fetched.slice.len.into());
+                    partition.traffic.bytes_out.add(bytes);
                 }
-                data.records = Some(ctx.attach(fetched.slice));
+                data.records = Some(match fetched.batches {
+                    Batches::Local(slice) => ctx.attach(slice),
+                    Batches::Remote(bytes) => ctx.attach_bytes(bytes),
+                });
                 let acquired = fetched.acquired.iter().map(|acquired| AcquiredRecords {
                     first_offset: acquired.first,
                     last_offset: acquired.last,

@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::FetchRequest;
 use ottla_replication::partition::Partition;
-use ottla_security::{Operation, Resource};
+use ottla_security::Operation;
 use parking_lot::Mutex;
 
 use crate::clients::fetch_sessions::{
@@ -107,7 +107,7 @@ pub(super) fn find(
     may_follow: Option<bool>,
 ) -> Result<Arc<Partition>, ErrorCode> {
     let may_read = |topic: &str| {
-        may_follow.unwrap_or_else(|| ctx.authorize(Operation::Read, Resource::Topic(topic)))
+        may_follow.unwrap_or_else(|| ctx.check_records(Operation::Read, topic).is_ok())
     };
     let by_id = is_by_id(ctx);
     let denied = ErrorCode::TopicAuthorizationFailed;

@@ -1,0 +1,153 @@
+//! Finds records by timestamp in both tiers of a log, without waiting for the disk or for remote storage.
+//!
+//! The local log is searched first and remote storage second. The local log start offset only rises in between,
+//! so the two searches may overlap, but they leave no gap.
+
+use std::sync::Arc;
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Timestamp};
+use ottla_replication::partition::{Offsets, Partition};
+use ottla_runtime::wait::Waiter;
+use ottla_storage::{FoundTimestamp, StorageError};
+use ottla_tiered::reader::{Poll, RemoteReader};
+
+use super::LogManager;
+
+/// The record to find.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum TimeQuery {
+    /// The first record with this timestamp or a later one.
+    AtOrAfter(Timestamp),
+    /// The first record with the largest timestamp (KIP-734).
+    Largest,
+}
+
+/// The parameters of a search.
+pub(crate) struct TimeSearch<'a> {
+    pub(crate) query: TimeQuery,
+    /// The client's current leader epoch, if it sent one.
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
+    /// Whether the search fails on a follower.
+    pub(crate) leader_only: bool,
+    /// Whether to block on disk I/O.
+    pub(crate) may_block: bool,
+    /// `None` on a broker without tiered storage.
+    pub(crate) remote: Option<&'a RemoteReader>,
+    /// The waiter to fire when a download ends.
+    pub(crate) waiter: &'a Arc<Waiter>,
+}
+
+/// The state of a search.
+pub(crate) enum Searched {
+    /// The record, if there is one, and the partition's offsets.
+    Done(Option<FoundTimestamp>, Offsets),
+    /// Data is being loaded from disk; the partition's waiters wake when the load completes.
+    Cold,
+    /// Remote storage is awaited. Repeat the search when the waiter fires, or at this time.
+    Remote(Monotonic),
+}
+
+impl LogManager {
+    /// Runs a search as far as it gets without waiting, and starts the loads that it needs to continue.
+    ///
+    /// # Errors
+    /// Wrong leader epoch, not leader, or a failure of the disk or of remote storage.
+    pub(crate) fn search_time(
+        &self,
+        partition: &Arc<Partition>,
+        search: &TimeSearch<'_>,
+    ) -> Result<Searched, ErrorCode> {
+        let role = (search.leader_epoch, search.leader_only);
+        let searched = partition.with_log_of(role, |log, offsets| {
+            let reader = if search.may_block { log.reader() } else { log.cached_reader() };
+            let local = match search.query {
+                TimeQuery::AtOrAfter(target) => reader.offset_for_timestamp(target),
+                TimeQuery::Largest => reader.max_timestamp(),
+            };
+            (local, offsets, log.is_tiered() && log.local_log_start_offset() > offsets.log_start)
+        });
+        let (local, offsets, has_remote) = searched.map_err(|error| ErrorCode::from(&error))?;
+        let mut remote = None;
+        if has_remote {
+            match search_remote(partition, search, &local)? {
+                Poll::Ready(found) => remote = found,
+                Poll::Pending => return Ok(Searched::Remote(Monotonic::NEVER)),
+                Poll::Throttled(until) => {
+                    let soonest = self.runtime.monotonic().plus_millis(1);
+                    return Ok(Searched::Remote(until.max(soonest)));
+                }
+            }
+        }
+        if remote.is_some() && matches!(search.query, TimeQuery::AtOrAfter(_)) {
+            return Ok(Searched::Done(remote, offsets));
+        }
+        match local {
+            Ok(local) => Ok(Searched::Done(first_largest(remote, local), offsets)),
+            Err(StorageError::Cold(cold)) => {
+                self.load_cold(partition, cold);
+                Ok(Searched::Cold)
+            }
+            Err(error) => Err(ErrorCode::from(&partition.storage_failed(&error))),
+        }
+    }
+}
+
+/// Searches the remote-only records, unless the `local` result shows that no download is needed yet.
+fn search_remote(
+    partition: &Arc<Partition>,
+    search: &TimeSearch<'_>,
+    local: &Result<Option<FoundTimestamp>, StorageError>,
+) -> Result<Poll<Option<FoundTimestamp>>, ErrorCode> {
+    let reader = search.remote.ok_or(ErrorCode::ReplicaNotAvailable)?;
+    let exceeds_remote = |found: &FoundTimestamp| {
+        reader.largest_timestamp_bound(partition).is_some_and(|bound| bound < found.timestamp)
+    };
+    let polled = match (search.query, local) {
+        (TimeQuery::AtOrAfter(target), _) => {
+            reader.offset_for_timestamp(partition, target, search.waiter)
+        }
+        (TimeQuery::Largest, Ok(found)) if !found.as_ref().is_some_and(exceeds_remote) => {
+            reader.max_timestamp(partition, search.waiter)
+        }
+        (TimeQuery::Largest, _) => Ok(Poll::Ready(None)),
+    };
+    polled.map_err(|error| ErrorCode::from(&error))
+}
+
+/// Returns the record with the larger timestamp, and the remote one of two that are equal: it comes first.
+fn first_largest(
+    remote: Option<FoundTimestamp>,
+    local: Option<FoundTimestamp>,
+) -> Option<FoundTimestamp> {
+    remote.filter(|remote| local.is_none_or(|local| remote.timestamp >= local.timestamp)).or(local)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::ids::Offset;
+
+    use super::*;
+
+    #[test]
+    fn the_first_record_with_the_largest_timestamp_wins_in_either_tier() {
+        let at = |offset, timestamp: Option<i64>| {
+            timestamp.map(|timestamp| FoundTimestamp {
+                offset: Offset(offset),
+                timestamp: Timestamp(timestamp),
+                leader_epoch: LeaderEpoch(0),
+            })
+        };
+        for (remote, local, want) in [
+            (Some(9), Some(5), Some(1)),
+            (Some(5), Some(5), Some(1)),
+            (Some(5), Some(9), Some(2)),
+            (Some(5), None, Some(1)),
+            (None, Some(5), Some(2)),
+            (None, None, None),
+        ] {
+            let found = first_largest(at(1, remote), at(2, local));
+            assert_eq!(found.map(|found| found.offset.0), want, "{remote:?} and {local:?}");
+        }
+    }
+}

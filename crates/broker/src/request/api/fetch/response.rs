@@ -1,0 +1,140 @@
+//! Converts the results of reading partitions into the parts of a Fetch response.
+
+use std::collections::BTreeSet;
+
+use ottla_protocol::messages::fetch_response::{
+    AbortedTransaction, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+};
+use ottla_protocol::{ErrorCode, Records};
+use ottla_replication::partition::{Isolation, ReadOutcome};
+
+use super::remote::RemoteOutcome;
+use super::{Fetched, Target};
+use crate::clients::fetch_sessions::{FetchKey, Told};
+use crate::request::context::Context;
+
+/// Returns a partition's response, the offsets that it reports, and whether it has records.
+pub(super) fn partition_data(
+    ctx: &Context<'_>,
+    target: &Target,
+    result: Result<Fetched, ErrorCode>,
+    isolation: Isolation,
+) -> (PartitionData, Told, bool) {
+    let mut data = PartitionData {
+        partition_index: target.key.partition,
+        high_watermark: -1,
+        records: Some(Records::default()),
+        aborted_transactions: None,
+        ..PartitionData::default()
+    };
+    let mut remote = None;
+    let outcome = match result {
+        Ok(Fetched::Data(outcome)) => outcome,
+        Ok(Fetched::Diverging(outcome, end)) => {
+            data.diverging_epoch = end;
+            outcome
+        }
+        Ok(Fetched::Redirect(outcome, replica)) => {
+            data.preferred_read_replica = replica.0;
+            outcome
+        }
+        Ok(Fetched::Remote(offsets, RemoteOutcome::Records(found))) => {
+            remote = Some(found.records).filter(|records| !records.is_empty());
+            ReadOutcome { aborted: found.aborted, ..ReadOutcome::nothing(offsets) }
+        }
+        Ok(Fetched::Remote(offsets, RemoteOutcome::Nothing)) => ReadOutcome::nothing(offsets),
+        Ok(Fetched::Remote(offsets, RemoteOutcome::Moved)) => {
+            data.error_code = ErrorCode::OffsetMovedToTieredStorage.code();
+            ReadOutcome::nothing(offsets)
+        }
+        Ok(Fetched::Remote(_, RemoteOutcome::Failed(error))) => {
+            return (with_error(ctx, target, data, error), Told::NOTHING, false);
+        }
+        Err(error) => {
+            if let (ErrorCode::KafkaStorageError, Ok(partition)) = (error, &target.found) {
+                ctx.health.on_read_error(partition, ctx.now);
+            }
+            return (with_error(ctx, target, data, error), Told::NOTHING, false);
+        }
+    };
+    target.count_request(false);
+    let offsets = outcome.offsets;
+    data.high_watermark = offsets.high_watermark.0;
+    data.last_stable_offset = offsets.last_stable.0;
+    data.log_start_offset = offsets.log_start.0;
+    if isolation == Isolation::Committed {
+        let aborted = outcome.aborted.iter().map(|aborted| AbortedTransaction {
+            producer_id: aborted.producer_id.0,
+            first_offset: aborted.first_offset.0,
+            ..AbortedTransaction::default()
+        });
+        data.aborted_transactions = Some(aborted.collect());
+    }
+    let local = outcome.slice.map(|slice| ctx.attach(slice));
+    let records = local.or_else(|| remote.map(|bytes| ctx.attach_bytes(bytes)));
+    let has_records = records.is_some();
+    if let Some(records) = records {
+        count_bytes(ctx, target, isolation, records.len() as u64);
+        data.records = Some(records);
+    }
+    let sent = Told { high_watermark: offsets.high_watermark.0, log_start: offsets.log_start.0 };
+    (data, sent, has_records)
+}
+
+fn with_error(
+    ctx: &Context<'_>,
+    target: &Target,
+    mut data: PartitionData,
+    error: ErrorCode,
+) -> PartitionData {
+    target.count_request(true);
+    ctx.metrics.failed_fetch.add(1);
+    data.error_code = error.code();
+    if target.found.is_err() {
+        data.aborted_transactions = Some(Vec::new());
+    }
+    let stale = matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
+    if stale && ctx.version() >= 16 {
+        let FetchKey { topic_id, topic, partition } = &target.key;
+        let (leader_id, leader_epoch) = ctx.leader_of(*topic_id, topic, *partition);
+        data.current_leader =
+            LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
+    }
+    data
+}
+
+fn count_bytes(ctx: &Context<'_>, target: &Target, isolation: Isolation, bytes: u64) {
+    if isolation == Isolation::Replica {
+        ctx.metrics.replication_bytes_out.add(bytes);
+    } else {
+        ctx.metrics.bytes_out.add(bytes);
+        target.found.iter().for_each(|partition| partition.traffic.bytes_out.add(bytes));
+    }
+}
+
+pub(super) fn push(topics: &mut Vec<FetchableTopicResponse>, key: &FetchKey, data: PartitionData) {
+    match topics.last_mut() {
+        Some(last) if last.topic_id == key.topic_id && last.topic == key.topic => {
+            last.partitions.push(data);
+        }
+        _ => topics.push(FetchableTopicResponse {
+            topic: key.topic.clone(),
+            topic_id: key.topic_id,
+            partitions: vec![data],
+            ..FetchableTopicResponse::default()
+        }),
+    }
+}
+
+pub(super) fn endpoints(ctx: &Context<'_>, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint> {
+    ctx.endpoints()
+        .filter(|(id, ..)| leaders.contains(&id.0))
+        .map(|(id, endpoint, rack)| NodeEndpoint {
+            node_id: id.0,
+            host: endpoint.host.into(),
+            port: i32::from(endpoint.port),
+            rack,
+            ..NodeEndpoint::default()
+        })
+        .collect()
+}
