@@ -46,6 +46,19 @@ pub struct LogConfig {
     /// unless it was verified with the transaction's coordinator (KIP-890). Off allows hanging
     /// transactions; off here, because a log alone has no coordinator to ask.
     pub verify_transactions: bool,
+    /// The retention of local segments; `Some` if the log is tiered (KIP-405).
+    pub local_retention: Option<LocalRetention>,
+}
+
+/// How long a tiered log keeps local segments that are copied to remote storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LocalRetention {
+    /// The effective `local.retention.ms`; -1 is unlimited.
+    pub ms: i64,
+    /// The effective `local.retention.bytes`; -1 is unlimited.
+    pub bytes: i64,
+    /// `remote.log.copy.disable`: `retention.ms` and `retention.bytes` apply instead of the limits above.
+    pub is_copy_disabled: bool,
 }
 
 impl Default for LogConfig {
@@ -69,6 +82,7 @@ impl Default for LogConfig {
             producers_max: 50_000,
             producer_expiry_ms: 86_400_000,
             verify_transactions: false,
+            local_retention: None,
         }
     }
 }

@@ -83,6 +83,12 @@ pub enum StorageError {
         /// Directory of the log.
         path: PathBuf,
     },
+    /// A read without the partition's lock overlapped a change of the log. The disk is healthy.
+    #[error("{path} was truncated, moved or deleted while it was read")]
+    Changed {
+        /// The file.
+        path: PathBuf,
+    },
 }
 
 impl StorageError {

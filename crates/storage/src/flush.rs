@@ -27,6 +27,7 @@ const EPOCH_FILE: &str = "leader-epoch-checkpoint";
 pub struct Flushed {
     /// Every record below it.
     pub end_offset: Offset,
+    log_start: Offset,
     names: u32,
     epochs: u32,
     truncations: u32,
@@ -279,6 +280,7 @@ impl Log {
         };
         let covers = Flushed {
             end_offset,
+            log_start: self.log_start,
             names: unsynced.names.made,
             epochs: unsynced.epochs.made,
             truncations: self.truncations.load(std::sync::atomic::Ordering::Acquire),
@@ -305,6 +307,7 @@ impl Log {
             return;
         }
         self.unsynced.flushed = self.unsynced.flushed.max(done.end_offset);
+        self.tier.synced_start = self.tier.synced_start.max(done.log_start);
         if let Some(offset) = done.snapshot {
             self.note_snapshot(offset);
             self.active.since_snapshot = 0;
@@ -470,7 +473,7 @@ pub(crate) fn epoch_path(loc: &LogLocation) -> PathBuf {
 }
 
 /// Writes a temporary file, syncs it and renames it. The directory is the caller's to sync.
-fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = temporary(path);
     write_whole(disk, &temporary, bytes)?.sync().map_err(never_full)?;
     disk.rename(&temporary, path)

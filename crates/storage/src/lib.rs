@@ -3,6 +3,7 @@
 //! - [`Log`]: one partition's log: append, read, truncate, retention, flush, recovery.
 //! - [`Log::cleanable`], [`CleanWork`]: compaction.
 //! - [`Log::begin_scrub`]: verification of stored batches.
+//! - [`Log::segment_to_copy`], [`Log::install_remote_state`]: the local side of tiered storage.
 //! - [`dirs`], [`checkpoint`]: the data directory around the logs.
 //! - [`inspect`]: indexes and producer snapshots decoded, for tools.
 //! - [`validate`]: what a client's batch must be before it may be appended.
@@ -34,6 +35,7 @@ mod segment;
 mod swap;
 mod tail;
 mod tail_cache;
+mod tiered;
 mod truncate;
 mod txn_index;
 mod unsynced_files;
@@ -44,7 +46,7 @@ pub use clean::{
     CleanError, CleanProgress, CleanRules, CleanWork, Cleanable, Cleaning, Installing,
 };
 pub use cold::ColdRead;
-pub use config::{LogConfig, OpenLog};
+pub use config::{LocalRetention, LogConfig, OpenLog};
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
 pub use epochs::{EpochCache, EpochEntry};
 pub use error::{
@@ -62,6 +64,7 @@ pub use read::{LogReader, LogSlice};
 pub use recovery::{Cut, RecoveryReport};
 pub use scrub::{BatchLocation, CorruptBatch, Recheck, ScrubStart, SegmentScrub};
 pub use search::FoundTimestamp;
+pub use tiered::{RemoteState, RetentionWait, SegmentCopy, SegmentIndexes, SegmentSummary};
 pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;
 pub use validate::{ProduceError, ProduceRules, RejectedRecord, ValidatedBatch, validate};

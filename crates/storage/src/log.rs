@@ -15,6 +15,7 @@ use crate::names::NamesWork;
 use crate::producers::{ProducerState, Producers};
 use crate::segment::Segment;
 use crate::tail::Tail;
+use crate::tiered::Tier;
 use crate::truncate::Truncation;
 use crate::txn_index::AbortedTxn;
 
@@ -43,6 +44,7 @@ pub struct Log {
     pub(crate) retiring: Option<NamesWork>,
     /// A truncation that a full disk stopped half way.
     pub(crate) cut: Option<Truncation>,
+    pub(crate) tier: Tier,
 }
 
 /// What only the active segment has.
@@ -122,7 +124,7 @@ impl Changes {
 }
 
 impl Log {
-    /// First offset that is served.
+    /// First offset that is served, from either tier.
     #[must_use]
     pub const fn log_start_offset(&self) -> Offset {
         self.log_start
@@ -264,9 +266,15 @@ impl Log {
         &self.config
     }
 
-    /// Replaces the settings; they count from the next operation on.
+    /// Replaces the settings; they count from the next operation on. A log that stops being tiered then
+    /// starts at its local log start offset.
     pub fn update_config(&mut self, config: impl Into<Arc<LogConfig>>) {
+        let (was_tiered, local_start) = (self.is_tiered(), self.local_log_start_offset());
         self.config = config.into();
+        if self.is_tiered() != was_tiered {
+            self.tier.highest_remote = None;
+            self.increase_log_start_offset(local_start);
+        }
     }
 
     /// Whether an I/O error took the log offline; only reads are answered then.

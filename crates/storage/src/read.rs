@@ -148,7 +148,7 @@ impl LogReader<'_> {
     /// may end inside a batch; with `at_least_one_batch` the first one is whole.
     ///
     /// # Errors
-    /// [`ReadError::OutOfRange`] outside of log start and log end, or what the disk says.
+    /// [`ReadError::OutOfRange`] outside of the local log start and the log end, or what the disk says.
     pub fn read(
         &self,
         from: Offset,
@@ -156,10 +156,11 @@ impl LogReader<'_> {
         upper_bound: Offset,
         at_least_one_batch: bool,
     ) -> Result<LogSlice, ReadError> {
-        if from < self.log.log_start || from > self.log.next_offset {
+        let log_start = self.log.local_log_start_offset();
+        if from < log_start || from > self.log.next_offset {
             return Err(ReadError::OutOfRange {
                 got: from,
-                log_start: self.log.log_start,
+                log_start,
                 log_end: self.log.next_offset,
             });
         }
@@ -179,15 +180,16 @@ impl LogReader<'_> {
     }
 
     /// When the batch was written that `offset` is in, or the next one: the newest time in it. `None` at the
-    /// log's end.
+    /// log's end, and if the batch is only in remote storage.
     ///
     /// # Errors
     /// What the disk says.
     pub fn written_at(&self, offset: Offset) -> Result<Option<Timestamp>, StorageError> {
-        if offset >= self.log.next_offset {
+        let served = offset.max(self.log.log_start);
+        if offset >= self.log.next_offset || served < self.log.local_log_start_offset() {
             return Ok(None);
         }
-        let from = self.log.segment_at(offset.max(self.log.log_start));
+        let from = self.log.segment_at(served);
         for segment in self.log.segments.iter().skip(from) {
             if let Some((_, entry)) = segment.find(self.loc, offset)? {
                 return Ok(Some(entry.max_timestamp));

@@ -80,9 +80,9 @@ impl Log {
         let mut report = RecoveryReport::default();
         log.load_epochs(&files)?;
         if files.segments.is_empty() {
-            log.create_first(options)?;
+            log.create_first(&files, options)?;
             // Only the segment's name tells from now on that offsets do not begin anew.
-            report.must_sync = options.log_start_offset > Offset::ZERO;
+            report.must_sync = log.log_start > Offset::ZERO;
             return Ok((log, report));
         }
         log.check_index_files(&files, &mut report)?;
@@ -92,8 +92,7 @@ impl Log {
         } else {
             Some(log.recover(options.recovery_point, &mut report)?)
         };
-        let first = log.segments.first().map_or(Offset::ZERO, |segment| segment.base);
-        log.log_start = options.log_start_offset.max(first);
+        log.log_start = options.log_start_offset.max(log.stored_log_start());
         let below_start = log.log_start > log.next_offset;
         if below_start {
             // Everything that is left lies below what was deleted on purpose.
@@ -149,11 +148,17 @@ impl Log {
             swap: None,
             retiring: None,
             cut: None,
+            tier: <_>::default(),
         })
     }
 
-    fn create_first(&mut self, options: OpenLog) -> Result<(), StorageError> {
-        let start = options.log_start_offset;
+    fn create_first(&mut self, files: &Files, options: OpenLog) -> Result<(), StorageError> {
+        let start = options.log_start_offset.max(self.stored_log_start());
+        (self.log_start, self.next_offset) = (start, start);
+        if self.is_tiered() && (files.has_epochs || !files.snapshots.is_empty()) {
+            // A crash interrupted a full truncation or the installation of remote state.
+            self.remove_tiered_files()?;
+        }
         self.segments.push(Segment::create(&self.loc, start, &self.config, options.now.wall)?);
         self.unsynced.names.change();
         self.unsynced.flushed = start;

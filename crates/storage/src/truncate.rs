@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_protocol::ids::{Monotonic, Now, Offset, Timestamp};
 
+use crate::config::LogConfig;
 use crate::disk::Disk;
 use crate::error::{Context, StorageError};
 use crate::index_file::TimeEntry;
@@ -14,6 +15,7 @@ use crate::log::{Active, Log};
 use crate::names::{Change, NamesWork, retired};
 use crate::scan::{Scanner, Step, WALK_CHUNK};
 use crate::segment::Segment;
+use crate::tiered::Tier;
 use crate::txn_index;
 
 /// Files that were renamed to `.deleted` and are to be removed later.
@@ -61,6 +63,31 @@ pub(crate) enum Truncation {
     Fully(Offset, Timestamp),
 }
 
+/// The age and total size above which retention deletes segments; -1 is unlimited.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) ms: i64,
+    pub(crate) bytes: i64,
+}
+
+impl Limits {
+    /// Returns `retention.ms` and `retention.bytes`, if `cleanup.policy` has `delete`.
+    pub(crate) const fn total(config: &LogConfig) -> Self {
+        if config.cleanup_delete {
+            Self { ms: config.retention_ms, bytes: config.retention_bytes }
+        } else {
+            Self { ms: -1, bytes: -1 }
+        }
+    }
+}
+
+/// Whether the retention of a tiered log can wait for a flush.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Urgency {
+    Normal,
+    DiskFull,
+}
+
 impl Log {
     /// Removes all records at or above `end`. A batch that contains it goes as a whole, and the log
     /// then ends where that batch began. What is left is synced, so that the removed records cannot
@@ -78,11 +105,22 @@ impl Log {
             }
             return Ok(());
         }
-        let first = self.segments.first().map_or(end, |segment| segment.base);
-        if end < first {
-            return self.truncate_fully_and_start_at(end, Timestamp::NONE);
+        match self.restart_offset(end) {
+            Some(start) => self.truncate_fully_and_start_at(start, Timestamp::NONE),
+            None => self.finish_cut(Truncation::To(end)),
         }
-        self.finish_cut(Truncation::To(end))
+    }
+
+    /// Returns the offset at which the log restarts empty, if a truncation to `end` leaves no segment. A tiered
+    /// log has no producer state below its first segment, so it goes back to its log start offset.
+    #[must_use]
+    pub fn restart_offset(&self, end: Offset) -> Option<Offset> {
+        let first = self.segments.first()?.base;
+        if !self.is_tiered() {
+            return (end < first).then_some(end);
+        }
+        let lacks_producers = end == first && first > self.log_start && !self.has_snapshot(first);
+        (end < first || lacks_producers).then_some(end.min(self.log_start))
     }
 
     /// Does all of a truncation, once more if a part was done before.
@@ -142,14 +180,12 @@ impl Log {
         self.settle_names()?;
         self.begin_truncation(start);
         self.log_start = start;
-        // What they say of producers must not outlive the records.
-        while let Some(snapshot) = self.snapshots.last().copied() {
-            self.remove_snapshot(snapshot)?;
-            self.snapshots.pop();
-        }
-        while let Some(segment) = self.segments.last() {
-            self.drop_segment(segment)?;
-            self.segments.pop();
+        if self.is_tiered() {
+            self.remove_tiered_files()?;
+        } else {
+            // What they say of producers must not outlive the records.
+            self.remove_snapshots()?;
+            self.remove_segments()?;
         }
         self.segments.push(Segment::create(&self.loc, start, &self.config, created)?);
         self.unsynced.names.change();
@@ -159,7 +195,24 @@ impl Log {
         self.finish_truncation(start)
     }
 
-    fn begin_truncation(&mut self, end: Offset) {
+    pub(crate) fn remove_snapshots(&mut self) -> Result<(), StorageError> {
+        while let Some(snapshot) = self.snapshots.last().copied() {
+            self.remove_snapshot(snapshot)?;
+            self.snapshots.pop();
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove_segments(&mut self) -> Result<(), StorageError> {
+        while let Some(segment) = self.segments.last() {
+            self.drop_segment(segment)?;
+            self.segments.pop();
+        }
+        Ok(())
+    }
+
+    pub(crate) fn begin_truncation(&mut self, end: Offset) {
+        self.tier = Tier::default();
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.active = Active::default();
         self.unsynced.cap(end);
@@ -196,6 +249,9 @@ impl Log {
     /// start always, the others by age and size if `cleanup.policy` has `delete`. Nothing above the
     /// high watermark goes. `None` if all are kept.
     ///
+    /// A tiered log deletes only copied segments by age and size, and keeps its log start offset. Call
+    /// [`Log::retention_wait`] afterwards.
+    ///
     /// # Errors
     /// What the disk says.
     pub fn enforce_retention(
@@ -204,7 +260,22 @@ impl Log {
         now: Now,
     ) -> Result<Option<Retired>, StorageError> {
         self.begin_change()?;
-        let done = self.try_retention(high_watermark, now);
+        let done = self.try_retention(high_watermark, now, Urgency::Normal);
+        self.watch(done)
+    }
+
+    /// Like [`Log::enforce_retention`], but a tiered log deletes the segments below its log start offset
+    /// without waiting for a flush, which may need disk space.
+    ///
+    /// # Errors
+    /// As [`Log::enforce_retention`].
+    pub fn enforce_retention_on_full_disk(
+        &mut self,
+        high_watermark: Offset,
+        now: Now,
+    ) -> Result<Option<Retired>, StorageError> {
+        self.begin_change()?;
+        let done = self.try_retention(high_watermark, now, Urgency::DiskFull);
         self.watch(done)
     }
 
@@ -212,8 +283,12 @@ impl Log {
         &mut self,
         high_watermark: Offset,
         now: Now,
+        urgency: Urgency,
     ) -> Result<Option<Retired>, StorageError> {
-        let count = self.deletable(high_watermark, now)?;
+        let count = match self.config.local_retention {
+            Some(local) => self.begin_local_retention(local, high_watermark, now, urgency)?,
+            None => self.deletable(Limits::total(&self.config), high_watermark, now)?,
+        };
         if count == 0 {
             return Ok(None);
         }
@@ -229,16 +304,22 @@ impl Log {
         let mut files = Vec::new();
         let doomed: Vec<Segment> = self.segments.drain(..count).collect();
         let first = self.segments.first().map_or(self.next_offset, |segment| segment.base);
-        self.increase_log_start_offset(first);
+        if !self.is_tiered() {
+            self.increase_log_start_offset(first);
+        }
         for (at, segment) in doomed.iter().enumerate() {
             let next = doomed.get(at + 1).map_or(first, |next| next.base);
-            for path in self.forget(segment, next) {
-                files.push(retired(&path));
-                changes.push(Change::Retire(path));
-            }
+            let paths = self.forget(segment, next);
+            files.extend(paths.iter().map(|path| retired(path)));
+            // The log file is first. If a crash keeps it in a tiered log, its records are served again, and
+            // need their producer snapshot and transaction index.
+            let before_sync = if self.is_tiered() { 1 } else { paths.len() };
+            let mut renames = paths.into_iter().map(Change::Retire);
+            changes.extend(renames.by_ref().take(before_sync));
             // Before the next one goes: a crash must not leave an older segment behind a gap, where
             // recovery would take all that follows for lost.
             changes.push(Change::Sync);
+            changes.extend(renames);
         }
         let names = NamesWork::new(&self.loc, changes);
         self.retiring = Some(names.clone());
@@ -247,13 +328,15 @@ impl Log {
         Ok(Some(Retired { names, files: DeleteWork { disk, names: late, due, files } }))
     }
 
-    /// How many of the oldest segments go.
-    fn deletable(&self, high_watermark: Offset, now: Now) -> Result<usize, StorageError> {
-        let config = &self.config;
-        let mut surplus = match u64::try_from(config.retention_bytes) {
-            Ok(keep) if config.cleanup_delete => self.size_bytes().saturating_sub(keep),
-            _ => 0,
-        };
+    /// Counts the leading segments that exceed `limits` or lie below the log start offset.
+    pub(crate) fn deletable(
+        &self,
+        limits: Limits,
+        high_watermark: Offset,
+        now: Now,
+    ) -> Result<usize, StorageError> {
+        let mut surplus =
+            u64::try_from(limits.bytes).map_or(0, |keep| self.size_bytes().saturating_sub(keep));
         for (at, segment) in self.segments.iter().enumerate() {
             let next = self.segments.get(at + 1).map(|next| next.base);
             let end = next.unwrap_or(self.next_offset);
@@ -262,7 +345,7 @@ impl Log {
             }
             let below_start = next.is_some_and(|next| next <= self.log_start);
             let too_much = surplus > 0 && surplus >= u64::from(segment.size);
-            if !(below_start || too_much || self.too_old(segment, now)?) {
+            if !(below_start || too_much || self.too_old(segment, limits, now)?) {
                 return Ok(at);
             }
             surplus = surplus.saturating_sub(u64::from(segment.size));
@@ -270,12 +353,12 @@ impl Log {
         Ok(self.segments.len())
     }
 
-    fn too_old(&self, segment: &Segment, now: Now) -> Result<bool, StorageError> {
-        if !self.config.cleanup_delete || self.config.retention_ms < 0 {
+    fn too_old(&self, segment: &Segment, limits: Limits, now: Now) -> Result<bool, StorageError> {
+        if limits.ms < 0 {
             return Ok(false);
         }
         let newest = segment.newest(&self.loc)?;
-        Ok(now.wall.0.saturating_sub(newest.0) > self.config.retention_ms)
+        Ok(now.wall.0.saturating_sub(newest.0) > limits.ms)
     }
 
     /// The files of a segment that is gone, and the producer snapshots before the `next` one: they do

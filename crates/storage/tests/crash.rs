@@ -8,6 +8,7 @@
 )]
 
 mod common;
+mod tiered;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -444,6 +444,16 @@ fn names_are_kafkas_and_not_too_long() {
 }
 
 #[test]
+fn the_files_of_tiered_storage_are_neither_logs_nor_unknown_entries() {
+    let disk = MemDisk::new();
+    for name in ["remote-log-index-cache/x", "remote-storage/t-0/x", "remote-log-metadata-7"] {
+        disk.put(Path::new("/a").join(name), b"x");
+    }
+    let listing = list_logs(&disk, Path::new("/a")).unwrap();
+    assert!(listing.logs.is_empty() && listing.odd.is_empty(), "{listing:?}");
+}
+
+#[test]
 fn a_deleted_log_stays_deleted() {
     let disk = MemDisk::new();
     for name in ["t-0/x", "t-1/x", "__cluster_metadata-0/x", "lost+found/x", "meta.properties"] {

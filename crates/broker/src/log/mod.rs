@@ -34,6 +34,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod throttle;
+pub(crate) mod time_search;
 pub mod topic_config;
 
 use std::sync::Arc;
@@ -211,8 +212,20 @@ impl LogManager {
             if let Some(partition) = self.partitions.get(topic.id, index.0) {
                 let jitter = self.runtime.random();
                 let log_config = topic_config::log_config(&topic_config, &config, jitter);
+                let was_tiered = partition.topic_config().tiering().is_some();
                 partition.configure(log_config, Arc::clone(&topic_config));
+                if was_tiered != topic_config.tiering().is_some() {
+                    // A tiered log derives its start offset from its leader epochs, which may be stale on disk.
+                    self.request_flush(&partition);
+                }
             }
+        }
+    }
+
+    /// Submits a flush of the partition, unless one is running.
+    fn request_flush(&self, partition: &Arc<Partition>) {
+        if partition.request_flush() {
+            self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
         }
     }
 

@@ -13,6 +13,9 @@
 //!
 //! A directory with the replica's name therefore exists at all times. If a crash leaves two, startup uses the
 //! one in the log directory that the metadata assigns ([`LogManager::directory_for`]).
+//!
+//! The copy of a tiered log begins at the replica's local log start offset, with its leader epochs and producer
+//! state. It begins again there if local retention overtakes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -423,6 +426,9 @@ impl LogManager {
             }
             log.increase_log_start_offset(start);
         }
+        if follow_tiering(partition, log, started)? {
+            return Ok(Some(0));
+        }
         if let Some(common) = partition.with_replica(|source, _| divergence(log, source))? {
             log.truncate_to(common)?;
             return Ok(Some(0));
@@ -561,7 +567,9 @@ impl LogManager {
         let Some(source) = self.state_of(&partition.directory()) else { return Ok(false) };
         let high_watermark = partition.high_watermark();
         partition.switch_log(log, &future.target, |log, current| -> MoveResult<bool> {
-            if current.log_start_offset() != start || !copy_tail(log, current, now)? {
+            let has_changed =
+                current.log_start_offset() != start || current.is_tiered() != log.is_tiered();
+            if has_changed || !copy_tail(log, current, now)? {
                 return Ok(false);
             }
             if log.flushed_offset() < current.flushed_offset() {
@@ -569,6 +577,10 @@ impl LogManager {
             }
             self.disk().rename(&from, &to)?;
             log.moved_to(&to, current.flushed_offset());
+            log.update_config(current.config().clone());
+            if let Some(highest) = current.highest_remote_offset() {
+                log.set_highest_remote_offset(highest);
+            }
             let replaced = ReplacedLog::new(current, high_watermark.min(current.log_end_offset()));
             source.replaced.lock().insert(log_name(partition), replaced);
             Ok(true)
@@ -584,7 +596,8 @@ impl LogManager {
             Some((&*other.name.topic, other.name.index, other.log_start_to_checkpoint()?))
         });
         let own = (&*partition.name.topic, partition.name.index, start);
-        let own = Some(own).filter(|_| start > Offset::ZERO);
+        let is_tiered = future.log.as_ref().is_some_and(Log::is_tiered);
+        let own = Some(own).filter(|_| start > Offset::ZERO || is_tiered);
         self.write_entries(&future.target, checkpoint::LOG_START, entries.chain(own))?;
         Ok(start)
     }
@@ -635,6 +648,25 @@ impl LogManager {
     }
 }
 
+/// Enables or disables tiering for the future log as for the replica. Restarts the copy of a tiered replica if it
+/// ends below the replica's local segments, or lacks the start of its lineage. Returns whether it did.
+fn follow_tiering(partition: &Partition, future: &mut Log, now: Now) -> MoveResult<bool> {
+    let restart = partition.with_replica(|source, offsets| {
+        if future.is_tiered() != source.is_tiered() {
+            future.update_config(source.config().clone());
+        }
+        let has_gap = future.log_end_offset() < source.local_log_start_offset()
+            || future.log_start_offset() > offsets.log_start;
+        (source.is_tiered() && has_gap).then(|| (offsets.log_start, source.state_at_local_start()))
+    })?;
+    let Some((log_start, state)) = restart else { return Ok(false) };
+    match state.map_err(|error| partition.storage_failed(&error))? {
+        Some(state) => future.install_remote_state(&state, now.wall)?,
+        None => future.truncate_fully_and_start_at(log_start, now.wall)?,
+    }
+    Ok(true)
+}
+
 /// Returns the offset to truncate the future log to, if it holds records that the replica has truncated. The
 /// replica may have fetched new records at those offsets since, so leader epochs are compared too (KIP-101).
 fn divergence(future: &Log, source: &Log) -> Option<Offset> {
@@ -650,7 +682,8 @@ fn divergence(future: &Log, source: &Log) -> Option<Offset> {
 
 /// Copies up to [`TAIL_BYTES_MAX`] under the partition's lock. Returns whether the future log has caught up.
 fn copy_tail(future: &mut Log, current: &Log, now: Now) -> MoveResult<bool> {
-    if divergence(future, current).is_some() {
+    let is_overtaken = future.log_end_offset() < current.local_log_start_offset();
+    if is_overtaken || divergence(future, current).is_some() {
         return Ok(false);
     }
     let (from, end) = (future.log_end_offset(), current.log_end_offset());

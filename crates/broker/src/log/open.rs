@@ -39,12 +39,14 @@ impl Postponed {
 }
 
 impl LogManager {
-    /// Logs an error for a new replica of a tiered topic, and postpones it instead of creating its log.
+    /// Logs an error for a new replica of a tiered topic on a broker without tiered storage, and postpones it
+    /// instead of creating its log.
     pub(crate) fn skip_tiered(&self, topic: &TopicImage, index: PartitionIndex) {
         if self.postponed.partitions.lock().insert((topic.id, index)) {
             tracing::error!(
-                "failed to create the replica {}-{index}: the topic has remote.storage.enable=true and this \
-                 broker does not support tiered storage; reassign the replica to a Kafka broker",
+                "failed to create the replica {}-{index}: the topic has remote.storage.enable=true and tiered \
+                 storage is not enabled on this broker; set ottla.remote.storage.url and restart it, or reassign \
+                 the replica",
                 topic.name
             );
         }

@@ -28,9 +28,9 @@ impl std::fmt::Debug for OpenTask {
     }
 }
 
-/// Checks that none of a node's log directories holds a replica of a tiered topic. Opening that log would
-/// advance its start offset and truncate its leader epoch checkpoint to the local segments. Apache Kafka would
-/// later delete the remote segments as a result.
+/// Checks that a node without tiered storage has no replica of a tiered topic in its log directories. Opening
+/// that log would advance its start offset and truncate its leader epoch checkpoint to the local segments. A
+/// broker with tiered storage would later delete the remote segments as a result.
 ///
 /// # Errors
 /// A directory holds such a replica.
@@ -48,8 +48,9 @@ pub fn check_not_tiered(
         });
         if let Some(path) = paths.find(|path| disk.exists(path).unwrap_or(false)) {
             let what = format!(
-                "topic {} has remote.storage.enable=true and this broker does not support tiered storage. No \
-                 partition was changed: run this node with Kafka, or reassign the topic to other brokers",
+                "topic {} has remote.storage.enable=true and tiered storage is not enabled on this broker. No \
+                 partition was changed: set ottla.remote.storage.url, or restore the remote.log.* and rsm.config.* \
+                 settings that this node had",
                 topic.name
             );
             return Err(DirsError::Malformed { path, what });
@@ -77,7 +78,7 @@ impl LogManager {
     pub(crate) fn open_log(&self, image: &Image, task: &OpenTask) {
         let Some(topic) = image.topic_by_id(task.topic_id) else { return };
         let Some(partition) = topic.partition(task.index) else { return };
-        if topic_config::is_tiered(image, &topic.name) {
+        if topic_config::is_unsupported_tiered(image, &self.cache.config(), &topic.name) {
             return self.skip_tiered(topic, task.index);
         }
         self.open_partition(topic, &task.config, task.index, partition);
@@ -137,6 +138,9 @@ impl LogManager {
     }
 
     fn check_not_tiered(&self, image: &Image) -> Result<(), DirsError> {
+        if self.cache.config().has_tiered_storage() {
+            return Ok(());
+        }
         let paths: Vec<_> = self.directories.iter().map(|dir| dir.path.clone()).collect();
         check_not_tiered(self.disk(), &paths, image, self.cache.node_id())
     }

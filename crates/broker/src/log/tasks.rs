@@ -3,7 +3,7 @@
 //! Each log directory has three [`JobSequence`]s, so a slow disk delays no other disk, and neither a deletion nor
 //! a `syncfs` delays the same disk's checkpoints. Each cleaner and each mover is a sequence too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,6 +48,8 @@ pub enum JobSequence {
     Cleaner(usize),
     /// The steps of one of the `num.replica.alter.log.dirs.threads`.
     Mover(usize),
+    /// The steps of tiered storage that concern no single partition.
+    Remote,
 }
 
 /// A unit of background work on one log directory, or one step of a cleaner or a mover.
@@ -55,6 +57,7 @@ pub struct LogTask(pub(super) Task);
 
 pub(super) enum Task {
     Directory(Arc<DirectoryState>, DirectoryWork),
+    Retention(Arc<DirectoryState>, PartitionId),
     Delete(Arc<DirectoryState>, DeleteWork),
     RemoveDirectory(Arc<DirectoryState>, PathBuf),
     Clean(usize),
@@ -80,6 +83,8 @@ pub(super) struct DirectoryState {
     pub(super) directory: Arc<Directory>,
     /// One bit for each [`DirectoryWork`] that is queued and has not started.
     queued: AtomicU8,
+    /// The partitions whose [`Task::Retention`] is queued and has not started.
+    pub(super) retention_requests: Mutex<BTreeSet<PartitionId>>,
     pub(super) flush_times: Mutex<FlushTimes>,
     pub(super) cleaner_offsets: Mutex<CleanerOffsets>,
     /// The logs that are moving out of the directory, from their switch until it is durable.
@@ -95,6 +100,7 @@ impl LogTask {
     pub fn directory(&self) -> Option<&Arc<Directory>> {
         match &self.0 {
             Task::Directory(state, _)
+            | Task::Retention(state, _)
             | Task::Delete(state, _)
             | Task::RemoveDirectory(state, _) => Some(&state.directory),
             Task::Clean(_) | Task::Move(_) => None,
@@ -110,6 +116,7 @@ impl LogTask {
             ) => JobSequence::Checkpoints(state.number),
             Task::Directory(state, Work::FlushAged) => JobSequence::Flushes(state.number),
             Task::Directory(state, Work::Retention | Work::ExpireProducers | Work::Scrub)
+            | Task::Retention(state, _)
             | Task::Delete(state, _)
             | Task::RemoveDirectory(state, _) => JobSequence::Cleanup(state.number),
             Task::Clean(worker) => JobSequence::Cleaner(*worker),
@@ -128,6 +135,9 @@ impl fmt::Debug for LogTask {
         match &self.0 {
             Task::Directory(state, work) => {
                 write!(f, "{work:?} in {}", state.directory.path.display())
+            }
+            Task::Retention(_, (topic_id, index)) => {
+                write!(f, "retention of partition {index} of topic {topic_id}")
             }
             Task::Delete(state, _) => {
                 write!(f, "delete segments in {}", state.directory.path.display())
@@ -157,6 +167,7 @@ impl DirectoryState {
             number,
             directory: Arc::clone(directory),
             queued: AtomicU8::new(0),
+            retention_requests: Mutex::default(),
             flush_times: Mutex::default(),
             cleaner_offsets: Mutex::default(),
             replaced: Mutex::default(),
@@ -210,6 +221,7 @@ impl LogManager {
                 state.queued.fetch_and(!work.bit(), Ordering::AcqRel);
                 self.run_work(&state, work);
             }
+            Task::Retention(state, id) => self.run_requested_retention(&state, id),
             Task::Delete(_, work) => self.delete_segments(work),
             Task::RemoveDirectory(_, path) => self.remove_directory(path),
             Task::Clean(worker) => self.run_cleaner(worker),

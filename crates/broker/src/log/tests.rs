@@ -4,12 +4,13 @@
 #[path = "../../../replication/tests/fake/mod.rs"]
 mod fake;
 mod scrub;
+mod tiered;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fake::{CLUSTER_ID, DIR, DIR_ID, Deps, LOCAL, TOPIC_ID, image, only, topic};
-use ottla_metadata::Command;
+use ottla_metadata::{Command, Image};
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_replication::partition::Partition;
 use ottla_runtime::Runtime;
@@ -47,10 +48,18 @@ struct Fixture {
 
 impl Fixture {
     fn start(disk: &MemDisk, settings: &[(&str, &str)]) -> Self {
-        let image = image(topic("orders", &[LOCAL], 0));
+        Self::start_in(disk, settings, image(topic("orders", &[LOCAL], 0)), &[DIR])
+    }
+
+    fn start_in(
+        disk: &MemDisk,
+        settings: &[(&str, &str)],
+        image: Arc<Image>,
+        log_dirs: &[&str],
+    ) -> Self {
         let deps = Deps::new(settings, Arc::clone(&image));
         let (disk, node_id) = (Arc::new(disk.clone()), BrokerId(LOCAL));
-        let paths = &[PathBuf::from(DIR)];
+        let paths = &log_dirs.iter().map(PathBuf::from).collect::<Vec<_>>();
         let plan = OpenDirs { paths, metadata_dir: Path::new(DIR), node_id, cluster_id: None };
         let dirs = LogDirs::open(disk.clone(), &plan, &mut || DIR_ID).unwrap();
         let directories = directories(&*disk, &dirs, &deps.cache.config(), deps.runtime.clone());

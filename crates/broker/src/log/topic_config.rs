@@ -1,10 +1,12 @@
 //! Derives a topic's effective configuration and its log configuration from the metadata.
 
 use bytestring::ByteString;
-use ottla_config::{BrokerConfig, Settings, TopicConfig, keys};
+use ottla_config::{
+    BrokerConfig, REMOTE_LOG_METADATA_TOPIC, Settings, TopicConfig, keys, may_be_tiered,
+};
 use ottla_metadata::{ConfigResource, Image};
 use ottla_protocol::messages::create_topics_request::CreatableTopicConfig;
-use ottla_storage::LogConfig;
+use ottla_storage::{LocalRetention, LogConfig};
 
 /// Returns the topic's configuration overrides.
 #[must_use]
@@ -15,9 +17,17 @@ pub fn overrides(image: &Image, topic: &str) -> Settings {
 /// Returns a topic's effective configuration. Unsupported settings are logged and left at their defaults.
 #[must_use]
 pub fn config(image: &Image, broker: &BrokerConfig, topic: &str) -> TopicConfig {
-    let (config, warnings) = TopicConfig::defaults(broker).with(&overrides(image, topic));
+    let overrides = overrides(image, topic);
+    let (mut config, warnings) = TopicConfig::defaults(broker).with(&overrides);
     for warning in warnings {
         tracing::warn!(topic, "{warning}");
+    }
+    if !may_be_tiered(topic) || !broker.has_tiered_storage() {
+        config.disable_tiering();
+    }
+    if topic == REMOTE_LOG_METADATA_TOPIC && !overrides.contains_key("flush.messages") {
+        // Local segments are deleted once a record here confirms their copy, so a crash must not lose it.
+        config.flush_messages = 1;
     }
     config
 }
@@ -50,6 +60,11 @@ pub fn log_config(topic: &TopicConfig, broker: &BrokerConfig, jitter: u64) -> Lo
         preallocate: topic.preallocate,
         producer_expiry_ms: i64::from(broker.get(keys::PRODUCER_ID_EXPIRATION_MS)),
         verify_transactions: broker.get(keys::TRANSACTION_PARTITION_VERIFICATION_ENABLE),
+        local_retention: topic.tiering().map(|tiering| LocalRetention {
+            ms: tiering.local_retention_ms,
+            bytes: tiering.local_retention_bytes,
+            is_copy_disabled: tiering.copy_disabled,
+        }),
         ..LogConfig::default()
     }
 }
@@ -64,9 +79,13 @@ pub fn setting(name: &str, value: &str) -> CreatableTopicConfig {
     }
 }
 
-/// Whether Kafka keeps segments of the topic in tiered storage (KIP-405).
+/// Whether the topic is tiered and this broker has no tiered storage, so that it must not open the topic's logs.
+pub(crate) fn is_unsupported_tiered(image: &Image, broker: &BrokerConfig, topic: &str) -> bool {
+    is_tiered(image, topic) && !broker.has_tiered_storage()
+}
+
+/// Whether the topic may have segments in remote storage (KIP-405), whatever this broker's configuration.
 pub(crate) fn is_tiered(image: &Image, topic: &str) -> bool {
     let settings = image.config(&ConfigResource::topic(topic));
-    let value = settings.and_then(|settings| settings.get("remote.storage.enable"));
-    value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    settings.is_some_and(ottla_config::enables_tiering) && may_be_tiered(topic)
 }

@@ -250,7 +250,7 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
     assert_eq!(leader, follower);
 }
 
-/// A stopped node whose topic `t` has `remote.storage.enable=true`, which only a Kafka controller accepts.
+/// A stopped node whose topic `t` has `remote.storage.enable=true`, although the broker has no tiered storage.
 fn with_tiered_topic() -> Cluster {
     use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, encode_batches};
     let mut cluster = Cluster::start(1);
@@ -282,7 +282,8 @@ fn a_skipped_replica_is_created_when_its_topic_is_no_longer_tiered() {
     let id = cluster.node(1).broker.image().topic("t").unwrap().id;
     let is_open = |cluster: &Cluster| cluster.node(1).broker.partitions.get(id, 0).is_some();
     assert!(!is_open(&cluster));
-    cluster.configure((2, "t"), &[("remote.storage.enable", "false")]);
+    let disable = [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
+    cluster.configure((2, "t"), &disable);
     cluster.until(is_open, "hosting the replica");
 }
 

@@ -11,6 +11,9 @@ use crate::disk::Disk;
 /// The directory of the metadata log.
 pub const METADATA_LOG: &str = "__cluster_metadata-0";
 
+/// The directories of tiered storage in a log directory: Kafka's index cache, and the default object store.
+const TIERED_STORAGE: [&str; 2] = ["remote-log-index-cache", "remote-storage"];
+
 /// No file name is longer.
 const NAME_BYTES_MAX: usize = 255;
 
@@ -65,6 +68,7 @@ pub fn list_logs(disk: &dyn Disk, dir: &Path) -> Result<Listing, DirsError> {
     for entry in disk.list(dir).at("list", dir)?.into_iter().filter(|entry| entry.is_dir) {
         match parse_dir_name(&entry.name) {
             _ if entry.name == METADATA_LOG => listing.has_metadata_log = true,
+            _ if TIERED_STORAGE.contains(&entry.name.as_str()) => {}
             Some(log) => listing.logs.push(log),
             None => listing.odd.push(entry.name),
         }

@@ -1,0 +1,144 @@
+//! Tests local retention, checkpoints and moves of a tiered log. The tests set the highest remote offset.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_metadata::Image;
+use ottla_protocol::ids::{BrokerId, Offset};
+use ottla_protocol::messages::{ConfigRecord, PartitionRecord, TopicRecord};
+use ottla_protocol::{MetadataRecord, Uuid};
+use ottla_runtime::Runtime;
+use ottla_storage::dirs::{FormatParams, format_dirs};
+use ottla_testkit::MemDisk;
+
+use super::Fixture;
+use super::fake::{CLUSTER_ID, DIR, DIR_ID, LOCAL, TOPIC_ID, image};
+use crate::log::{DirectoryWork, LogJob};
+
+const MORE: &str = "/more";
+const MORE_ID: Uuid = Uuid([5; 16]);
+const SETTINGS: [(&str, &str); 2] =
+    [("log.dirs", "/data,/more"), ("ottla.remote.storage.url", "file:///remote")];
+
+/// An image with one tiered partition, which is assigned to `directory`.
+fn tiered_image(directory: Uuid) -> Arc<Image> {
+    let topic = TopicRecord { name: "orders".into(), topic_id: TOPIC_ID, ..TopicRecord::default() };
+    let partition = PartitionRecord {
+        topic_id: TOPIC_ID,
+        partition_id: 0,
+        replicas: vec![LOCAL],
+        isr: vec![LOCAL],
+        leader: LOCAL,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        directories: vec![directory],
+        ..PartitionRecord::default()
+    };
+    let setting = |name: &str, value: &str| -> MetadataRecord {
+        let record = ConfigRecord {
+            resource_type: 2,
+            resource_name: "orders".into(),
+            name: name.into(),
+            value: Some(value.into()),
+            ..ConfigRecord::default()
+        };
+        record.into()
+    };
+    let settings =
+        [setting("remote.storage.enable", "true"), setting("local.retention.ms", "5000")];
+    let records: [MetadataRecord; 2] = [topic.into(), partition.into()];
+    image(records.into_iter().chain(settings))
+}
+
+fn start(disk: &MemDisk, directory: Uuid) -> Fixture {
+    Fixture::start_in(disk, &SETTINGS, tiered_image(directory), &[DIR, MORE])
+}
+
+fn start_empty() -> (MemDisk, Fixture) {
+    let disk = MemDisk::with_dirs(&[DIR, MORE]);
+    let params = FormatParams {
+        cluster_id: CLUSTER_ID,
+        node_id: BrokerId(LOCAL),
+        dirs: &[(PathBuf::from(DIR), DIR_ID), (PathBuf::from(MORE), MORE_ID)],
+        metadata: None,
+        ignore_formatted: false,
+    };
+    format_dirs(&disk, &params).unwrap();
+    let fixture = start(&disk, DIR_ID);
+    (disk, fixture)
+}
+
+/// Runs the jobs of the next second.
+fn run_jobs(fixture: &Fixture) {
+    for job in (0..20).flat_map(|_| fixture.jobs_after(50)) {
+        match job {
+            LogJob::Flush(partition) => fixture.logs.flush(&partition),
+            LogJob::Task(task) => fixture.logs.run_task(task),
+            _ => {}
+        }
+    }
+}
+
+/// Appends a record, and has local retention delete it as if it were copied.
+fn append_remote(fixture: &Fixture) {
+    fixture.append();
+    fixture.deps.runtime.advance(6000);
+    let copied = fixture.partition.update_log(|log, offsets| {
+        log.set_highest_remote_offset(offsets.log_end.plus(-1));
+        Ok(())
+    });
+    copied.unwrap();
+    fixture.logs.request_retention_of(&fixture.partition);
+    run_jobs(fixture);
+}
+
+/// Returns the log start offset, the local log start offset and the log end offset.
+fn offsets(fixture: &Fixture) -> [Offset; 3] {
+    let read = fixture.partition.with_replica(|log, offsets| {
+        [offsets.log_start, log.local_log_start_offset(), offsets.log_end]
+    });
+    read.unwrap()
+}
+
+#[test]
+fn local_retention_gets_its_own_flush_and_keeps_the_log_start_checkpointed() {
+    let (disk, fixture) = start_empty();
+    append_remote(&fixture);
+    assert_eq!(offsets(&fixture), [0, 1, 1].map(Offset));
+    fixture.logs.run_all(DirectoryWork::RecoveryPoints);
+    assert_eq!(disk.get("/data/log-start-offset-checkpoint").unwrap(), b"0\n1\norders 0 0\n");
+    assert_eq!(offsets(&start(&disk.crash_drop_all(), DIR_ID)), [0, 1, 1].map(Offset));
+}
+
+#[test]
+fn retention_requests_for_one_partition_are_coalesced() {
+    let (_, fixture) = start_empty();
+    run_jobs(&fixture);
+    fixture.logs.request_retention_of(&fixture.partition);
+    fixture.logs.request_retention_of(&fixture.partition);
+    assert_eq!(fixture.jobs_after(0).len(), 1);
+}
+
+#[test]
+fn a_resumed_move_that_local_retention_overtook_keeps_the_lineage() {
+    let (disk, fixture) = start_empty();
+    append_remote(&fixture);
+    // The metadata still assigns the old directory, so the move waits with a complete copy.
+    fixture.logs.move_replica(&fixture.partition, &fixture.logs.directories[1]);
+    run_jobs(&fixture);
+    fixture.logs.close_logs(fixture.deps.runtime.now());
+    fixture.logs.close_directories();
+
+    let disk = disk.crash_drop_all();
+    let fixture = start(&disk, DIR_ID);
+    append_remote(&fixture);
+    fixture.append();
+    fixture.deps.cache.set_image(tiered_image(MORE_ID));
+    fixture.logs.resume_moves();
+    run_jobs(&fixture);
+    assert_eq!(fixture.partition.directory().id, MORE_ID);
+    assert_eq!(offsets(&fixture), [0, 2, 3].map(Offset));
+    let highest = fixture.partition.with_replica(|log, _| log.highest_remote_offset());
+    assert_eq!(highest.unwrap(), Some(Offset(1)));
+    assert_eq!(offsets(&start(&disk.crash_drop_all(), MORE_ID)), [0, 2, 3].map(Offset));
+}

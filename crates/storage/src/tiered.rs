@@ -1,0 +1,261 @@
+//! A log whose older segments are in remote storage (KIP-405).
+//!
+//! The log start offset of a tiered log may lie below its first segment. The leader epochs (the lineage) still
+//! begin at the log start offset, and the producer snapshot at the first segment's base offset summarizes the
+//! records that are no longer local. Startup trusts both, so a first segment must never be on disk without
+//! them: they become durable before it does, and are removed after it.
+
+mod copy;
+mod retention;
+
+use bytes::Bytes;
+use ottla_protocol::ids::{Now, Offset, Timestamp};
+
+pub use self::copy::{SegmentCopy, SegmentIndexes};
+pub use self::retention::RetentionWait;
+use crate::epochs::EpochCache;
+use crate::error::{Context, StorageError};
+use crate::flush::{epoch_path, replace};
+use crate::location::ext;
+use crate::log::Log;
+use crate::producers::{ProducerState, Producers};
+use crate::segment::Segment;
+use crate::truncate::Truncation;
+
+/// The offsets and size of a local segment.
+#[derive(Debug, Clone, Copy)]
+pub struct SegmentSummary {
+    /// The base offset.
+    pub base: Offset,
+    /// The base offset of the next segment, or the log end offset.
+    pub next: Offset,
+    /// The size of the segment's batches.
+    pub size_bytes: u32,
+    /// Whether a later segment exists.
+    pub is_sealed: bool,
+}
+
+/// The state that a replica needs to continue a log whose earlier records are in remote storage.
+#[derive(Debug, Clone)]
+pub struct RemoteState {
+    /// The first offset in either tier.
+    pub log_start: Offset,
+    /// The first offset that the replica stores locally.
+    pub next_offset: Offset,
+    /// The leader epochs of at least `log_start..next_offset`.
+    pub epochs: EpochCache,
+    /// The producer snapshot at `next_offset`, in Kafka's format.
+    pub producer_snapshot: Bytes,
+}
+
+/// The in-memory tiering state of a log.
+#[derive(Debug, Default)]
+pub(crate) struct Tier {
+    pub(crate) highest_remote: Option<Offset>,
+    /// The log start offset at the last flush. The lineage on disk does not begin below it.
+    pub(crate) synced_start: Offset,
+}
+
+impl RemoteState {
+    /// Returns the lineage of exactly `log_start..next_offset` and the producers, or why they are unusable.
+    fn parse(&self) -> Result<(EpochCache, Producers), String> {
+        let (start, next) = (self.log_start, self.next_offset);
+        if start < Offset::ZERO || start > next {
+            return Err(format!("the log start offset {start} is not between 0 and {next}"));
+        }
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_from_start(start);
+        epochs.truncate_from_end(next);
+        if start < next && epochs.entries().is_empty() {
+            return Err(format!("no leader epoch begins below offset {next}"));
+        }
+        let producers = Producers::from_snapshot(&self.producer_snapshot)
+            .map_err(|why| format!("the producer snapshot at offset {next} is invalid: {why}"))?;
+        let is_ahead = |producer: &&ProducerState| {
+            let last = producer.last_batch().map(|batch| batch.last_offset);
+            last.max(producer.txn_first_offset) >= Some(next)
+        };
+        let ahead = producers.iter().find(is_ahead).map(|producer| producer.producer_id);
+        if let Some(id) = ahead {
+            return Err(format!(
+                "the producer snapshot at offset {next} has later records of producer {id}"
+            ));
+        }
+        Ok((epochs, producers))
+    }
+}
+
+impl Log {
+    /// Whether the log's topic uses remote storage.
+    #[must_use]
+    pub fn is_tiered(&self) -> bool {
+        self.config.local_retention.is_some()
+    }
+
+    /// Returns the first offset that [`Log::read`] serves. It exceeds the log start offset only in a tiered log.
+    #[must_use]
+    pub fn local_log_start_offset(&self) -> Offset {
+        match self.segments.first() {
+            Some(first) if first.base > self.log_start && self.is_tiered() => {
+                first.base.min(self.next_offset)
+            }
+            _ => self.log_start,
+        }
+    }
+
+    /// Returns the last offset that is copied to remote storage, or -1 if none is. `None` until it is set, and
+    /// again after a truncation that removes records or a change of [`Log::is_tiered`].
+    #[must_use]
+    pub const fn highest_remote_offset(&self) -> Option<Offset> {
+        self.tier.highest_remote
+    }
+
+    /// Raises or lowers the offset up to which local retention may delete. Has no effect unless the log is tiered.
+    pub fn set_highest_remote_offset(&mut self, offset: Offset) {
+        self.tier.highest_remote = self.is_tiered().then_some(offset);
+    }
+
+    /// Returns the local segments, oldest first.
+    pub fn segment_summaries(&self) -> impl Iterator<Item = SegmentSummary> + '_ {
+        self.segments.iter().enumerate().map(|(at, segment)| {
+            let next = self.segments.get(at + 1).map(|next| next.base);
+            SegmentSummary {
+                base: segment.base,
+                next: next.unwrap_or(self.next_offset),
+                size_bytes: segment.size,
+                is_sealed: next.is_some(),
+            }
+        })
+    }
+
+    /// Empties the log and continues it at `state.next_offset`, durably. A crash leaves a prefix of the old
+    /// log, an empty log at its log start offset, or the complete new state.
+    ///
+    /// # Errors
+    /// [`StorageError::Corrupt`] if the log is not tiered or `state` is invalid; the log is then unchanged and
+    /// stays online. After a full disk, the log is empty at `state.log_start`. Other I/O errors take it offline.
+    pub fn install_remote_state(
+        &mut self,
+        state: &RemoteState,
+        created: Timestamp,
+    ) -> Result<(), StorageError> {
+        let (epochs, producers) = self.check_remote_state(state)?;
+        self.begin_change()?;
+        self.settle_names()?;
+        let installed = self.try_install(state, epochs, producers, created);
+        if installed.as_ref().is_err_and(|error| !error.is_fatal()) {
+            // If this fails too, the next change of the log completes it.
+            let _ = self.finish_cut(Truncation::Fully(state.log_start, created));
+        }
+        self.watch(installed)
+    }
+
+    /// Returns the state with which a copy of this log can begin at the local log start offset; `None` if all
+    /// records are local.
+    ///
+    /// # Errors
+    /// The producer snapshot cannot be read, or the lineage does not reach below the first segment.
+    pub fn state_at_local_start(&self) -> Result<Option<RemoteState>, StorageError> {
+        let next_offset = self.local_log_start_offset();
+        if next_offset <= self.log_start {
+            return Ok(None);
+        }
+        let stored = if self.has_snapshot(next_offset) {
+            self.loc.read(&self.loc.path(next_offset, ext::SNAPSHOT))?
+        } else {
+            Vec::new()
+        };
+        // Without a valid snapshot, the copy learns the producers from the local records, as recovery does.
+        let producers = Producers::from_snapshot(&stored).unwrap_or_default();
+        let state = RemoteState {
+            log_start: self.log_start,
+            next_offset,
+            epochs: self.epochs.clone(),
+            producer_snapshot: producers.to_snapshot().into(),
+        };
+        self.check_remote_state(&state)?;
+        Ok(Some(state))
+    }
+
+    fn check_remote_state(
+        &self,
+        state: &RemoteState,
+    ) -> Result<(EpochCache, Producers), StorageError> {
+        let parsed = if self.is_tiered() {
+            state.parse()
+        } else {
+            Err("remote.storage.enable is not in effect for this log".to_owned())
+        };
+        parsed.map_err(|why| StorageError::Corrupt {
+            path: self.loc.dir.to_path_buf(),
+            what: format!("failed to continue the log after its remote segments: {why}"),
+        })
+    }
+
+    fn try_install(
+        &mut self,
+        state: &RemoteState,
+        epochs: EpochCache,
+        producers: Producers,
+        created: Timestamp,
+    ) -> Result<(), StorageError> {
+        let next = state.next_offset;
+        self.begin_truncation(state.log_start);
+        self.log_start = state.log_start;
+        self.remove_tiered_files()?;
+        self.write_synced_snapshot(next, &state.producer_snapshot)?;
+        self.epochs = epochs;
+        self.unsynced.epochs.change();
+        // This also makes the snapshot's name durable.
+        self.write_epochs()?;
+        match Segment::create(&self.loc, next, &self.config, created) {
+            Ok(segment) => self.segments.push(segment),
+            Err(error) => {
+                // The log file may exist. Listing the segment lets the caller's truncation remove it.
+                self.segments.push(Segment::cold(next, 0, created));
+                return Err(error);
+            }
+        }
+        self.unsynced.names.change();
+        (self.next_offset, self.producers) = (next, producers);
+        self.sync(Now { monotonic: self.unsynced.last_flush, wall: created })
+    }
+
+    /// Durably removes the segments, newest first, and only then the snapshots and the lineage. Needs no disk
+    /// space. The caller creates the next first segment.
+    pub(crate) fn remove_tiered_files(&mut self) -> Result<(), StorageError> {
+        self.remove_segments()?;
+        self.remove_snapshots()?;
+        self.epochs.clear();
+        self.unsynced.epochs.change();
+        let mut directory = self.loc.directory.lock();
+        self.loc.remove(&epoch_path(&self.loc))?;
+        // A running flush must not write the lineage that it captured earlier.
+        directory.epochs = self.unsynced.epochs.made;
+        self.loc.sync_dir()
+    }
+
+    /// Writes and syncs the producer snapshot at `offset`. The caller has the directory synced.
+    fn write_synced_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), StorageError> {
+        let path = self.loc.path(offset, ext::SNAPSHOT);
+        replace(self.loc.disk.as_ref(), &path, bytes).context("write", &path)?;
+        self.unsynced.names.change();
+        if let Err(at) = self.snapshots.binary_search(&offset) {
+            self.snapshots.insert(at, offset);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_snapshot(&self, offset: Offset) -> bool {
+        self.snapshots.binary_search(&offset).is_ok()
+    }
+
+    /// Returns the log start offset that the files imply: the first segment's base offset or, in a tiered log,
+    /// the start of the lineage if that is lower.
+    pub(crate) fn stored_log_start(&self) -> Offset {
+        let first = self.segments.first().map(|segment| segment.base);
+        let lineage = self.epochs.entries().first().filter(|_| self.is_tiered());
+        let starts = first.into_iter().chain(lineage.map(|entry| entry.start_offset));
+        starts.min().unwrap_or(Offset::ZERO)
+    }
+}

@@ -1,0 +1,294 @@
+//! Reads a sealed segment and its auxiliary files for an upload, without the partition's lock.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use bytes::Bytes;
+use ottla_protocol::ids::{Offset, Timestamp};
+use ottla_protocol::records::BATCH_HEADER_LEN;
+
+use super::SegmentSummary;
+use crate::disk::{DiskFile, OpenMode};
+use crate::epochs::EpochCache;
+use crate::error::{Context, StorageError};
+use crate::index_file::{Entry, OffsetEntry, TimeEntry};
+use crate::location::{LogLocation, ext};
+use crate::log::Log;
+use crate::marker::parse_marker;
+use crate::producers::Producers;
+use crate::scan::{Scanner, Step, WALK_CHUNK};
+
+/// The files that accompany a segment in remote storage, in Kafka's formats and without padding.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SegmentIndexes {
+    /// The offset index.
+    pub offset: Bytes,
+    /// The time index.
+    pub time: Bytes,
+    /// The producer snapshot at the next segment's base offset.
+    pub producer_snapshot: Bytes,
+    /// The whole lineage below that offset, as the text of `leader-epoch-checkpoint`.
+    pub leader_epochs: Bytes,
+    /// The transaction index, unless it is empty.
+    pub transactions: Option<Bytes>,
+}
+
+/// A sealed segment with its own file descriptors, so renames and deletions do not disturb it. Its methods
+/// block, and must be called without the partition's lock.
+pub struct SegmentCopy {
+    /// The base offset.
+    pub base: Offset,
+    /// The base offset of the next segment.
+    pub next: Offset,
+    /// The size of the segment's batches.
+    pub size_bytes: u32,
+    /// The largest timestamp, or the file's modification time if no record has one.
+    pub max_timestamp: Timestamp,
+    /// Whether the transaction index has entries.
+    pub has_aborts: bool,
+    files: OpenSegment,
+    txn_index_bytes: u32,
+    epochs: EpochCache,
+    history: ProducerHistory,
+    loc: LogLocation,
+    truncations: Arc<AtomicU32>,
+    truncations_seen: u32,
+}
+
+struct OpenSegment {
+    log: Arc<dyn DiskFile>,
+    offset_index: Arc<dyn DiskFile>,
+    time_index: Arc<dyn DiskFile>,
+    txn_index: Option<Arc<dyn DiskFile>>,
+    /// The producer snapshot at the next base offset. Crash recovery may have removed it.
+    snapshot: Option<Arc<dyn DiskFile>>,
+}
+
+/// The files from which a missing producer snapshot is derived. They are opened one at a time, when needed.
+struct ProducerHistory {
+    /// The offsets of the earlier snapshots, increasing.
+    snapshots: Vec<Offset>,
+    /// The local segments, up to and including the copied one.
+    segments: Vec<SegmentSummary>,
+    producers_max: u32,
+}
+
+impl Log {
+    /// Opens the sealed segment with this base offset; `None` if there is none.
+    ///
+    /// # Errors
+    /// The log is offline, or a file cannot be opened.
+    pub fn segment_to_copy(&self, base: Offset) -> Result<Option<SegmentCopy>, StorageError> {
+        self.check_online()?;
+        let at = self.segment_at(base);
+        let segment = self.segments.get(at).filter(|found| found.base == base);
+        let (Some(segment), Some(next), None) = (segment, self.segments.get(at + 1), self.cut)
+        else {
+            return Ok(None);
+        };
+        let (next, has_aborts) = (next.base, segment.txn_len > 0);
+        let open = |offset: Offset, suffix: &str| {
+            self.loc.open(&self.loc.path(offset, suffix), OpenMode::Read)
+        };
+        let files = OpenSegment {
+            log: open(base, ext::LOG)?,
+            offset_index: open(base, ext::INDEX)?,
+            time_index: open(base, ext::TIME_INDEX)?,
+            txn_index: has_aborts.then(|| open(base, ext::TXN_INDEX)).transpose()?,
+            snapshot: unless_missing(open(next, ext::SNAPSHOT))?
+                .filter(|_| self.has_snapshot(next)),
+        };
+        let first = self.segments.first().map_or(base, |first| first.base);
+        let earlier = self.snapshots.iter().copied();
+        let history = ProducerHistory {
+            snapshots: earlier.filter(|offset| (first..next).contains(offset)).collect(),
+            segments: self.segment_summaries().take(at + 1).collect(),
+            producers_max: self.config.producers_max,
+        };
+        let mut epochs = self.epochs.clone();
+        epochs.truncate_from_end(next);
+        Ok(Some(SegmentCopy {
+            base,
+            next,
+            size_bytes: segment.size,
+            max_timestamp: segment.newest(&self.loc)?,
+            has_aborts,
+            files,
+            txn_index_bytes: segment.txn_len,
+            epochs,
+            history,
+            loc: self.loc.clone(),
+            truncations: Arc::clone(&self.truncations),
+            truncations_seen: self.truncations.load(Ordering::Acquire),
+        }))
+    }
+}
+
+impl SegmentCopy {
+    /// Reads `len` bytes at `position`, or fewer at the end of the segment. Pages that were not in the page
+    /// cache do not stay there.
+    ///
+    /// # Errors
+    /// The log was truncated, the file is shorter than the segment, or the read failed.
+    pub fn read_at(&self, position: u32, len: u32) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; len.min(self.size_bytes.saturating_sub(position)) as usize];
+        let read = self.files.log.read_uncached(&mut bytes, u64::from(position));
+        self.check_intact().map_err(io::Error::other)?;
+        if read? < bytes.len() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        Ok(bytes)
+    }
+
+    /// Reads the files that accompany the segment.
+    ///
+    /// # Errors
+    /// As [`SegmentCopy::producer_snapshot`].
+    pub fn read_indexes(&self) -> Result<SegmentIndexes, StorageError> {
+        let indexes = self.try_read_indexes();
+        self.check_intact()?;
+        indexes
+    }
+
+    /// Returns the producer snapshot at [`SegmentCopy::next`]. If its file is missing or corrupt, this replays
+    /// the batch headers since the nearest earlier snapshot, or since the first local segment.
+    ///
+    /// # Errors
+    /// [`StorageError::Changed`] if the log was truncated or an earlier segment was deleted; or a read failed.
+    pub fn producer_snapshot(&self) -> Result<Bytes, StorageError> {
+        let snapshot = self.try_producer_snapshot();
+        self.check_intact()?;
+        snapshot
+    }
+
+    /// Whether the segment was opened from `log`, which has not been truncated since.
+    pub(super) fn is_current_in(&self, log: &Log) -> bool {
+        Arc::ptr_eq(&self.truncations, &log.truncations) && self.check_intact().is_ok()
+    }
+
+    fn check_intact(&self) -> Result<(), StorageError> {
+        if self.truncations.load(Ordering::Acquire) == self.truncations_seen {
+            return Ok(());
+        }
+        Err(StorageError::Changed { path: self.loc.path(self.base, ext::LOG) })
+    }
+
+    fn try_read_indexes(&self) -> Result<SegmentIndexes, StorageError> {
+        let transactions = self.files.txn_index.as_deref().map(|file| self.read_txn_index(file));
+        Ok(SegmentIndexes {
+            offset: self.read_index::<OffsetEntry>(self.files.offset_index.as_ref())?,
+            time: self.read_index::<TimeEntry>(self.files.time_index.as_ref())?,
+            producer_snapshot: self.try_producer_snapshot()?,
+            leader_epochs: self.epochs.to_text().into(),
+            transactions: transactions.transpose()?,
+        })
+    }
+
+    /// Reads the used entries of an index. A crash may have kept the file from being trimmed.
+    fn read_index<E: Entry>(&self, file: &dyn DiskFile) -> Result<Bytes, StorageError> {
+        let mut bytes = read_whole(file).at("read", || self.loc.path(self.base, E::EXT))?;
+        let entries = bytes.chunks_exact(E::SIZE as usize);
+        let used = entries.take_while(|entry| E::decode(entry, self.base).is_some()).count();
+        bytes.truncate(used * E::SIZE as usize);
+        Ok(bytes.into())
+    }
+
+    fn read_txn_index(&self, file: &dyn DiskFile) -> Result<Bytes, StorageError> {
+        let path = self.loc.path(self.base, ext::TXN_INDEX);
+        let mut bytes = vec![0; self.txn_index_bytes as usize];
+        let read = file.read_at(&mut bytes, 0).context("read", &path)?;
+        if read < bytes.len() {
+            let what = format!("the file has {read} bytes, expected {}", bytes.len());
+            return Err(StorageError::Corrupt { path, what });
+        }
+        Ok(bytes.into())
+    }
+
+    fn try_producer_snapshot(&self) -> Result<Bytes, StorageError> {
+        if let Some(file) = self.files.snapshot.as_deref() {
+            let bytes = read_whole(file).at("read", || self.loc.path(self.next, ext::SNAPSHOT))?;
+            if Producers::from_snapshot(&bytes).is_ok() {
+                return Ok(bytes.into());
+            }
+        }
+        let (from, mut producers) = self.nearest_snapshot()?;
+        for segment in self.history.segments.iter().filter(|segment| segment.next > from) {
+            self.replay(segment, from, &mut producers)?;
+        }
+        Ok(producers.to_snapshot().into())
+    }
+
+    /// Loads the newest valid earlier snapshot. Without one, the replay begins with no producers.
+    fn nearest_snapshot(&self) -> Result<(Offset, Producers), StorageError> {
+        for &offset in self.history.snapshots.iter().rev() {
+            let bytes = unless_missing(self.loc.read(&self.loc.path(offset, ext::SNAPSHOT)))?;
+            if let Some(Ok(producers)) = bytes.as_deref().map(Producers::from_snapshot) {
+                return Ok((offset, producers));
+            }
+        }
+        Ok((Offset::ZERO, Producers::default()))
+    }
+
+    /// Applies the batches of `segment` at or above `from`.
+    fn replay(
+        &self,
+        segment: &SegmentSummary,
+        from: Offset,
+        producers: &mut Producers,
+    ) -> Result<(), StorageError> {
+        let path = self.loc.path(segment.base, ext::LOG);
+        let Some(file) = unless_missing(self.loc.open(&path, OpenMode::Read))? else {
+            return Err(StorageError::Changed { path });
+        };
+        let mut scanner = Scanner::new(file.as_ref(), 0, segment.size_bytes, WALK_CHUNK);
+        loop {
+            let (position, entry) = match scanner.step_headers().context("read", &path)? {
+                Step::Entry { position, entry } => (position, entry),
+                Step::End => return Ok(()),
+                Step::Bad(what) => return Err(StorageError::Corrupt { path, what }),
+            };
+            let Some(header) = entry.header.filter(|header| header.base_offset >= from) else {
+                continue;
+            };
+            if !header.is_control() {
+                producers.on_batch(&header);
+            } else if header.has_producer_id() {
+                let bytes = scanner.whole(position, &entry).context("read", &path)?;
+                let payload = bytes.get(BATCH_HEADER_LEN..).unwrap_or_default();
+                if let Some(marker) = parse_marker(&header, payload) {
+                    producers.on_marker(&marker, header.base_offset);
+                    producers.on_high_watermark(self.next);
+                }
+            }
+            producers.bound(self.history.producers_max, Timestamp::NONE, i64::MAX);
+        }
+    }
+}
+
+impl std::fmt::Debug for SegmentCopy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SegmentCopy")
+            .field("base", &self.base)
+            .field("next", &self.next)
+            .field("size_bytes", &self.size_bytes)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Turns "file not found" into `None`.
+fn unless_missing<T>(result: Result<T, StorageError>) -> Result<Option<T>, StorageError> {
+    match result {
+        Err(StorageError::Offline { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+            Ok(None)
+        }
+        other => other.map(Some),
+    }
+}
+
+fn read_whole(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
+    let read = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
+}

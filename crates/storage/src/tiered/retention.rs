@@ -1,0 +1,144 @@
+//! Decides which local segments of a tiered log retention may delete.
+//!
+//! An expired segment is deleted only if it is copied or lies below the log start offset, and only once a restart
+//! can do without it: the lineage below the new first segment and the producer snapshot at its base are durable.
+
+use ottla_protocol::ids::{Now, Offset};
+
+use super::SegmentCopy;
+use crate::config::LocalRetention;
+use crate::error::StorageError;
+use crate::log::Log;
+use crate::segment::Segment;
+use crate::truncate::{Limits, Urgency};
+
+/// The work that must be done before [`Log::enforce_retention`] can delete more segments of a tiered log.
+#[derive(Debug)]
+pub enum RetentionWait {
+    /// The log must be flushed.
+    Flush,
+    /// The producer snapshot at the end of this segment is missing. Pass the result of
+    /// [`SegmentCopy::producer_snapshot`] to [`Log::restore_producer_snapshot`].
+    ProducerSnapshot(Box<SegmentCopy>),
+}
+
+/// What a segment lacks to become the first one.
+enum Missing {
+    Flush,
+    Snapshot,
+}
+
+impl Log {
+    /// Returns what local retention waits for after [`Log::enforce_retention`]. That includes the flush of a
+    /// segment that it has rolled. Always `None` unless the log is tiered.
+    ///
+    /// # Errors
+    /// A segment cannot be read.
+    pub fn retention_wait(
+        &self,
+        high_watermark: Offset,
+        now: Now,
+    ) -> Result<Option<RetentionWait>, StorageError> {
+        let Some(local) = self.config.local_retention else { return Ok(None) };
+        let count = self.expendable(self.deletable(self.limits(local), high_watermark, now)?);
+        let last = count.checked_sub(1).and_then(|at| self.segments.get(at));
+        if let (Some(last), Some(first)) = (last, self.segments.get(count)) {
+            match self.missing_for(first, Urgency::Normal) {
+                Some(Missing::Flush) => return Ok(Some(RetentionWait::Flush)),
+                Some(Missing::Snapshot) => {
+                    let copy = self.segment_to_copy(last.base)?;
+                    return Ok(copy.map(|copy| RetentionWait::ProducerSnapshot(Box::new(copy))));
+                }
+                None => {}
+            }
+        }
+        let newest_sealed = self.segments.iter().rev().nth(1);
+        Ok(newest_sealed.is_some_and(|segment| !segment.durable).then_some(RetentionWait::Flush))
+    }
+
+    /// Stores the producer snapshot that was derived for the end of `segment`. Does nothing if the log has been
+    /// truncated or replaced since.
+    ///
+    /// # Errors
+    /// The file cannot be written; any error but a full disk takes the log offline.
+    pub fn restore_producer_snapshot(
+        &mut self,
+        segment: &SegmentCopy,
+        snapshot: &[u8],
+    ) -> Result<(), StorageError> {
+        self.begin_change()?;
+        if !segment.is_current_in(self) || !self.has_segment(segment.next) {
+            return Ok(());
+        }
+        let written = self.write_synced_snapshot(segment.next, snapshot);
+        self.watch(written)
+    }
+
+    /// Rolls an expired active segment, so that it can be copied. Returns the number of segments to delete.
+    pub(crate) fn begin_local_retention(
+        &mut self,
+        local: LocalRetention,
+        high_watermark: Offset,
+        now: Now,
+        urgency: Urgency,
+    ) -> Result<usize, StorageError> {
+        let expired = self.deletable(self.limits(local), high_watermark, now)?;
+        if local.is_copy_disabled && self.local_log_start_offset() == self.log_start && expired > 0
+        {
+            // No record is only remote and none will be copied, so expired records leave the log.
+            let start = self.segments.get(expired).map_or(self.next_offset, |first| first.base);
+            self.increase_log_start_offset(start);
+        }
+        let sealed = self.segments.len().saturating_sub(1);
+        if expired > sealed && self.expendable(expired) == sealed {
+            match self.roll_at(self.next_offset, now) {
+                // On a full disk, deleting the sealed segments makes space for the next attempt.
+                Err(error) if error.is_fatal() || sealed == 0 => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        let is_ready = |count: &usize| {
+            let first = self.segments.get(*count);
+            first.is_some_and(|first| self.missing_for(first, urgency).is_none())
+        };
+        Ok((1..=self.expendable(expired)).rfind(is_ready).unwrap_or(0))
+    }
+
+    /// Returns the limits for local segments. As in Kafka, `local.retention.*` also applies if `cleanup.policy`
+    /// is empty, and `retention.*` replaces it while copying is disabled (KIP-950).
+    fn limits(&self, local: LocalRetention) -> Limits {
+        if local.is_copy_disabled {
+            Limits::total(&self.config)
+        } else {
+            Limits { ms: local.ms, bytes: local.bytes }
+        }
+    }
+
+    /// Counts the leading sealed segments, at most `expired`, that are copied or below the log start offset.
+    fn expendable(&self, expired: usize) -> usize {
+        let copied = self.tier.highest_remote.map_or(Offset::ZERO, |highest| highest.plus(1));
+        let bound = copied.max(self.log_start);
+        self.segments.iter().skip(1).take(expired).take_while(|next| next.base <= bound).count()
+    }
+
+    fn missing_for(&self, first: &Segment, urgency: Urgency) -> Option<Missing> {
+        // Records below the log start offset may never have been copied. If a restart found a lineage that still
+        // covers them, it would claim offsets that neither tier has.
+        let start = first.base.min(self.log_start);
+        let is_start_unsynced = self.unsynced.epochs.pending()
+            && start > self.tier.synced_start
+            && self.segments.first().is_some_and(|oldest| oldest.base < start);
+        if is_start_unsynced && urgency == Urgency::Normal {
+            return Some(Missing::Flush);
+        }
+        if first.base <= self.log_start {
+            return None;
+        }
+        // A flush covers the lineage of its records, and the snapshot of each segment that existed.
+        let flushed = self.unsynced.flushed;
+        if first.base > flushed || (first.base == flushed && !first.snapshot_durable) {
+            return Some(Missing::Flush);
+        }
+        (!self.has_snapshot(first.base)).then_some(Missing::Snapshot)
+    }
+}

@@ -1,0 +1,359 @@
+//! A tiered log: local retention, copies of segments and the installation of remote state, also with crashes.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use ottla_protocol::records::BatchOptions;
+use ottla_storage::{
+    Disk, EpochCache, LocalRetention, Log, LogConfig, OpenLog, ReadError, RemoteState,
+    RetentionWait, StorageError, TxnEnd, TxnMarker, inspect,
+};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+
+use crate::common::{
+    DIR, EPOCH, T0, append, at, batch, build, clean, flush, idempotent, open, read_all, small,
+    unclean,
+};
+
+/// The end offset of a [`filled`] log.
+const END: Offset = Offset(20);
+const LOCAL: LocalRetention = LocalRetention { ms: 1000, bytes: -1, is_copy_disabled: false };
+/// A time at which every record is past its local retention.
+const LATE_MS: i64 = 5000;
+
+fn tiered() -> LogConfig {
+    LogConfig { local_retention: Some(LOCAL), ..small() }
+}
+
+/// An unflushed log of several segments. Producer 8 has an open transaction at offset 0, and producer 7 wrote
+/// offset 1.
+fn filled(config: &LogConfig) -> (MemDisk, Log) {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, config, clean()).unwrap();
+    let transactional = BatchOptions { transactional: true, ..idempotent(8, 0, 0) };
+    append(&mut log, &build(transactional, 0, &["open"])).unwrap();
+    append(&mut log, &build(idempotent(7, 0, 0), 0, &["once"])).unwrap();
+    while log.log_end_offset() < END {
+        append(&mut log, &batch(0, &[&"x".repeat(200)])).unwrap();
+    }
+    assert!(log.segment_count() > 3);
+    (disk, log)
+}
+
+/// A flushed log whose first two segments are only remote.
+fn partly_remote() -> (MemDisk, Log) {
+    let (disk, mut log) = filled(&tiered());
+    let third = base(&log, 2);
+    log.set_highest_remote_offset(third.plus(-1));
+    retain(&mut log).unwrap();
+    assert_eq!(starts(&log), (Offset(0), third));
+    (disk, log)
+}
+
+fn base(log: &Log, segment: usize) -> Offset {
+    log.segment_bases().nth(segment).unwrap()
+}
+
+fn starts(log: &Log) -> (Offset, Offset) {
+    (log.log_start_offset(), log.local_log_start_offset())
+}
+
+fn lineage(log: &Log) -> Vec<(i32, i64)> {
+    log.epochs().iter().map(|entry| (entry.epoch.0, entry.start_offset.0)).collect()
+}
+
+fn producers(log: &Log) -> Vec<i64> {
+    log.producers().map(|producer| producer.producer_id.0).collect()
+}
+
+/// Applies retention as the broker does, until it waits for nothing.
+fn retain(log: &mut Log) -> Result<(), StorageError> {
+    let (end, now) = (log.log_end_offset(), at(LATE_MS));
+    for _ in 0..10 {
+        if let Some(retired) = log.enforce_retention(end, now)? {
+            retired.names.run()?;
+        }
+        match log.retention_wait(end, now)? {
+            None => return Ok(()),
+            Some(RetentionWait::Flush) => log.sync(now)?,
+            Some(RetentionWait::ProducerSnapshot(segment)) => {
+                log.restore_producer_snapshot(&segment, &segment.producer_snapshot()?)?;
+            }
+        }
+    }
+    panic!("retention makes no progress")
+}
+
+fn remote_state() -> RemoteState {
+    let (_, source) = filled(&tiered());
+    let copy = source.segment_to_copy(Offset(0)).unwrap().unwrap();
+    RemoteState {
+        log_start: Offset(2),
+        next_offset: Offset(100),
+        epochs: EpochCache::parse("0\n3\n3 0\n5 50\n7 100\n").unwrap(),
+        producer_snapshot: copy.producer_snapshot().unwrap(),
+    }
+}
+
+/// Crashes at each write of `change`, and after the last one. `check` gets each resulting disk, whether the
+/// change had completed, and a description of the case.
+fn crash_everywhere(
+    prepare: impl Fn() -> (MemDisk, Log),
+    change: impl Fn(&mut Log) -> Result<(), StorageError>,
+    check: impl Fn(&MemDisk, bool, &str),
+) {
+    for ops in 0..1000 {
+        let (disk, mut log) = prepare();
+        disk.crash_after_ops(ops);
+        let is_done = change(&mut log).is_ok() && !disk.is_dead();
+        let crashed = (0..12).map(|seed| disk.crash(seed));
+        let crashed = crashed.chain([disk.crash_drop_all(), disk.crash_keep_all()]);
+        for (number, after) in crashed.enumerate() {
+            check(&after, is_done, &format!("crash {number} after {ops} writes"));
+        }
+        if is_done {
+            return;
+        }
+    }
+    panic!("the change never completed");
+}
+
+#[test]
+fn local_retention_deletes_only_copied_and_flushed_segments() {
+    let (_, mut log) = filled(&tiered());
+    let second = base(&log, 1);
+    log.set_highest_remote_offset(second);
+    assert!(log.enforce_retention(END, at(LATE_MS)).unwrap().is_none(), "nothing is flushed");
+    assert!(matches!(log.retention_wait(END, at(LATE_MS)).unwrap(), Some(RetentionWait::Flush)));
+    flush(&mut log);
+    assert!(log.enforce_retention(END, at(0)).unwrap().is_none(), "nothing has expired");
+    assert!(log.enforce_retention(second.plus(-1), at(LATE_MS)).unwrap().is_none());
+    retain(&mut log).unwrap();
+    assert_eq!(starts(&log), (Offset(0), second));
+    assert_eq!(lineage(&log), [(EPOCH.0, 0)]);
+    let remote = log.read(second.plus(-1), 1, END, true);
+    assert!(matches!(remote, Err(ReadError::OutOfRange { .. })), "{remote:?}");
+    assert_eq!(log.reader().written_at(Offset(0)).unwrap(), None);
+    assert_eq!(read_all(&log, second).first().map(|record| record.0), Some(second.0));
+}
+
+#[test]
+fn an_idle_log_is_rolled_and_becomes_entirely_remote() {
+    let config = LogConfig { cleanup_delete: false, ..tiered() };
+    let (disk, mut log) = filled(&config);
+    retain(&mut log).unwrap();
+    assert_eq!(starts(&log), (Offset(0), Offset(0)), "the highest remote offset is unknown");
+    let active = log.active_segment_base();
+    log.set_highest_remote_offset(active.plus(-1));
+    retain(&mut log).unwrap();
+    assert_eq!(log.segment_bases().collect::<Vec<_>>(), [active, END]);
+    log.set_highest_remote_offset(END.plus(-1));
+    retain(&mut log).unwrap();
+    log.close(at(0)).unwrap();
+    let (log, _) = open(&disk.crash_drop_all(), &config, clean()).unwrap();
+    assert_eq!((starts(&log), log.size_bytes()), ((Offset(0), END), 0));
+    assert_eq!((log.last_stable_offset(END), log.highest_remote_offset()), (Offset(0), None));
+}
+
+#[test]
+fn a_crash_during_local_retention_keeps_the_log_start_and_the_producers() {
+    let change = |log: &mut Log| {
+        log.set_highest_remote_offset(END.plus(-1));
+        retain(log)
+    };
+    let check = |disk: &MemDisk, is_done: bool, case: &str| {
+        let (log, _) = open(disk, &tiered(), unclean(Offset(0))).unwrap();
+        let (log_start, local_start) = starts(&log);
+        assert_eq!(log_start, Offset(0), "{case}");
+        assert!(!is_done || local_start == END, "{case}");
+        if local_start > log_start {
+            assert_eq!(lineage(&log), [(EPOCH.0, 0)], "{case}");
+            assert_eq!(producers(&log), [7, 8], "{case}");
+        }
+    };
+    crash_everywhere(|| filled(&tiered()), change, check);
+}
+
+#[test]
+fn a_crash_never_makes_deleted_records_look_remote() {
+    let prepare = || {
+        let (disk, mut log) = filled(&tiered());
+        flush(&mut log);
+        log.increase_log_start_offset(base(&log, 2));
+        (disk, log)
+    };
+    crash_everywhere(prepare, retain, |disk, is_done, case| {
+        let (log, _) = open(disk, &tiered(), unclean(END)).unwrap();
+        assert_eq!(log.log_start_offset(), log.local_log_start_offset(), "{case}");
+        assert!(!is_done || base(&log, 0) > Offset(0), "{case}");
+    });
+    let (_, mut log) = prepare();
+    assert!(log.enforce_retention(END, at(0)).unwrap().is_none());
+    assert!(log.enforce_retention_on_full_disk(END, at(0)).unwrap().is_some());
+}
+
+#[test]
+fn with_copying_disabled_total_retention_applies() {
+    let (_, mut log) = partly_remote();
+    let local_start = log.local_log_start_offset();
+    let local_retention = Some(LocalRetention { is_copy_disabled: true, ..LOCAL });
+    log.update_config(LogConfig { local_retention, retention_ms: 1000, ..small() });
+    retain(&mut log).unwrap();
+    assert_eq!(starts(&log), (Offset(0), local_start), "older records are still remote");
+    log.increase_log_start_offset(local_start);
+    retain(&mut log).unwrap();
+    assert_eq!((starts(&log), log.size_bytes()), ((END, END), 0));
+}
+
+#[test]
+fn disabling_tiering_raises_the_log_start_to_the_local_start() {
+    let (_, mut log) = partly_remote();
+    let local_start = log.local_log_start_offset();
+    log.update_config(small());
+    assert_eq!((starts(&log), log.highest_remote_offset()), ((local_start, local_start), None));
+    assert_eq!(lineage(&log), [(EPOCH.0, local_start.0)]);
+}
+
+#[test]
+fn a_truncation_below_the_local_start_restarts_at_the_log_start() {
+    let (disk, mut log) = partly_remote();
+    let local_start = log.local_log_start_offset();
+    log.truncate_to(local_start).unwrap();
+    assert_eq!((starts(&log), producers(&log)), ((Offset(0), local_start), vec![7, 8]));
+    assert_eq!(log.highest_remote_offset(), None);
+    log.truncate_to(local_start.plus(-1)).unwrap();
+    let (reopened, _) = open(&disk.crash_drop_all(), &tiered(), unclean(END)).unwrap();
+    for log in [log, reopened] {
+        assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(0)));
+        assert!(log.epochs().is_empty() && producers(&log).is_empty());
+    }
+}
+
+#[test]
+fn a_crash_during_a_restart_leaves_no_old_lineage_below_the_new_start() {
+    let restart = |log: &mut Log| log.truncate_fully_and_start_at(Offset(100), Timestamp(T0));
+    crash_everywhere(partly_remote, restart, |disk, _, case| {
+        let (log, _) = open(disk, &tiered(), unclean(END)).unwrap();
+        if log.log_start_offset() == log.log_end_offset() {
+            assert!(log.epochs().is_empty() && producers(&log).is_empty(), "{case}");
+        } else {
+            assert!(log.log_end_offset() <= END, "{case}");
+            assert_eq!(
+                (log.log_start_offset(), producers(&log)),
+                (Offset(0), vec![7, 8]),
+                "{case}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_crash_during_an_installation_leaves_an_old_an_empty_or_a_complete_log() {
+    let state = remote_state();
+    let install = |log: &mut Log| log.install_remote_state(&state, Timestamp(T0));
+    crash_everywhere(partly_remote, install, |disk, is_done, case| {
+        for (recovery_point, log_start) in [(0, 0), (20, 1), (100, 2), (200, 3)] {
+            let log_start_offset = Offset(log_start);
+            let options = OpenLog { log_start_offset, ..unclean(Offset(recovery_point)) };
+            let (log, _) = open(&disk.crash_keep_all(), &tiered(), options).unwrap();
+            let (start, end) = (log.log_start_offset().0, log.log_end_offset());
+            let case = format!("{case}, checkpoints {recovery_point} and {log_start}");
+            if is_done || end > END {
+                assert_eq!((start, end), (log_start.max(2), Offset(100)), "{case}");
+                assert_eq!(lineage(&log), [(3, start), (5, 50)], "{case}");
+                assert_eq!(producers(&log), [7, 8], "{case}");
+                assert_eq!(log.last_stable_offset(end), Offset(start), "{case}");
+            } else if start == end.0 {
+                assert!(start <= log_start.max(2), "{case}: starts at {start}");
+                assert!(log.epochs().is_empty() && producers(&log).is_empty(), "{case}");
+            } else {
+                assert_eq!(lineage(&log), [(EPOCH.0, log_start)], "{case}");
+                assert_eq!(producers(&log), [7, 8], "{case}");
+            }
+        }
+    });
+}
+
+#[test]
+fn invalid_remote_state_changes_nothing() {
+    let valid = remote_state();
+    let (disk, mut log) = partly_remote();
+    let mutations = disk.mutations();
+    for state in [
+        RemoteState { producer_snapshot: Bytes::from_static(b"no snapshot"), ..valid.clone() },
+        RemoteState { log_start: Offset::NONE, ..valid.clone() },
+        RemoteState { log_start: Offset(101), ..valid.clone() },
+        RemoteState { epochs: EpochCache::default(), ..valid.clone() },
+        RemoteState { log_start: Offset(0), next_offset: Offset(1), ..valid },
+    ] {
+        let result = log.install_remote_state(&state, Timestamp(T0));
+        assert!(matches!(result, Err(StorageError::Corrupt { .. })), "{state:?}");
+    }
+    assert_eq!((disk.mutations(), log.log_end_offset(), log.is_offline()), (mutations, END, false));
+}
+
+#[test]
+fn an_installation_on_a_full_disk_leaves_an_empty_log_and_can_be_repeated() {
+    let state = remote_state();
+    let (disk, mut log) = partly_remote();
+    disk.fail(Fault::on(OpKind::Write).error(Errno::NoSpace));
+    assert!(!log.install_remote_state(&state, Timestamp(T0)).unwrap_err().is_fatal());
+    assert_eq!((starts(&log), log.log_end_offset()), ((Offset(2), Offset(2)), Offset(2)));
+    assert_eq!(log.read(Offset(2), 1, Offset(2), true).unwrap().len, 0);
+    disk.clear_faults();
+    log.install_remote_state(&state, Timestamp(T0)).unwrap();
+    assert_eq!((starts(&log), log.flushed_offset()), ((Offset(2), Offset(100)), Offset(100)));
+    assert_eq!(log.end_offset_for_epoch(LeaderEpoch(4)), (LeaderEpoch(3), Offset(50)));
+    assert!(append(&mut log, &build(idempotent(7, 0, 0), 0, &["once"])).unwrap().duplicate);
+}
+
+#[test]
+fn a_copy_has_the_files_of_its_segment_until_the_log_is_truncated() {
+    let (disk, mut log) = filled(&tiered());
+    let marker = TxnMarker {
+        producer_id: ProducerId(8),
+        epoch: ProducerEpoch(0),
+        end: TxnEnd::Abort,
+        coordinator_epoch: 0,
+        timestamp: Timestamp(T0),
+    };
+    log.append_marker(&marker, false, EPOCH, at(0)).unwrap();
+    let start = log.active_segment_base();
+    assert!(log.segment_to_copy(start).unwrap().is_none(), "the segment is active");
+    log.roll(at(0)).unwrap();
+    log.assign_epoch_start(LeaderEpoch(9));
+    let copy = log.segment_to_copy(start).unwrap().unwrap();
+    assert_eq!((copy.next, copy.max_timestamp, copy.has_aborts), (Offset(21), Timestamp(T0), true));
+    let file = |at: Offset, suffix: &str| disk.get(format!("{DIR}/{:020}.{suffix}", at.0)).unwrap();
+    assert_eq!(copy.read_at(0, u32::MAX).unwrap(), file(start, "log"));
+    let indexes = copy.read_indexes().unwrap();
+    assert_eq!(indexes.offset, file(start, "index"));
+    assert_eq!(indexes.time, file(start, "timeindex"));
+    assert_eq!(indexes.transactions.unwrap(), file(start, "txnindex"));
+    assert_eq!(indexes.producer_snapshot, file(copy.next, "snapshot"));
+    assert_eq!(indexes.leader_epochs, "0\n1\n3 0\n");
+    log.truncate_to(END).unwrap();
+    assert!(copy.read_at(0, 1).is_err());
+    assert!(matches!(copy.read_indexes(), Err(StorageError::Changed { .. })));
+}
+
+#[test]
+fn a_missing_producer_snapshot_is_derived_for_the_copy_and_for_retention() {
+    let (disk, mut log) = filled(&tiered());
+    let (second, third) = (base(&log, 1), base(&log, 2));
+    log.close(at(0)).unwrap();
+    let path = |at: Offset| format!("{DIR}/{:020}.snapshot", at.0);
+    let expected = disk.get(path(third)).unwrap();
+    assert_eq!(inspect::producer_snapshot(&expected).unwrap().len(), 2);
+    for missing in [third, second] {
+        disk.remove_file(Path::new(&path(missing))).unwrap();
+        (log, _) = open(&disk, &tiered(), clean()).unwrap();
+        let copy = log.segment_to_copy(second).unwrap().unwrap();
+        assert_eq!(copy.read_indexes().unwrap().producer_snapshot, expected, "without {missing}");
+    }
+    log.set_highest_remote_offset(third.plus(-1));
+    retain(&mut log).unwrap();
+    assert_eq!(log.local_log_start_offset(), third);
+    assert_eq!(disk.crash_drop_all().get(path(third)), Some(expected));
+}
