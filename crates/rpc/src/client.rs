@@ -32,6 +32,8 @@ pub enum TrafficClass {
     Console,
     /// Records that share groups write to dead-letter topics.
     DeadLetters,
+    /// Reads and writes of `__remote_log_metadata`.
+    RemoteMetadata,
 }
 
 impl TrafficClass {

@@ -87,9 +87,10 @@ impl IoThread {
             | TrafficClass::Controller
             | TrafficClass::Probe => Self::Control,
             TrafficClass::Replicas => Self::Replicas(channel.0 % REPLICA_THREADS),
-            TrafficClass::Transactions | TrafficClass::Console | TrafficClass::DeadLetters => {
-                Self::Coordinators
-            }
+            TrafficClass::Transactions
+            | TrafficClass::Console
+            | TrafficClass::DeadLetters
+            | TrafficClass::RemoteMetadata => Self::Coordinators,
         }
     }
 }

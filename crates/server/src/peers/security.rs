@@ -72,7 +72,8 @@ impl PeerSecurity {
             | TrafficClass::Transactions
             | TrafficClass::Probe
             | TrafficClass::Console
-            | TrafficClass::DeadLetters => {
+            | TrafficClass::DeadLetters
+            | TrafficClass::RemoteMetadata => {
                 (config.inter_broker_listener(), "sasl.mechanism.inter.broker.protocol")
             }
         };
