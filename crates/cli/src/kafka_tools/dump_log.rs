@@ -2,6 +2,7 @@
 
 mod decode;
 mod index;
+mod remote;
 
 use std::path::Path;
 
@@ -29,7 +30,7 @@ pub(super) const SPEC: Spec = Spec {
         ),
         ("offsets-decoder", "Decode records of __consumer_offsets"),
         ("print-data-log", "Print records with their keys and values"),
-        ("remote-log-metadata-decoder", "Refused: there is no tiered storage"),
+        ("remote-log-metadata-decoder", "Decode records of __remote_log_metadata"),
         ("share-group-state-decoder", "Decode records of __share_group_state"),
         ("skip-record-metadata", "Of records: print keys and values alone"),
         ("transaction-log-decoder", "Decode records of __transaction_state"),
@@ -74,9 +75,6 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 }
 
 fn dump_config(options: &Options) -> Result<DumpConfig, String> {
-    if options.has("remote-log-metadata-decoder") {
-        return Err("--remote-log-metadata-decoder: there is no tiered storage".to_owned());
-    }
     for name in ["key-decoder-class", "value-decoder-class"] {
         let class = options.value(name).unwrap_or("StringDecoder");
         if !class.ends_with("StringDecoder") {

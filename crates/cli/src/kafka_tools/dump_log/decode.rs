@@ -17,6 +17,8 @@ pub(super) enum Decoder {
     Coordinator(Decode),
     /// Decodes the records of `__cluster_metadata`.
     Metadata,
+    /// Decodes the records of `__remote_log_metadata`.
+    RemoteLog,
 }
 
 /// Transaction state names, indexed by their code in `__transaction_state`.
@@ -39,6 +41,7 @@ impl Decoder {
             ("transaction-log-decoder", Self::Coordinator(Decode::Transactions)),
             ("share-group-state-decoder", Self::Coordinator(Decode::ShareState)),
             ("cluster-metadata-decoder", Self::Metadata),
+            ("remote-log-metadata-decoder", Self::RemoteLog),
         ];
         let given = known.iter().find(|(name, _)| options.has(name));
         let decoder = given.map_or(Self::Text, |(_, decoder)| *decoder);
@@ -53,6 +56,7 @@ impl Decoder {
             }
             Self::Coordinator(decode) => coordinator(decode, record),
             Self::Metadata => Ok(format!(" payload: {}", metadata(own(&record.value)))),
+            Self::RemoteLog => Ok(format!(" payload: {}", super::remote::payload(record))),
         }
     }
 }
