@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 
 use crate::driver::Simulation;
 pub use crate::faults::schedule::FaultKind;
-use crate::model::Counts;
+use crate::model::{Counts, TieredCounts};
 pub use crate::mutation::ClusterMutation as Mutation;
 use crate::profile::Profile;
+use crate::tiering::Tiering;
 use crate::topology::Topology;
 use crate::trace::Trace;
 use crate::violation::{Counterexample, Failure};
@@ -28,6 +29,8 @@ pub struct Options {
     /// Use the feature levels of Kafka 3.9. Some controllers then also close the connection when they receive
     /// a pre-vote (KIP-996), as Kafka 3.9 does.
     pub is_3_9: bool,
+    /// Give the data topics tiered storage in a simulated object store. Overrides [`Options::is_3_9`].
+    pub is_tiered: bool,
 }
 
 /// The statistics of a run without a violation.
@@ -45,7 +48,7 @@ pub struct Outcome {
     pub terms: usize,
     /// The number of partition leaders elected while the ISR and the ELR were empty (KIP-966).
     pub last_known: usize,
-    /// Whether the run ended before its final checks. Always false.
+    /// Whether the run ended before its final checks, because a fault destroyed remote log metadata.
     pub is_cut_short: bool,
     /// The number of unclean elections in the topic that sets `unclean.leader.election.enable`.
     pub unclean: usize,
@@ -69,6 +72,8 @@ pub struct Report {
     pub healing_moves: u64,
     /// The number of frozen or isolated brokers that had to be fenced early, and were.
     pub fast_failovers: u64,
+    /// What tiered storage did.
+    pub tiered: TieredCounts,
 }
 
 /// Whether the seed begins with a fault that fast failover must judge. This does not run the seed.
@@ -88,7 +93,11 @@ pub fn run(seed: u64, options: &Options) -> Result<Outcome, Box<Failure>> {
 /// Runs a seed like [`run`] and also reports the faults and the type of a violation.
 #[must_use]
 pub fn simulate(seed: u64, options: &Options) -> Report {
-    let profile = Profile::Cluster { is_3_9: options.is_3_9 };
+    let profile = if options.is_tiered {
+        Profile::Tiered(Tiering::of_seed(seed))
+    } else {
+        Profile::Cluster { is_3_9: options.is_3_9 }
+    };
     let trace = Trace::new(options.trace, options.keep);
     let mut simulation = Simulation::new(seed, profile, options.mutation, trace);
     let result = simulation.run().map(|()| Outcome {
@@ -98,12 +107,14 @@ pub fn simulate(seed: u64, options: &Options) -> Report {
         elections: simulation.invariants.elections(),
         terms: simulation.quorum.elections(),
         last_known: simulation.invariants.recoveries,
-        is_cut_short: false,
+        is_cut_short: simulation.has_lost_remote_metadata(),
         unclean: simulation.invariants.unclean_elections,
         counts: simulation.model.counts,
     });
+    let lost_metadata = u64::from(simulation.has_lost_remote_metadata());
     Report {
         result,
+        tiered: TieredCounts { lost_metadata, ..simulation.model.archive.counts },
         faults: simulation.faults.injected,
         triggered_faults: simulation.faults.triggered,
         has_destroyed_records: simulation.faults.has_destroyed_records,

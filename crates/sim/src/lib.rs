@@ -12,6 +12,8 @@
 //!   with any subset of its unsynced writes. Odd seeds run transactional clients instead. Their topics all
 //!   fsync before they acknowledge, so exactly-once semantics must hold under every fault.
 //! - [`cluster::run`] simulates several nodes on a network that delays, resets and partitions connections.
+//!   With [`cluster::Options::is_tiered`], the nodes share an object store that is slow, fails and loses
+//!   responses.
 //!
 //! The library uses no threads, clocks or files. The binary runs many seeds in parallel.
 
@@ -33,6 +35,7 @@ mod mutation;
 mod profile;
 mod records;
 mod single_node;
+mod tiering;
 mod time;
 mod topology;
 mod trace;
@@ -40,7 +43,7 @@ mod violation;
 mod workload;
 
 pub use driver::env::SimEnv;
-pub use model::Counts;
+pub use model::{Counts, TieredCounts};
 pub use mutation::Mutation;
 pub use single_node::{Options, Outcome, run, simulate};
 pub use violation::{Counterexample, Failure, ViolationKind};

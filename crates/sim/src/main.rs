@@ -7,16 +7,17 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use ottla_sim::cluster::{self, FaultKind};
-use ottla_sim::{Counterexample, Options, ViolationKind};
+use ottla_sim::{Counterexample, Options, TieredCounts, ViolationKind};
 use parking_lot::Mutex;
 
 const USAGE: &str = "\
-usage: ottla-sim [--cluster | --cluster-3.9] --seed N [--trace]
-       ottla-sim [--cluster | --cluster-3.9] (--seeds A..B | --random --minutes N)
+usage: ottla-sim [--cluster | --cluster-3.9 | --tiered] --seed N [--trace]
+       ottla-sim [--cluster | --cluster-3.9 | --tiered] (--seeds A..B | --random --minutes N)
                  [--threads N] [--fail-fast]
 
   --cluster      simulate a cluster instead of a single node
   --cluster-3.9  simulate a cluster at the feature levels of Kafka 3.9
+  --tiered       simulate a cluster with tiered storage
   --seed N       run one seed and print its outcome
   --seeds A..B   run the seeds from A up to, but not including, B
   --trace        print every event and the brokers' logs
@@ -29,6 +30,7 @@ usage: ottla-sim [--cluster | --cluster-3.9] --seed N [--trace]
 struct Arguments {
     is_cluster: bool,
     is_3_9: bool,
+    is_tiered: bool,
     seeds: Option<Range<u64>>,
     is_random: bool,
     duration: Option<Duration>,
@@ -46,6 +48,7 @@ struct Summary {
     healing_moves: u64,
     fast_failovers: u64,
     seeds_with_destroyed_records: u64,
+    tiered: TieredCounts,
 }
 
 impl Arguments {
@@ -56,6 +59,7 @@ impl Arguments {
                 "--trace" => parsed.trace = true,
                 "--cluster" => parsed.is_cluster = true,
                 "--cluster-3.9" => (parsed.is_cluster, parsed.is_3_9) = (true, true),
+                "--tiered" => (parsed.is_cluster, parsed.is_tiered) = (true, true),
                 "--random" => parsed.is_random = true,
                 "--fail-fast" => parsed.fail_fast = true,
                 "--threads" => parsed.threads = Some(words.next()?.parse().ok()?),
@@ -76,7 +80,9 @@ impl Arguments {
             }
         }
         let is_bounded = parsed.seeds.is_some() || parsed.duration.is_some();
-        (is_bounded && parsed.is_random != parsed.seeds.is_some()).then_some(parsed)
+        let has_one_profile = !(parsed.is_3_9 && parsed.is_tiered);
+        (is_bounded && has_one_profile && parsed.is_random != parsed.seeds.is_some())
+            .then_some(parsed)
     }
 
     fn single_seed(&self) -> Option<u64> {
@@ -93,7 +99,8 @@ impl Arguments {
                 ottla_sim::simulate(seed, &Options { trace, keep, ..Options::default() })?;
             return Ok(format!("{outcome:?}"));
         }
-        let options = cluster::Options { trace, keep, is_3_9: self.is_3_9, ..Default::default() };
+        let (is_3_9, is_tiered) = (self.is_3_9, self.is_tiered);
+        let options = cluster::Options { trace, keep, is_3_9, is_tiered, ..Default::default() };
         let report = cluster::simulate(seed, &options);
         let mut summary = summary.lock();
         for (kind, count) in report.faults {
@@ -103,7 +110,9 @@ impl Arguments {
         summary.healing_moves += report.healing_moves;
         summary.fast_failovers += report.fast_failovers;
         summary.seeds_with_destroyed_records += u64::from(report.has_destroyed_records);
-        Ok(format!("{:?}", report.result?))
+        summary.tiered += report.tiered;
+        let tiered = if is_tiered { format!("\n{:?}", report.tiered) } else { String::new() };
+        Ok(format!("{:?}{tiered}", report.result?))
     }
 }
 
@@ -124,6 +133,14 @@ impl Summary {
                 "seeds that destroyed every copy of a record: {}",
                 self.seeds_with_destroyed_records
             );
+        }
+        if self.tiered != TieredCounts::default() {
+            println!("segments copied: {}", self.tiered.segments_copied);
+            println!("remote fetches served: {}", self.tiered.remote_fetches);
+            println!("follower rebuilds: {}", self.tiered.follower_rebuilds);
+            println!("unclean elections: {}", self.tiered.unclean_elections);
+            println!("objects deleted: {}", self.tiered.objects_deleted);
+            println!("seeds that destroyed remote log metadata: {}", self.tiered.lost_metadata);
         }
         for (kind, count) in &self.violations {
             println!("violation {kind:?}: {count}");

@@ -135,6 +135,7 @@ impl Topology {
         match profile {
             Profile::SingleNode { is_transactional } => Self::single_node(is_transactional, rng),
             Profile::Cluster { is_3_9 } => Self::cluster(is_3_9, rng),
+            Profile::Tiered(_) => Self::tiered(rng),
         }
     }
 
@@ -201,6 +202,34 @@ impl Topology {
             cleaner_threads: 1,
             mover_threads: 0,
             fetchers: 1,
+        }
+    }
+
+    /// Draws a small cluster that mostly has followers. Most fsync, so that remote log metadata is rarely lost.
+    fn tiered(rng: &mut Rng) -> Self {
+        let (replicas_min, is_synced) = (if rng.chance(1, 10) { 1 } else { 2 }, rng.chance(3, 4));
+        let topology = loop {
+            let drawn = Self::cluster(false, rng);
+            if drawn.brokers <= 5 && drawn.replicas >= replicas_min {
+                break Self {
+                    is_synced,
+                    allows_unclean: false,
+                    has_small_segments: false,
+                    ..drawn
+                };
+            }
+        };
+        if topology.brokers == 1 || rng.chance(3, 5) {
+            return topology;
+        }
+        // An unclean election needs a leader that writes alone, and a quorum that outlives the other brokers.
+        Self {
+            allows_unclean: true,
+            replicas: topology.brokers.min(3),
+            min_isr: 1,
+            has_dedicated_controllers: true,
+            has_default_timeouts: false,
+            ..topology
         }
     }
 
@@ -289,7 +318,10 @@ impl Topology {
             let overrides: Vec<_> = text.lines().filter_map(|line| line.split_once('=')).collect();
             BrokerConfig::load(None, &overrides)
         } else {
-            BrokerConfig::load(Some(&lines.join("\n")), &[])
+            let settings = profile.tiering().map(|tiering| tiering.broker_settings(self));
+            let overrides: Vec<_> =
+                settings.iter().flatten().map(|(name, value)| (*name, value.as_str())).collect();
+            BrokerConfig::load(Some(&lines.join("\n")), &overrides)
         };
         loaded.expect("a valid configuration").0
     }

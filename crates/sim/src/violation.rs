@@ -75,6 +75,14 @@ pub enum ViolationKind {
     WrongHealing,
     /// A frozen or isolated broker was not fenced early, although fast failover applied.
     SlowFailover,
+    /// A retained offset of a tiered partition is unreadable, or a response contradicts its leader's lineage.
+    RemoteReadWrong,
+    /// The log start offset of a tiered partition advanced further than DeleteRecords and retention allow.
+    RetentionExceeded,
+    /// A retained record of a tiered partition is neither on a replica's disk nor in the bucket.
+    LastCopyDeleted,
+    /// Copying, local retention, a follower's rebuild or the deletion of objects did not finish.
+    TieringStalled,
 }
 
 /// The details of a violation.

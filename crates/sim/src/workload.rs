@@ -6,6 +6,7 @@ use crate::clients::Client;
 use crate::clients::admin::deletion::{RecordDeleter, TopicRecreator};
 use crate::clients::admin::operations::OperationsAdmin;
 use crate::clients::admin::reassignments::ReassignmentAdmin;
+use crate::clients::admin::tiering::TieringAdmin;
 use crate::clients::admin::topics::TopicAdmin;
 use crate::clients::consumer::Consumer;
 use crate::clients::groups::classic_member::ClassicMember;
@@ -15,11 +16,14 @@ use crate::clients::groups::share_consumer::ShareConsumer;
 use crate::clients::partition_consumer::PartitionConsumer;
 use crate::clients::partition_producer::PartitionProducer;
 use crate::clients::producer::Producer;
+use crate::clients::remote_consumer::RemoteConsumer;
 use crate::clients::route::Route;
 use crate::clients::transactions::TxnWorkload;
 use crate::clients::transactions::sole_producer::SoleTxnProducer;
 use crate::clients::transactions::verifier::TxnVerifier;
-use crate::model::{GROUPS, RECREATED, SHARE_STATES, STABLE, TOPIC, TRANSACTIONAL, TRANSACTIONS};
+use crate::model::{
+    GROUPS, JOURNAL, RECREATED, SHARE_STATES, STABLE, TOPIC, TRANSACTIONAL, TRANSACTIONS,
+};
 use crate::mutation::ClusterMutation;
 use crate::profile::Profile;
 use crate::time::SECOND;
@@ -42,6 +46,10 @@ pub(crate) enum Activity {
     ConsumerGroup,
     StreamsGroup,
     ShareGroup,
+    /// Consumers that read tiered partitions from their log start offsets.
+    RemoteReads,
+    /// Changes of `remote.log.copy.disable` and `remote.storage.enable`.
+    TieringChanges,
 }
 
 #[derive(Debug)]
@@ -54,8 +62,10 @@ pub(crate) struct Workload {
 
 impl Workload {
     pub(crate) fn new(profile: Profile, topology: Topology, rng: &mut Rng) -> Self {
-        let Profile::SingleNode { is_transactional } = profile else {
-            return Self::for_cluster(topology, rng);
+        let is_transactional = match profile {
+            Profile::SingleNode { is_transactional } => is_transactional,
+            Profile::Cluster { .. } => return Self::for_cluster(topology, rng),
+            Profile::Tiered(_) => return Self::for_tiered_cluster(topology, rng),
         };
         let seconds = if is_transactional { rng.between(4, 12) } else { rng.between(5, 25) };
         let transactions = is_transactional.then(|| TxnWorkload::new(rng));
@@ -78,6 +88,22 @@ impl Workload {
         activities.retain(|_| rng.chance(1, 3));
         activities.extend(rng.chance(2, 3).then_some(A::StickyProducers));
         let mut transactions = rng.chance(1, 3).then(|| TxnWorkload::new(rng));
+        if let Some(transactions) = &mut transactions {
+            transactions.scale_timeouts(TIMEOUT_FACTOR);
+        }
+        Self { activities, transactions, end: None }
+    }
+
+    fn for_tiered_cluster(topology: Topology, rng: &mut Rng) -> Self {
+        use Activity as A;
+        let mut activities = vec![A::Reassignments, A::TopicRecreation, A::StickyProducers];
+        activities.retain(|_| rng.chance(1, 2));
+        let mut rarer = vec![A::Administration, A::DeleteRecords, A::TieringChanges];
+        rarer.extend((!topology.allows_unclean).then_some(A::ShareGroup));
+        rarer.retain(|_| rng.chance(1, 4));
+        activities.extend(rarer);
+        activities.push(A::RemoteReads);
+        let mut transactions = rng.chance(1, 2).then(|| TxnWorkload::new(rng));
         if let Some(transactions) = &mut transactions {
             transactions.scale_timeouts(TIMEOUT_FACTOR);
         }
@@ -162,6 +188,16 @@ impl Workload {
         if self.has(Activity::TopicRecreation) {
             all.push(Box::new(TopicRecreator::new(topology)));
             all.push(Box::new(PartitionProducer::new(Route::new(RECREATED, 0), mutation)));
+        }
+        if self.has(Activity::RemoteReads) {
+            let mut routes: Vec<_> =
+                (0..topology.partitions).map(|index| Route::new(TOPIC, index)).collect();
+            routes.extend(self.transactions.is_some().then(|| Route::new(JOURNAL, 0)));
+            routes.extend(self.has(Activity::TopicRecreation).then(|| Route::new(RECREATED, 0)));
+            all.extend(routes.into_iter().map(|route| Box::new(RemoteConsumer::new(route)) as _));
+        }
+        if self.has(Activity::TieringChanges) {
+            all.push(Box::new(TieringAdmin::default()));
         }
         all
     }

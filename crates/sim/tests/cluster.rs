@@ -6,7 +6,7 @@ use std::ops::Range;
 use ottla_sim::cluster::{
     FaultKind, Mutation, Options, Outcome, run, simulate, tests_fast_failover,
 };
-use ottla_sim::{Counts, Mutation as Defect, ViolationKind as Kind};
+use ottla_sim::{Counts, Mutation as Defect, TieredCounts, ViolationKind as Kind};
 
 /// The most seeds that are tried with a defect.
 const TRIES: u64 = 1000;
@@ -78,6 +78,25 @@ fn a_seed_of_a_cluster_gives_the_same_events_again() {
         let options = Options::default();
         assert_eq!(run(seed, &options), run(seed, &options), "seed {seed}");
     }
+}
+
+#[test]
+fn clusters_with_tiered_storage_pass() {
+    let options = Options { is_tiered: true, ..Options::default() };
+    let mut all = TieredCounts::default();
+    for seed in 0..12 {
+        let report = simulate(seed, &options);
+        assert_eq!(report.result.as_ref().err().map(ToString::to_string), None);
+        assert!(seed > 0 || report == simulate(seed, &options), "seed {seed} does not replay");
+        all += report.tiered;
+    }
+    // A check that is never reached proves nothing.
+    assert!(
+        all.segments_copied > 0 && all.remote_fetches > 0 && all.objects_deleted > 0,
+        "{all:?}"
+    );
+    assert!(all.follower_rebuilds > 0 && all.unclean_elections > 0, "{all:?}");
+    assert!(all.lost_metadata < 4, "{all:?}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_metadata::{Image, PartitionImage};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
@@ -189,6 +190,20 @@ impl Simulation {
         Ok(())
     }
 
+    /// Whether a follower may be unable to rebuild its state from remote storage.
+    pub(crate) fn is_tiering_impaired(&self) -> bool {
+        if self.profile.tiering().is_none() {
+            return false;
+        }
+        let metadata = self.invariants.image.topic(REMOTE_LOG_METADATA_TOPIC);
+        let has_metadata = metadata.is_some_and(|topic| {
+            let mut partitions = topic.partitions();
+            partitions
+                .all(|(_, state)| self.availability.is_available(state, self.topology.min_isr))
+        });
+        !has_metadata || self.has_lost_remote_metadata() || self.bucket.has_outage(self.now)
+    }
+
     /// Checks that available partitions acknowledge records and that the group coordinator acknowledges
     /// commits.
     pub(crate) fn check_progress(&mut self) -> Result<(), Violation> {
@@ -208,7 +223,12 @@ impl Simulation {
             else {
                 continue;
             };
-            let is_available = self.availability.is_available(partition, self.topology.min_isr);
+            let is_healthy = |id: &&BrokerId| self.availability.of(**id) == Condition::Healthy;
+            let needs_follower =
+                partition.isr.iter().filter(is_healthy).count() < self.topology.min_isr;
+            let awaits_store = needs_follower && self.is_tiering_impaired();
+            let is_available =
+                !awaits_store && self.availability.is_available(partition, self.topology.min_isr);
             let fresh = || Progress { acknowledged, since: self.now };
             let progress = self.availability.progress.entry(partition_id).or_insert_with(fresh);
             if !is_available || progress.acknowledged != acknowledged {

@@ -63,7 +63,8 @@ impl Simulation {
         // The administration client sets throttles that can make the copying arbitrarily slow.
         let is_slow =
             self.topology.has_default_timeouts || self.workload.has(Activity::Administration);
-        if !(self.heals_alone() && is_due && has_spare) || is_slow {
+        let lacks_store = self.tiered.impaired_at.is_some_and(|at| self.now <= at + REPAIR_TIME);
+        if !(self.heals_alone() && is_due && has_spare) || is_slow || lacks_store {
             return Ok(());
         }
         let image = &self.invariants.image;

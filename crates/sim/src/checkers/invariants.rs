@@ -158,8 +158,16 @@ impl Simulation {
                 else {
                     continue;
                 };
+                let tiering = self.profile.tiering();
+                if tiering.is_some_and(|tiering| tiering.allows_unclean(self.topology, name)) {
+                    self.model.archive.counts.unclean_elections += 1;
+                    self.invariants.lossy.insert((topic.id, index.0));
+                    self.clients.has_lost_history = true;
+                    continue;
+                }
                 if self.topology.allows_unclean && &**name == TOPIC {
                     self.invariants.unclean_elections += 1;
+                    self.model.archive.counts.unclean_elections += u64::from(tiering.is_some());
                     self.invariants.lossy.insert((topic.id, index.0));
                     self.model.ledger.of((topic.id, index.0)).had_unclean_election = true;
                     continue;

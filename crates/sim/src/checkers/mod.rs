@@ -8,3 +8,5 @@ pub(crate) mod quorum;
 mod recovery;
 mod responses;
 pub(crate) mod restart;
+pub(crate) mod tiered;
+mod tiered_recovery;

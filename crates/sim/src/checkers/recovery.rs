@@ -32,14 +32,13 @@ impl Simulation {
     /// Applies `damage` to the disks of a stopped machine. If that destroys the last copy of a batch, the
     /// checkers allow the loss of that batch.
     pub(crate) fn damage_disk(&mut self, id: NodeId, damage: impl FnOnce(&mut Storage, &mut Rng)) {
-        let storage = &mut self.machines[id].storage;
         if self.restarts.is_some() {
             // Allow no loss on a single node: the restart checker requires all synced data to survive.
-            return damage(storage, &mut self.rng);
+            return damage(&mut self.machines[id].storage, &mut self.rng);
         }
-        let mut lost = storage.batches();
-        damage(storage, &mut self.rng);
-        let kept = storage.batches();
+        let mut lost = self.batches_of(id);
+        damage(&mut self.machines[id].storage, &mut self.rng);
+        let kept = self.batches_of(id);
         let image = Arc::clone(&self.invariants.image);
         for ((topic, index), history) in &mut self.model.ledger.partitions {
             let partition = image.partition(*topic, PartitionIndex(*index));
@@ -59,6 +58,12 @@ impl Simulation {
         self.excuse_without_copy(lost);
     }
 
+    fn batches_of(&self, id: NodeId) -> BTreeMap<BatchKey, Vec<u8>> {
+        self.machines[id]
+            .storage
+            .batches(&|topic, index, end| self.archived_below(topic, index, end))
+    }
+
     /// Allows the loss of batches whose only remaining copy was on a replica that a reassignment removed.
     pub(crate) fn excuse_removed_replicas(&mut self, before: &Image, image: &Image) {
         let is_replica = |image: &Image, key: &BatchKey, id: NodeId| {
@@ -71,7 +76,10 @@ impl Simulation {
                     == (Some(true), Some(false))
             };
             if self.invariants.damaged.iter().any(was_removed) {
-                let mut lost = self.machines[id].storage.batches_with_removed();
+                let mut lost =
+                    self.machines[id].storage.batches_with_removed(&|topic, index, end| {
+                        self.archived_below(topic, index, end)
+                    });
                 lost.retain(|key, _| self.invariants.damaged.contains(key) && was_removed(key));
                 self.excuse_without_copy(lost);
             }
@@ -85,7 +93,7 @@ impl Simulation {
         let partition =
             |key: &BatchKey| image.topic(&key.topic)?.partition(PartitionIndex(key.index));
         for other in 1..=self.topology.brokers {
-            let copies = self.machines[other].storage.batches();
+            let copies = self.batches_of(other);
             let is_replica =
                 |partition: &PartitionImage| partition.replicas.contains(&BrokerId(other as i32));
             lost.retain(|key, _| {
@@ -112,16 +120,22 @@ impl Simulation {
 
     /// Returns whether the cluster has recovered and passed the final checks.
     pub(crate) fn check_recovery(&mut self) -> Result<bool, Violation> {
+        if self.has_lost_remote_metadata() {
+            return Ok(true);
+        }
+        let is_overdue = self.now >= self.faults.until + RECOVERY_TIME;
         match self.cluster_pending().or_else(|| self.clients.pending(&self.model)) {
-            Some(_) if self.now < self.faults.until + RECOVERY_TIME => Ok(false),
+            Some(_) if !is_overdue => Ok(false),
             Some(pending) => {
                 // Check the logs first: lost records are the more serious finding, and often the cause.
                 self.audit_logs()?;
+                self.check_rebuilds()?;
                 let message =
                     format!("{} s after the last fault, {pending}", RECOVERY_TIME / SECOND);
                 Err(ViolationKind::NoRecovery.with(message))
             }
             None if self.start_verifier() => Ok(false),
+            None if !self.check_tiered_recovery(is_overdue)? => Ok(false),
             None => {
                 quorum::compare(self.machines.all())?;
                 self.audit_logs().map(|()| true)
@@ -129,7 +143,11 @@ impl Simulation {
         }
     }
 
-    fn replica(&self, id: BrokerId, (topic, index): PartitionId) -> Option<Arc<Partition>> {
+    pub(super) fn replica(
+        &self,
+        id: BrokerId,
+        (topic, index): PartitionId,
+    ) -> Option<Arc<Partition>> {
         self.machines[id.0 as NodeId].broker()?.partitions.get(topic, index)
     }
 
@@ -189,6 +207,13 @@ impl Simulation {
         Ok(())
     }
 
+    /// The batches of a replica from its log start offset on.
+    fn read_both_tiers(&self, replica: &Partition) -> Result<Vec<Vec<u8>>, Violation> {
+        let mut log = self.remote_batches(replica)?;
+        log.extend(read_log(replica)?);
+        Ok(log)
+    }
+
     fn audit_partition(
         &mut self,
         partition_id: PartitionId,
@@ -197,14 +222,15 @@ impl Simulation {
         let Some(leader) = partition.leader().and_then(|id| self.replica(id, partition_id)) else {
             return Ok(());
         };
-        let log = read_log(&leader)?;
+        let log = self.read_both_tiers(&leader)?;
         let is_level = self.partition_pending(partition_id, partition).is_none();
         for &id in partition.replicas.iter().filter(|id| is_level && **id != partition.leader) {
-            let mut copy = read_log(&self.replica(id, partition_id).expect("an open replica"))?;
+            let mut copy =
+                self.read_both_tiers(&self.replica(id, partition_id).expect("an open replica"))?;
             if self.mutation == ClusterMutation::ShortReplica {
                 copy.pop();
             }
-            // After DeleteRecords or the pruning of share state, replicas may start at different offsets.
+            // After DeleteRecords, retention or the pruning of share state, replicas may start at different offsets.
             let is_pruned = self
                 .invariants
                 .image
@@ -216,7 +242,7 @@ impl Simulation {
                     .ledger
                     .partitions
                     .get(&partition_id)
-                    .is_some_and(|history| history.delete_requested > 0);
+                    .is_some_and(|history| history.start_max() > 0);
             if log != copy && !(may_start_later && (log.ends_with(&copy) || copy.ends_with(&log))) {
                 let common = log.iter().zip(&copy).take_while(|(a, b)| a == b).count();
                 let [expected, found] = [&log, &copy].map(|log| {
@@ -261,7 +287,7 @@ fn entries(log: &[Vec<u8>]) -> Result<Vec<(i64, Entry)>, Violation> {
     Ok(all)
 }
 
-/// The batches of a replica from its log start offset on.
+/// The batches of a replica from its local log start offset on.
 fn read_log(replica: &Partition) -> Result<Vec<Vec<u8>>, Violation> {
     fn unreadable(error: impl std::fmt::Display) -> Violation {
         ViolationKind::RecordLost.with(format!("a replica is unreadable: {error}"))
@@ -269,7 +295,7 @@ fn read_log(replica: &Partition) -> Result<Vec<Vec<u8>>, Violation> {
     let (mut found, mut at) = (Vec::new(), Offset::ZERO);
     loop {
         let read = replica.with_replica(|log, offsets| {
-            at = at.max(offsets.log_start);
+            at = at.max(log.local_log_start_offset());
             (at < offsets.log_end).then(|| log.read(at, ALL_BYTES, offsets.log_end, true))
         });
         let Some(slice) = read.map_err(unreadable)? else { return Ok(found) };

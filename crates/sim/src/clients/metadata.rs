@@ -7,6 +7,7 @@ use ottla_protocol::messages::{CreateTopicsRequest, MetadataRequest};
 use super::{Client, Connections, Context, LateDelivery};
 use crate::model::{ANY, Durability, Model, PendingTopic, TOPIC};
 use crate::records::SEGMENT_BYTES_MIN;
+use crate::tiering::Tiering;
 use crate::time::SECOND;
 use crate::topology::Topology;
 
@@ -25,8 +26,14 @@ pub(crate) struct MetadataClient {
     is_creating: bool,
 }
 
-/// Builds the CreateTopics entry of a topic, with the run's replication and durability settings.
-pub(crate) fn creatable(name: &str, num_partitions: i32, topology: Topology) -> CreatableTopic {
+/// Builds the CreateTopics entry of a topic, with the run's replication, durability and tiering settings.
+pub(crate) fn creatable(
+    name: &str,
+    num_partitions: i32,
+    topology: Topology,
+    tiering: Option<Tiering>,
+) -> CreatableTopic {
+    let tiered = tiering.map(|tiering| tiering.topic_settings(topology, name));
     let min_isr = topology.min_isr.to_string();
     let mut settings = vec![("min.insync.replicas", min_isr.as_str())];
     settings.extend(topology.is_synced.then_some(("flush.messages", "1")));
@@ -38,6 +45,7 @@ pub(crate) fn creatable(name: &str, num_partitions: i32, topology: Topology) -> 
             topology.has_small_segments.then_some(("internal.segment.bytes", SEGMENT_BYTES_MIN)),
         );
     }
+    settings.extend(tiered.iter().flatten().map(|(name, value)| (*name, value.as_str())));
     let config = |(name, value): (&str, &str)| CreatableTopicConfig {
         name: name.into(),
         value: Some(value.into()),
@@ -78,7 +86,7 @@ impl MetadataClient {
             let requested = cx.model.creating.entry(name.to_owned());
             let count =
                 requested.or_insert(PendingTopic { count, durability, retention: false }).count;
-            topics.push(creatable(name, count, self.topology));
+            topics.push(creatable(name, count, self.topology, cx.tiering));
         }
         let request = CreateTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
         self.connections.send(cx, CREATE, &request);

@@ -9,6 +9,7 @@ pub(crate) mod metadata;
 pub(crate) mod partition_consumer;
 pub(crate) mod partition_producer;
 pub(crate) mod producer;
+pub(crate) mod remote_consumer;
 pub(crate) mod route;
 pub(crate) mod transactions;
 
@@ -23,6 +24,7 @@ use ottla_testkit::Rng;
 
 use crate::model::{BrokerNumber, Model};
 use crate::mutation::Mutation;
+use crate::tiering::Tiering;
 use crate::violation::ViolationKind;
 
 /// The interface between the driver and every client.
@@ -49,6 +51,7 @@ pub(crate) struct Context<'a> {
     pub(crate) rng: &'a mut Rng,
     pub(crate) model: &'a mut Model,
     pub(crate) mutation: Mutation,
+    pub(crate) tiering: Option<Tiering>,
     pub(crate) next_connection: &'a mut u64,
     /// The connection on which the response or the disconnect arrived.
     pub(crate) connection: u64,

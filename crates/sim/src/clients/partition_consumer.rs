@@ -71,10 +71,10 @@ impl PartitionConsumer {
                 return bytes.map_or(Ok(()), |bytes| self.consume(cx, bytes));
             }
             Some(ErrorCode::OffsetOutOfRange) => {
-                let position = std::mem::replace(&mut self.position, history.delete_requested);
+                let position = std::mem::replace(&mut self.position, history.start_max());
                 // The consumer read up to `position`, so that offset must exist unless it was deleted or a
                 // fault may have shortened the log.
-                if position > history.delete_requested && !history.may_end_before(position) {
+                if position > history.start_max() && !history.may_end_before(position) {
                     let message = format!("consumed offset {position} is out of range");
                     return Err(ViolationKind::RecordLost.with(message));
                 }

@@ -143,6 +143,7 @@ impl Simulation {
             rng: &mut self.rng,
             model: &mut self.model,
             mutation: self.mutation.common(),
+            tiering: self.profile.tiering(),
             round_trip_max: self.network.round_trip_max(),
             next_connection: &mut self.network.next_connection,
             connection,

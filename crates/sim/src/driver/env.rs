@@ -6,14 +6,18 @@ use ottla_broker::wait::Wake;
 use ottla_broker::{Call, Env};
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_testkit::Rng;
+use ottla_tiered::ObjectStore;
 use parking_lot::Mutex;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::object_store::{StoreCall, StoreClient};
+
 /// The [`Env`] of one broker process. It only records requests; the driver carries them out.
 pub struct SimEnv {
     state: Mutex<State>,
+    store: Arc<StoreClient>,
 }
 
 struct State {
@@ -36,6 +40,8 @@ pub(crate) struct Effects {
     pub(crate) woken: Vec<u64>,
     /// Requests to other nodes.
     pub(crate) calls: Vec<Call>,
+    /// Requests to the object store.
+    pub(crate) store_calls: Vec<StoreCall>,
     /// The reason why the process exits.
     pub(crate) exit: Option<String>,
 }
@@ -46,6 +52,7 @@ impl SimEnv {
     pub fn new(now: Now, rng: Rng) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State { now, rng, effects: Effects::default(), stall: None }),
+            store: Arc::default(),
         })
     }
 
@@ -66,7 +73,8 @@ impl SimEnv {
     }
 
     pub(crate) fn take(&self) -> Effects {
-        std::mem::take(&mut self.state.lock().effects)
+        let effects = std::mem::take(&mut self.state.lock().effects);
+        Effects { store_calls: self.store.take(), ..effects }
     }
 }
 
@@ -107,6 +115,10 @@ impl Env for SimEnv {
 
     fn send(&self, call: Call) {
         self.state.lock().effects.calls.push(call);
+    }
+
+    fn object_store(&self) -> Option<Arc<dyn ObjectStore>> {
+        Some(Arc::clone(&self.store) as Arc<dyn ObjectStore>)
     }
 }
 

@@ -45,6 +45,8 @@ pub(crate) enum Task {
     Poll(ConnectionId),
     /// Times out the request to this peer that has this sequence number, if it is still in flight.
     Timeout(PeerKey, u64),
+    /// Continues the call to the object store that has this number.
+    Store(u64),
     OpenLog,
     BeginShutdown,
     ShutDown,
@@ -71,6 +73,7 @@ impl Simulation {
         let machine = &self.machines[id];
         let is_blocked = match task {
             Task::Job(key) => machine.is_stalled(key, self.now) || machine.job_hangs(key),
+            Task::Store(number) => machine.store_call_hangs(number),
             Task::OpenLog | Task::ShutDown => machine.hangs(|_| true),
             Task::Tick(Timer::Data) => {
                 machine.hang_holds_locks && machine.hangs(|dir| machine.has_replica_in(dir))
@@ -92,6 +95,7 @@ impl Simulation {
             Task::Poll(connection) if !self.serve(id, connection) => return,
             Task::Timeout(key, number) if !self.time_out_call(id, key, number) => return,
             Task::Poll(_) | Task::Timeout(..) => {}
+            Task::Store(number) => self.continue_store_call(id, number),
             Task::OpenLog => self.open_log(id),
             Task::BeginShutdown => self.begin_shutdown(id),
             Task::ShutDown => self.shut_down(id),
@@ -101,7 +105,8 @@ impl Simulation {
         // them on a single node, which handles far more requests and is checked periodically.
         if !matches!(task, Task::Tick(_))
             && !self.profile.is_single_node()
-            && let Err(violation) = self.check_node(id)
+            && let Err(violation) =
+                self.check_node(id).and_then(|()| self.check_tiered_replicas(id))
         {
             self.model.violate(violation);
         }
@@ -192,6 +197,9 @@ impl Simulation {
         }
         for call in effects.calls {
             self.queue_call(id, call);
+        }
+        for call in effects.store_calls {
+            self.begin_store_call(id, call);
         }
     }
 

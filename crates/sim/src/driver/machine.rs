@@ -15,6 +15,7 @@ use ottla_testkit::Rng;
 
 use super::env::SimEnv;
 use super::network::{ConnectionId, api_of};
+use super::object_store::StoreCall;
 use super::peers::{PeerKey, PeerQueue};
 use super::startup;
 use super::storage::{DiskFault, Storage};
@@ -88,6 +89,7 @@ pub(crate) struct Process {
     pub(crate) tick_at: [Option<u64>; 2],
     pub(crate) connections: BTreeMap<ConnectionId, Accepted>,
     pub(crate) peers: BTreeMap<PeerKey, PeerQueue>,
+    pub(crate) store_calls: BTreeMap<u64, StoreCall>,
 }
 
 /// The startup or shutdown phase of a process.
@@ -197,10 +199,18 @@ impl Machine {
         if !is_alone {
             ottla_broker::Env::schedule_control(&*env, now.monotonic);
         }
-        let (job_queues, connections, peers) = Default::default();
+        let (job_queues, connections, peers, store_calls) = Default::default();
         let phase = Phase::Registering;
-        let process =
-            Process { env, broker, phase, job_queues, tick_at: [None; 2], connections, peers };
+        let process = Process {
+            env,
+            broker,
+            phase,
+            job_queues,
+            tick_at: [None; 2],
+            connections,
+            peers,
+            store_calls,
+        };
         let process = self.process.insert(process);
         if is_alone || !self.config.is_broker() {
             while !tasks.is_empty() {
@@ -264,6 +274,12 @@ impl Machine {
             Some(Job::StepQuorum(_)) => false,
             Some(_) => self.has_replica_in(dir),
         })
+    }
+
+    /// Whether a call to the object store would block while it reads a segment.
+    pub(crate) fn store_call_hangs(&self, number: u64) -> bool {
+        let call = self.process.as_ref().and_then(|process| process.store_calls.get(&number));
+        call.is_some_and(StoreCall::reads_disk) && self.hangs(|dir| self.has_replica_in(dir))
     }
 
     pub(crate) fn request_hangs(&self, kind: ListenerKind, frame: &[u8]) -> bool {

@@ -5,6 +5,7 @@ pub(crate) mod env;
 pub(crate) mod lifecycle;
 pub(crate) mod machine;
 pub(crate) mod network;
+pub(crate) mod object_store;
 mod peers;
 pub(crate) mod startup;
 pub(crate) mod storage;
@@ -22,12 +23,14 @@ use self::clients::Clients;
 use self::lifecycle::Task;
 use self::machine::{Machine, Machines};
 use self::network::{ConnectionId, Direction, Network, NetworkPartition};
+use self::object_store::{Arrival, Bucket};
 use self::storage::Storage;
 use crate::checkers::availability::AvailabilityChecker;
 use crate::checkers::failover::FailoverChecker;
 use crate::checkers::invariants::InvariantChecker;
 use crate::checkers::quorum::QuorumChecker;
 use crate::checkers::restart::RestartChecker;
+use crate::checkers::tiered::TieredChecker;
 use crate::faults::schedule::Fault;
 use crate::faults::{Faults, FollowUp};
 use crate::model::Model;
@@ -64,6 +67,8 @@ pub(crate) enum Event {
         connection: ConnectionId,
         correlation: i32,
     },
+    /// A request takes effect in the object store.
+    Store(Arrival),
     Fault(Fault),
     FollowUp(NodeId, FollowUp),
     Check,
@@ -85,6 +90,7 @@ pub(crate) struct Simulation {
     /// The bootstrap snapshot of a controller that joins an existing quorum.
     pub(crate) joining_snapshot: Vec<u8>,
     pub(crate) network: Network,
+    pub(crate) bucket: Bucket,
     pub(crate) clients: Clients,
     pub(crate) faults: Faults,
     pub(crate) model: Model,
@@ -92,6 +98,7 @@ pub(crate) struct Simulation {
     pub(crate) quorum: QuorumChecker,
     pub(crate) availability: AvailabilityChecker,
     pub(crate) failover: FailoverChecker,
+    pub(crate) tiered: TieredChecker,
     /// Audits a single node after each restart. `None` in a cluster, whose logs are audited once at the end.
     pub(crate) restarts: Option<RestartChecker>,
     pub(crate) trace: Trace,
@@ -137,6 +144,7 @@ impl Simulation {
         let network = Network::new(profile, topology, &mut rng);
         let mut model = Model::default();
         model.leaders.is_cluster = !is_single_node;
+        model.leaders.is_tiered = profile.tiering().is_some();
         model.generations.may_recur = !is_single_node;
         Self {
             seed,
@@ -150,6 +158,7 @@ impl Simulation {
             machines,
             joining_snapshot,
             network,
+            bucket: Bucket::default(),
             clients: Clients::default(),
             faults: Faults::default(),
             model,
@@ -157,6 +166,7 @@ impl Simulation {
             quorum: QuorumChecker::new(topology, mutation),
             availability: AvailabilityChecker::new(topology),
             failover: FailoverChecker::default(),
+            tiered: TieredChecker::default(),
             restarts: is_single_node.then(RestartChecker::new),
             trace,
             crashes: 0,
@@ -230,6 +240,7 @@ impl Simulation {
             Event::ClientTimeout { connection, correlation } => {
                 self.time_out_client(connection, correlation)
             }
+            Event::Store(arrival) => return self.store_receives(arrival),
             Event::Fault(fault) => self.begin_fault(fault),
             Event::FollowUp(id, follow_up) => self.follow_up(id, follow_up),
             Event::Check => return self.check(),
@@ -240,6 +251,9 @@ impl Simulation {
     fn check(&mut self) -> Result<(), Violation> {
         self.at(self.now + CHECK_INTERVAL, Event::Check);
         self.update_health();
+        if self.is_tiering_impaired() {
+            self.tiered.impaired_at = Some(self.now);
+        }
         self.start_workload();
         if self.profile.is_single_node() {
             self.is_done = self.check_single_node()?;
@@ -263,6 +277,7 @@ impl Simulation {
         self.model.stopping = true;
         self.clients.run_at_full_speed(self.now + 4 * SECOND);
         self.network.flakiness = None;
+        self.bucket.flakiness = None;
         let victims = match self.mutation {
             ClusterMutation::CutForGood => vec![self.topology.brokers],
             ClusterMutation::NoQuorum => self.topology.controllers().skip(1).collect(),

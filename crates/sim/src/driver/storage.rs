@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
-use ottla_protocol::records::batches;
+use ottla_protocol::records::{BatchView, batches};
 use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, MetadataDir, format_dirs};
 use ottla_testkit::{Fault, MemDisk, OpKind, Rng};
@@ -58,6 +59,22 @@ pub(crate) struct BatchKey {
     pub(crate) offset: i64,
     leader_epoch: i32,
     crc: u32,
+}
+
+/// Returns the batches that a log has in remote storage, given its topic, index and first local offset.
+pub(crate) type RemoteBatches<'a> = &'a dyn Fn(&str, i32, i64) -> Vec<Bytes>;
+
+impl BatchKey {
+    fn new(topic: &str, index: i32, batch: &BatchView<'_>) -> Self {
+        let header = batch.header();
+        Self {
+            topic: topic.to_owned(),
+            index,
+            offset: header.base_offset.0,
+            leader_epoch: header.partition_leader_epoch.0,
+            crc: header.crc,
+        }
+    }
 }
 
 fn random_id(rng: &mut Rng) -> Uuid {
@@ -184,17 +201,25 @@ impl Storage {
         self.replace(backup.crash_keep_all());
     }
 
-    /// The batches on this disk. Each log is read up to its first gap or corrupt batch.
-    pub(crate) fn batches(&self) -> BTreeMap<BatchKey, Vec<u8>> {
-        self.scan(|name| name)
+    /// The batches on this disk. Each log is read up to its first gap or corrupt batch. A tiered log's remote
+    /// batches count too, because only a replica's leader epochs make them reachable.
+    pub(crate) fn batches(&self, remote: RemoteBatches<'_>) -> BTreeMap<BatchKey, Vec<u8>> {
+        self.scan(|name| name, remote)
     }
 
     /// Like [`Storage::batches`], but includes logs that were renamed for deletion or set aside as strays.
-    pub(crate) fn batches_with_removed(&self) -> BTreeMap<BatchKey, Vec<u8>> {
-        self.scan(|name| name.split_once('.').map_or(name, |(partition, _)| partition))
+    pub(crate) fn batches_with_removed(
+        &self,
+        remote: RemoteBatches<'_>,
+    ) -> BTreeMap<BatchKey, Vec<u8>> {
+        self.scan(|name| name.split_once('.').map_or(name, |(partition, _)| partition), remote)
     }
 
-    fn scan(&self, partition_name: fn(&str) -> &str) -> BTreeMap<BatchKey, Vec<u8>> {
+    fn scan(
+        &self,
+        partition_name: fn(&str) -> &str,
+        remote: RemoteBatches<'_>,
+    ) -> BTreeMap<BatchKey, Vec<u8>> {
         let (mut found, mut ends) = (BTreeMap::new(), BTreeMap::new());
         let paths = self.disk.tree();
         for path in paths.iter().filter(|path| path.ends_with(".log")) {
@@ -205,21 +230,20 @@ impl Storage {
                 continue;
             };
             let base = file.trim_end_matches(".log").parse::<i64>().expect("a segment name");
-            let end = ends.entry(dir).or_insert(base);
+            let end = ends.entry(dir).or_insert_with(|| {
+                for bytes in remote(topic, index, base) {
+                    let batch = BatchView::parse(&bytes).expect("a batch that was parsed before");
+                    found.insert(BatchKey::new(topic, index, &batch), bytes.to_vec());
+                }
+                base
+            });
             let bytes = self.disk.get(path).unwrap_or_default();
             for batch in batches(&bytes).map_while(Result::ok) {
                 let header = batch.header();
                 if header.base_offset.0 != *end || batch.verify_crc().is_err() {
                     break;
                 }
-                let key = BatchKey {
-                    topic: topic.to_owned(),
-                    index,
-                    offset: *end,
-                    leader_epoch: header.partition_leader_epoch.0,
-                    crc: header.crc,
-                };
-                found.insert(key, batch.bytes().to_vec());
+                found.insert(BatchKey::new(topic, index, &batch), batch.bytes().to_vec());
                 *end = header.last_offset().0 + 1;
             }
         }

@@ -1,6 +1,7 @@
 //! Injects faults and ends them.
 
 pub(crate) mod schedule;
+mod tiered;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -60,6 +61,7 @@ impl Simulation {
             self.faults.until = self.faults.until.max(at + AFTERMATH);
             self.at(at, Event::Fault(fault));
         }
+        self.schedule_tiered_faults();
     }
 
     /// Starts the first armed fault that has this trigger, on the sender or the receiver of the message.

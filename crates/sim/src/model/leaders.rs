@@ -21,6 +21,8 @@ pub(crate) const SHARE_STATES: &str = "__share_group_state";
 pub(crate) struct LeaderCache {
     /// Whether the run simulates a cluster, in which leaders can move.
     pub(crate) is_cluster: bool,
+    /// Whether the run has tiered storage, whose metadata a leader may still be loading.
+    pub(crate) is_tiered: bool,
     /// The leader epoch and leader, by topic and partition.
     leaders: BTreeMap<String, BTreeMap<i32, (i32, BrokerNumber)>>,
     /// The brokers that no fault affects.
@@ -69,6 +71,9 @@ impl LeaderCache {
     /// Whether the run is a cluster and `code` is a temporary error that a failover can cause.
     pub(crate) fn is_retriable(&self, code: ErrorCode) -> bool {
         use ErrorCode as E;
+        if code == E::ReplicaNotAvailable {
+            return self.is_tiered;
+        }
         self.is_cluster
             && matches!(
                 code,

@@ -24,6 +24,8 @@ pub(crate) struct History {
     consumed: BTreeMap<i64, Entry>,
     /// The highest offset in a DeleteRecords request.
     pub(crate) delete_requested: i64,
+    /// The highest log start offset of a tiered replica. The checks of tiered storage have accepted it.
+    pub(crate) expired: i64,
     /// The offset and id of each record whose last copy a fault destroyed.
     pub(crate) destroyed: BTreeSet<(i64, RecordId)>,
     /// Whether a fault changed a replica's disk. The log may then reuse offsets freed by DeleteRecords.
@@ -43,6 +45,11 @@ impl Ledger {
 }
 
 impl History {
+    /// The highest offset at which the log may start.
+    pub(crate) fn start_max(&self) -> i64 {
+        self.delete_requested.max(self.expired)
+    }
+
     /// Whether an unclean election or a destroyed record may have truncated the log to below `offset`.
     pub(crate) fn may_end_before(&self, offset: i64) -> bool {
         self.had_unclean_election || self.destroyed.first().is_some_and(|(at, _)| *at < offset)
@@ -57,7 +64,7 @@ impl History {
     /// unless a fault explains the change.
     pub(crate) fn consume(&mut self, offset: i64, entry: Entry) -> Result<(), Violation> {
         let before = self.consumed.insert(offset, entry).unwrap_or(entry);
-        let is_reused = self.has_damaged_replica && offset < self.delete_requested;
+        let is_reused = self.has_damaged_replica && offset < self.start_max();
         if before == entry
             || is_reused
             || self.may_lose(offset, before)
@@ -90,7 +97,7 @@ impl History {
         let consumed = self.consumed.iter().map(|(at, entry)| (*at, *entry));
         for (offset, entry) in acknowledged.chain(consumed) {
             let is_present = entry.record().and_then(|id| offsets.get(&id)) == Some(&offset);
-            if !is_present && offset >= self.delete_requested && !self.may_lose(offset, entry) {
+            if !is_present && offset >= self.start_max() && !self.may_lose(offset, entry) {
                 let message = format!("{entry} is no longer at offset {offset}");
                 return Err(ViolationKind::RecordLost.with(message));
             }

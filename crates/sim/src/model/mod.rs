@@ -1,6 +1,7 @@
 //! The model: a record of what clients sent, what brokers acknowledged and what clients read, with checks
 //! that these agree.
 
+mod archive;
 mod groups;
 mod leaders;
 mod ledger;
@@ -11,6 +12,8 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::Uuid;
 
+pub use self::archive::TieredCounts;
+pub(crate) use self::archive::{Archive, Batch, Bounds, Branches, Lineage, View};
 pub(crate) use self::groups::{Assignments, Commits, Generations};
 pub(crate) use self::leaders::{
     ANY, BrokerNumber, GROUPS, LeaderCache, SHARE_STATES, TRANSACTIONS,
@@ -111,6 +114,7 @@ pub(crate) struct Model {
     pub(crate) leaders: LeaderCache,
     pub(crate) assignments: Assignments,
     pub(crate) ledger: Ledger,
+    pub(crate) archive: Archive,
     /// Describes what the transaction verifier still waits for. It must be `None` when the run ends.
     pub(crate) awaited: Option<String>,
     /// The number of times that a single node's process has ended. Always zero in a cluster.

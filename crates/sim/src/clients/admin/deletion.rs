@@ -47,7 +47,8 @@ impl Client for TopicRecreator {
                 self.connections.send(cx, DELETE_TOPICS, &request);
                 self.in_flight += 1;
             }
-            let topics = vec![creatable(RECREATED, cx.rng.between(1, 2) as i32, self.topology)];
+            let count = cx.rng.between(1, 2) as i32;
+            let topics = vec![creatable(RECREATED, count, self.topology, cx.tiering)];
             let request = CreateTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
             self.connections.send(cx, CREATE, &request);
             self.in_flight += 1;

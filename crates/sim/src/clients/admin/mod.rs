@@ -3,5 +3,6 @@
 pub(crate) mod deletion;
 pub(crate) mod operations;
 pub(crate) mod reassignments;
+pub(crate) mod tiering;
 pub(crate) mod topics;
 pub(crate) mod voters;

@@ -200,7 +200,7 @@ impl Client for ShareConsumer {
         let history = model.ledger.partitions.get(&self.partition_id(model))?;
         // Start at the first accepted offset: the group's start offset is durable only after an
         // acknowledgement.
-        let first = history.delete_requested.max(*self.accepted.first()?);
+        let first = history.start_max().max(*self.accepted.first()?);
         let mut offsets = history.acknowledged.values();
         let missing =
             offsets.find(|offset| **offset >= first && !self.delivered.contains(offset))?;
