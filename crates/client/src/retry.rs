@@ -25,6 +25,7 @@ pub fn is_retriable_code(code: i16) -> bool {
         Some(
             ErrorCode::LeaderNotAvailable
                 | ErrorCode::NotLeaderOrFollower
+                | ErrorCode::ReplicaNotAvailable
                 | ErrorCode::FencedLeaderEpoch
                 | ErrorCode::UnknownLeaderEpoch
                 | ErrorCode::CoordinatorLoadInProgress

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Process;
 pub use crate::compat::{HealthIssue, Overview};
+use crate::reports::positions::RemoteState;
 
 /// One page of a list.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -251,6 +252,8 @@ pub(crate) struct TopicDetail {
     /// `None` if the topic was deleted during the request.
     pub(crate) topic: Option<Topic>,
     pub(crate) id: String,
+    /// Whether the topic has `remote.storage.enable=true`.
+    pub(crate) tiered: bool,
     pub(crate) partitions: Page<Partition>,
     #[serde(rename = "readers")]
     pub(crate) groups: Vec<TopicGroup>,
@@ -274,6 +277,9 @@ pub(crate) struct Partition {
     #[serde(rename = "stable")]
     pub(crate) last_stable_offset: Option<i64>,
     pub(crate) bytes: Option<u64>,
+    /// Absent unless the leader reports on the remote segments of a tiered partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) remote: Option<RemoteState>,
     #[serde(rename = "trouble")]
     pub(crate) health_issue: Option<String>,
 }

@@ -17,8 +17,9 @@ const FULL_BYTES: u64 = 1 << 20;
 const LOW_BYTES: u64 = 5 << 30;
 const LOW_PERCENT: u64 = 5;
 
-const INTERNAL_TOPICS: [&str; 3] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+const INTERNAL_TOPICS: [&str; 4] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", REMOTE_LOG_METADATA];
+const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// The default replication factor of the internal topics.
 const INTERNAL_REPLICAS: usize = 3;
 
@@ -224,9 +225,13 @@ fn internal_topics(state: &ClusterState) -> impl Iterator<Item = Finding> {
         let is_short = |part: &&Partition| part.replicas.len() < wanted && part.name.topic == topic;
         let parts: Vec<_> = state.partitions.iter().filter(is_short).collect();
         let factor = parts.iter().map(|part| part.replicas.len()).min()?;
+        let at_risk = match topic {
+            REMOTE_LOG_METADATA => "the records in remote storage",
+            _ => "its groups or transactions",
+        };
         let message = format!(
             "{topic} has replication factor {factor} in a cluster of {brokers} brokers; it should \
-             have {wanted}, so that its groups or transactions survive the loss of a broker"
+             have {wanted}, so that {at_risk} survive the loss of a broker"
         );
         let named = parts.iter().take(PARTITIONS_NAMED_MAX);
         Some(Finding {
@@ -400,6 +405,14 @@ mod tests {
             );
             assert!(found.is_healthy());
         }
+    }
+
+    #[test]
+    fn the_remote_log_metadata_counts_as_an_internal_topic() {
+        let partitions = vec![partition("__remote_log_metadata", &[1], &[1])];
+        let findings = assess(&ClusterState { partitions, ..healthy() }).findings;
+        let [one] = &findings[..] else { panic!("{findings:?}") };
+        assert!(one.message.contains("records in remote storage"), "{one:?}");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::partition::index_entries;
 use crate::{Connection, TopicPartition};
 
 /// The first version of DescribeLogDirs with tagged fields.
-const TAGGED_FIELDS_FROM: i16 = 2;
+pub(super) const TAGGED_FIELDS_FROM: i16 = 2;
 
 /// A broker's report on its own health.
 #[derive(Debug)]

@@ -26,6 +26,7 @@ pub mod share_and_streams;
 pub mod share_offsets;
 pub mod share_state;
 pub mod throttles;
+pub mod tiering;
 pub mod topics;
 pub mod transactions;
 pub mod users;

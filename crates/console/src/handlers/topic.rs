@@ -33,6 +33,7 @@ pub(super) async fn get(ctx: Context<'_>, name: &str) -> Handled<TopicDetail> {
         high_watermark: state.map(|state| state.high_watermark),
         last_stable_offset: state.map(|state| state.last_stable_offset),
         bytes: state.map(|state| state.bytes),
+        remote: state.and_then(|state| state.remote),
         health_issue: degradation(&image, partition).map(|degraded| match degraded {
             Degraded::Offline(nodes) => format!("no leader: {}", describe(nodes)),
             Degraded::UnderReplicated(nodes) => describe(nodes),
@@ -47,6 +48,7 @@ pub(super) async fn get(ctx: Context<'_>, name: &str) -> Handled<TopicDetail> {
     Ok(TopicDetail {
         topic: totals,
         id: topic.id.to_string(),
+        tiered: topics::is_tiered(&image, name),
         partitions,
         groups: groups.collect(),
         settings: settings(ctx, name).await.ok(),

@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, enables_tiering};
 use ottla_metadata::names::is_internal_topic;
+use ottla_metadata::{ConfigResource, Image};
 
 use super::health::{Degraded, degradation};
 use super::{Context, Handled};
@@ -11,6 +13,16 @@ use crate::api::{Page, Topic, TopicRow};
 use crate::cluster::rate;
 use crate::error::ApiError;
 use crate::reports::topics::TopicStats;
+
+/// Whether the brokers own a topic. Kafka does not mark `__remote_log_metadata` as internal.
+pub(super) fn is_internal(topic: &str) -> bool {
+    is_internal_topic(topic) || topic == REMOTE_LOG_METADATA_TOPIC
+}
+
+/// Whether a topic may have records in remote storage.
+pub(super) fn is_tiered(image: &Image, topic: &str) -> bool {
+    image.config(&ConfigResource::topic(topic)).is_some_and(enables_tiering)
+}
 
 /// The topics that the caller may describe, sorted by name.
 pub(super) async fn visible(ctx: Context<'_>) -> Vec<Topic> {
@@ -25,7 +37,7 @@ pub(super) async fn visible(ctx: Context<'_>) -> Vec<Topic> {
     let row = |topic: &ottla_metadata::TopicImage| {
         let mut row = Topic {
             name: topic.name.to_string(),
-            internal: is_internal_topic(&topic.name),
+            internal: is_internal(&topic.name),
             partitions: topic.partition_count(),
             groups: group_counts.get(&*topic.name).copied().unwrap_or(0),
             ..Topic::default()

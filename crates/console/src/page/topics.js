@@ -113,6 +113,19 @@ function settingsOf(settings) {
   ], settings.filter((setting) => setting.source === "topic"), { empty: "The topic uses the brokers’ defaults." })];
 }
 
+/** The tiers of a tiered topic's partitions. @param {any[]} rows */
+const tiersOf = (rows) => [h("h2", null, "Tiered storage"), table([
+  { name: "Partition", show: (row) => row.partition },
+  { name: "Local size", number: true, show: (row) => bytes(row.bytes) },
+  { name: "Remote size", number: true, show: (row) => (row.remote ? bytes(row.remote.bytes) : "unknown") },
+  { name: "Remote segments", number: true, wide: true, show: (row) => count(row.remote?.segments) },
+  { name: "Local start offset", number: true, wide: true, show: (row) => count(row.remote?.local_start_offset) },
+  { name: "Highest remote offset", number: true, wide: true,
+    show: (row) => (row.remote?.highest_remote_offset < 0 ? "none" : count(row.remote?.highest_remote_offset)) },
+  { name: "Copy lag", number: true, show: (row) => (row.remote ? bytes(row.remote.copy_lag_bytes) : "unknown") },
+  { name: "Segments to copy", number: true, wide: true, show: (row) => count(row.remote?.copy_lag_segments) },
+], rows)];
+
 /** @param {string} topic */
 function writeRecord(topic) {
   const status = h("div");
@@ -153,7 +166,7 @@ export async function oneTopic(place, session, name) {
         h("button", { class: "danger", click: () => purgeTopic(topic) }, "Purge…"),
         h("button", { class: "danger", click: () => deleteTopic(topic) }, "Delete…")]),
     figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
-      ["Status", health(topic)], ["Size", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
+      ["Status", health(topic)], [data.tiered ? "Local size" : "Size", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
     fill(rest, h("h2", null, "Consumer groups"), missingGroups(data), table([
       { name: "Group", show: (row) => link(`groups/${part(row.id)}`, row.id) },
@@ -171,6 +184,7 @@ export async function oneTopic(place, session, name) {
       { name: "Size", number: true, show: (row) => bytes(row.bytes) },
       { name: "Issue", show: (row) => row.trouble && sign("warn", row.trouble) },
     ], partitions.rows),
+    data.tiered && tiersOf(partitions.rows),
     partitions.total > partitions.rows.length
       && h("p", { class: "soft" }, `Showing the first ${partitions.rows.length} of ${count(partitions.total)} partitions.`),
     settingsOf(data.settings));

@@ -2,6 +2,7 @@
 
 use ottla_broker::Broker;
 use ottla_protocol::ids::Offset;
+use ottla_replication::PartitionKey;
 use serde::{Deserialize, Serialize};
 
 /// A partition to report on, and the offset whose timestamp is wanted; -1 for none.
@@ -22,12 +23,30 @@ pub(crate) struct PartitionState {
     pub(crate) high_watermark: i64,
     #[serde(rename = "stable")]
     pub(crate) last_stable_offset: i64,
-    /// The size of the log.
+    /// The size of the local log.
     pub(crate) bytes: u64,
     /// The timestamp of the record at the requested offset, in milliseconds since the Unix epoch. `None` if
     /// the offset is at or above the high watermark, or if reading the record would block on the disk.
     #[serde(rename = "written")]
     pub(crate) timestamp: Option<i64>,
+    /// `None` unless the partition is tiered and its leader has loaded the remote log metadata.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) remote: Option<RemoteState>,
+}
+
+/// A tiered partition's remote segments, as of its leader's latest task.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RemoteState {
+    pub(crate) local_start_offset: i64,
+    /// The last offset in remote storage, or -1.
+    pub(crate) highest_remote_offset: i64,
+    /// The size of the readable segments, before compression.
+    pub(crate) bytes: u64,
+    pub(crate) segments: u64,
+    /// The size of the sealed segments that are not copied yet.
+    pub(crate) copy_lag_bytes: u64,
+    pub(crate) copy_lag_segments: u64,
 }
 
 /// The state of each target, in order; `None` for a partition that this node does not lead.
@@ -38,6 +57,8 @@ pub(crate) fn collect(broker: &Broker, targets: &[PartitionOffset]) -> Vec<Optio
 fn partition_state(broker: &Broker, target: &PartitionOffset) -> Option<PartitionState> {
     let id = broker.image().topic(&target.topic)?.id;
     let partition = broker.partitions.get(id, target.partition)?;
+    let key = PartitionKey { topic_id: id, index: partition.name.index };
+    let status = broker.remote_log().and_then(|remote| remote.status(key));
     let state = partition.with_log(None, |log, offsets| {
         let at = Offset(target.offset.max(offsets.log_start.0));
         let is_behind = target.offset >= 0 && at < offsets.high_watermark;
@@ -48,6 +69,14 @@ fn partition_state(broker: &Broker, target: &PartitionOffset) -> Option<Partitio
             last_stable_offset: offsets.last_stable.0,
             bytes: log.size_bytes(),
             timestamp: written.flatten().map(|time| time.0).filter(|time| *time >= 0),
+            remote: status.as_ref().map(|status| RemoteState {
+                local_start_offset: log.local_log_start_offset().0,
+                highest_remote_offset: status.highest_remote.0,
+                bytes: status.remote_bytes,
+                segments: status.remote_segments,
+                copy_lag_bytes: status.copy_lag_bytes,
+                copy_lag_segments: status.copy_lag_segments,
+            }),
         }
     });
     state.ok()

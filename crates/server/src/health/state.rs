@@ -96,7 +96,8 @@ fn of_image(image: &Image, default_min_isr: usize) -> ClusterState {
         ..ClusterState::default()
     };
     for topic in image.topics() {
-        let is_internal = is_internal_topic(&topic.name);
+        let is_internal = is_internal_topic(&topic.name)
+            || &*topic.name == ottla_config::REMOTE_LOG_METADATA_TOPIC;
         let mut min_isr = None;
         for (index, part) in topic.partitions() {
             let missing: Vec<_> =

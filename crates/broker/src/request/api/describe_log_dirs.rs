@@ -1,4 +1,4 @@
-//! DescribeLogDirs (KIP-113, 827): lists the log directories and the size of each replica.
+//! DescribeLogDirs (KIP-113, 827): lists the log directories and the local size of each replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +9,17 @@ use ottla_protocol::messages::describe_log_dirs_response::{
 };
 use ottla_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ottla_protocol::{ErrorCode, Uuid};
-use ottla_replication::LocalLogs;
 use ottla_replication::partition::{Directory, Partition};
+use ottla_replication::{LocalLogs, PartitionKey};
+use ottla_tiered::RemoteLogManager;
 
 use super::{Handler, Operation, Reply, Rule};
 use crate::observability::health::REPORT_TAG;
 use crate::request::context::Context;
+
+/// A request with this tagged field gets it back in the entry of each tiered partition that this broker leads. It
+/// holds six 64-bit integers, which the admin client decodes; a later release may append more.
+const REMOTE_STATUS_TAG: u32 = 20_303;
 
 pub(super) struct DescribeLogDirs;
 
@@ -42,12 +47,15 @@ impl Handler for DescribeLogDirs {
                 .as_ref()
                 .is_none_or(|requested| requested.contains(&(&*name.topic, name.index.0)))
         };
+        let has_tag =
+            |tag: u32| request.unknown_tagged_fields.as_slice().iter().any(|one| one.tag == tag);
+        let remote = ctx.remote.filter(|_| has_tag(REMOTE_STATUS_TAG));
         let mut by_directory: BTreeMap<Uuid, Topics> = BTreeMap::new();
         for partition in ctx.partitions.all() {
             if is_requested(&partition) {
                 let topics = by_directory.entry(partition.directory().id).or_default();
                 let topic = topics.entry(partition.name.topic.clone()).or_default();
-                topic.push(describe(&partition));
+                topic.push(describe(&partition, remote));
             }
         }
         for future in ctx.logs.future_replicas() {
@@ -70,7 +78,7 @@ impl Handler for DescribeLogDirs {
         });
         let mut response =
             DescribeLogDirsResponse { results: results.collect(), ..Default::default() };
-        if request.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == REPORT_TAG)
+        if has_tag(REPORT_TAG)
             && let Some(data) = ctx.env.health_report()
         {
             response.unknown_tagged_fields.push(UnknownTaggedField { tag: REPORT_TAG, data });
@@ -79,13 +87,33 @@ impl Handler for DescribeLogDirs {
     }
 }
 
-fn describe(partition: &Partition) -> DescribeLogDirsPartition {
+fn describe(partition: &Partition, remote: Option<&RemoteLogManager>) -> DescribeLogDirsPartition {
     let size = partition.with_replica(|log, _| log.size_bytes()).unwrap_or(0);
-    DescribeLogDirsPartition {
+    let mut described = DescribeLogDirsPartition {
         partition_index: partition.name.index.0,
         partition_size: i64::try_from(size).unwrap_or(i64::MAX),
         ..DescribeLogDirsPartition::default()
+    };
+    if let Some(field) = remote.and_then(|remote| remote_status(partition, remote)) {
+        described.unknown_tagged_fields.push(field);
     }
+    described
+}
+
+/// Encodes a leader's view of remote storage. The local start is current; the rest is as of the latest task.
+fn remote_status(partition: &Partition, remote: &RemoteLogManager) -> Option<UnknownTaggedField> {
+    let key = PartitionKey { topic_id: partition.name.topic_id, index: partition.name.index };
+    let status = remote.status(key)?;
+    let local_start = partition.with_log(None, |log, _| log.local_log_start_offset()).ok()?;
+    let numbers = [
+        local_start.0.to_be_bytes(),
+        status.highest_remote.0.to_be_bytes(),
+        status.remote_bytes.to_be_bytes(),
+        status.remote_segments.to_be_bytes(),
+        status.copy_lag_bytes.to_be_bytes(),
+        status.copy_lag_segments.to_be_bytes(),
+    ];
+    Some(UnknownTaggedField { tag: REMOTE_STATUS_TAG, data: numbers.concat().into() })
 }
 
 fn result(ctx: &Context<'_>, directory: &Directory, topics: Topics) -> DescribeLogDirsResult {

@@ -1,5 +1,6 @@
 //! `ottla topic delete`.
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::ErrorCode;
 use serde_json::json;
 
@@ -38,7 +39,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let topics = match &args.matching {
-        Some(pattern) => cluster.matching_topics(&Pattern::new(pattern)?).await?,
+        Some(pattern) => matching(&Pattern::new(pattern)?, cluster).await?,
         None => args.topics.clone(),
     };
     if args.dry_run || (args.matching.is_some() && !args.execute) {
@@ -60,6 +61,16 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let printed = if rows.is_empty() { Ok(()) } else { out.rows(&["topic", "state"], rows) };
     first_failure(failures).and(printed)
+}
+
+/// The non-internal topics that match. Without `__remote_log_metadata`, no remote segment could be found again.
+async fn matching(pattern: &Pattern, cluster: &mut Cluster) -> Outcome<Vec<String>> {
+    let mut topics = cluster.matching_topics(pattern).await?;
+    topics.retain(|topic| topic != REMOTE_LOG_METADATA_TOPIC);
+    match topics.is_empty() {
+        true => Err(Failure::NotFound(format!("no topic matches {pattern}"))),
+        false => Ok(topics),
+    }
 }
 
 /// Lists the topics that would be deleted, and how much data they hold.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde_json::{Value, json};
 
+use super::tiering::{self, Sizes};
 use crate::client::admin::configs::{ConfigResource, ConfigType};
 use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
@@ -29,13 +30,20 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     }
     let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
     let ends = cluster.list_offsets_at(&partitions, OffsetSpec::Latest).await?;
-    let mut described = Vec::new();
-    for (topic, name) in topics.iter().zip(&args.topics) {
+    let mut all_settings = Vec::new();
+    for name in &args.topics {
         let configs = cluster.describe_config(&ConfigResource::topic(name), false).await?;
         let own = configs.iter().filter(|entry| entry.is_set(ConfigType::Topic));
         let settings: serde_json::Map<String, Value> =
             own.map(|entry| (entry.name.clone(), entry.value.clone().into())).collect();
-        described.push(value(topic, &starts, &ends, settings));
+        all_settings.push(settings);
+    }
+    let tiered = topics.iter().zip(&all_settings).filter(|(_, settings)| is_tiered(settings));
+    let tiered: Vec<_> = tiered.map(|(topic, _)| topic).collect();
+    let sizes = Sizes::fetch(cluster, &tiered).await;
+    let mut described = Vec::new();
+    for (topic, settings) in topics.iter().zip(all_settings) {
+        described.push(value(topic, &starts, &ends, settings, &sizes));
     }
     out.report_each(&described, text)?;
     let Some(first) = offline.first() else { return Ok(()) };
@@ -46,16 +54,22 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     )))
 }
 
+fn is_tiered(settings: &serde_json::Map<String, Value>) -> bool {
+    settings.get(tiering::ENABLE).and_then(Value::as_str).is_some_and(tiering::is_enabled)
+}
+
 fn value(
     topic: &MetadataResponseTopic,
     starts: &BTreeMap<TopicPartition, i64>,
     ends: &BTreeMap<TopicPartition, i64>,
     settings: serde_json::Map<String, Value>,
+    sizes: &Sizes,
 ) -> Value {
+    let has_tiers = is_tiered(&settings);
     let name = topic.name.as_deref().unwrap_or_default();
     let partitions = topic.partitions.iter().map(|part| {
         let partition = TopicPartition::new(name, part.partition_index);
-        json!({
+        let mut row = json!({
             "partition": part.partition_index,
             "leader": part.leader_id,
             "epoch": part.leader_epoch,
@@ -64,7 +78,11 @@ fn value(
             "offline": part.offline_replicas,
             "start_offset": starts.get(&partition),
             "end_offset": ends.get(&partition),
-        })
+        });
+        if has_tiers {
+            sizes.add_partition(&partition, &mut row);
+        }
+        row
     });
     json!({
         "topic": name,
@@ -77,11 +95,17 @@ fn value(
 
 fn text(topic: &Value) -> String {
     let columns = ["partition", "leader", "epoch", "replicas", "isr", "start_offset", "end_offset"];
+    let partitions = array(topic, "partitions");
+    let mut tiers = String::new();
+    if topic.get("settings").and_then(Value::as_object).is_some_and(is_tiered) {
+        let columns: Vec<_> = ["partition"].into_iter().chain(tiering::PARTITION_COLUMNS).collect();
+        tiers = format!("\nTiered storage:\n{}", tiering::table_with_sizes(&columns, partitions));
+    }
     format!(
-        "Topic:     {}\nId:        {}\nSettings:  {}\n\n{}",
+        "Topic:     {}\nId:        {}\nSettings:  {}\n\n{}{tiers}",
         cell(topic.get("topic")),
         cell(topic.get("topic_id")),
         cell(topic.get("settings")),
-        table(&columns, array(topic, "partitions"))
+        table(&columns, partitions)
     )
 }

@@ -1,8 +1,13 @@
 //! `ottla topic list`.
 
+use std::collections::BTreeSet;
+
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use serde_json::json;
 
-use crate::client::Cluster;
+use super::tiering::{self, Sizes};
+use crate::client::{Cluster, topic_names};
+use crate::commands::cluster::messages::warn;
 use crate::failure::Outcome;
 use crate::io::output::Out;
 use crate::pattern::Pattern;
@@ -18,21 +23,58 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let matches = Pattern::new(args.pattern.as_deref().unwrap_or(".*"))?;
-    let mut rows = Vec::new();
+    let (mut topics, mut has_tiering) = (Vec::new(), false);
     for topic in cluster.all_topics().await? {
         let name = topic.name.as_deref().unwrap_or_default();
-        if (topic.is_internal && !args.internal) || !matches.is_match(name)? {
-            continue;
+        // Without this topic no topic is tiered, so the listing needs no further requests.
+        has_tiering |= name == REMOTE_LOG_METADATA_TOPIC;
+        if (args.internal || !super::is_internal(&topic)) && matches.is_match(name)? {
+            topics.push(topic);
         }
+    }
+    let tiered = match has_tiering {
+        true => tiered_names(cluster, &topic_names(&topics)).await,
+        false => BTreeSet::new(),
+    };
+    let wanted =
+        topics.iter().filter(|one| tiered.contains(one.name.as_deref().unwrap_or_default()));
+    let wanted: Vec<_> = wanted.collect();
+    let sizes = Sizes::fetch(cluster, &wanted).await;
+    let mut rows = Vec::new();
+    for topic in &topics {
+        let name = topic.name.as_deref().unwrap_or_default();
         let parts = &topic.partitions;
         let led = parts.iter().all(|part| part.leader_id >= 0);
         let full = parts.iter().all(|part| part.isr_nodes.len() == part.replica_nodes.len());
-        rows.push(json!({
+        let mut row = json!({
             "topic": name,
             "partitions": parts.len(),
             "replicas": parts.first().map_or(0, |part| part.replica_nodes.len()),
             "state": if !led { "no leader" } else if !full { "under-replicated" } else { "ok" },
-        }));
+        });
+        if tiered.contains(name) {
+            sizes.add_topic(topic, &mut row);
+        }
+        rows.push(row);
     }
-    out.rows(&["topic", "partitions", "replicas", "state"], rows)
+    let mut columns = vec!["topic", "partitions", "replicas", "state"];
+    if tiered.is_empty() {
+        return out.rows(&columns, rows);
+    }
+    columns.extend(tiering::TOPIC_COLUMNS);
+    out.report(&rows.as_slice().into(), || tiering::table_with_sizes(&columns, &rows))
+}
+
+/// Selects the tiered topics. Selects none if their sizes or settings are not available to the user.
+async fn tiered_names(cluster: &mut Cluster, names: &[String]) -> BTreeSet<String> {
+    if !matches!(cluster.may_describe_cluster().await, Ok(true)) {
+        return BTreeSet::new();
+    }
+    let mut found = cluster
+        .topic_config_values(names, &[tiering::ENABLE])
+        .await
+        .inspect_err(|failure| warn(&format!("failed to find the tiered topics: {failure}")))
+        .unwrap_or_default();
+    found.retain(|_, values| values.get(tiering::ENABLE).is_some_and(|on| tiering::is_enabled(on)));
+    found.into_keys().collect()
 }

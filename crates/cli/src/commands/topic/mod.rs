@@ -10,7 +10,11 @@ mod list;
 mod produce;
 mod replicas;
 mod restore;
+mod tiering;
 mod trim_prefix;
+
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
+use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 
 use super::{Common, with_cluster};
 use crate::failure::Outcome;
@@ -81,4 +85,9 @@ pub(crate) fn run(args: TopicArgs) -> Outcome {
         Command::Backup(args) => backup::run(&args, cluster, out).await,
         Command::Restore(args) => restore::run(&args, cluster, out).await,
     })
+}
+
+/// Whether the brokers own a topic. Metadata responses do not mark `__remote_log_metadata` as internal.
+fn is_internal(topic: &MetadataResponseTopic) -> bool {
+    topic.is_internal || topic.name.as_deref() == Some(REMOTE_LOG_METADATA_TOPIC)
 }

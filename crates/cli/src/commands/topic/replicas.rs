@@ -144,7 +144,7 @@ async fn topics(args: &Args, cluster: &mut Cluster) -> Outcome<Vec<MetadataRespo
     let mut topics = Vec::new();
     if args.internal {
         topics = cluster.all_topics().await?;
-        topics.retain(|topic| topic.is_internal);
+        topics.retain(super::is_internal);
     }
     let exists = |name: &&String| topics.iter().any(|one| one.name.as_deref() == Some(name));
     let mut named: Vec<_> = args.topics.iter().filter(|name| !exists(name)).cloned().collect();
@@ -187,7 +187,7 @@ async fn steps(
         let replicas = [lowest, target];
         let partitions = topic.partitions.len();
         let mut step = Step { topic: name.to_owned(), partitions, replicas, min_isr: None };
-        if topic.is_internal {
+        if super::is_internal(topic) {
             let settings = cluster.describe_config(&ConfigResource::topic(name), false).await?;
             let mut own = settings.iter().filter(|entry| entry.is_set(ConfigType::Topic));
             let own = own.find(|entry| entry.name == MIN_ISR);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_client::admin::topics::NewTopic;
 use ottla_client::failure::{Failure, check};
 use ottla_config::Kind;
-use ottla_metadata::names::{METADATA_TOPIC, is_internal_topic, validate_topic_name};
+use ottla_metadata::names::{METADATA_TOPIC, validate_topic_name};
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
@@ -34,7 +34,7 @@ struct Growth {
 
 /// Whether the brokers own the topic, so that the console must not change it.
 pub(super) fn is_protected(topic: &str) -> bool {
-    is_internal_topic(topic) || topic == METADATA_TOPIC
+    crate::handlers::topics::is_internal(topic) || topic == METADATA_TOPIC
 }
 
 /// Fails if `topic` is not a valid name, or is internal.

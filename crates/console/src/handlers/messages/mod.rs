@@ -39,7 +39,8 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     // The brokers check this too, but a scan of an empty range sends them no Fetch.
     ctx.check(Operation::Read, Resource::Topic(topic))?;
     let query = Query::parse(ctx.request)?;
-    let mut source = Topic::open(ctx.kafka().await?, topic, &query).await?;
+    let is_tiered = super::topics::is_tiered(&ctx.console.cluster.broker.image(), topic);
+    let mut source = Topic::open(ctx.kafka().await?, topic, &query, is_tiered).await?;
     let mut positions = source.resolve(&query.start).await;
     let (bounds, unavailable) = (source.bounds.clone(), source.unavailable());
     let clock = || ctx.console.cluster.broker.env().monotonic();

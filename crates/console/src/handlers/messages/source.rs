@@ -1,4 +1,4 @@
-//! The Kafka requests of a scan. None is retried: a partition that fails is reported, and the others are read.
+//! The Kafka requests of a scan. No failure is retried: a partition that fails is reported, and the others are read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 
+use super::batches;
 use super::forward::{Position, Positions};
 use super::query::{Query, Start};
 use crate::error::ApiError;
@@ -24,6 +25,8 @@ const FETCH_BYTES: usize = 8 << 20;
 const PARTITION_BYTES_MAX: usize = 1 << 20;
 /// How long a leader may take before its partitions are reported as unavailable.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before remote records are requested again. The leader may respond at once if it throttles them.
+const REMOTE_PAUSE: Duration = Duration::from_millis(50);
 
 /// A partition at the start of a request. Later records are left for the next request.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +59,7 @@ pub(super) struct Topic {
     kafka: Kafka,
     name: String,
     isolation: IsolationLevel,
+    is_tiered: bool,
     /// The available partitions.
     pub(super) bounds: BTreeMap<i32, Bounds>,
     errors: BTreeMap<i32, ApiError>,
@@ -63,7 +67,12 @@ pub(super) struct Topic {
 
 impl Topic {
     /// Looks up the leaders and offsets. Fails if no selected partition is available.
-    pub(super) async fn open(mut kafka: Kafka, name: &str, query: &Query) -> Handled<Self> {
+    pub(super) async fn open(
+        mut kafka: Kafka,
+        name: &str,
+        query: &Query,
+        is_tiered: bool,
+    ) -> Handled<Self> {
         // Without a timeout, the client neither waits for a leader nor retries.
         kafka.target.timeout = Duration::ZERO;
         let mut partitions = kafka.topic(name).await?.partitions;
@@ -81,8 +90,14 @@ impl Topic {
             by_leader.entry(partition.leader_id).or_default().push(partition.partition_index);
         }
         let (bounds, errors) = Default::default();
-        let mut topic =
-            Self { kafka, name: name.to_owned(), isolation: query.isolation, bounds, errors };
+        let mut topic = Self {
+            kafka,
+            name: name.to_owned(),
+            isolation: query.isolation,
+            is_tiered,
+            bounds,
+            errors,
+        };
         for (leader, partitions) in by_leader {
             let all = partitions.iter().map(|partition| (*partition, OffsetSpec::Earliest));
             let starts = topic.list_offsets(leader, all.collect()).await;
@@ -232,11 +247,16 @@ impl Source for Topic {
         leader: i32,
         wanted: &[(i32, i64)],
     ) -> Handled<BTreeMap<i32, Fetched>> {
-        let mut throttle_ms = 0;
+        let (mut throttle_ms, mut is_downloading) = (0, false);
         let send = async {
             loop {
-                // A broker responds without partitions while a quota throttles the user.
                 let response = self.send_fetch(leader, wanted).await?;
+                is_downloading = self.is_tiered && lacks_records(&response, wanted, self.isolation);
+                if is_downloading {
+                    tokio::time::sleep(REMOTE_PAUSE).await;
+                    continue;
+                }
+                // A broker responds without partitions while a quota throttles the user.
                 if !response.responses.is_empty() || response.throttle_time_ms <= 0 {
                     return Ok(response);
                 }
@@ -249,6 +269,9 @@ impl Source for Topic {
             Err(failure) => {
                 self.kafka.disconnect_broker(leader);
                 let error = match throttle_ms {
+                    _ if is_downloading => format!(
+                        "node {leader} has not read the records from remote storage yet; try again"
+                    ),
                     0 => failure.to_string(),
                     _ => format!("a quota on node {leader} throttles reads for {throttle_ms} ms"),
                 };
@@ -270,10 +293,57 @@ impl Source for Topic {
     }
 }
 
+/// Whether the response for a single partition has neither an error nor a batch, although the log goes on. A tiered
+/// topic is not compacted, so its leader is then still downloading the records, and a scan must not skip them.
+/// `Scan::fetch` itself discards the empty results of a request for several partitions.
+fn lacks_records(
+    response: &FetchResponse,
+    wanted: &[(i32, i64)],
+    isolation: IsolationLevel,
+) -> bool {
+    let &[(_, offset)] = wanted else { return false };
+    response.responses.iter().flat_map(|topic| &topic.partitions).any(|data| {
+        let end = match isolation {
+            IsolationLevel::ReadCommitted => data.last_stable_offset,
+            IsolationLevel::ReadUncommitted => data.high_watermark,
+        };
+        data.error_code == 0 && offset < end && batches::end_offset(data).is_none()
+    })
+}
+
 /// Limits a call to [`LEADER_TIMEOUT`]. After a failure, the caller must close the leader's connection.
 async fn in_time<T>(leader: i32, call: impl Future<Output = Outcome<T>>) -> Outcome<T> {
     tokio::time::timeout(LEADER_TIMEOUT, call).await.unwrap_or_else(|_| {
         let seconds = LEADER_TIMEOUT.as_secs();
         Err(Failure::Unreachable(format!("node {leader} did not respond within {seconds} s")))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::fetch_response::FetchableTopicResponse;
+
+    use super::*;
+
+    #[test]
+    fn an_empty_response_below_the_end_means_that_records_are_pending() {
+        use IsolationLevel::{ReadCommitted, ReadUncommitted};
+        for (name, error_code, offset, isolation, want) in [
+            ("below the end", 0, 0, ReadUncommitted, true),
+            ("at the end", 0, 10, ReadUncommitted, false),
+            ("below the last stable offset", 0, 4, ReadCommitted, true),
+            ("in an open transaction", 0, 5, ReadCommitted, false),
+            ("an error", 1, 0, ReadUncommitted, false),
+        ] {
+            let data = PartitionData {
+                error_code,
+                high_watermark: 10,
+                last_stable_offset: 5,
+                ..Default::default()
+            };
+            let topic = FetchableTopicResponse { partitions: vec![data], ..Default::default() };
+            let response = FetchResponse { responses: vec![topic], ..Default::default() };
+            assert_eq!(lacks_records(&response, &[(0, offset)], isolation), want, "{name}");
+        }
+    }
 }
