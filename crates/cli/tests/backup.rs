@@ -67,6 +67,51 @@ fn a_running_node_is_copied_and_its_copy_is_a_node() {
 }
 
 #[test]
+fn a_tiered_topic_shows_its_tiers_and_no_backup_hides_its_remote_records() {
+    let settings = [
+        ("remote.log.storage.system.enable", "true"),
+        ("remote.log.manager.task.interval.ms", "100"),
+        ("log.retention.check.interval.ms", "100"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+    ];
+    let tiered = support::start_with(scratch("tiered"), free_ports(1)[0], &settings);
+    let (at, work) = (&tiered.address, scratch("tiered-backups"));
+    let work = work.display();
+    ok(&format!("topic create plain -p 1 -b {at}"));
+    ok(&format!(
+        "topic create cold -p 1 -c remote.storage.enable=true -c segment.bytes=1048576 \
+         -c local.retention.bytes=1 -b {at}"
+    ));
+    let line = format!("{}\n", "x".repeat(600_000));
+    for _ in 0..4 {
+        ok_with(&format!("topic produce cold -b {at}"), line.as_bytes());
+    }
+    until("the first records are only in remote storage", || {
+        let part = &json(&format!("topic describe cold -b {at}"))[0]["partitions"][0];
+        part["local_start_offset"].as_i64() > Some(0) && part["remote_bytes"].as_u64() > Some(0)
+    });
+    let listed = json(&format!("topic list -b {at}"));
+    let [cold, plain] = listed.as_array().unwrap().as_slice() else { panic!("{listed}") };
+    assert!(cold["remote_bytes"].is_u64() && plain.get("remote_bytes").is_none(), "{listed}");
+    assert_eq!(fails(&format!("topic delete --matching __remote.* --execute -b {at}")).0, 4);
+
+    let made = json(&format!("topic backup --all --to {work}/topics -b {at}"));
+    assert_eq!((&made["topics"], &made["records"]), (&json!(["cold", "plain"]), &json!(4)));
+    let name = fresh("thawed");
+    let restore = format!("topic restore cold --from {work}/topics --as {name}");
+    assert!(fails(&restore).1.contains("remote.storage.enable"));
+    ok(&format!("{restore} -c remote.storage.enable=false"));
+    assert_eq!(records(&name, &node().address).len(), 4);
+
+    let backup = format!("storage backup --to {work}/node --data-dir {}", tiered.dir.display());
+    assert!(fails(&backup).1.contains("holds the remote segments"));
+    assert_eq!(json(&format!("{backup} --allow-incomplete"))["tiered_topics"], json!(["cold"]));
+    let restore = format!("storage restore --from {work}/node --data-dir {work}/data");
+    assert!(fails(&restore).1.contains("--take-over-remote-storage"));
+    ok(&format!("{restore} --take-over-remote-storage"));
+}
+
+#[test]
 fn a_directory_without_a_whole_copy_is_refused() {
     let (empty, new) = (scratch("no-copy"), scratch("no-node"));
     let data = format!("--data-dir {}", new.display());

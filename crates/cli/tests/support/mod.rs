@@ -50,6 +50,11 @@ pub(crate) fn node() -> &'static Shared {
 
 /// A node on a directory, with this port for its controller.
 pub(crate) fn start_on(dir: PathBuf, controller: u16) -> Shared {
+    start_with(dir, controller, &[])
+}
+
+/// Like [`start_on`], with further settings.
+pub(crate) fn start_with(dir: PathBuf, controller: u16, settings: &[(&str, &str)]) -> Shared {
     let listeners = format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{controller}");
     let pairs = [
         ("listeners", listeners.as_str()),
@@ -59,8 +64,9 @@ pub(crate) fn start_on(dir: PathBuf, controller: u16) -> Shared {
         ("transaction.state.log.num.partitions", "3"),
         ("group.initial.rebalance.delay.ms", "0"),
     ];
+    let pairs = pairs.iter().chain(settings);
     let options = Options {
-        overrides: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
+        overrides: pairs.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
         data_dir: Some(dir.clone()),
         ..Options::default()
     };

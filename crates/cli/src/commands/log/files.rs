@@ -21,7 +21,13 @@ pub(super) fn suffix(name: &str) -> &str {
 /// Whether `log dump` supports this file type.
 pub(super) fn is_known(name: &str) -> bool {
     let known = ["log", "index", "timeindex", "txnindex", "snapshot", "checkpoint", "metadata"];
-    known.contains(&suffix(name)) || name.ends_with("-checkpoint") || name == "quorum-state"
+    let is_text = name.ends_with("-checkpoint") || name == "quorum-state";
+    is_text || (known.contains(&suffix(name)) && !is_remote_metadata(name))
+}
+
+/// Whether the file is a snapshot of `__remote_log_metadata`, which has the suffix of a producer snapshot.
+fn is_remote_metadata(name: &str) -> bool {
+    name.starts_with("remote-log-metadata-")
 }
 
 /// Prints a file. Returns false if it is corrupt.
@@ -54,7 +60,7 @@ pub(super) fn dump(path: &Path, name: &str, bytes: Vec<u8>, out: &mut Out) -> Ou
                 (columns, entries.iter().map(row).collect())
             })
         }
-        ("snapshot", _) => producer_snapshot(&bytes).map(|states| {
+        ("snapshot", _) if !is_remote_metadata(name) => producer_snapshot(&bytes).map(|states| {
             let columns = &[
                 "producer_id",
                 "epoch",

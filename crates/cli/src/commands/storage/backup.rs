@@ -16,8 +16,8 @@ use serde_json::json;
 
 use super::capture::{self, Log};
 use super::files::{Checksum, Checksums, Listing, check_empty, check_space, create_dir, discard};
-use super::manifest::{self, check_skipped, incomplete_note, warn_incomplete};
-use super::{replicas, segments};
+use super::manifest::{self, check_skipped, incomplete_note, warn, warn_incomplete};
+use super::{replicas, segments, tiered};
 use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome, failed, file_error};
 use crate::io::output::{Out, show_bytes};
@@ -31,6 +31,8 @@ the command as the user that owns the files. For a multi-node cluster, use `ottl
 
 The command fails, and leaves no backup, if a log directory is offline or unreadable, if one of the
 node's replicas is in none of the directories, or if a record batch is corrupt.
+
+Of tiered topics, the backup holds only the local segments. Remote storage needs its own backup.
 
 Examples:
   ottla storage backup --to /backup/monday
@@ -70,6 +72,8 @@ pub(super) struct Manifest {
     records: BTreeMap<String, u64>,
     /// `None` in a backup of an older release.
     pub(super) files: Option<Checksums>,
+    /// The topics that may have records in remote storage; `None` in a backup of an older release.
+    pub(super) tiered_topics: Option<Vec<String>>,
 }
 
 /// A data directory that can be backed up.
@@ -84,6 +88,7 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
     let dirs = all_dirs(&args.config.load()?);
     let mut skipped = Vec::new();
     let (identity, sources) = find_sources(&dirs, &args.to, &mut skipped)?;
+    skipped.extend(sources.iter().filter_map(|source| tiered::skipped_store(&source.path)));
     check_skipped(&skipped, args.allow_incomplete)?;
     check_empty(&args.to)?;
     create_dir(&args.to)?;
@@ -104,9 +109,12 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
         skipped,
         records: BTreeMap::new(),
         files: None,
+        tiered_topics: None,
     };
     write_backup(args, &sources, &mut manifest)
         .inspect_err(|_| sources.iter().for_each(|source| discard(&source.target)))?;
+    let tiered_topics = manifest.tiered_topics.take().unwrap_or_default();
+    warn(tiered::warning(&tiered_topics).as_slice());
     let Manifest { made, cluster, node, directories, logs, bytes, skipped, .. } = manifest;
     warn_incomplete(&skipped);
     let summary = json!({
@@ -117,6 +125,7 @@ pub(super) fn backup(args: &BackupArgs, out: &mut Out) -> Outcome {
         "logs": logs,
         "bytes": bytes,
         "skipped": skipped,
+        "tiered_topics": tiered_topics,
     });
     out.report(&summary, || {
         let (bytes, to, note) = (show_bytes(bytes), args.to.display(), incomplete_note(&skipped));
@@ -200,7 +209,8 @@ fn write_backup(args: &BackupArgs, sources: &[Source], manifest: &mut Manifest) 
         write_recovery_points(&logs, &source.target)?;
     }
     progress.finish();
-    manifest.skipped.extend(missing_logs(sources, &logs)?);
+    let missing = check_metadata(sources, &logs, &mut manifest.tiered_topics)?;
+    manifest.skipped.extend(missing);
     let listing = Listing::read(&args.to, MANIFEST)?;
     let scan = segments::scan(&listing);
     for (path, why) in scan.corrupt {
@@ -214,8 +224,13 @@ fn write_backup(args: &BackupArgs, sources: &[Source], manifest: &mut Manifest) 
     manifest::write(&disk, &args.to, MANIFEST, &*manifest)
 }
 
-/// Describes the logs that the node should have, but that are in none of the sources.
-fn missing_logs(sources: &[Source], logs: &[Log]) -> Outcome<Option<String>> {
+/// Replays the metadata log. Sets `tiered_topics`, and describes the logs that the node should have, but that are
+/// in none of the sources.
+fn check_metadata(
+    sources: &[Source],
+    logs: &[Log],
+    tiered_topics: &mut Option<Vec<String>>,
+) -> Outcome<Option<String>> {
     let metadata = logs.iter().find(|log| log.name == METADATA_LOG);
     let Some((log, source)) = metadata.and_then(|log| Some((log, sources.get(log.dir)?))) else {
         // A formatted broker has no logs at all until its first start.
@@ -224,6 +239,7 @@ fn missing_logs(sources: &[Source], logs: &[Log]) -> Outcome<Option<String>> {
         return Ok((!logs.is_empty()).then(|| what.to_owned()));
     };
     let image = replicas::replay(&source.target.join(METADATA_LOG), log)?;
+    *tiered_topics = Some(tiered::topics(&image));
     let ids: Vec<_> = sources.iter().filter_map(|source| source.identity.directory_id).collect();
     let mut checkpointed = BTreeSet::new();
     for Source { path, .. } in sources {

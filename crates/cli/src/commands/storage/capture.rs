@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to try reading a consistent set of log lengths before listing the files again.
 const TRIES: u32 = 200;
 /// Small files that are copied along with the transaction indexes. The broker rebuilds the other indexes and
-/// the producer snapshots from the records.
+/// the later producer snapshots from the records.
 const SMALL: [&str; 3] = ["partition.metadata", "leader-epoch-checkpoint", "quorum-state"];
 
 /// A log's files at the time of the capture.
@@ -36,7 +36,7 @@ pub(super) struct Log {
     pub(super) name: String,
     /// Segments and metadata snapshots, sorted by name.
     pub(super) files: Vec<FilePrefix>,
-    /// The name and content of each transaction index and of each file in `SMALL`.
+    /// The name and content of each transaction index, of the first producer snapshot and of each file in `SMALL`.
     pub(super) small: Vec<(String, Vec<u8>)>,
     /// The inode of each file when it was opened, to detect files that were added, removed or replaced.
     names: Inodes,
@@ -189,8 +189,11 @@ fn open_all(path: &Path, names: &Inodes) -> Outcome<Option<Contents>> {
     }
     let mut small = Vec::new();
     let segments = names.keys().filter_map(|name| name.strip_suffix(".log"));
+    // The first segment's snapshot has the transactions that began in records that are only in remote storage.
+    let first = segments.clone().next().filter(|base| base.bytes().any(|digit| digit != b'0'));
+    let snapshot = first.map(|base| format!("{base}.snapshot"));
     let aborted = segments.map(|base| format!("{base}.txnindex"));
-    for name in aborted.chain(SMALL.map(str::to_owned)) {
+    for name in aborted.chain(snapshot).chain(SMALL.map(str::to_owned)) {
         let path = path.join(&name);
         match fs::read(&path) {
             Ok(bytes) if bytes.is_empty() => {}
@@ -267,6 +270,22 @@ mod tests {
         let [piece] = log.files.as_slice() else { panic!("{log:?}") };
         assert_eq!((log.name.as_str(), piece.len), ("orders-0", 4));
         assert_eq!(piece.file.metadata().unwrap().len(), 9);
+    }
+
+    #[test]
+    fn a_tiered_log_keeps_its_lineage_and_first_snapshot_and_the_store_is_not_a_log() {
+        let dir = scratch("moment-tiered");
+        for name in ["40.log", "40.snapshot", "50.log", "50.snapshot", "leader-epoch-checkpoint"] {
+            append(&dir.join("orders-0").join(name), b"x");
+        }
+        for name in ["remote-storage/0.log", "remote-log-index-cache/0.log"] {
+            append(&dir.join(name), b"x");
+        }
+        append(&dir.join("remote-log-metadata-7.snapshot"), b"x");
+        let logs = capture(std::slice::from_ref(&dir)).unwrap();
+        let [log] = logs.as_slice() else { panic!("{logs:?}") };
+        let small: Vec<_> = log.small.iter().map(|(name, _)| name.as_str()).collect();
+        assert_eq!(small, ["40.snapshot", "leader-epoch-checkpoint"]);
     }
 
     #[test]

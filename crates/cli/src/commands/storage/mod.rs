@@ -7,6 +7,7 @@ pub(crate) mod manifest;
 mod replicas;
 pub(crate) mod restore;
 mod segments;
+mod tiered;
 
 use std::path::{Path, PathBuf};
 
@@ -101,6 +102,14 @@ fn info(args: &ConfigArgs, out: &mut Out) -> Outcome {
 fn standalone(args: &StandaloneArgs, out: &mut Out) -> Outcome {
     let config = args.config.load()?;
     let found = ottla_server::stand_alone(&config, args.execute).map_err(failed)?;
+    if config.has_tiered_storage() {
+        manifest::warn(&[
+            "brokers delete the remote segments of every topic that this node's metadata log lacks, \
+             and apply the retention settings that it has; if another controller may have had a \
+             longer log, back up the remote storage before you start the node"
+                .to_owned(),
+        ]);
+    }
     let voters: Vec<_> = found.voters.iter().map(|id| id.0).collect();
     let summary = json!({
         "node": found.node.0,

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::backup::{MANIFEST, Manifest};
 use super::files::{Checksum, Listing, check_empty, check_space, create_dir, discard, sync};
 use super::manifest::{self, check_defects, incomplete_note, warn, warn_incomplete};
-use super::segments;
+use super::{segments, tiered};
 use crate::args::ConfigArgs;
 use crate::failure::{Failure, Outcome, failed, file_error, print_error};
 use crate::io::output::{Out, show_bytes};
@@ -44,6 +44,9 @@ pub(crate) struct RestoreArgs {
     /// Restore a backup that fails verification, with its files as they are
     #[arg(long, conflicts_with = "verify_only")]
     allow_incomplete: bool,
+    /// Restore a backup with tiered topics; no other cluster may use the configured remote storage
+    #[arg(long, conflicts_with = "verify_only")]
+    take_over_remote_storage: bool,
     #[command(flatten)]
     config: ConfigArgs,
 }
@@ -72,6 +75,7 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
     check_defects(&defects, args.allow_incomplete)?;
     warn_incomplete(&manifest.skipped);
     warn(&defects);
+    warn(tiered::warning(manifest.tiered_topics.as_deref().unwrap_or_default()).as_slice());
     let Manifest { node, made, logs, bytes, .. } = &manifest;
     let skipped = [manifest.skipped.as_slice(), &defects].concat();
     let note = incomplete_note(&skipped);
@@ -89,6 +93,9 @@ pub(super) fn restore(args: &RestoreArgs, out: &mut Out) -> Outcome {
             let (bytes, limit) = (show_bytes(*bytes), manifest::checksum_note(has_checksums));
             format!("Verified {logs} logs ({bytes}) of node {node} as of {made}.{limit}{note}\n")
         });
+    }
+    if !args.take_over_remote_storage {
+        tiered::check_independent(&manifest, &listing)?;
     }
     listing.retain(|path| manifest.files.as_ref().is_none_or(|files| files.contains_key(path)));
     let config = args.config.load()?;

@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ottla_config::{BrokerConfig, Server};
+use ottla_config::{Backend, BrokerConfig, RemoteStorageConfig, Server};
 
 use super::Args;
 use crate::client::Cluster;
 use crate::commands::cluster::messages::{list, warn};
 use crate::commands::cluster::requests::retry;
 use crate::commands::cluster::voters::Quorum;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, failed};
 
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -74,6 +74,23 @@ pub(super) async fn before_format(
         }
         warn(&what);
     }
+    check_remote_storage(args, config, lost)
+}
+
+/// Rejects the loss of a disk that held the remote segments of tiered topics, which no replica can restore.
+fn check_remote_storage(args: &Args, config: &BrokerConfig, lost: &[PathBuf]) -> Outcome {
+    let remote = RemoteStorageConfig::from_broker(config).map_err(failed)?;
+    let Some(Backend::Directory(root)) = remote.map(|remote| remote.backend) else { return Ok(()) };
+    if !lost.iter().any(|dir| root.starts_with(dir)) {
+        return Ok(());
+    }
+    let what = format!("the remote segments in {} were on the lost disk", root.display());
+    if !args.allow_data_loss {
+        return Err(Failure::Failed(format!(
+            "{what}; mount or restore that disk, or add --allow-data-loss"
+        )));
+    }
+    warn(&format!("{what}, so the older records of tiered topics are unreadable"));
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_metadata::names::{METADATA_TOPIC, is_internal_topic};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::{ErrorCode, Uuid};
@@ -84,7 +85,9 @@ async fn all_names(cluster: &mut Cluster, skipped: &mut Vec<String>) -> Outcome<
             names.extend(topics.map(|topic| topic.name.to_string()));
         }
     }
-    names.retain(|name| !is_internal_topic(name) && name != METADATA_TOPIC);
+    names.retain(|name| {
+        !is_internal_topic(name) && name != METADATA_TOPIC && name != REMOTE_LOG_METADATA_TOPIC
+    });
     Ok(names)
 }
 

@@ -10,6 +10,7 @@ mod verify;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::ErrorCode;
 use serde_json::json;
 
@@ -188,6 +189,13 @@ impl<'a> Restore<'a> {
             let wanted = manifest.all_groups().filter(|group| is_wanted(&group.group));
             let used: BTreeSet<_> = wanted.flat_map(|g| &g.offsets).map(|one| &one.topic).collect();
             topics.retain(|topic| used.contains(&topic.source.topic));
+        }
+        if topics.iter().any(|topic| topic.name == REMOTE_LOG_METADATA_TOPIC) {
+            return Err(Failure::Failed(format!(
+                "{REMOTE_LOG_METADATA_TOPIC} cannot be restored: the brokers would delete the remote \
+                 segments that it names, which another cluster may still use; name the other topics \
+                 to restore"
+            )));
         }
         let (problems, failed_groups) = (Vec::new(), BTreeMap::new());
         Ok(Self {

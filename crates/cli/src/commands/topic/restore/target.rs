@@ -33,6 +33,9 @@ const DEFERRED_CONFIGS: [(&str, &str); 7] = [
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
 ];
+/// Also deferred with `remote.log.copy.disable`, which requires the local retention to equal the total retention.
+const DEFERRED_WITHOUT_COPIES: [(&str, &str); 2] =
+    [("local.retention.ms", "-2"), ("local.retention.bytes", "-2")];
 /// The other settings that limit the size of a batch.
 const BATCH_LIMITS: [&str; 3] =
     ["segment.bytes", "internal.segment.bytes", "max.decompressed.message.bytes"];
@@ -117,10 +120,18 @@ impl<'a> Target<'a> {
         })
     }
 
+    /// The settings that replace the topic's own while its records are restored.
+    fn deferred(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let disable = self.settings.get("remote.log.copy.disable");
+        let is_disabled = disable.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+        let local = DEFERRED_WITHOUT_COPIES.into_iter().filter(move |_| is_disabled);
+        DEFERRED_CONFIGS.into_iter().chain(local)
+    }
+
     /// Creates the topic with the [`DEFERRED_CONFIGS`].
     pub(super) async fn create(&self, cluster: &mut Cluster) -> Outcome {
         let mut settings = self.settings.clone();
-        settings.extend(DEFERRED_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        settings.extend(self.deferred().map(|(key, value)| (key.to_owned(), value.to_owned())));
         self.request(cluster, settings, false).await.map(drop)
     }
 
@@ -242,10 +253,11 @@ impl<'a> Target<'a> {
 
     /// Replaces the [`DEFERRED_CONFIGS`] with the topic's own settings.
     pub(super) async fn apply_settings(&self, cluster: &mut Cluster) -> Outcome {
-        let changes = DEFERRED_CONFIGS.map(|(key, _)| match self.settings.get(key) {
+        let changes = self.deferred().map(|(key, _)| match self.settings.get(key) {
             Some(value) => AlterConfigOp::Set(key.to_owned(), value.clone()),
             None => AlterConfigOp::Delete(key.to_owned()),
         });
+        let changes: Vec<_> = changes.collect();
         let topic = ConfigResource::topic(self.name);
         until_known(cluster, async |cluster| {
             cluster.incremental_alter_configs(&topic, &changes).await
