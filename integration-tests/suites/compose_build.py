@@ -92,8 +92,9 @@ def the_other_compose_files_build_from_the_cache():
             up(file, count)
         finally:
             compose(file, "down", "--volumes")
-    # The other services of this file need public images.
+    # The other services of these files need public images.
     compose("compose-dashboards", "build", "kafka")
+    compose("compose.tiered", "build", "kafka")
 
 
 def copy_tracked_files(target):
