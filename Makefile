@@ -7,7 +7,7 @@ TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 .PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
 	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster soak-overload upgrade-test sim-mutations sim-coverage txn-chaos \
-	manual streams connect docs image dist
+	tiered-soak tiered-kafka bench-tiered manual streams connect docs image dist
 
 run:            ## build, then start a broker on localhost:9092
 	$(CARGO) run --profile optimized --bin ottla -- start $(ARGS)
@@ -51,11 +51,12 @@ unit-slow:      ## the tests that `unit` reports as ignored, among them the shor
 system:         ## the other integration suites
 	integration-tests/run --tier system
 
-sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 70 minutes of random clusters; takes hours
+sim:            ## a hundred thousand seeds of groups, transactions and one broker, and 130 minutes of random clusters; takes hours
 	GROUP_SEEDS=100000 $(CARGO) test --release -p ottla-coordinator --test coordinator
 	$(CARGO) run --release -p ottla-sim -- --seeds 0..100000
 	$(CARGO) run --release -p ottla-sim -- --cluster --random --minutes 60
 	$(CARGO) run --release -p ottla-sim -- --cluster-3.9 --random --minutes 10
+	$(CARGO) run --release -p ottla-sim -- --tiered --random --minutes 60
 
 sim-mutations:  ## reverts each of several fixes; randomly drawn seeds have to find the bug
 	scripts/sim-mutations $(ARGS)
@@ -74,6 +75,9 @@ fuzz:           ## libFuzzer, FUZZ_SECONDS (3600) per target; FUZZ_TARGETS=... f
 
 bench:          ## benchmarks beside Apache Kafka; see benchmarks/README.md
 	benchmarks/run $(ARGS)
+
+bench-tiered:   ## remote reads with store latency and beside Apache Kafka; untiered topics beside the binary OTTLA_OLD_BIN
+	benchmarks/tiered $(ARGS)
 
 kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
 	integration-tests/kill-loop --rounds 100
@@ -101,6 +105,13 @@ soak-compaction: ## 10 GB of updates over a million keys while others produce an
 
 txn-chaos:      ## ten minutes of SIGKILL under consume-transform-produce, each input exactly once
 	integration-tests/txn-chaos --seconds 600
+
+tiered-soak:    ## 5 GB (TIERED_MEGABYTES) through 200 MB of local retention while nodes and the S3 server are killed
+	integration-tests/run --only tiered-soak
+	@grep -v '^PASS' .build/integration-logs/tiered-soak.log
+
+tiered-kafka:   ## tiered topics move between Ottla and Apache Kafka with Aiven's plug-in, also in a mixed cluster
+	integration-tests/run --only tiered-kafka
 
 manual:         ## the manual's command blocks under load on eight nodes, also with a node dead; needs root
 	integration-tests/run --only manual

@@ -23,6 +23,9 @@ UNPACKED = {"kcat": "kcat", "prometheus": "prometheus", "promtool": "prometheus"
 if str(CACHE / "bin") not in os.environ["PATH"].split(os.pathsep):
     os.environ["PATH"] += f"{os.pathsep}{CACHE / 'bin'}"
 
+# The S3 server, which Debian does not package.
+MINIO_PACKAGE = "minio-server=2025.01.20.14.49.07"
+
 # Other programs looked for on PATH, and the Debian packages that bring them.
 PROGRAMS = {
     "java": ["openjdk-17-jdk-headless"],
@@ -92,6 +95,9 @@ NEEDS = {
     "hostile": ["venv"],
     "interchange": ["venv", "kafka", "tools"],
     "settings": ["venv", "kafka", "tools"],
+    "tiered": ["venv", "java", "minio"],
+    "tiered-soak": ["venv", "java", "minio"],
+    "tiered-kafka": ["venv", "java", "aiven"],
     "cluster": ["venv", "kafka", "tools", "java", "go"],
     "failover": ["venv", "java", "go", "node"],
     "soak-cluster": ["venv", "java", "tools"],
@@ -270,6 +276,35 @@ def install_streams():
     stamped(target, CLIENTS / "java" / "pom.xml", *sources, build=build)
 
 
+def install_aiven():
+    """Aiven's tiered storage plug-in, with the class that it lacks on Kafka 4.4.0."""
+    resolve_jars("broker")
+    source = CLIENTS / "java" / "aiven"
+    target = jar_directory("aiven")
+
+    def build():
+        run("mvn", "-q", "-B", "-f", source / "pom.xml", "-DincludeScope=runtime", f"-DoutputDirectory={target}",
+            "dependency:copy-dependencies")
+        with tempfile.TemporaryDirectory() as classes:
+            run("javac", "-J-XX:-UsePerfData", "-d", classes, *source.glob("*.java"))
+            run("jar", "-J-XX:-UsePerfData", "--create", "--file", target / "moved-classes.jar", "-C", classes, ".")
+
+    stamped(target, *sorted(source.iterdir()), build=build)
+
+
+def minio():
+    """The path of the MinIO server, or None if there is none."""
+    return shutil.which(CACHE / "minio" / "bin" / "minio") or shutil.which("minio")
+
+
+def install_minio():
+    """Without micromamba nothing is installed, and the scenarios that need MinIO are skipped."""
+    if minio() is None and shutil.which("micromamba"):
+        print("installing minio", file=sys.stderr, flush=True)
+        shutil.rmtree(CACHE / "minio", ignore_errors=True)
+        run("micromamba", "create", "--quiet", "--yes", "--prefix", CACHE / "minio", "-c", "conda-forge", MINIO_PACKAGE)
+
+
 def install_go():
     need("go")
     source = CLIENTS / "go"
@@ -359,6 +394,8 @@ PARTS = {
     "java": install_java,
     "streams": install_streams,
     "connect": lambda: resolve_jars("connect"),
+    "aiven": install_aiven,
+    "minio": install_minio,
     "go": install_go,
     "node": install_node,
     "browser": install_browser,

@@ -33,6 +33,7 @@ public final class Client {
             case "member" -> Member.run(broker, args[2], args[3], args[4], args[5]);
             case "share" -> ShareMember.run(broker, args[2], args[3]);
             case "abort-after-commit" -> AbortAfterCommit.run(broker, args[2], Integer.parseInt(args[3]));
+            case "keys" -> Keys.run(broker, args[2], Long.parseLong(args[3]));
             case "create" -> create(broker, args[2]);
             default -> group(broker, args[2], Integer.parseInt(args[3]), List.of(args).subList(4, args.length));
         }

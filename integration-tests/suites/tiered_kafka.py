@@ -1,0 +1,126 @@
+"""Tiered topics move between Ottla and Apache Kafka with Aiven's plug-in, on its file system back end."""
+
+import json
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+from harness import tiering
+from harness.broker import Broker
+from harness.cluster import Node
+from harness.health import wait_for
+from harness.object_store import Directory
+from harness.report import expect, run_scenarios, scenarios, until
+from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, SECONDS, Topic
+
+# With `--kind kafka`, Kafka plays both parts, which checks the scenarios themselves.
+KIND = os.environ.get("INTEGRATION_KIND", "ottla")
+FORMATS = {
+    "plain": {},
+    "compressed": {"rsm.config.compression.enabled": "true", "rsm.config.key.prefix": "cluster-a/",
+                   "rsm.config.custom.metadata.fields.include": "REMOTE_SIZE,OBJECT_PREFIX"},
+}
+SMALL = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partitions": 1, "log.cleaner.dedupe.buffer.size": 4_000_000}
+
+
+class SameFile(Broker):
+    """Ottla starts from the configuration file that was written for Kafka."""
+
+    def command(self, config: Path) -> list[str]:
+        command = super().command(self.directory / "kafka.properties")
+        return command if self.kind == "kafka" else [*command, "--set", "ottla.admin.listener="]
+
+
+def extend(topic: Topic) -> None:
+    """Writes until records that the current leader appended are only remote."""
+    end = topic.offset(LATEST)
+    topic.write_transactions(3)
+    topic.wait_until_tiered()
+    assert topic.offset(EARLIEST_LOCAL) > end, "the new records are still local"
+
+
+def rebuild(topic: Topic, new: Node, other: Node) -> None:
+    """Adds a replica, which starts from remote state and becomes the leader."""
+    if new.kind == "kafka":
+        # Kafka 4.4.0 discards the producer snapshot that it downloads, and then serves the aborted records of a transaction
+        # that was open at the local start. Ottla is rebuilt within such a transaction.
+        topic.write(25)
+        topic.wait_until_tiered()
+    topic.move_to(new.id, other.id)
+    assert min(topic.segments(new)) > 0, f"node {new.id} keeps the whole log"
+    serves_everything(topic)
+    extend(topic)
+
+
+def serves_everything(topic: Topic) -> None:
+    topic.verify()
+    topic.verify_with_java()
+    expect((topic.offset(EARLIEST), topic.offset(0)), (0, 0), "the log start and the oldest record")
+    until("the highest remote offset", lambda: topic.offset(LATEST_TIERED) >= topic.offset(EARLIEST_LOCAL) - 1)
+
+
+def uploaders(topic: Topic, store: Directory, is_compressed: bool) -> set[int]:
+    """The brokers that the manifests name."""
+    manifests = [json.loads((store.root / key).read_text()) for key in topic.objects(store, ".rsm-manifest")]
+    expect({manifest["compression"] for manifest in manifests}, {is_compressed}, "compression")
+    return {manifest["remoteLogSegmentMetadata"]["brokerId"] for manifest in manifests}
+
+
+def deletion_removes_every_object(topic: Topic, store: Directory) -> None:
+    topic.delete()
+    wait_for(lambda: [f"the store keeps {key}" for key in store.objects()][:5], SECONDS)
+
+
+@scenarios("a-tiered-topic-goes-from-kafka-to-ottla-and-back", FORMATS)
+def there_and_back(name: str) -> None:
+    node = SameFile(kind="kafka")
+    store = Directory(node.directory / "bucket")
+    node.settings = {**store.aiven_settings(), **tiering.PROMPT, **tiering.ONE_KAFKA_NODE, **SMALL, **FORMATS[name]}
+    try:
+        topic = Topic([node.start()], "ledger")
+        extend(topic)
+        topic.verify()
+        for kind in (KIND, "kafka"):
+            before = store.objects()
+            node.stop()
+            node.run_by(kind)
+            node.start()
+            serves_everything(topic)
+            extend(topic)
+            serves_everything(topic)
+            expect(before.items() - store.objects().items(), set(), f"objects that {kind} deleted or changed")
+        uploaders(topic, store, name == "compressed")
+        deletion_removes_every_object(topic, store)
+    finally:
+        tiering.LOGS.mkdir(parents=True, exist_ok=True)
+        for log in node.directory.glob("*.log"):
+            shutil.copy(log, tiering.LOGS / f"tiered-kafka-{name}-{log.name}")
+        node.remove()
+
+
+@scenarios("leadership-and-replicas-move-in-a-mixed-cluster", FORMATS)
+def mixed(name: str) -> None:
+    with tempfile.TemporaryDirectory() as root:
+        store = Directory(Path(root))
+        settings = {**store.aiven_settings(), **SMALL, **FORMATS[name], "min.insync.replicas": 1, "broker.session.timeout.ms": 18_000,
+                    "auto.leader.rebalance.enable": "false"}
+        with tiering.running(f"tiered-kafka-mixed-{name}", settings, ["kafka", KIND, KIND]) as cluster:
+            topic = Topic(cluster.brokers, "ledger", replicas=[(1,)])
+            extend(topic)
+            kafka, second, third = cluster.brokers
+            rebuild(topic, second, kafka)
+            for replicas in ((1, 2), (2, 1)):
+                topic.move_to(*replicas)
+                serves_everything(topic)
+                extend(topic)
+            rebuild(topic, third, second)
+            until("Kafka deletes its replica", lambda: not topic.segments(kafka), SECONDS)
+            rebuild(topic, kafka, third)
+            serves_everything(topic)
+            assert uploaders(topic, store, name == "compressed") == {1, 2, 3}, "not every node uploaded"
+            deletion_removes_every_object(topic, store)
+
+
+if __name__ == "__main__":
+    run_scenarios()

@@ -1,0 +1,17 @@
+"""TIERED_MEGABYTES (5,000) of transactions pass through TIERED_LOCAL_MEGABYTES (200) of local retention, while three nodes
+and MinIO are killed in turn. The log has the sizes, the durations and the number of incomplete multipart uploads."""
+
+import os
+
+from harness.report import run_scenarios, scenario
+from harness.tiering import kill_under_load
+
+
+@scenario
+def every_committed_record_is_read_once_and_deletion_empties_the_bucket() -> None:
+    megabytes, local = int(os.environ.get("TIERED_MEGABYTES", 5000)), int(os.environ.get("TIERED_LOCAL_MEGABYTES", 200))
+    kill_under_load("tiered-soak", megabytes, local, laps=3)
+
+
+if __name__ == "__main__":
+    run_scenarios()
