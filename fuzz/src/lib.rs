@@ -20,6 +20,7 @@ mod node;
 #[allow(dead_code, reason = "shared with the tests of the broker")]
 mod node_support;
 mod records;
+mod remote_layout;
 mod remote_metadata;
 #[path = "../../crates/protocol/tests/support/second_codec.rs"]
 mod second_codec;
@@ -38,6 +39,7 @@ pub use log::log;
 pub use messages::{message, request};
 pub use node::node;
 pub use records::records;
+pub use remote_layout::remote_layout;
 pub use remote_metadata::remote_metadata;
 pub use trust::trust;
 
@@ -67,6 +69,12 @@ pub const TARGETS: &[Target] = &[
     Target { name: "kerberos", run: kerberos, seeds: kerberos::seeds, rounds: 20_000 },
     Target { name: "records", run: records, seeds: records::seeds, rounds: 100_000 },
     Target { name: "heartbeat", run: heartbeat, seeds: heartbeat::seeds, rounds: 3_000 },
+    Target {
+        name: "remote_layout",
+        run: remote_layout,
+        seeds: remote_layout::seeds,
+        rounds: 100_000,
+    },
     Target {
         name: "remote_metadata",
         run: remote_metadata,

@@ -22,6 +22,8 @@ mod retention;
 mod segment;
 mod stats;
 mod store;
+#[cfg(test)]
+mod test_store;
 
 pub use job::RemoteJob;
 pub use lineage::Lineage;

@@ -28,7 +28,8 @@ pub(super) fn crc32(bytes: &[u8]) -> u32 {
 }
 
 /// Continues a CRC-32 as [`crc32c_append`] does a CRC-32C.
-pub(super) fn crc32_append(crc: u32, bytes: &[u8]) -> u32 {
+#[must_use]
+pub fn crc32_append(crc: u32, bytes: &[u8]) -> u32 {
     append(CrcAlgorithm::Crc32IsoHdlc, crc, bytes)
 }
 

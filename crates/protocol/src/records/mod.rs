@@ -26,7 +26,7 @@ mod walk;
 
 pub use builder::{BatchBuilder, BatchOptions, BuildError, recompress};
 pub use control::{ControlType, EndTxnMarker};
-pub use crc::{crc32c, crc32c_append, crc32c_combine};
+pub use crc::{crc32_append, crc32c, crc32c_append, crc32c_combine};
 pub use header::{
     BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchError, BatchHeader, CRC_START, Compression, MAGIC_END,
     TimestampType, patch_header, patch_log_append_time, patch_max_timestamp, sequence_plus,
