@@ -1,0 +1,296 @@
+//! A reader over an in-memory store, with a manual clock.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_config::RemoteStorageConfig;
+use ottla_protocol::ids::{Monotonic, Now, Offset, ProducerId, Timestamp};
+use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
+use ottla_replication::partition::{Isolation, Read};
+use ottla_runtime::wait::{Waiter, Wake};
+use ottla_runtime::{MemoryPlan, Runtime, Scheduler};
+use ottla_storage::{AbortedTxn, SegmentIndexes};
+use parking_lot::Mutex;
+
+use crate::layout::{Layout, Source};
+use crate::reader::cache::Limits;
+use crate::reader::downloads::{DownloadDeps, Downloads};
+use crate::reader::error::Stop;
+use crate::reader::fetch::{Fetch, Fetched, Streams};
+use crate::reader::view::View;
+use crate::reader::{Poll, RemoteReadError, RemoteRecords, poll};
+use crate::test_store::TestStore;
+use crate::{Lineage, ObjectStore, Problems, RemoteJob, RemoteLog, RemoteSegment, fixtures};
+
+pub(super) const LIMITS: Limits = Limits {
+    running_max: 10,
+    queued_max: 100,
+    block_bytes: 256 << 10,
+    index_bytes: 1 << 20,
+    read_ahead_bytes: 1 << 20,
+    batch_bytes_max: 1 << 20,
+};
+
+#[derive(Default)]
+struct Host {
+    now: Mutex<Monotonic>,
+    jobs: Mutex<Vec<(Monotonic, RemoteJob)>>,
+}
+
+impl Runtime for Host {
+    fn now(&self) -> Now {
+        Now { monotonic: self.monotonic(), wall: Timestamp(0) }
+    }
+    fn monotonic(&self) -> Monotonic {
+        *self.now.lock()
+    }
+    fn random(&self) -> u64 {
+        0
+    }
+    fn schedule(&self, _: Monotonic) {}
+    fn schedule_control(&self, _: Monotonic) {}
+    fn memory(&self) -> MemoryPlan {
+        MemoryPlan::new(1 << 30)
+    }
+    fn run_blocking(&self, work: &mut dyn FnMut()) {
+        work();
+    }
+    fn disk_stall(&self, _: &Path) -> Duration {
+        Duration::ZERO
+    }
+    fn disk_stall_blocks(&self, _: &Path) -> bool {
+        false
+    }
+    fn exit(&self, reason: &str) {
+        panic!("{reason}");
+    }
+}
+
+impl Scheduler<RemoteJob> for Host {
+    fn submit(&self, job: RemoteJob) {
+        self.submit_at(Monotonic(0), job);
+    }
+    fn submit_at(&self, at: Monotonic, job: RemoteJob) {
+        self.jobs.lock().push((at, job));
+    }
+}
+
+impl Wake for Host {
+    fn wake(&self) {}
+}
+
+/// The files of a segment with one transactional record per batch.
+pub(super) struct Files {
+    pub(super) segment: RemoteSegment,
+    log: Vec<u8>,
+    pub(super) offset_index: Vec<u8>,
+    time_index: Vec<u8>,
+    txn_index: Vec<u8>,
+}
+
+impl Files {
+    /// Each record has 1,000 bytes, and ten times its offset as its timestamp.
+    pub(super) fn new(offsets: Range<i64>) -> Self {
+        Self::with(offsets, 1000, |offset| Some(offset * 10))
+    }
+
+    /// `timestamp` returns `None` for the offsets that compaction has removed.
+    pub(super) fn with(
+        offsets: Range<i64>,
+        value_bytes: usize,
+        timestamp: impl Fn(i64) -> Option<i64>,
+    ) -> Self {
+        let start = offsets.start;
+        let segment = fixtures::segment(start, offsets.end - 1, &[(0, start)]);
+        let (mut log, mut offset_index, mut time_index) = (Vec::new(), Vec::new(), Vec::new());
+        let mut largest = -1;
+        for (offset, time) in offsets.filter_map(|offset| Some((offset, timestamp(offset)?))) {
+            let relative = ((offset - start) as i32).to_be_bytes();
+            if !log.is_empty() && offset % 4 == 0 {
+                offset_index.extend(relative);
+                offset_index.extend((log.len() as u32).to_be_bytes());
+                if time > largest {
+                    time_index.extend(time.to_be_bytes());
+                    time_index.extend(relative);
+                }
+            }
+            largest = time.max(largest);
+            let mut builder = BatchBuilder::new(BatchOptions {
+                base_offset: Offset(offset),
+                transactional: true,
+                producer_id: ProducerId(1),
+                ..BatchOptions::default()
+            });
+            builder.append(Timestamp(time), None, Some(&vec![offset as u8; value_bytes])).unwrap();
+            log.extend(builder.build().unwrap());
+        }
+        let segment = RemoteSegment {
+            size_bytes: log.len() as u32,
+            max_timestamp: Timestamp(largest),
+            ..segment
+        };
+        Self { segment, log, offset_index, time_index, txn_index: Vec::new() }
+    }
+
+    /// Indexes an abort, given as its first offset, its marker's offset and the last stable offset.
+    pub(super) fn abort(mut self, offsets: [i64; 3]) -> Self {
+        self.txn_index.extend([0, 0]);
+        self.txn_index.extend([1].into_iter().chain(offsets).flat_map(i64::to_be_bytes));
+        self.segment.is_txn_index_empty = false;
+        self
+    }
+}
+
+pub(super) struct Rig {
+    host: Arc<Host>,
+    pub(super) store: Arc<TestStore>,
+    pub(super) problems: Arc<Problems>,
+    pub(super) downloads: Arc<Downloads>,
+    pub(super) log: RemoteLog,
+    pub(super) lineage: Lineage,
+    pub(super) segments: Vec<RemoteSegment>,
+    pub(super) local_aborts: Vec<AbortedTxn>,
+    streams: Streams,
+}
+
+impl Rig {
+    /// Uploads the segments; with `chunk_bytes`, compressed. The local log begins after the last one.
+    pub(super) fn new(limits: Limits, chunk_bytes: Option<u32>, files: Vec<Files>) -> Self {
+        let mut config = RemoteStorageConfig::directory(PathBuf::new());
+        config.compression = chunk_bytes.is_some();
+        config.compression_heuristic = false;
+        config.chunk_bytes = chunk_bytes.unwrap_or(1 << 20);
+        let layout = Layout::new(&config);
+        let (host, store) = (Arc::new(Host::default()), Arc::new(TestStore::default()));
+        let shared: Arc<dyn ObjectStore> = Arc::<TestStore>::clone(&store);
+        let segments: Vec<_> = files.iter().map(|files| files.segment.clone()).collect();
+        for Files { segment, log, offset_index, time_index, txn_index } in files {
+            let source = Source {
+                segment: Arc::new(segment),
+                read_at: Box::new(move |at: u32, len: u32| {
+                    Ok(log[at as usize..][..len as usize].to_vec())
+                }),
+                indexes: SegmentIndexes {
+                    offset: offset_index.into(),
+                    time: time_index.into(),
+                    producer_snapshot: Bytes::new(),
+                    leader_epochs: Bytes::from_static(b"0\n1\n0 0\n"),
+                    transactions: (!txn_index.is_empty()).then(|| txn_index.into()),
+                },
+                is_cancelled: Arc::new(|| false),
+            };
+            layout.upload_from(&shared, source, Box::new(|result| assert_eq!(result, Ok(None))));
+        }
+        store.run_all();
+        let problems = Arc::new(Problems::default());
+        let downloads = Downloads::new(DownloadDeps {
+            runtime: Arc::<Host>::clone(&host),
+            store: shared,
+            layout,
+            limits: Box::new(move || limits),
+            stats: Arc::default(),
+            problems: Arc::clone(&problems),
+        });
+        let end = segments.last().unwrap().end.0 + 1;
+        Self {
+            host,
+            store,
+            problems,
+            downloads,
+            log: fixtures::finished(segments.clone()),
+            lineage: fixtures::lineage(&[(0, 0)], [0, end, end + 100]),
+            segments,
+            local_aborts: Vec::new(),
+            streams: Streams::default(),
+        }
+    }
+
+    /// Lets one round trip of 50 ms pass.
+    pub(super) fn tick(&self) {
+        let now = self.host.monotonic().plus_millis(50);
+        *self.host.now.lock() = now;
+        self.store.run_queued();
+        let due: Vec<_> = self.host.jobs.lock().extract_if(.., |(at, _)| *at <= now).collect();
+        for (_, job) in due {
+            job.run();
+        }
+    }
+
+    pub(super) fn poll<T>(
+        &self,
+        read: impl Fn(View<'_>) -> Result<T, Stop>,
+    ) -> Result<Poll<T>, RemoteReadError> {
+        let waiter = Waiter::new(Arc::<Host>::clone(&self.host));
+        let (downloads, log, lineage) = (&self.downloads, &self.log, &self.lineage);
+        poll(|| read(View { downloads, log, lineage, waiter: &waiter }))
+    }
+
+    /// Polls until `read` has a result.
+    pub(super) fn wait<T>(
+        &self,
+        read: impl Fn(View<'_>) -> Result<T, Stop>,
+    ) -> Result<T, RemoteReadError> {
+        for _ in 0..1000 {
+            if let Poll::Ready(value) = self.poll(&read)? {
+                return Ok(value);
+            }
+            self.tick();
+        }
+        panic!("the read makes no progress");
+    }
+
+    pub(super) fn fetch(&self, view: View<'_>, read: &Read) -> Result<Fetched, Stop> {
+        let local_aborts = |offsets: Range<Offset>| -> Result<Vec<AbortedTxn>, Stop> {
+            assert!(offsets.start >= self.lineage.local_start);
+            Ok(self.local_aborts.clone())
+        };
+        let (partition, bound) = (self.segments[0].partition, self.lineage.log_end);
+        self.streams.fetch(view, Fetch { partition, read, bound, local_aborts: &local_aborts })
+    }
+
+    pub(super) fn read(&self, read: &Read) -> Result<RemoteRecords, RemoteReadError> {
+        match self.wait(|view| self.fetch(view, read))? {
+            Fetched::Records(records) => Ok(records),
+            Fetched::Local(offset) => panic!("the read continues locally at {offset}"),
+        }
+    }
+
+    /// Reads sequentially from `start` to the local start offset, and returns the offsets.
+    pub(super) fn consume(&self, start: i64) -> Result<Vec<i64>, RemoteReadError> {
+        let (mut offsets, mut next) = (Vec::new(), start);
+        while next < self.lineage.local_start.0 {
+            offsets.extend(offsets_of(&self.read(&uncommitted(next, 20_000))?));
+            next = offsets[offsets.len() - 1] + 1;
+        }
+        Ok(offsets)
+    }
+
+    /// Returns the key of a segment's `.log` (0), `.indexes` (1) or manifest (2).
+    pub(super) fn key(&self, segment: usize, object: usize) -> String {
+        self.downloads.deps.layout.keys(&self.segments[segment]).swap_remove(object)
+    }
+
+    pub(super) fn gets(&self, suffix: &str) -> usize {
+        self.store.gets.lock().iter().filter(|key| key.ends_with(suffix)).count()
+    }
+}
+
+pub(super) fn uncommitted(offset: i64, bytes_max: u32) -> Read {
+    Read::blocking(Offset(offset), Isolation::Uncommitted, bytes_max)
+}
+
+/// Returns the offsets of the batches, which must be whole and intact.
+pub(super) fn offsets_of(records: &RemoteRecords) -> Vec<i64> {
+    let mut batches = batches(&records.records);
+    let mut offsets = Vec::new();
+    for batch in batches.by_ref() {
+        let batch = batch.unwrap();
+        batch.verify_crc().unwrap();
+        offsets.push(batch.header().base_offset.0);
+    }
+    assert!(batches.remaining().is_empty());
+    offsets
+}
