@@ -159,7 +159,7 @@ def s3_a_replacement_broker_copies_only_the_local_tail() -> None:
         written = int(Path(f"/proc/{replaced.pid}/io").read_text().split("wchar:")[1].split()[0])
         tail = topic.local_bytes(first)
         print(f"the replacement wrote {written} bytes; the leader has {tail} of 30 MB on its disk", flush=True)
-        assert 0 < topic.local_bytes(replaced) <= written < tail + SEGMENT_BYTES < 5 * SEGMENT_BYTES, f"wrote {written} bytes for a tail of {tail}"
+        assert 0 < topic.local_bytes(replaced) <= written < tail + SEGMENT_BYTES < 5 * SEGMENT_BYTES, f"wrote {written} of {tail} bytes"
         topic.move_to(3, 1, 2)
         topic.write_transactions(2)
         topic.wait_until_tiered()
