@@ -8,7 +8,8 @@ use ottla_storage::EpochEntry;
 use crate::{Lineage, RemoteLog, RemoteSegment, SegmentState};
 
 fn entries(epochs: &[(i32, i64)]) -> Vec<EpochEntry> {
-    let entry = |&(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) };
+    let entry =
+        |&(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) };
     epochs.iter().map(entry).collect()
 }
 

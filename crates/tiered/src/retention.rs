@@ -208,7 +208,8 @@ mod tests {
 
     #[test]
     fn a_gap_advances_the_log_start_only_if_its_segments_were_deleted() {
-        let segments = || in_epoch_0(&[(20, 29)]).segments().map(|s| (**s).clone()).collect::<Vec<_>>();
+        let segments =
+            || in_epoch_0(&[(20, 29)]).segments().map(|s| (**s).clone()).collect::<Vec<_>>();
         let leader = leader(&[(0, 0)], [0, 30, 40]);
         for (deleted_through, log_start, gap) in
             [(-1, 0, Some((0, 19))), (9, 10, Some((10, 19))), (19, 20, None), (25, 20, None)]
@@ -232,7 +233,8 @@ mod tests {
         let remote = finished([segment(0, 19, &[(0, 0)]), segment(20, 39, &[(0, 20)])]);
         let shares_a_prefix = leader(&[(0, 0), (1, 10)], [0, 10, 30]);
         assert_eq!(outcome(&plan(&remote, &shares_a_prefix, FOREVER, Timestamp(0))), (0, vec![]));
-        let shares_nothing = plan(&remote, &leader(&[(1, 10)], [10, 10, 30]), FOREVER, Timestamp(0));
+        let shares_nothing =
+            plan(&remote, &leader(&[(1, 10)], [10, 10, 30]), FOREVER, Timestamp(0));
         assert_eq!(outcome(&shares_nothing), (10, vec![(0, 19), (20, 39)]));
     }
 

@@ -59,7 +59,9 @@ impl Broker {
         if is_serving {
             self.publisher.announce(&image, &delta.topics);
         }
-        if let Some(remote) = self.remote_log().filter(|_| has_new_settings || !delta.topics.is_empty()) {
+        if let Some(remote) =
+            self.remote_log().filter(|_| has_new_settings || !delta.topics.is_empty())
+        {
             remote.on_metadata_changed();
         }
         // Heartbeat at once if another broker has begun a controlled shutdown: it cannot stop until the

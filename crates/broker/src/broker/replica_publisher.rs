@@ -119,7 +119,8 @@ impl ReplicaPublisher {
                 let previous_epoch = was_leader.then(|| replica.leader_epoch());
                 replica.apply_metadata(partition, &self.cache, self.runtime.now());
                 self.coordinators.on_leader_change(&replica, previous_epoch);
-            } else if topic_config::is_unsupported_tiered(image, &self.cache.config(), &topic.name) {
+            } else if topic_config::is_unsupported_tiered(image, &self.cache.config(), &topic.name)
+            {
                 self.logs.skip_tiered(topic, index);
             } else {
                 self.logs.open_partition(topic, &config, index, partition);

@@ -153,7 +153,8 @@ impl Broker {
             health: health.clone(),
             metrics: metrics.clone(),
         };
-        let logs = LogManager::open(deps, disk.clone(), open_files, dirs, directories, known_topics);
+        let logs =
+            LogManager::open(deps, disk.clone(), open_files, dirs, directories, known_topics);
         let logs = Arc::new(logs?);
         let tiered = TieredStorage::new(TieredDeps {
             runtime: runtime.clone(),
@@ -181,6 +182,7 @@ impl Broker {
             controller: quorum.clone(),
             partitions: partitions.clone(),
             logs: logs.clone(),
+            remote: tiered.manager.as_ref().map(|manager| Arc::clone(manager.reader())),
             coordinators: coordinators.clone(),
             health: health.clone(),
             metrics: metrics.clone(),

@@ -95,8 +95,7 @@ fn configured_credentials(s3: &S3Config) -> Result<Option<Provider<AwsCredential
 }
 
 fn parse_credentials_file(text: &str) -> Result<AwsCredential, String> {
-    let missing = "aws.access.key.id or aws.secret.access.key is missing";
-    credential(&S3Config::parse_credentials_file(text).ok_or(missing)?)
+    credential(&S3Config::parse_credentials_file(text)?)
 }
 
 fn credential(s3: &S3Config) -> Result<AwsCredential, String> {

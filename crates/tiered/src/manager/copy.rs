@@ -161,9 +161,11 @@ impl RemoteLogManager {
         };
         let Some(candidate) = found.filter(is_due) else { return Ok(None) };
         if self.deps.config.is_default_directory && self.deps.cache.image().broker_count() > 1 {
-            return Err("the other brokers cannot read this node's default remote directory; move its \
+            return Err(
+                "the other brokers cannot read this node's default remote directory; move its \
                         content to shared storage and set ottla.remote.storage.url on every node"
-                .to_owned());
+                    .to_owned(),
+            );
         }
         if candidate.epochs.is_empty() {
             let next = candidate.local.next;
@@ -233,9 +235,12 @@ impl RemoteLogManager {
     fn on_uploaded(&self, attempt: Attempt, result: Result<Option<Bytes>, StoreError>) {
         let custom_metadata = match result {
             Ok(custom_metadata) => custom_metadata,
-            Err(error) => return self.attempt_failed(attempt, &format!("{error}; {}", error.remedy())),
+            Err(error) => {
+                return self.attempt_failed(attempt, &format!("{error}; {}", error.remedy()));
+            }
         };
-        let limit = self.deps.cache.config().get(keys::REMOTE_LOG_METADATA_CUSTOM_METADATA_MAX_BYTES);
+        let limit =
+            self.deps.cache.config().get(keys::REMOTE_LOG_METADATA_CUSTOM_METADATA_MAX_BYTES);
         let size = custom_metadata.as_ref().map_or(0, Bytes::len);
         if usize::try_from(limit).is_ok_and(|limit| size > limit) {
             let cause = format!(
@@ -244,7 +249,8 @@ impl RemoteLogManager {
             );
             return self.attempt_failed(attempt, &cause);
         }
-        let segment = Arc::new(RemoteSegment { custom_metadata, ..RemoteSegment::clone(&attempt.segment) });
+        let segment =
+            Arc::new(RemoteSegment { custom_metadata, ..RemoteSegment::clone(&attempt.segment) });
         self.confirm(Attempt { segment, is_uploaded: true, ..attempt });
     }
 
@@ -345,7 +351,9 @@ impl RemoteLogManager {
         let (keys, segment) = (self.layout.keys(segment), Arc::clone(segment));
         let then = move |result: Result<(), StoreError>| {
             if let Err(error) = result {
-                tracing::debug!("failed to delete the objects of the unfinished {segment}: {error}");
+                tracing::debug!(
+                    "failed to delete the objects of the unfinished {segment}: {error}"
+                );
             }
         };
         self.deps.store.delete(keys, Box::new(then));
@@ -357,7 +365,8 @@ impl RemoteLogManager {
         let max_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS);
         // Kafka retries at the next task interval, so a longer backoff would surprise.
         let max_ms = max_ms.min(self.task_interval_ms()) as f64;
-        let delay_ms = (initial_ms * f64::from(1u32 << failures.saturating_sub(1).min(20))).min(max_ms);
+        let delay_ms =
+            (initial_ms * f64::from(1u32 << failures.saturating_sub(1).min(20))).min(max_ms);
         let spread = (self.deps.runtime.random() % 2001) as f64 / 1000.0 - 1.0;
         let jitter = 1.0 + spread * config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_JITTER);
         Duration::from_secs_f64((delay_ms * jitter / 1000.0).clamp(0.001, 86_400.0))

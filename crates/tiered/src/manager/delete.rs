@@ -70,7 +70,8 @@ impl RemoteLogManager {
 
     pub(super) fn expire_deletion_failure(&self) {
         let (now, timeout_ms) = (self.deps.runtime.monotonic(), self.task_interval_ms());
-        let is_old = |at: &mut Monotonic| now >= at.plus_millis(timeout_ms).plus_millis(FAILURE_TIMEOUT_MS);
+        let is_old =
+            |at: &mut Monotonic| now >= at.plus_millis(timeout_ms).plus_millis(FAILURE_TIMEOUT_MS);
         if self.deletions.lock().failed_at.take_if(is_old).is_some() {
             self.deps.problems.resolve(ProblemKind::Store, SUBJECT);
         }
@@ -81,7 +82,8 @@ impl RemoteLogManager {
         let limit = config.get(keys::REMOTE_LOG_MANAGER_EXPIRATION_THREAD_POOL_SIZE);
         let admitted = self.deletions.lock().slots.admit(limit);
         for key in admitted {
-            let job = self.job("delete remote segments", Some(key), move |this| this.mark_next(key));
+            let job =
+                self.job("delete remote segments", Some(key), move |this| this.mark_next(key));
             self.deps.runtime.submit(job);
         }
     }
@@ -99,8 +101,10 @@ impl RemoteLogManager {
             // Tiering was enabled again, so the leader may rely on the remaining segments.
             return self.end_deletion(key, false);
         }
-        let segments: Segments = segments.iter().filter_map(|old| log.get(old.id)).cloned().collect();
-        let unmarked = segments.iter().filter(|segment| segment.state != SegmentState::DeleteStarted);
+        let segments: Segments =
+            segments.iter().filter_map(|old| log.get(old.id)).cloned().collect();
+        let unmarked =
+            segments.iter().filter(|segment| segment.state != SegmentState::DeleteStarted);
         let events: Vec<_> =
             unmarked.map(|segment| self.event(segment, SegmentState::DeleteStarted)).collect();
         if events.is_empty() {
@@ -127,7 +131,8 @@ impl RemoteLogManager {
     }
 
     fn finish_deletion(&self, key: PartitionKey, segments: Segments) {
-        let finish = |segment: &Arc<RemoteSegment>| self.event(segment, SegmentState::DeleteFinished);
+        let finish =
+            |segment: &Arc<RemoteSegment>| self.event(segment, SegmentState::DeleteFinished);
         let events = segments.iter().map(finish).collect();
         let then = self.callback(move |this, result: Result<(), String>| match result {
             Ok(()) => {

@@ -37,7 +37,8 @@ use crate::metadata::RemoteLogMetadata;
 use crate::quota::ByteQuota;
 use crate::reader::{ReaderDeps, RemoteReader};
 use crate::{
-    ObjectStore, PartitionStatus, ProblemKind, Problems, RemoteJob, RemoteLog, RemoteSegment, RemoteStats, SegmentState, StoreError, MetadataEvent,
+    MetadataEvent, ObjectStore, PartitionStatus, ProblemKind, Problems, RemoteJob, RemoteLog,
+    RemoteSegment, RemoteStats, SegmentState, StoreError,
 };
 
 /// How long metadata changes are collected before the replicas are listed again.

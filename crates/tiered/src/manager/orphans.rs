@@ -92,10 +92,12 @@ impl RemoteLogManager {
     pub(super) fn is_orphaned(&self, image: &Image, key: PartitionKey) -> bool {
         let Some(topic) = image.topic_by_id(key.topic_id) else { return true };
         let overrides = image.config(&ConfigResource::topic(&topic.name));
-        overrides.filter(|set| set.get("remote.log.delete.on.disable").is_some()).is_some_and(|set| {
-            let (config, _) = TopicConfig::defaults(&self.deps.cache.config()).with(set);
-            config.tiering().is_none() && config.deletes_remote_on_disable()
-        })
+        overrides.filter(|set| set.get("remote.log.delete.on.disable").is_some()).is_some_and(
+            |set| {
+                let (config, _) = TopicConfig::defaults(&self.deps.cache.config()).with(set);
+                config.tiering().is_none() && config.deletes_remote_on_disable()
+            },
+        )
     }
 
     fn queue_image_check(&self, listed: Listed, next_id: Option<i64>) {

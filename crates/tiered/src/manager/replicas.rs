@@ -139,7 +139,12 @@ impl RemoteLogManager {
     }
 
     /// Returns false if the log has followed another leader since the snapshot `leader` was taken.
-    fn advance_log_start(&self, partition: &Arc<Partition>, leader: &LeaderLog, to: Offset) -> bool {
+    fn advance_log_start(
+        &self,
+        partition: &Arc<Partition>,
+        leader: &LeaderLog,
+        to: Offset,
+    ) -> bool {
         if to <= leader.lineage.log_start {
             return true;
         }
