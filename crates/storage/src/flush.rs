@@ -462,6 +462,7 @@ impl Log {
             self.loc.sync_dir()?;
             directory.epochs = self.unsynced.epochs.made;
             self.unsynced.epochs.synced = self.unsynced.epochs.made;
+            self.tier.synced_start = self.log_start;
         }
         Ok(())
     }

@@ -79,6 +79,7 @@ impl Log {
         }
         let mut report = RecoveryReport::default();
         log.load_epochs(&files)?;
+        let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
             // Only the segment's name tells from now on that offsets do not begin anew.
@@ -93,12 +94,14 @@ impl Log {
             Some(log.recover(options.recovery_point, &mut report)?)
         };
         log.log_start = options.log_start_offset.max(log.stored_log_start());
+        log.tier.synced_start = lineage_start.unwrap_or(log.log_start).min(log.log_start);
         let below_start = log.log_start > log.next_offset;
         if below_start {
             // Everything that is left lies below what was deleted on purpose.
             log.truncate_fully_and_start_at(log.log_start, options.now.wall)?;
         }
         log.settle_epochs();
+        log.extend_lineage()?;
         log.load_producers(rebuilt_from.map(|from| from.max(options.recovery_point)))?;
         log.expire_producers(options.now.wall);
         // Without records above the recovery point a flush has synced everything, names too.

@@ -9,7 +9,7 @@ mod copy;
 mod retention;
 
 use bytes::Bytes;
-use ottla_protocol::ids::{Now, Offset, Timestamp};
+use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 
 pub use self::copy::{SegmentCopy, SegmentIndexes};
 pub use self::retention::RetentionWait;
@@ -19,6 +19,7 @@ use crate::flush::{epoch_path, replace};
 use crate::location::ext;
 use crate::log::Log;
 use crate::producers::{ProducerState, Producers};
+use crate::scan::{Scanner, Step, WALK_CHUNK};
 use crate::segment::Segment;
 use crate::truncate::Truncation;
 
@@ -52,7 +53,7 @@ pub struct RemoteState {
 #[derive(Debug, Default)]
 pub(crate) struct Tier {
     pub(crate) highest_remote: Option<Offset>,
-    /// The log start offset at the last flush. The lineage on disk does not begin below it.
+    /// The lineage on disk does not begin below this offset, which is at most the log start offset.
     pub(crate) synced_start: Offset,
 }
 
@@ -113,6 +114,14 @@ impl Log {
     /// Raises or lowers the offset up to which local retention may delete. Has no effect unless the log is tiered.
     pub fn set_highest_remote_offset(&mut self, offset: Offset) {
         self.tier.highest_remote = self.is_tiered().then_some(offset);
+    }
+
+    /// Whether the lineage on disk may still cover records that have left the log and the disk. If a crash keeps
+    /// it and the log is then opened as tiered, they count as remote. A flush corrects it.
+    #[must_use]
+    pub fn has_stale_lineage(&self) -> bool {
+        let first = self.segments.first().map_or(self.log_start, |first| first.base);
+        self.unsynced.epochs.pending() && first.min(self.log_start) > self.tier.synced_start
     }
 
     /// Returns the local segments, oldest first.
@@ -248,6 +257,54 @@ impl Log {
 
     pub(crate) fn has_snapshot(&self, offset: Offset) -> bool {
         self.snapshots.binary_search(&offset).is_ok()
+    }
+
+    /// Restores the leader epochs of the local records that precede the lineage of a tiered log.
+    ///
+    /// A crash may keep a truncated lineage but lose the log start offset that caused the truncation. A segment
+    /// without leader epochs can be neither copied nor deleted, and neither can the segments after it.
+    pub(crate) fn extend_lineage(&mut self) -> Result<(), StorageError> {
+        let first = self.epochs.entries().first();
+        let end = first.map_or(self.next_offset, |entry| entry.start_offset);
+        if !self.is_tiered() || end <= self.log_start {
+            return Ok(());
+        }
+        let Some(mut epochs) = self.read_epochs_below(end)? else { return Ok(()) };
+        for entry in self.epochs.entries() {
+            epochs.assign(entry.epoch, entry.start_offset);
+        }
+        if epochs != self.epochs {
+            self.epochs = epochs;
+            self.unsynced.epochs.change();
+        }
+        Ok(())
+    }
+
+    /// Reads the leader epochs of the local batches from the log start offset up to `end`. `None` if a batch is
+    /// corrupt or has no leader epoch.
+    fn read_epochs_below(&self, end: Offset) -> Result<Option<EpochCache>, StorageError> {
+        let mut epochs = EpochCache::default();
+        let segments = self.segments.iter().skip(self.segment_at(self.log_start));
+        for segment in segments.filter(|segment| segment.base < end && segment.size > 0) {
+            let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
+            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, WALK_CHUNK);
+            loop {
+                let entry = match scanner.step_headers().context("read", &path)? {
+                    Step::Entry { entry, .. } => entry,
+                    Step::End => break,
+                    Step::Bad(_) => return Ok(None),
+                };
+                if entry.base_offset >= end {
+                    break;
+                }
+                if entry.leader_epoch < LeaderEpoch(0) {
+                    return Ok(None);
+                }
+                epochs.assign(entry.leader_epoch, entry.base_offset);
+            }
+        }
+        epochs.truncate_from_start(self.log_start);
+        Ok(Some(epochs))
     }
 
     /// Returns the log start offset that the files imply: the first segment's base offset or, in a tiered log,

@@ -216,7 +216,9 @@ impl LogManager {
                 partition.configure(log_config, Arc::clone(&topic_config));
                 if was_tiered != topic_config.tiering().is_some() {
                     // A tiered log derives its start offset from its leader epochs, which may be stale on disk.
+                    // The retention pass repeats the request if a running flush has captured the stale ones.
                     self.request_flush(&partition);
+                    self.request_retention_of(&partition);
                 }
             }
         }

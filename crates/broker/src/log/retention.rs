@@ -59,13 +59,16 @@ impl LogManager {
     }
 
     /// Starts the work that the local retention of a tiered log waits for, and queues the next pass.
+    ///
+    /// Also flushes the stale lineage of any log, because its topic may become tiered while this broker is down.
     fn unblock_local_retention(&self, partition: &Arc<Partition>) -> Result<(), PartitionError> {
         let now = self.runtime.now();
-        let wait = partition
-            .with_replica(|log, offsets| log.retention_wait(offsets.high_watermark, now))?;
+        let (wait, is_stale) = partition.with_replica(|log, offsets| {
+            (log.retention_wait(offsets.high_watermark, now), log.has_stale_lineage())
+        })?;
         match wait.map_err(|error| partition.storage_failed(&error))? {
-            None => {}
-            Some(RetentionWait::Flush) => {
+            None if !is_stale || !self.cache.config().has_tiered_storage() => {}
+            None | Some(RetentionWait::Flush) => {
                 self.request_flush(partition);
                 self.queue_retention(partition, FLUSH_WAIT_MS);
             }

@@ -194,6 +194,36 @@ fn a_crash_never_makes_deleted_records_look_remote() {
 }
 
 #[test]
+fn a_lost_log_start_offset_leaves_no_local_record_without_its_leader_epoch() {
+    for start in [Offset(1), Offset(15), END] {
+        let (disk, mut log) = filled(&tiered());
+        log.increase_log_start_offset(start);
+        log.close(at(0)).unwrap();
+        for options in [clean(), unclean(END)] {
+            let (log, _) = open(&disk.crash_drop_all(), &tiered(), options).unwrap();
+            assert_eq!(starts(&log), (Offset(0), Offset(0)), "from {start}");
+            assert_eq!(lineage(&log), [(EPOCH.0, 0)], "from {start}");
+        }
+    }
+}
+
+#[test]
+fn the_lineage_is_stale_from_a_deletion_until_the_next_flush() {
+    let (disk, mut log) = filled(&small());
+    flush(&mut log);
+    log.increase_log_start_offset(base(&log, 2));
+    assert!(!log.has_stale_lineage(), "the segments are still there");
+    log.enforce_retention(END, at(0)).unwrap().unwrap().names.run().unwrap();
+    let (reopened, _) = open(&disk.crash_keep_all(), &small(), unclean(END)).unwrap();
+    for mut log in [log, reopened] {
+        assert!(log.has_stale_lineage());
+        flush(&mut log);
+        log.assign_epoch_start(LeaderEpoch(9));
+        assert!(!log.has_stale_lineage());
+    }
+}
+
+#[test]
 fn with_copying_disabled_total_retention_applies() {
     let (_, mut log) = partly_remote();
     let local_start = log.local_log_start_offset();

@@ -12,7 +12,7 @@ use ottla_storage::dirs::{FormatParams, format_dirs};
 use ottla_testkit::MemDisk;
 
 use super::Fixture;
-use super::fake::{CLUSTER_ID, DIR, DIR_ID, LOCAL, TOPIC_ID, image};
+use super::fake::{CLUSTER_ID, DIR, DIR_ID, LOCAL, TOPIC_ID, image, topic};
 use crate::log::{DirectoryWork, LogJob};
 
 const MORE: &str = "/more";
@@ -22,7 +22,8 @@ const SETTINGS: [(&str, &str); 2] =
 
 /// An image with one tiered partition, which is assigned to `directory`.
 fn tiered_image(directory: Uuid) -> Arc<Image> {
-    let topic = TopicRecord { name: "orders".into(), topic_id: TOPIC_ID, ..TopicRecord::default() };
+    let created =
+        TopicRecord { name: "orders".into(), topic_id: TOPIC_ID, ..TopicRecord::default() };
     let partition = PartitionRecord {
         topic_id: TOPIC_ID,
         partition_id: 0,
@@ -46,7 +47,7 @@ fn tiered_image(directory: Uuid) -> Arc<Image> {
     };
     let settings =
         [setting("remote.storage.enable", "true"), setting("local.retention.ms", "5000")];
-    let records: [MetadataRecord; 2] = [topic.into(), partition.into()];
+    let records: [MetadataRecord; 2] = [created.into(), partition.into()];
     image(records.into_iter().chain(settings))
 }
 
@@ -54,7 +55,7 @@ fn start(disk: &MemDisk, directory: Uuid) -> Fixture {
     Fixture::start_in(disk, &SETTINGS, tiered_image(directory), &[DIR, MORE])
 }
 
-fn start_empty() -> (MemDisk, Fixture) {
+fn formatted_disk() -> MemDisk {
     let disk = MemDisk::with_dirs(&[DIR, MORE]);
     let params = FormatParams {
         cluster_id: CLUSTER_ID,
@@ -64,6 +65,11 @@ fn start_empty() -> (MemDisk, Fixture) {
         ignore_formatted: false,
     };
     format_dirs(&disk, &params).unwrap();
+    disk
+}
+
+fn start_empty() -> (MemDisk, Fixture) {
+    let disk = formatted_disk();
     let fixture = start(&disk, DIR_ID);
     (disk, fixture)
 }
@@ -108,6 +114,22 @@ fn local_retention_gets_its_own_flush_and_keeps_the_log_start_checkpointed() {
     fixture.logs.run_all(DirectoryWork::RecoveryPoints);
     assert_eq!(disk.get("/data/log-start-offset-checkpoint").unwrap(), b"0\n1\norders 0 0\n");
     assert_eq!(offsets(&start(&disk.crash_drop_all(), DIR_ID)), [0, 1, 1].map(Offset));
+}
+
+#[test]
+fn expired_records_do_not_count_as_remote_if_tiering_is_enabled_after_a_crash() {
+    let disk = formatted_disk();
+    let settings = [SETTINGS[0], SETTINGS[1], ("log.retention.ms", "1000")];
+    let untiered = image(topic("orders", &[LOCAL], 0));
+    let fixture = Fixture::start_in(&disk, &settings, untiered, &[DIR, MORE]);
+    fixture.append();
+    fixture.logs.request_flush(&fixture.partition);
+    run_jobs(&fixture);
+    fixture.deps.runtime.advance(1000);
+    fixture.logs.request_retention_of(&fixture.partition);
+    run_jobs(&fixture);
+    assert_eq!(offsets(&fixture), [1, 1, 1].map(Offset));
+    assert_eq!(offsets(&start(&disk.crash_keep_all(), DIR_ID)), [1, 1, 1].map(Offset));
 }
 
 #[test]
