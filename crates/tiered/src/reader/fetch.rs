@@ -28,6 +28,8 @@ const BLOCK_BYTES_MIN: u64 = 256 << 10;
 const READ_AHEAD_GROWTH: u64 = 4;
 const READ_AHEAD_SEGMENTS_MAX: usize = 64;
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(500);
+/// The most streams that are examined for a response that includes a fetch offset.
+const NEIGHBORS_MAX: usize = 16;
 
 /// A fetch from one partition.
 #[derive(Clone, Copy)]
@@ -36,6 +38,8 @@ pub(super) struct Fetch<'a> {
     pub(super) read: &'a Read,
     /// The first offset that the isolation level hides.
     pub(super) bound: Offset,
+    /// The first offset that the consumer does not need. Only the first batch may reach it.
+    pub(super) wanted_end: Offset,
     pub(super) local_aborts: LocalAborts<'a>,
 }
 
@@ -45,7 +49,7 @@ pub(super) enum Fetched {
     Local(Offset),
 }
 
-/// The consumers' positions. A consumer is recognized by fetching the offset at which a response ended.
+/// The consumers' positions. A consumer is recognized by fetching an offset within a response, or at its end.
 #[derive(Default)]
 pub(super) struct Streams {
     table: Mutex<Table>,
@@ -70,6 +74,10 @@ struct Stream {
     /// The previous fetch offset. Its entry stays for one more fetch, in case the response is discarded.
     previous: Option<Offset>,
     is_superseded: bool,
+    /// The offset after the latest response to this fetch offset; -1 if there was none.
+    served_until: Offset,
+    /// The size of the first batch; 0 until it has been read.
+    first_bytes: u32,
 }
 
 /// A consumer's part of the cache.
@@ -113,6 +121,8 @@ impl Streams {
             fetched_bytes,
             previous: Some(read.offset),
             is_superseded: false,
+            served_until: Offset::NONE,
+            first_bytes: 0,
             ..stream.clone()
         };
         self.table.lock().advance(key, stream, successor, now);
@@ -145,6 +155,9 @@ impl Table {
         if let Some(stream) = self.streams.get(&key).filter(|stream| stream.epoch == epoch) {
             return (stream.clone(), self.active);
         }
+        if let Some(stream) = self.resume(key, epoch) {
+            return (stream, self.active);
+        }
         self.active += 1;
         let stream = Stream {
             epoch,
@@ -154,8 +167,33 @@ impl Table {
             aborts: AbortSearch::default(),
             previous: None,
             is_superseded: false,
+            served_until: Offset::NONE,
+            first_bytes: 0,
         };
         (stream, self.active)
+    }
+
+    /// Continues the stream of a consumer that used only the beginning of a response, as share groups and
+    /// paused consumers do. A new stream would need the offset index and shrink every consumer's [`Share`].
+    fn resume(&mut self, key: (PartitionKey, Offset), epoch: Option<EpochEntry>) -> Option<Stream> {
+        let (partition, offset) = key;
+        let (previous, served) = self
+            .streams
+            .before(key)
+            .take(NEIGHBORS_MAX)
+            .find(|(at, it)| at.0 == partition && it.epoch == epoch && offset < it.served_until)
+            .map(|(at, it)| (at.1, it.clone()))?;
+        if let Some(unused) = self.streams.get_mut(&(partition, served.served_until)) {
+            unused.is_superseded = true;
+        }
+        Some(Stream {
+            next: served.next.max(offset),
+            previous: Some(previous),
+            is_superseded: false,
+            served_until: Offset::NONE,
+            first_bytes: 0,
+            ..served
+        })
     }
 
     fn advance(
@@ -171,7 +209,8 @@ impl Table {
         {
             self.streams.remove(&previous);
         }
-        self.streams.insert(key, Stream { is_superseded: true, ..stream }, now);
+        let served = Stream { is_superseded: true, served_until: successor.next, ..stream };
+        self.streams.insert(key, served, now);
         self.streams.insert((key.0, successor.next), successor, now);
     }
 }
@@ -179,6 +218,11 @@ impl Table {
 impl Stream {
     fn step(&mut self, view: View<'_>, fetch: Fetch<'_>, share: Share) -> Result<Step, Stop> {
         let read = fetch.read;
+        let fits = |size: u32| read.at_least_one_batch || size <= read.bytes_max;
+        // A large batch waits for its partition's turn to come first, and is not verified on every fetch.
+        if !fits(self.first_bytes) {
+            return Ok(Step::Done(Fetched::Records(RemoteRecords::default())));
+        }
         let block_bytes = share.block_bytes.min(self.fetched_bytes.max(FIRST_BLOCK_BYTES)) as u32;
         while self.next < view.lineage.local_start {
             let located = view.locate(self.next, self.cursor.map(|cursor| cursor.segment))?;
@@ -191,11 +235,11 @@ impl Stream {
                 continue;
             };
             scanner.release();
-            let fits = read.at_least_one_batch || first.size <= read.bytes_max;
-            if !fits || first.last >= fetch.bound {
+            self.first_bytes = first.size;
+            if !fits(first.size) || first.last >= fetch.bound {
                 return Ok(Step::Done(Fetched::Records(RemoteRecords::default())));
             }
-            let run = scanner.run(&first, fetch.bound, read.bytes_max);
+            let run = scanner.run(&first, fetch.bound.min(fetch.wanted_end), read.bytes_max);
             let aborted = if run.is_transactional && read.isolation == Isolation::Committed {
                 self.aborts.collect(view, self.next..run.next_offset, fetch.local_aborts)?
             } else {

@@ -135,13 +135,27 @@ impl RemoteReader {
         read: &Read,
         waiter: &Arc<Waiter>,
     ) -> Result<Poll<RemoteRecords>, RemoteReadError> {
+        self.read_until(partition, read, Offset(i64::MAX), waiter)
+    }
+
+    /// Like [`RemoteReader::read`], but the batches after the first one end below `wanted_end`.
+    ///
+    /// # Errors
+    /// As [`RemoteReader::read`].
+    pub fn read_until(
+        &self,
+        partition: &Arc<Partition>,
+        read: &Read,
+        wanted_end: Offset,
+        waiter: &Arc<Waiter>,
+    ) -> Result<Poll<RemoteRecords>, RemoteReadError> {
         let (stats, limit, now) =
             (&self.downloads.deps.stats, self.quota_limit(), self.downloads.now());
         if let Some(delay) = self.quota.delay(limit, now) {
             stats.fetch_throttle_ms.add(delay.as_millis() as u64);
             return Ok(Poll::Throttled(now.plus(delay)));
         }
-        let result = poll(|| self.fetch(partition, read, waiter));
+        let result = poll(|| self.fetch(partition, read, wanted_end, waiter));
         match &result {
             Ok(Poll::Ready(RemoteRecords { records, .. })) if !records.is_empty() => {
                 let topic = stats.topic(&partition.name.topic);
@@ -239,6 +253,7 @@ impl RemoteReader {
         &self,
         partition: &Arc<Partition>,
         read: &Read,
+        wanted_end: Offset,
         waiter: &Arc<Waiter>,
     ) -> Result<RemoteRecords, Stop> {
         let (lineage, offsets) = partition
@@ -259,7 +274,7 @@ impl RemoteReader {
         let view = View { downloads: &self.downloads, log: &log, lineage: &lineage, waiter };
         let local = LocalLog { runtime: &*self.downloads.deps.runtime, partition, read, waiter };
         let local_aborts = |offsets: Range<Offset>| local.aborts(offsets);
-        let fetch = Fetch { partition: key, read, bound, local_aborts: &local_aborts };
+        let fetch = Fetch { partition: key, read, bound, wanted_end, local_aborts: &local_aborts };
         match self.streams.fetch(view, fetch)? {
             Fetched::Records(records) => Ok(records),
             Fetched::Local(offset) => local.records(offset),

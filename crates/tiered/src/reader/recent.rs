@@ -23,6 +23,15 @@ impl<K: Ord + Copy, V> Recent<K, V> {
         self.entries.get(key).map(|(_, value)| value)
     }
 
+    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.entries.get_mut(key).map(|(_, value)| value)
+    }
+
+    /// Returns the entries below `key`, the nearest first.
+    pub(super) fn before(&self, key: K) -> impl Iterator<Item = (K, &V)> {
+        self.entries.range(..key).rev().map(|(key, (_, value))| (*key, value))
+    }
+
     pub(super) fn insert(&mut self, key: K, value: V, now: Monotonic) {
         if self.entries.len() >= ENTRIES_MAX {
             let mut ages: Vec<_> = self.entries.iter().map(|(key, (at, _))| (*at, *key)).collect();

@@ -62,6 +62,46 @@ fn a_seek_uses_the_offset_index_and_respects_the_size_limit() {
 }
 
 #[test]
+fn a_consumer_that_uses_a_part_of_each_response_keeps_its_position() {
+    let rig = Rig::new(LIMITS, None, vec![Files::new(0..300).abort([100, 150, 151])]);
+    let mut offset = 0;
+    while offset < 300 {
+        let read = Read::blocking(Offset(offset), Isolation::Committed, 10 * BATCH_BYTES as u32);
+        let records = rig.read(&read).unwrap();
+        let offsets = offsets_of(&records);
+        assert_eq!(offsets[0], offset);
+        let overlaps = offset <= 150 && offsets[offsets.len() - 1] >= 100;
+        assert_eq!(records.aborted.len(), usize::from(overlaps), "{offset}");
+        offset += offsets.len().min(3) as i64;
+    }
+    assert_eq!(rig.gets(".indexes"), 1, "only the transaction index is read");
+}
+
+#[test]
+fn only_the_first_batch_reaches_beyond_the_wanted_offsets() {
+    let mut rig = Rig::new(LIMITS, None, segments(1, 10));
+    rig.wanted_end = Offset(3);
+    assert_eq!(offsets_of(&rig.read(&uncommitted(0, 1 << 20)).unwrap()), [0, 1, 2]);
+    assert_eq!(offsets_of(&rig.read(&uncommitted(3, 1 << 20)).unwrap()), [3]);
+}
+
+#[test]
+fn a_batch_that_does_not_fit_is_not_read_again() {
+    let limits = Limits { block_bytes: 10_000, ..LIMITS };
+    let rig = Rig::new(limits, None, vec![Files::with(0..10, 50_000, Some)]);
+    let limited = Read { at_least_one_batch: false, ..uncommitted(0, 1000) };
+    assert!(rig.read(&limited).unwrap().records.is_empty());
+    for _ in 0..1300 {
+        rig.tick();
+    }
+    rig.downloads.expire(|_| true);
+    let gets = rig.gets("");
+    assert!(rig.read(&limited).unwrap().records.is_empty());
+    assert_eq!(rig.gets(""), gets);
+    assert_eq!(offsets_of(&rig.read(&uncommitted(0, 1000)).unwrap()), [0]);
+}
+
+#[test]
 fn a_wrong_offset_index_skips_no_record() {
     for position in [5, 150 * BATCH_BYTES as u32, u32::MAX] {
         let mut files = Files::new(0..200);
@@ -80,7 +120,7 @@ fn gaps_are_skipped_but_missing_metadata_is_retriable() {
         Files::with(20..30, 10, |offset| (offset == 25).then_some(0)),
     ];
     let mut rig = Rig::new(LIMITS, None, files);
-    assert_eq!(offsets_of(&rig.read(&uncommitted(3, 1000)).unwrap()), [25]);
+    assert_eq!(offsets_of(&rig.read(&uncommitted(5, 1000)).unwrap()), [25]);
     let fetched = rig.wait(|view| rig.fetch(view, &uncommitted(26, 1000))).unwrap();
     assert!(matches!(fetched, Fetched::Local(Offset(30))));
     rig.log = fixtures::finished([rig.segments[0].clone(), rig.segments[2].clone()]);

@@ -153,6 +153,7 @@ pub(super) struct Rig {
     pub(super) lineage: Lineage,
     pub(super) segments: Vec<RemoteSegment>,
     pub(super) local_aborts: Vec<AbortedTxn>,
+    pub(super) wanted_end: Offset,
     streams: Streams,
 }
 
@@ -204,6 +205,7 @@ impl Rig {
             lineage: fixtures::lineage(&[(0, 0)], [0, end, end + 100]),
             segments,
             local_aborts: Vec::new(),
+            wanted_end: Offset(i64::MAX),
             streams: Streams::default(),
         }
     }
@@ -248,7 +250,9 @@ impl Rig {
             Ok(self.local_aborts.clone())
         };
         let (partition, bound) = (self.segments[0].partition, self.lineage.log_end);
-        self.streams.fetch(view, Fetch { partition, read, bound, local_aborts: &local_aborts })
+        let wanted_end = self.wanted_end;
+        let fetch = Fetch { partition, read, bound, wanted_end, local_aborts: &local_aborts };
+        self.streams.fetch(view, fetch)
     }
 
     pub(super) fn read(&self, read: &Read) -> Result<RemoteRecords, RemoteReadError> {
