@@ -1,5 +1,6 @@
 //! One share partition on its leader: loading its state, and acquiring and acknowledging its records.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,7 +29,7 @@ const IDLE_MS: i64 = 600_000;
 const BATCHES_MAX: usize = 1_000;
 
 /// The maximum bytes that one fetch reads from a partition in remote storage. The remote fetch quota is charged
-/// for all of them, although the member may acquire only a few records.
+/// for all of them, even if other members hold some of the records.
 const REMOTE_BYTES_MAX: u32 = 1 << 20;
 
 /// The delivery state of one partition for one share group, valid for one leader epoch.
@@ -44,6 +45,8 @@ struct State {
     state_epoch: i32,
     waiting: WaitList,
     last_fetch: Monotonic,
+    /// When the lookup of the start offset began. A target that followed the clock could outrun the downloads.
+    reset_at: Option<Timestamp>,
 }
 
 enum LoadState {
@@ -107,6 +110,14 @@ pub(crate) struct AcquireRequest<'a> {
     pub(crate) bytes_max: u32,
     /// The configuration of the member's group.
     pub(crate) settings: &'a GroupConfig,
+    /// The earliest time at which to repeat a read that remote storage has put off. No waiter fires then.
+    pub(crate) retry_at: &'a Cell<Monotonic>,
+}
+
+impl AcquireRequest<'_> {
+    fn retry(&self, at: Monotonic) {
+        self.retry_at.set(self.retry_at.get().min(at));
+    }
 }
 
 impl SharedPartition {
@@ -122,6 +133,7 @@ impl SharedPartition {
             state_epoch: 0,
             waiting: WaitList::default(),
             last_fetch: now,
+            reset_at: None,
         };
         Self { key: key.clone(), partition: Arc::clone(partition), epoch, state: Mutex::new(state) }
     }
@@ -249,7 +261,8 @@ impl SharedPartition {
             state.waiting.register(waiter);
             self.partition.on_commit(waiter);
             if matches!(state.load_state, LoadState::New) {
-                let start = self.first_offset(shares, config.share_offset_reset, now, waiter)?;
+                let reset_at = *state.reset_at.get_or_insert(now.wall);
+                let start = self.first_offset(shares, request, reset_at, waiter)?;
                 if let Some(start) = start {
                     let records = SharePartition::new(limits(config), start.0, &[]);
                     state.load_state = LoadState::Ready(records);
@@ -292,7 +305,7 @@ impl SharedPartition {
         let offsets = self.partition.offsets(None).map_err(|error| ErrorCode::from(&error))?;
         records.log_starts_at(offsets.log_start.0);
         let Some(from) = records.next_offset() else { return Ok((None, None)) };
-        let outcome = match self.read(shares, Offset(from), request.bytes_max, isolation, waiter) {
+        let outcome = match self.read(shares, Offset(from), request, isolation, waiter) {
             // The group's start offset is beyond the log end offset, so there is nothing to deliver yet.
             Err(ErrorCode::OffsetOutOfRange) => return Ok((None, None)),
             outcome => outcome?,
@@ -325,10 +338,11 @@ impl SharedPartition {
         &self,
         shares: &SharePartitionManager,
         offset: Offset,
-        bytes_max: u32,
+        request: &AcquireRequest<'_>,
         isolation: Isolation,
         waiter: &Arc<Waiter>,
     ) -> Result<Option<(Batches, Vec<AbortedTxn>)>, ErrorCode> {
+        let bytes_max = request.bytes_max;
         let read = Read { waits: false, ..Read::blocking(offset, isolation, bytes_max) };
         match self.partition.read(&read) {
             Ok(outcome) => {
@@ -340,12 +354,17 @@ impl SharedPartition {
             Err(PartitionError::MovedToTieredStorage(_)) => {
                 let reader = shares.deps.remote.as_ref().ok_or(ErrorCode::ReplicaNotAvailable)?;
                 let read = Read { bytes_max: bytes_max.min(REMOTE_BYTES_MAX), ..read };
-                let polled = reader.read(&self.partition, &read, waiter);
+                let wanted_end = offset.plus(request.acquire.records_max);
+                let polled = reader.read_until(&self.partition, &read, wanted_end, waiter);
                 match polled.map_err(|error| ErrorCode::from(&error))? {
                     Poll::Ready(found) if !found.records.is_empty() => {
                         Ok(Some((Batches::Remote(found.records), found.aborted)))
                     }
-                    Poll::Ready(_) | Poll::Pending | Poll::Throttled(_) => Ok(None),
+                    Poll::Ready(_) | Poll::Pending => Ok(None),
+                    Poll::Throttled(until) => {
+                        request.retry(until);
+                        Ok(None)
+                    }
                 }
             }
             Err(error) => Err(ErrorCode::from(&error)),
@@ -357,17 +376,18 @@ impl SharedPartition {
     fn first_offset(
         &self,
         shares: &SharePartitionManager,
-        reset: OffsetReset,
-        now: Now,
+        request: &AcquireRequest<'_>,
+        reset_at: Timestamp,
         waiter: &Arc<Waiter>,
     ) -> Result<Option<Offset>, ErrorCode> {
+        let reset = request.settings.share_offset_reset;
         let OffsetReset::ByDuration(millis) = reset else {
             let offsets = self.partition.offsets(None).map_err(|error| ErrorCode::from(&error))?;
             let is_earliest = reset == OffsetReset::Earliest;
             return Ok(Some(if is_earliest { offsets.log_start } else { offsets.high_watermark }));
         };
         let search = TimeSearch {
-            query: TimeQuery::AtOrAfter(Timestamp(now.wall.0.saturating_sub(millis))),
+            query: TimeQuery::AtOrAfter(Timestamp(reset_at.0.saturating_sub(millis))),
             leader_epoch: None,
             leader_only: true,
             may_block: false,
@@ -378,7 +398,11 @@ impl SharedPartition {
             Searched::Done(found, offsets) => {
                 Some(found.map_or(offsets.high_watermark, |found| found.offset))
             }
-            Searched::Cold | Searched::Remote(_) => None,
+            Searched::Cold => None,
+            Searched::Remote(retry_at) => {
+                request.retry(retry_at);
+                None
+            }
         })
     }
 }

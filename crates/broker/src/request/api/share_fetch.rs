@@ -1,5 +1,6 @@
 //! ShareFetch (KIP-932): acquires records for a share group member, and acknowledges earlier ones.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -72,6 +73,8 @@ struct ShareFetchWait {
     is_initial: bool,
     settings: GroupConfig,
     deadline: Monotonic,
+    /// When to repeat a read that remote storage has put off.
+    retry_at: Monotonic,
 }
 
 fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait, ErrorCode> {
@@ -141,6 +144,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
         is_initial: epoch == INITIAL_EPOCH,
         settings,
         deadline: ctx.deadline(if acquires { request.max_wait_ms } else { 0 }),
+        retry_at: Monotonic::NEVER,
     })
 }
 
@@ -179,6 +183,8 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
         if !self.acknowledged.are_known(ctx) {
             return None;
         }
+        let expired = expired && ctx.now.monotonic >= self.deadline;
+        let retry_at = Cell::new(Monotonic::NEVER);
         let mut left = self.acquire;
         let mut bytes_left = self.bytes_max;
         let mut taken: Vec<(PartitionId, AcquiredBatches)> = Vec::new();
@@ -200,6 +206,7 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
                 acquire: left,
                 bytes_max: bytes_left,
                 settings: &self.settings,
+                retry_at: &retry_at,
             };
             match shared.acquire(ctx.shares, &wanted, ctx.now, ctx.waiter) {
                 Ok(None) => {}
@@ -215,12 +222,17 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
                 }
             }
         }
+        self.retry_at = retry_at.get().max(ctx.now.monotonic.plus_millis(1));
         (expired || is_urgent || !taken.is_empty()).then(|| self.build_response(ctx, taken))
     }
 
     fn deadline(&self) -> Monotonic {
         // Acknowledgements wait until they are persisted, without a timeout.
-        if self.acknowledged.are_pending() { Monotonic::NEVER } else { self.deadline }
+        if self.acknowledged.are_pending() {
+            Monotonic::NEVER
+        } else {
+            self.deadline.min(self.retry_at)
+        }
     }
 }
 
