@@ -1,7 +1,7 @@
 //! Finds records by timestamp in both tiers of a log, without waiting for the disk or for remote storage.
 //!
-//! The local log is searched first and remote storage second. The local log start offset only rises in between,
-//! so the two searches may overlap, but they leave no gap.
+//! A local result counts only if remote storage was searched afterwards. The local log start offset only rises in
+//! between, so the two searches may overlap, but they leave no gap.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Timestamp};
 use ottla_replication::partition::{Offsets, Partition};
 use ottla_runtime::wait::Waiter;
-use ottla_storage::{FoundTimestamp, StorageError};
+use ottla_storage::{FoundTimestamp, Log, StorageError};
 use ottla_tiered::reader::{Poll, RemoteReader};
 
 use super::LogManager;
@@ -58,6 +58,9 @@ impl LogManager {
         partition: &Arc<Partition>,
         search: &TimeSearch<'_>,
     ) -> Result<Searched, ErrorCode> {
+        if let Some(searched) = self.search_remote_first(partition, search)? {
+            return Ok(searched);
+        }
         let role = (search.leader_epoch, search.leader_only);
         let searched = partition.with_log_of(role, |log, offsets| {
             let reader = if search.may_block { log.reader() } else { log.cached_reader() };
@@ -65,7 +68,7 @@ impl LogManager {
                 TimeQuery::AtOrAfter(target) => reader.offset_for_timestamp(target),
                 TimeQuery::Largest => reader.max_timestamp(),
             };
-            (local, offsets, log.is_tiered() && log.local_log_start_offset() > offsets.log_start)
+            (local, offsets, has_remote_records(log))
         });
         let (local, offsets, has_remote) = searched.map_err(|error| ErrorCode::from(&error))?;
         let mut remote = None;
@@ -73,10 +76,7 @@ impl LogManager {
             match search_remote(partition, search, &local)? {
                 Poll::Ready(found) => remote = found,
                 Poll::Pending => return Ok(Searched::Remote(Monotonic::NEVER)),
-                Poll::Throttled(until) => {
-                    let soonest = self.runtime.monotonic().plus_millis(1);
-                    return Ok(Searched::Remote(until.max(soonest)));
-                }
+                Poll::Throttled(until) => return Ok(self.retry_search(until)),
             }
         }
         if remote.is_some() && matches!(search.query, TimeQuery::AtOrAfter(_)) {
@@ -91,6 +91,39 @@ impl LogManager {
             Err(error) => Err(ErrorCode::from(&partition.storage_failed(&error))),
         }
     }
+
+    /// Returns `None` unless remote storage has the record or is awaited. A request repeats its searches after
+    /// every download, and a local search holds the partition lock while it decompresses a batch.
+    fn search_remote_first(
+        &self,
+        partition: &Arc<Partition>,
+        search: &TimeSearch<'_>,
+    ) -> Result<Option<Searched>, ErrorCode> {
+        let (TimeQuery::AtOrAfter(target), Some(reader)) = (search.query, search.remote) else {
+            return Ok(None);
+        };
+        let role = (search.leader_epoch, search.leader_only);
+        let offsets =
+            partition.with_log_of(role, |log, offsets| has_remote_records(log).then_some(offsets));
+        let Some(offsets) = offsets.map_err(|error| ErrorCode::from(&error))? else {
+            return Ok(None);
+        };
+        let polled = reader.offset_for_timestamp(partition, target, search.waiter);
+        Ok(match polled.map_err(|error| ErrorCode::from(&error))? {
+            Poll::Ready(found) => found.map(|found| Searched::Done(Some(found), offsets)),
+            Poll::Pending => Some(Searched::Remote(Monotonic::NEVER)),
+            Poll::Throttled(until) => Some(self.retry_search(until)),
+        })
+    }
+
+    fn retry_search(&self, at: Monotonic) -> Searched {
+        Searched::Remote(at.max(self.runtime.monotonic().plus_millis(1)))
+    }
+}
+
+/// Whether some records of the log are only in remote storage.
+fn has_remote_records(log: &Log) -> bool {
+    log.is_tiered() && log.local_log_start_offset() > log.log_start_offset()
 }
 
 /// Searches the remote-only records, unless the `local` result shows that no download is needed yet.
