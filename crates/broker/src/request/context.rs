@@ -243,6 +243,8 @@ impl<'a> Context<'a> {
         let is_copied = size < SPLICED_BYTES_MIN && self.cached_bytes.get() < CACHED_BYTES_MAX;
         match u32::try_from(size) {
             Ok(len @ 1..) if !is_copied => {
+                let is_small = size < SPLICED_BYTES_MIN;
+                let bytes = if is_small { Bytes::copy_from_slice(&bytes) } else { bytes };
                 self.splice(Part::Bytes(self.admission.charge_bytes(bytes, size)), len)
             }
             _ => {
