@@ -283,7 +283,7 @@ impl SharedPartition {
         if let Some(change) = change {
             drop(shares.persist(self, change));
             if acquired.is_none() {
-                // The read found only aborted records, and the next one starts after them.
+                // The read found only aborted records or gaps, and the next one starts after them.
                 waiter.fire();
             }
         }
@@ -318,8 +318,10 @@ impl SharedPartition {
         let (aborted, deliverable): (Vec<_>, Vec<_>) =
             batches.iter().partition(|(header, _)| is_aborted(header, &transactions));
         let range = |header: &BatchHeader| (header.base_offset.0, header.last_offset().0);
-        let aborted: Vec<_> = aborted.iter().map(|(header, _)| range(header)).collect();
-        let change = records.give_up(&aborted);
+        let mut skipped = gaps(from, batches.iter().map(|(header, _)| range(header)));
+        skipped.extend(aborted.iter().map(|(header, _)| range(header)));
+        skipped.sort_unstable();
+        let change = records.give_up(&skipped);
         let deliverable: Vec<_> = deliverable.iter().map(|(header, _)| range(header)).collect();
         let acquired =
             records.acquire(request.member, &request.acquire, &deliverable, now.monotonic);
@@ -407,6 +409,19 @@ impl SharedPartition {
     }
 }
 
+/// Returns the first and last offset of each range from `from` on that compaction has left between `batches`.
+/// Unless they are archived, the share partition's start offset never passes them.
+fn gaps(from: i64, batches: impl Iterator<Item = (i64, i64)>) -> Vec<(i64, i64)> {
+    let (mut next, mut gaps) = (from, Vec::new());
+    for (first, last) in batches {
+        if first > next {
+            gaps.push((next, first - 1));
+        }
+        next = next.max(last.saturating_add(1));
+    }
+    gaps
+}
+
 fn is_aborted(header: &BatchHeader, aborted: &[AbortedTxn]) -> bool {
     header.is_transactional()
         && !header.is_control()
@@ -430,4 +445,16 @@ fn headers(batches: &Batches) -> std::io::Result<Vec<(BatchHeader, u32)>> {
         found.push((header, at));
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_offsets_before_and_between_batches_are_gaps() {
+        let batches = [(5, 9), (10, 12), (20, 20), (22, 30)];
+        assert_eq!(gaps(3, batches.into_iter()), [(3, 4), (13, 19), (21, 21)]);
+        assert_eq!(gaps(7, batches.into_iter()), [(13, 19), (21, 21)]);
+    }
 }
