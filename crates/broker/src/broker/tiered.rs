@@ -56,7 +56,7 @@ impl TieredStorage {
             disk,
             snapshot_directory: PathBuf::from(broker_config.metadata_log_dir()),
             topic: config.as_ref().map(|config| config.metadata_topic.clone()).unwrap_or_default(),
-            is_only_node: quorum.is_alone(),
+            is_only_voter: quorum.is_alone(),
             problems: problems.clone(),
         });
         let Some(config) = config else { return Ok(Self { metadata, manager: None }) };

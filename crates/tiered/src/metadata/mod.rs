@@ -74,8 +74,9 @@ pub struct MetadataDeps {
     pub snapshot_directory: PathBuf,
     /// The settings of the topic.
     pub topic: MetadataTopicConfig,
-    /// Whether the cluster has no other node. The topic then defaults to one replica.
-    pub is_only_node: bool,
+    /// Whether this node is the only voter. The topic then defaults to fewer than three replicas if fewer
+    /// brokers are registered.
+    pub is_only_voter: bool,
     /// Receives the lasting failures.
     pub problems: Arc<Problems>,
 }

@@ -72,7 +72,8 @@ impl TopicSetup {
                 self.retry.succeed();
             } else if self.retry.is_due(now) {
                 self.retry.set_at(now.plus_millis(COMMAND_TIMEOUT_MS));
-                let topics = vec![definition(&deps.topic, deps.is_only_node)];
+                let brokers = deps.is_only_voter.then(|| image.broker_count());
+                let topics = vec![definition(&deps.topic, brokers)];
                 let request = CreateTopicsRequest { topics, ..Default::default() };
                 metadata.send_command(Command::CreateTopics(request), |result| {
                     Message::TopicCreated(creation_result(result))
@@ -106,8 +107,10 @@ impl TopicSetup {
 }
 
 /// Returns Kafka's definition of the topic, with overrides for the broker defaults that could destroy it.
-fn definition(config: &MetadataTopicConfig, is_only_node: bool) -> CreatableTopic {
-    let replication_factor = config.replication_factor.unwrap_or(if is_only_node { 1 } else { 3 });
+/// `brokers` lowers the default replication factor.
+fn definition(config: &MetadataTopicConfig, brokers: Option<usize>) -> CreatableTopic {
+    let available = brokers.and_then(|count| i16::try_from(count).ok()).unwrap_or(3);
+    let replication_factor = config.replication_factor.unwrap_or(available.clamp(1, 3));
     let min_isr = config.min_isr.unwrap_or(2).min(i32::from(replication_factor));
     let setting = |name: &str, value: &str| CreatableTopicConfig {
         name: name.into(),
@@ -158,18 +161,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_min_isr_never_exceeds_the_replication_factor() {
-        for (replication_factor, is_only_node, expected) in [
-            (None, false, (3, "2")),
-            (None, true, (1, "1")),
-            (Some(1), false, (1, "1")),
-            (Some(3), true, (3, "2")),
+    fn the_replication_factor_and_the_min_isr_fit_the_cluster() {
+        for (replication_factor, brokers, expected) in [
+            (None, None, (3, "2")),
+            (None, Some(1), (1, "1")),
+            (None, Some(2), (2, "2")),
+            (None, Some(5), (3, "2")),
+            (Some(1), None, (1, "1")),
+            (Some(3), Some(1), (3, "2")),
         ] {
             let config = MetadataTopicConfig { replication_factor, ..Default::default() };
-            let topic = definition(&config, is_only_node);
+            let topic = definition(&config, brokers);
             let min_isr = topic.configs.iter().find(|entry| entry.name == "min.insync.replicas");
             let min_isr = min_isr.unwrap().value.as_deref().unwrap();
-            assert_eq!((topic.replication_factor, min_isr), expected, "{config:?} {is_only_node}");
+            assert_eq!((topic.replication_factor, min_isr), expected, "{config:?} {brokers:?}");
         }
     }
 
