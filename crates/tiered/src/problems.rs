@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// The most problems that are kept. Health reports name far fewer.
+/// The most problems of one kind that are kept. Health reports name far fewer.
 const PROBLEMS_MAX: usize = 1000;
 
 /// The part of tiered storage that fails.
@@ -21,7 +21,7 @@ pub enum ProblemKind {
 /// The unresolved problems, by kind and subject.
 #[derive(Debug, Default)]
 pub struct Problems {
-    messages: Mutex<BTreeMap<(ProblemKind, String), String>>,
+    messages: Mutex<BTreeMap<ProblemKind, BTreeMap<String, String>>>,
 }
 
 impl Problems {
@@ -32,25 +32,39 @@ impl Problems {
         subject: &str,
         message: impl FnOnce() -> String,
     ) {
-        let mut messages = self.messages.lock();
+        let mut kinds = self.messages.lock();
+        let messages = kinds.entry(kind).or_default();
         if messages.len() < PROBLEMS_MAX {
-            messages.entry((kind, subject.to_owned())).or_insert_with(message);
+            messages.entry(subject.to_owned()).or_insert_with(message);
         }
     }
 
     /// Removes a subject's problem, if it has one.
     pub(crate) fn resolve(&self, kind: ProblemKind, subject: &str) {
-        let mut messages = self.messages.lock();
-        if !messages.is_empty() {
-            messages.remove(&(kind, subject.to_owned()));
+        if let Some(messages) = self.messages.lock().get_mut(&kind) {
+            messages.remove(subject);
         }
     }
 
     /// Returns the messages of one kind, by subject.
     #[must_use]
     pub fn of(&self, kind: ProblemKind) -> BTreeMap<String, String> {
-        let messages = self.messages.lock();
-        let found = messages.iter().filter(|((other, _), _)| *other == kind);
-        found.map(|((_, subject), message)| (subject.clone(), message.clone())).collect()
+        self.messages.lock().get(&kind).cloned().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_problems_of_one_kind_do_not_hide_another_kind() {
+        let problems = Problems::default();
+        for partition in 0..=PROBLEMS_MAX {
+            problems.report(ProblemKind::Store, &partition.to_string(), String::new);
+        }
+        problems.report(ProblemKind::Metadata, "0", String::new);
+        assert_eq!(problems.of(ProblemKind::Store).len(), PROBLEMS_MAX);
+        assert_eq!(problems.of(ProblemKind::Metadata).len(), 1);
     }
 }
