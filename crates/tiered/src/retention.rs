@@ -137,12 +137,13 @@ fn first_gap(chain: &[Link], log_start: Offset, local_start: Offset) -> Option<(
 fn is_before(segment: &RemoteSegment, leader: &LeaderLog, log_start: Offset) -> bool {
     let epochs = &leader.lineage.epochs;
     let at = epochs.partition_point(|entry| entry.start_offset <= log_start).saturating_sub(1);
-    let first_epoch = epochs.get(at).map(|entry| entry.epoch);
+    let first = epochs.get(at);
     let last_epoch = segment.last_epoch();
     if segment.end < log_start {
-        return last_epoch <= first_epoch.unwrap_or(leader.leader_epoch);
+        return last_epoch <= first.map_or(leader.leader_epoch, |first| first.epoch);
     }
-    first_epoch.is_some_and(|first| last_epoch < first)
+    // A lineage that begins above the log start offset says nothing about the records below it.
+    first.is_some_and(|first| first.start_offset <= log_start && last_epoch < first.epoch)
 }
 
 #[cfg(test)]
@@ -236,6 +237,14 @@ mod tests {
         let shares_nothing =
             plan(&remote, &leader(&[(1, 10)], [10, 10, 30]), FOREVER, Timestamp(0));
         assert_eq!(outcome(&shares_nothing), (10, vec![(0, 19), (20, 39)]));
+    }
+
+    #[test]
+    fn a_lineage_that_lacks_its_first_epochs_deletes_no_retained_segment() {
+        let remote = in_epoch_0(&[(0, 9), (10, 19)]);
+        let plan = plan(&remote, &leader(&[(2, 20)], [0, 20, 30]), FOREVER, Timestamp(0));
+        assert_eq!(outcome(&plan), (0, vec![]));
+        assert_eq!(plan.gap, Some((Offset(0), Offset(19))));
     }
 
     #[test]

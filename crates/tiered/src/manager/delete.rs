@@ -68,6 +68,14 @@ impl RemoteLogManager {
         self.start_deletions();
     }
 
+    /// Drops the deletions that a former leader has planned. The next leader may retain those segments.
+    pub(super) fn cancel_retention(&self, key: PartitionKey) {
+        let mut deletions = self.deletions.lock();
+        if deletions.pending.get(&key).is_some_and(|(reason, _)| *reason == Reason::Retention) {
+            deletions.pending.remove(&key);
+        }
+    }
+
     pub(super) fn expire_deletion_failure(&self) {
         let (now, timeout_ms) = (self.deps.runtime.monotonic(), self.task_interval_ms());
         let is_old =
@@ -101,8 +109,12 @@ impl RemoteLogManager {
             // Tiering was enabled again, so the leader may rely on the remaining segments.
             return self.end_deletion(key, false);
         }
-        let segments: Segments =
-            segments.iter().filter_map(|old| log.get(old.id)).cloned().collect();
+        // A copy that has finished since it was selected may be in use, so the next round decides again.
+        let segments: Segments = segments
+            .iter()
+            .filter_map(|old| log.get(old.id).filter(|current| current.state == old.state))
+            .cloned()
+            .collect();
         let unmarked =
             segments.iter().filter(|segment| segment.state != SegmentState::DeleteStarted);
         let events: Vec<_> =

@@ -185,6 +185,7 @@ impl RemoteLogManager {
             replica.status = None;
         }
         self.cancel_copy(key, name);
+        self.cancel_retention(key);
         self.report_gap(name, None);
     }
 
