@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::{Tiering, keys};
+use ottla_protocol::crc32c_append;
 use ottla_protocol::ids::LeaderEpoch;
 use ottla_replication::PartitionKey;
 use ottla_replication::partition::{Offsets, Partition, PartitionName};
-use ottla_storage::{EpochEntry, Log, SegmentCopy, StorageError};
+use ottla_storage::{EpochEntry, Log, SegmentCopy, SegmentIndexes, StorageError};
 
 use super::RemoteLogManager;
 use super::slots::Slots;
@@ -49,6 +50,8 @@ struct Attempt {
     name: PartitionName,
     leader_epoch: LeaderEpoch,
     segment: Arc<RemoteSegment>,
+    /// The checksum of the indexes; `None` until the first upload begins.
+    indexes_crc: Option<u32>,
     /// Whether all objects are stored. They may be in use from then on, even if the confirmation timed out.
     is_uploaded: bool,
 }
@@ -210,19 +213,30 @@ impl RemoteLogManager {
             is_txn_index_empty: !local.has_aborts,
             state: SegmentState::CopyStarted,
         };
-        Attempt { name: name.clone(), leader_epoch, segment: Arc::new(segment), is_uploaded: false }
+        let segment = Arc::new(segment);
+        Attempt { name: name.clone(), leader_epoch, segment, indexes_crc: None, is_uploaded: false }
     }
 
-    fn upload(&self, attempt: Attempt, local: Arc<SegmentCopy>) {
+    fn upload(&self, mut attempt: Attempt, local: Arc<SegmentCopy>) {
         let key = attempt.segment.partition;
         let flag = self.copies.lock().progress.get(&key).map(|p| Arc::clone(&p.is_cancelled));
-        let Some(flag) = flag else { return self.end_copy(key, None) };
+        let Some(flag) = flag else {
+            self.abandon(&attempt);
+            return self.end_copy(key, None);
+        };
         let indexes = match local.read_indexes() {
             Ok(indexes) => indexes,
             Err(error) => {
                 return self.attempt_failed(attempt, &format!("{error}; check the log directory"));
             }
         };
+        let crc = checksum(&indexes);
+        if attempt.indexes_crc.replace(crc).is_some_and(|earlier| earlier != crc) {
+            // The leader epochs change with the log start offset. The failed upload may still take effect, and
+            // its indexes would not match the new manifest, so the copy starts over with a new id.
+            self.abandon(&attempt);
+            return self.end_copy(key, Some(Duration::ZERO));
+        }
         let this = self.this.clone();
         let is_cancelled = Arc::new(move || {
             flag.load(Ordering::Acquire) || this.upgrade().is_none_or(|this| !this.is_running())
@@ -267,9 +281,7 @@ impl RemoteLogManager {
     fn on_confirmed(&self, attempt: &Attempt) {
         let Attempt { name, segment, .. } = attempt;
         let key = segment.partition;
-        let state = self.loaded_log(key).map(|log| log.get(segment.id).map(|found| found.state));
-        if let Some(None | Some(SegmentState::DeleteStarted)) = state {
-            // Another broker began to delete the segment during the upload, and may have missed objects.
+        if self.is_deleted(segment) {
             self.delete_objects(segment);
         }
         tracing::debug!("copied {segment} to remote storage");
@@ -339,24 +351,19 @@ impl RemoteLogManager {
         }
     }
 
-    /// Deletes the objects of a copy that this broker will never confirm. The metadata keeps naming them, so
-    /// the leader deletes them again later.
+    /// Ends a copy that this broker will not resume, and deletes its objects unless they may be in use.
     fn abandon(&self, attempt: &Attempt) {
-        if !attempt.is_uploaded {
+        let is_unused = !attempt.is_uploaded || self.is_deleted(&attempt.segment);
+        if attempt.indexes_crc.is_some() && is_unused {
             self.delete_objects(&attempt.segment);
         }
     }
 
-    fn delete_objects(&self, segment: &Arc<RemoteSegment>) {
-        let (keys, segment) = (self.layout.keys(segment), Arc::clone(segment));
-        let then = move |result: Result<(), StoreError>| {
-            if let Err(error) = result {
-                tracing::debug!(
-                    "failed to delete the objects of the unfinished {segment}: {error}"
-                );
-            }
-        };
-        self.deps.store.delete(keys, Box::new(then));
+    /// Whether a broker has begun to delete a segment. If it did so during the upload, it may have missed objects.
+    fn is_deleted(&self, segment: &RemoteSegment) -> bool {
+        self.loaded_log(segment.partition).is_some_and(|log| {
+            log.get(segment.id).is_none_or(|found| found.state == SegmentState::DeleteStarted)
+        })
     }
 
     fn backoff(&self, failures: u32) -> Duration {
@@ -398,6 +405,13 @@ fn next_segment(
         epochs: lineage.epochs_between(next.base, next.next.plus(-1)),
         bytes_after: segments.map(|segment| u64::from(segment.size_bytes)).sum(),
     }))
+}
+
+/// Returns the CRC-32C of the `.indexes` object.
+fn checksum(indexes: &SegmentIndexes) -> u32 {
+    let SegmentIndexes { offset, time, producer_snapshot, leader_epochs, transactions } = indexes;
+    let files = [offset, time, producer_snapshot, leader_epochs].into_iter().chain(transactions);
+    files.fold(0, |crc, file| crc32c_append(crc, file))
 }
 
 /// Applies `remote.copy.lag.ms` and `remote.copy.lag.bytes`.

@@ -3,6 +3,7 @@
 //! - `replicas`: tracks the tiered replicas, and applies remote retention on leaders.
 //! - `copy`: copies sealed segments.
 //! - `delete`: deletes remote segments.
+//! - `leftovers`: deletes the objects of abandoned copies.
 //! - `orphans`: finds the segments of deleted topics.
 //!
 //! Only the lock of [`Problems`] is taken under a lock here. The remote log metadata is the only record of what is in the store: nothing is
@@ -10,6 +11,7 @@
 
 mod copy;
 mod delete;
+mod leftovers;
 mod orphans;
 mod replicas;
 mod slots;
@@ -30,6 +32,7 @@ use parking_lot::Mutex;
 
 use self::copy::Copies;
 use self::delete::Deletions;
+use self::leftovers::Leftovers;
 use self::orphans::Orphans;
 use self::replicas::Replica;
 use crate::layout::Layout;
@@ -89,6 +92,7 @@ pub struct RemoteLogManager {
     copies: Mutex<Copies>,
     copy_quota: ByteQuota,
     deletions: Mutex<Deletions>,
+    leftovers: Mutex<Leftovers>,
     orphans: Mutex<Orphans>,
     /// When the store is checked next; never while a check runs.
     store_check_at: Mutex<Monotonic>,
@@ -120,6 +124,7 @@ impl RemoteLogManager {
             copies: Mutex::default(),
             copy_quota: ByteQuota::default(),
             deletions: Mutex::default(),
+            leftovers: Mutex::default(),
             orphans: Mutex::default(),
             store_check_at: Mutex::default(),
             is_refresh_queued: AtomicBool::new(false),
@@ -204,6 +209,7 @@ impl RemoteLogManager {
         self.refresh_replicas();
         self.check_replicas();
         self.find_orphans();
+        self.delete_leftovers();
         self.check_store();
         self.expire_deletion_failure();
         self.reader.expire(self.deps.runtime.monotonic());
