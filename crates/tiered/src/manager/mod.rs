@@ -299,17 +299,20 @@ impl RemoteLogManager {
         MetadataEvent::Update(segment.update(state, broker, now))
     }
 
-    /// Returns a partition's remote segments; `None` while its metadata is loading.
+    /// Returns a partition's remote segments; `None` while its metadata is loading or has lost records.
     fn loaded_log(&self, key: PartitionKey) -> Option<RemoteLog> {
         let metadata = &self.deps.metadata;
-        let log = metadata.is_loaded(key).then(|| metadata.log(key))?;
-        metadata.is_loaded(key).then_some(log)
+        let log = metadata.is_intact(key).then(|| metadata.log(key))?;
+        metadata.is_intact(key).then_some(log)
     }
 }
 
 impl RemoteLogs for RemoteLogManager {
     fn boundaries(&self, partition: PartitionKey, from: Offset) -> Vec<RemoteBoundary> {
-        let log = self.loaded_log(partition).unwrap_or_default();
+        if !self.deps.metadata.is_loaded(partition) {
+            return Vec::new();
+        }
+        let log = self.deps.metadata.log(partition);
         let boundaries = log.finished_from(from).map(|segment| RemoteBoundary {
             id: segment.id,
             end: segment.end,

@@ -61,7 +61,8 @@ impl RemoteLogManager {
         let (mut takeover_at, mut listed) = (BTreeMap::new(), Listed::new());
         for key in metadata.loaded_partitions() {
             let is_adopted = adopted.contains(&key);
-            if !(is_adopted || metadata.leads(key)) || !self.is_orphaned(&image, key) {
+            let is_responsible = is_adopted || metadata.leads(key);
+            if !is_responsible || !self.is_orphaned(&image, key) || !metadata.is_intact(key) {
                 continue;
             }
             let later = now.monotonic.plus_millis(self.task_interval_ms());

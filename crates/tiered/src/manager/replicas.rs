@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_config::TopicConfig;
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, TopicConfig};
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_replication::PartitionKey;
 use ottla_replication::partition::{Offsets, Partition, PartitionName};
@@ -22,6 +23,8 @@ pub(super) struct Replica {
     name: PartitionName,
     leader_epoch: LeaderEpoch,
     is_leader: bool,
+    /// The id of `__remote_log_metadata` when the replicas were last listed.
+    metadata_topic: Option<Uuid>,
     /// Whether a check is queued, so that a hung disk does not pile them up.
     is_queued: bool,
     pub(super) status: Option<PartitionStatus>,
@@ -33,6 +36,7 @@ impl RemoteLogManager {
         let (mut current, mut changed) = (BTreeMap::new(), Vec::new());
         let (image, all) = (self.deps.cache.image(), self.deps.partitions.all());
         let tiered = all.iter().filter(|partition| partition.topic_config().tiering().is_some());
+        let metadata_topic = image.topic(REMOTE_LOG_METADATA_TOPIC).map(|topic| topic.id);
         let mut replicas = self.replicas.lock();
         for partition in tiered {
             let name = &partition.name;
@@ -42,10 +46,14 @@ impl RemoteLogManager {
                 name: name.clone(),
                 leader_epoch: LeaderEpoch::NONE,
                 is_leader: false,
+                metadata_topic,
                 is_queued: false,
                 status: None,
             });
-            if replica.leader_epoch != state.leader_epoch {
+            if replica.leader_epoch != state.leader_epoch
+                || replica.metadata_topic != metadata_topic
+            {
+                replica.metadata_topic = metadata_topic;
                 replica.leader_epoch = state.leader_epoch;
                 replica.is_leader = state.leader() == Some(self.deps.cache.node_id());
                 changed.push(key);
@@ -92,12 +100,24 @@ impl RemoteLogManager {
         }
         let Some(partition) = self.partition(key) else { return };
         let Some(remote) = self.loaded_log(key) else {
+            self.retain_local_segments(&partition);
+            self.stop_leading(key, &partition.name);
             return self.queue_check(key, LOADING_RETRY_MS.min(self.task_interval_ms()));
         };
         self.update_highest_remote(&partition, &remote);
         match leader_log(&partition) {
             Some(leader) => self.lead(key, &partition, &leader),
             None => self.stop_leading(key, &partition.name),
+        }
+    }
+
+    /// Stops local retention from relying on metadata that may be lost.
+    fn retain_local_segments(&self, partition: &Arc<Partition>) {
+        let has_copies = partition.with_replica(|log, _| {
+            log.highest_remote_offset() >= Some(log.local_log_start_offset())
+        });
+        if has_copies.unwrap_or(false) {
+            self.update_highest_remote(partition, &RemoteLog::default());
         }
     }
 

@@ -49,8 +49,11 @@ pub(super) struct Consumer {
     /// The records replayed since the last snapshot, and that snapshot's entries.
     unsaved_records: usize,
     saved_entries: usize,
+    is_snapshot_urgent: bool,
     /// Whether the configuration gives the topic a finite retention.
     expects_loss: bool,
+    /// Whether the log lacks its first records, although the configuration does not expect that.
+    has_lost_records: bool,
     loss: Problem,
     loss_reported_until: Monotonic,
 }
@@ -83,6 +86,8 @@ impl Consumer {
             unsaved_records: 0,
             saved_entries: 0,
             expects_loss,
+            has_lost_records: false,
+            is_snapshot_urgent: false,
             loss_reported_until: Monotonic(0),
         }
     }
@@ -93,6 +98,10 @@ impl Consumer {
 
     pub(super) const fn is_loaded(&self) -> bool {
         self.is_loaded
+    }
+
+    pub(super) const fn has_lost_records(&self) -> bool {
+        self.has_lost_records
     }
 
     /// Returns what to request now; `None` while it waits for a result or backs off.
@@ -154,6 +163,7 @@ impl Consumer {
             (self.state.next, self.state.last_crc) = (log.start, None);
             self.unsaved_records += 1;
         }
+        self.on_log_start(log.start);
         let can_verify = self.state.last_crc.is_some() && log.start < self.state.next;
         self.phase = if can_verify { Phase::Verifying } else { Phase::Reading };
         self.target = log.end;
@@ -161,6 +171,27 @@ impl Consumer {
             self.is_loaded = true;
             self.retry.succeed();
         }
+    }
+
+    /// Handles the leader's log start offset. Deleted records are a problem even after their replay, because
+    /// only the brokers' snapshots still describe their segments.
+    pub(super) fn on_log_start(&mut self, start: Offset) {
+        let has_lost_records = start > Offset::ZERO;
+        if self.expects_loss || start < Offset::ZERO || has_lost_records == self.has_lost_records {
+            return;
+        }
+        (self.has_lost_records, self.is_snapshot_urgent) = (has_lost_records, has_lost_records);
+        if !has_lost_records {
+            return self.loss.resolve();
+        }
+        self.loss.report(format!(
+            "the offsets below {start} of {REMOTE_LOG_METADATA_TOPIC}-{index} were deleted, so a \
+             broker without remote-log-metadata-{index}.snapshot cannot find the remote segments \
+             that they describe. Copying and retention are paused for the affected partitions. \
+             Back up that file and copy it to such brokers; then set {KEY_PREFIX}.retention.ms \
+             above 0 and restart the brokers to accept the loss",
+            index = self.state.index
+        ));
     }
 
     /// Handles the result of [`Need::Records`], and calls `on_batch` for each batch that it applies.
@@ -216,16 +247,20 @@ impl Consumer {
         for key in unused {
             self.state.logs.remove(&key);
         }
-        if now >= self.loss_reported_until {
+        if now >= self.loss_reported_until && !self.has_lost_records {
             self.loss.resolve();
         }
     }
 
     /// Returns a snapshot once the new records outnumber the last one's entries, so that the total cost of
-    /// snapshots is linear in the number of records.
+    /// snapshots is linear in the number of records. Also returns one as soon as the log has lost records.
     pub(super) fn take_due_snapshot(&mut self) -> Option<Snapshot> {
         let is_due = self.unsaved_records >= self.saved_entries.max(SNAPSHOT_RECORDS_MIN);
-        if is_due && self.is_loaded { self.take_snapshot() } else { None }
+        if !self.is_loaded || !(is_due || self.is_snapshot_urgent) {
+            return None;
+        }
+        self.is_snapshot_urgent = false;
+        self.take_snapshot()
     }
 
     /// Returns a snapshot if anything was replayed since the last one.
@@ -413,6 +448,29 @@ mod tests {
         list(&mut consumer, 0..1);
         read(&mut consumer, 0, &[add(0)]);
         assert!(!consumer.is_loaded());
+    }
+
+    #[test]
+    fn records_deleted_after_their_replay_are_a_lasting_problem_and_are_saved() {
+        for expects_loss in [false, true] {
+            let (mut consumer, problems) = consumer(Snapshot::empty(TOPIC, 0), expects_loss);
+            list(&mut consumer, 0..2);
+            read(&mut consumer, 0, &[add(0), add(1)]);
+            consumer.on_log_start(Offset(2));
+            consumer.prune(|_| true, Monotonic::NEVER);
+            assert_eq!((segments(&consumer), consumer.is_loaded()), (2, true));
+            assert_eq!(consumer.has_lost_records(), !expects_loss);
+            assert_eq!(consumer.take_due_snapshot().is_none(), expects_loss);
+            assert_eq!(problems.of(ProblemKind::Metadata).is_empty(), expects_loss);
+        }
+    }
+
+    #[test]
+    fn a_snapshot_does_not_hide_deleted_records() {
+        let (mut consumer, problems) = consumer(snapshot_of_two(), false);
+        list(&mut consumer, 2..2);
+        assert!(consumer.is_loaded() && consumer.has_lost_records());
+        assert_eq!(problems.of(ProblemKind::Metadata).len(), 1);
     }
 
     #[test]

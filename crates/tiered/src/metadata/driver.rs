@@ -136,7 +136,12 @@ impl Driver {
     pub(super) fn view(&self) -> View {
         let partitions = self.partitions.iter().map(|(index, partition)| {
             let consumer = &partition.consumer;
-            (*index, Replayed { logs: consumer.logs().clone(), is_loaded: consumer.is_loaded() })
+            let replayed = Replayed {
+                logs: consumer.logs().clone(),
+                is_loaded: consumer.is_loaded(),
+                has_lost_records: consumer.has_lost_records(),
+            };
+            (*index, replayed)
         });
         View { topic: self.topic, partitions: partitions.collect() }
     }

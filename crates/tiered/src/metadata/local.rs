@@ -82,6 +82,7 @@ fn read(
         }
         Err(error) => return Err(error.to_string()),
     };
+    partition.consumer.on_log_start(outcome.offsets.log_start);
     let mut bytes = Vec::new();
     if let Some(slice) = &outcome.slice {
         bytes = slice.read().map_err(|error| error.to_string())?;

@@ -110,6 +110,7 @@ struct View {
 struct Replayed {
     logs: Logs,
     is_loaded: bool,
+    has_lost_records: bool,
 }
 
 /// The driver's input. Bounded by [`QUEUED_EVENTS_MAX`] and the requests in flight.
@@ -167,6 +168,16 @@ impl RemoteLogMetadata {
     #[must_use]
     pub fn is_loaded(&self, partition: PartitionKey) -> bool {
         self.view.read().find(partition).is_some_and(|replayed| replayed.is_loaded)
+    }
+
+    /// Whether a partition is loaded, and the topic still has the records that were replayed for it. Only then
+    /// may anything be deleted on the strength of [`RemoteLogMetadata::log`].
+    #[must_use]
+    pub fn is_intact(&self, partition: PartitionKey) -> bool {
+        let current = self.deps.cache.image().topic(REMOTE_LOG_METADATA_TOPIC).map(Topic::of);
+        let view = self.view.read();
+        view.topic == current
+            && view.find(partition).is_some_and(|found| found.is_loaded && !found.has_lost_records)
     }
 
     /// Whether this broker leads a partition's metadata partition.

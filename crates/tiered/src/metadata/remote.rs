@@ -77,7 +77,7 @@ pub(super) struct Response {
 /// A partition's successful result.
 enum Found {
     Offset(Offset),
-    Records(Bytes),
+    Records { bytes: Bytes, log_start: Offset },
     Appended,
 }
 
@@ -133,7 +133,10 @@ impl Requests {
                 partition.consumer.request = None;
                 match result {
                     Ok(Found::Offset(offset)) => partition.consumer.on_offset(offset, now),
-                    Ok(Found::Records(bytes)) => partition.replay(&bytes, now, finished),
+                    Ok(Found::Records { bytes, log_start }) => {
+                        partition.consumer.on_log_start(log_start);
+                        partition.replay(&bytes, now, finished);
+                    }
                     Ok(Found::Appended) => {}
                     Err(ErrorCode::OffsetOutOfRange) => partition.consumer.on_out_of_range(now),
                     Err(code) => partition.consumer.fail(&describe(call.leader, code), now),
@@ -269,7 +272,8 @@ fn fetched(call: Call, response: FetchResponse) -> Response {
     let (missing, is_throttled) = (check(response.error_code), response.throttle_time_ms > 0);
     let results = response.responses.into_iter().flat_map(|topic| topic.partitions).map(|found| {
         let bytes = found.records.as_ref().and_then(Records::as_bytes).cloned().unwrap_or_default();
-        (found.partition_index, check(found.error_code).map(|()| Found::Records(bytes)))
+        let records = Found::Records { bytes, log_start: Offset(found.log_start_offset) };
+        (found.partition_index, check(found.error_code).map(|()| records))
     });
     // A throttled Fetch response has no partitions.
     let missing = match missing {
