@@ -342,6 +342,48 @@ def restarts_with_a_current_an_old_and_a_corrupt_snapshot() -> None:
 
 
 @scenario
+def deleted_metadata_records_are_reported_and_pause_retention() -> None:
+    only_ottla()
+    with running("metadata-truncated", {"rlmm.config.remote.log.metadata.topic.num.partitions": 1}) as node:
+        topic = Topic([node], "truncated", {"local.retention.bytes": -1})
+        topic.write(25)
+        until("two segments are copied", lambda: topic.offset(LATEST_TIERED) + 1 == max(topic.segments(node)) > 0)
+        objects, segments = topic.objects(node.store), topic.segments(node)
+        admin = AdminClient(topic.client_config())
+        for future in admin.delete_records([TopicPartition("__remote_log_metadata", 0, 2)]).values():
+            future.result(30)
+        until("a health issue", lambda: node_health.issues(node, "remote-metadata"), 15)
+        until("no copy is relied on", lambda: topic.offset(LATEST_TIERED) == -1)
+        topic.alter("local.retention.bytes=1")
+        node.stop()
+        node.start()
+        until("a health issue after a restart", lambda: node_health.issues(node, "remote-metadata"), 15)
+        time.sleep(QUIET_SECONDS)
+        expect((topic.objects(node.store), topic.segments(node)), (objects, segments), "objects and local segments")
+        topic.verify()
+
+
+@scenario
+def a_deleted_metadata_topic_is_reported_and_deletes_nothing() -> None:
+    only_ottla()
+    with running("metadata-deleted", {}) as node:
+        topic = Topic([node], "unindexed")
+        topic.write(25)
+        topic.wait_until_tiered()
+        objects = topic.objects(node.store)
+        admin = AdminClient(topic.client_config())
+        admin.delete_topics(["__remote_log_metadata"])["__remote_log_metadata"].result(30)
+        until("a health issue", lambda: node_health.issues(node, "remote-metadata"), 15)
+        topic.write(25)
+        topic.wait_until_tiered()
+        node.stop()
+        node.start()
+        node_health.expect_reported(node, "remote-metadata", "consumers cannot read offsets 0 to")
+        expect(topic.offset(EARLIEST), 0, "log start offset")
+        expect(objects.keys() - topic.objects(node.store).keys(), set(), "deleted objects")
+
+
+@scenario
 def segments_are_compressed() -> None:
     with running("compressed", {"rsm.config.compression.enabled": "true", "rsm.config.chunk.size": 65_536}) as node:
         topic = Topic([node], "compressed")

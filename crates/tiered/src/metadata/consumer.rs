@@ -256,11 +256,11 @@ impl Consumer {
     /// snapshots is linear in the number of records. Also returns one as soon as the log has lost records.
     pub(super) fn take_due_snapshot(&mut self) -> Option<Snapshot> {
         let is_due = self.unsaved_records >= self.saved_entries.max(SNAPSHOT_RECORDS_MIN);
-        if !self.is_loaded || !(is_due || self.is_snapshot_urgent) {
+        if !self.is_loaded {
             return None;
         }
-        self.is_snapshot_urgent = false;
-        self.take_snapshot()
+        let is_urgent = std::mem::take(&mut self.is_snapshot_urgent);
+        if is_due || is_urgent { self.take_snapshot() } else { None }
     }
 
     /// Returns a snapshot if anything was replayed since the last one.
