@@ -65,7 +65,9 @@ impl StoreError {
     pub const fn remedy(&self) -> &'static str {
         match self.kind {
             StoreErrorKind::NotFound => "restore the object from a backup of the bucket",
-            StoreErrorKind::NoBucket => "create the bucket, or correct its name and restart",
+            StoreErrorKind::NoBucket => {
+                "create the bucket or mount the directory, or correct its name and restart"
+            }
             StoreErrorKind::Denied => "correct the credentials or the bucket's permissions",
             StoreErrorKind::Unavailable => "check the object store and the network path to it",
             StoreErrorKind::Body => "check the log directory",
