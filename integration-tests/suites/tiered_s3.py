@@ -18,7 +18,7 @@ from harness.cluster import Cluster, Node
 from harness.health import wait_for
 from harness.object_store import PREFIX, SECRET_KEY, Minio
 from harness.report import expect, scenario, scenarios, until
-from harness.tiered_topic import EARLIEST_LOCAL, SECONDS, SEGMENT_BYTES, Topic, number_of
+from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, SECONDS, SEGMENT_BYTES, Topic, number_of
 
 TIMEOUTS = {"rsm.config.storage.s3.api.call.timeout": 4000, "rsm.config.storage.s3.api.call.attempt.timeout": 3000}
 REPLICAS = [(1, 2, 3)]
@@ -95,9 +95,10 @@ def object_fails(name: str, suffix: str, damage: Callable[[bytes], bytes | None]
             node = leader(cluster, topic)
             until("a remote-object issue", lambda: poll() or node_health.issues(node, "remote-object"), SECONDS)
             node_health.expect_reported(node, "remote-object", topic.name)
-        expect(numbers, list(range(len(numbers))), "records before the damage")
-        expect_no_secret(cluster, topic)
-        store.call("PUT", key, original)
+            expect_no_secret(cluster, topic)
+            store.call("PUT", key, original)
+            until("the consumer continues", lambda: poll() or len(numbers) == 30, SECONDS)
+        expect(numbers, list(range(30)), "records before and after the damage")
         topic.verify()
         node_health.expect_resolved(node, "remote-object")
 
@@ -164,6 +165,25 @@ def s3_a_replacement_broker_copies_only_the_local_tail() -> None:
         topic.write_transactions(2)
         topic.wait_until_tiered()
         topic.verify()
+
+
+@scenario
+def s3_a_follower_that_starts_above_its_leader_keeps_the_remote_records() -> None:
+    with deployment("log-start", {"follower.fetch.last.tiered.offset.enable": "true"}) as (cluster, store):
+        topic = Topic(cluster.brokers, "ledger", {"local.retention.bytes": 3 * SEGMENT_BYTES}, [(1, 2)])
+        topic.write(60)
+        topic.wait_until_tiered()
+        until("all sealed segments are copied", lambda: topic.offset(LATEST_TIERED) == 49)
+        topic.move_to(1, 2, 3)
+        start = topic.offset(EARLIEST_LOCAL)
+        assert start < min(topic.segments(cluster.brokers[2])), "the new follower has all of the leader's segments"
+        topic.alter("remote.storage.enable=false,remote.log.delete.on.disable=true")
+        until("the objects are deleted", lambda: not topic.objects(store))
+        topic.alter("remote.storage.enable=true")
+        until("the follower lowers its log start", lambda: "lowered the log start offset" in cluster.brokers[2].log.read_text(), SECONDS)
+        topic.move_to(3, 1, 2)
+        expect(topic.offset(EARLIEST), start, "the new leader's log start offset")
+        topic.verify(start)
 
 
 @scenario

@@ -116,6 +116,36 @@ impl Log {
         self.tier.highest_remote = self.is_tiered().then_some(offset);
     }
 
+    /// Lowers the log start offset of a tiered log to `start`, for records that exist only in remote storage.
+    /// `earlier` holds their leader epochs. Returns false, and changes nothing, unless it covers `start`.
+    pub fn lower_log_start_offset(&mut self, start: Offset, earlier: &EpochCache) -> bool {
+        let Some(epochs) = self.lineage_from(start, earlier) else { return false };
+        (self.epochs, self.log_start) = (epochs, start);
+        self.tier.synced_start = self.tier.synced_start.min(start);
+        self.unsynced.epochs.change();
+        true
+    }
+
+    /// Returns the lineage that [`Log::lower_log_start_offset`] would give the log.
+    #[must_use]
+    pub fn lineage_from(&self, start: Offset, earlier: &EpochCache) -> Option<EpochCache> {
+        if !self.is_tiered() || start >= self.log_start || earlier.epoch_at(start).is_none() {
+            return None;
+        }
+        let mut epochs = earlier.clone();
+        epochs.truncate_from_start(start);
+        epochs.truncate_from_end(self.log_start);
+        let first =
+            self.epochs.entries().first().filter(|first| first.start_offset == self.log_start);
+        if epochs.latest() > Some(first?.epoch) {
+            return None;
+        }
+        for entry in self.epochs.entries() {
+            epochs.assign(entry.epoch, entry.start_offset);
+        }
+        Some(epochs)
+    }
+
     /// Whether the lineage on disk may still cover records that have left the log and the disk. If a crash keeps
     /// it and the log is then opened as tiered, they count as remote. A flush corrects it.
     #[must_use]

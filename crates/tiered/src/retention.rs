@@ -77,11 +77,13 @@ pub(crate) fn plan(
     let deleted_end = remote.deleted_through().plus(1);
     let mut log_start = available.min(lineage.local_start).min(deleted_end).max(lineage.log_start);
 
+    let is_expired = |segment: &RemoteSegment| {
+        retention.ms >= 0 && now.0.saturating_sub(segment.max_timestamp.0) > retention.ms
+    };
     let mut remaining = total_bytes;
     for link in chain.iter().take_while(|link| link.next() <= leader.high_watermark) {
         remaining -= link.bytes();
-        let age_ms = now.0.saturating_sub(link.located.segment.max_timestamp.0);
-        let is_too_old = retention.ms >= 0 && age_ms > retention.ms;
+        let is_too_old = is_expired(&link.located.segment);
         let is_excess = u64::try_from(retention.bytes).is_ok_and(|limit| remaining >= limit);
         if !is_too_old && !is_excess {
             break;
@@ -93,7 +95,7 @@ pub(crate) fn plan(
     let covered_end = gap.map_or_else(|| remote.first_uncopied(lineage), |(first, _)| first);
     let is_obsolete = |segment: &&Arc<RemoteSegment>| match segment.state {
         SegmentState::DeleteStarted => true,
-        _ if is_before(segment, leader, log_start) => true,
+        _ if is_before(segment, leader, log_start, is_expired(segment)) => true,
         // An interrupted copy. Its leader may still confirm it, so other segments must hold its records.
         SegmentState::CopyStarted => segment.end < covered_end && lineage.contains(segment),
         SegmentState::CopyFinished | SegmentState::DeleteFinished => false,
@@ -133,8 +135,15 @@ fn first_gap(chain: &[Link], log_start: Offset, local_start: Offset) -> Option<(
 
 /// Whether a segment precedes the log that starts at `log_start`, by its offsets or by its epochs.
 ///
-/// A segment with a later epoch may belong to a newer leader, whatever its offsets.
-fn is_before(segment: &RemoteSegment, leader: &LeaderLog, log_start: Offset) -> bool {
+/// A segment with a later epoch may belong to a newer leader, whatever its offsets. Unlike Kafka, the leader
+/// keeps a segment with an earlier epoch until it expires: if an empty replica is elected, such segments are
+/// the only copy of the partition's history.
+fn is_before(
+    segment: &RemoteSegment,
+    leader: &LeaderLog,
+    log_start: Offset,
+    is_expired: bool,
+) -> bool {
     let epochs = &leader.lineage.epochs;
     let at = epochs.partition_point(|entry| entry.start_offset <= log_start).saturating_sub(1);
     let first = epochs.get(at);
@@ -143,7 +152,8 @@ fn is_before(segment: &RemoteSegment, leader: &LeaderLog, log_start: Offset) -> 
         return last_epoch <= first.map_or(leader.leader_epoch, |first| first.epoch);
     }
     // A lineage that begins above the log start offset says nothing about the records below it.
-    first.is_some_and(|first| first.start_offset <= log_start && last_epoch < first.epoch)
+    is_expired
+        && first.is_some_and(|first| first.start_offset <= log_start && last_epoch < first.epoch)
 }
 
 #[cfg(test)]
@@ -230,13 +240,17 @@ mod tests {
     }
 
     #[test]
-    fn a_discarded_branch_is_deleted_once_the_log_starts_in_a_later_epoch() {
+    fn a_discarded_branch_is_deleted_once_it_precedes_the_log_and_has_expired() {
         let remote = finished([segment(0, 19, &[(0, 0)]), segment(20, 39, &[(0, 20)])]);
         let shares_a_prefix = leader(&[(0, 0), (1, 10)], [0, 10, 30]);
         assert_eq!(outcome(&plan(&remote, &shares_a_prefix, FOREVER, Timestamp(0))), (0, vec![]));
-        let shares_nothing =
-            plan(&remote, &leader(&[(1, 10)], [10, 10, 30]), FOREVER, Timestamp(0));
-        assert_eq!(outcome(&shares_nothing), (10, vec![(0, 19), (20, 39)]));
+        let elected_empty = leader(&[(1, 0)], [0, 0, 10]);
+        assert_eq!(outcome(&plan(&remote, &elected_empty, FOREVER, Timestamp(100))), (0, vec![]));
+        let expiring =
+            plan(&remote, &elected_empty, Retention { ms: 70, bytes: -1 }, Timestamp(100));
+        assert_eq!(outcome(&expiring), (0, vec![(0, 19)]));
+        let passed = plan(&remote, &leader(&[(1, 25)], [25, 25, 30]), FOREVER, Timestamp(100));
+        assert_eq!(outcome(&passed), (25, vec![(0, 19)]));
     }
 
     #[test]

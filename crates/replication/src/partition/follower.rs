@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::batches;
 use ottla_runtime::wait::update_and_wake;
-use ottla_storage::{RemoteState, StorageError};
+use ottla_storage::{EpochCache, Log, RemoteState, StorageError};
 
 use super::{Directory, Partition, PartitionError, State};
 
@@ -63,6 +63,7 @@ impl Partition {
                 let rolled = appended.is_some_and(|appended| appended.rolled);
                 flush = self.after_append(state, rolled, now);
             }
+            state.leader_log_start = Some((leader.leader_epoch, leader.log_start));
             if state.log.increase_log_start_offset(leader.log_start) {
                 self.directory.load().changed.everything();
             }
@@ -76,6 +77,30 @@ impl Partition {
             }
             Ok((state.follower_log(), flush))
         })
+    }
+
+    /// Returns the current leader's log start offset, if this replica follows it and starts at a higher one.
+    #[must_use]
+    pub fn lower_leader_log_start(&self) -> Option<Offset> {
+        self.state.lock().lower_leader_log_start()
+    }
+
+    /// Lowers a tiered follower's log start offset to its leader's, if `is_remote` accepts the log, the new
+    /// offset and the extended lineage. `earlier` holds the missing leader epochs. Returns whether it moved.
+    pub fn adopt_leader_log_start(
+        &self,
+        earlier: &EpochCache,
+        is_remote: impl FnOnce(&Log, Offset, &EpochCache) -> bool,
+    ) -> bool {
+        let mut state = self.state.lock();
+        let Some(start) = state.lower_leader_log_start() else { return false };
+        let epochs = state.log.lineage_from(start, earlier);
+        let is_lowered = epochs.is_some_and(|epochs| is_remote(&state.log, start, &epochs))
+            && state.log.lower_log_start_offset(start, earlier);
+        if is_lowered {
+            self.directory.load().changed.everything();
+        }
+        is_lowered
     }
 
     /// Prepares a truncation to the leader's end offset `end` of the diverging `epoch`, or of its whole log.
@@ -235,6 +260,13 @@ impl State {
 
     fn may_install(&self, remote: &RemoteState) -> bool {
         self.log.is_tiered() && self.log.log_end_offset() < remote.next_offset
+    }
+
+    fn lower_leader_log_start(&self) -> Option<Offset> {
+        let (epoch, start) = self.leader_log_start?;
+        let is_current = self.check_following(epoch).is_ok() && self.truncating_to.is_none();
+        (is_current && (Offset::ZERO..self.log.log_start_offset()).contains(&start))
+            .then_some(start)
     }
 
     fn follower_log(&self) -> FollowerLog {

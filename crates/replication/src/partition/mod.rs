@@ -132,6 +132,8 @@ struct State {
     /// Acknowledgements and the high watermark wait for fsync (`flush.messages=1`).
     synced_acks: bool,
     high_watermark: Offset,
+    /// The log start offset in the latest fetch response, with the leader epoch of that fetch.
+    leader_log_start: Option<(LeaderEpoch, Offset)>,
     /// The log end offset after a pending truncation. It limits the offsets that checkpoints record.
     truncating_to: Option<Offset>,
     flush: Flush,
@@ -168,6 +170,7 @@ impl Partition {
             removed: None,
             synced_acks,
             high_watermark,
+            leader_log_start: None,
             truncating_to: None,
             flush: Flush::Idle,
             append_waiters: WaitList::default(),

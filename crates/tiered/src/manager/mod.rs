@@ -4,6 +4,7 @@
 //! - `copy`: copies sealed segments.
 //! - `delete`: deletes remote segments.
 //! - `leftovers`: deletes the objects of abandoned copies.
+//! - `log_start`: lowers a follower's log start offset to its leader's.
 //! - `orphans`: finds the segments of deleted topics.
 //!
 //! Only the lock of [`Problems`] is taken under a lock here. The remote log metadata is the only record of what is in the store: nothing is
@@ -12,11 +13,12 @@
 mod copy;
 mod delete;
 mod leftovers;
+mod log_start;
 mod orphans;
 mod replicas;
 mod slots;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -89,6 +91,8 @@ pub struct RemoteLogManager {
     reader: Arc<RemoteReader>,
     stats: Arc<RemoteStats>,
     replicas: Mutex<BTreeMap<PartitionKey, Replica>>,
+    /// The local replicas whose tiering was disabled since this broker started.
+    disabled: Mutex<BTreeSet<PartitionKey>>,
     copies: Mutex<Copies>,
     copy_quota: ByteQuota,
     deletions: Mutex<Deletions>,
@@ -121,6 +125,7 @@ impl RemoteLogManager {
             reader,
             stats,
             replicas: Mutex::default(),
+            disabled: Mutex::default(),
             copies: Mutex::default(),
             copy_quota: ByteQuota::default(),
             deletions: Mutex::default(),

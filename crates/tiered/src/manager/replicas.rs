@@ -18,6 +18,10 @@ use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment};
 /// How soon a replica is checked again while its metadata is loading.
 const LOADING_RETRY_MS: i64 = 500;
 
+/// How long local retention waits after tiering was disabled and enabled again, while segments from before
+/// remain. A deletion that began in between may still mark them, until its metadata write times out.
+const REENABLED_HOLD_MS: i64 = 60_000;
+
 /// A local replica of a tiered topic.
 pub(super) struct Replica {
     name: PartitionName,
@@ -27,6 +31,10 @@ pub(super) struct Replica {
     metadata_topic: Option<Uuid>,
     /// Whether a check is queued, so that a hung disk does not pile them up.
     is_queued: bool,
+    /// Until when local retention must not rely on remote segments; see [`REENABLED_HOLD_MS`].
+    held_until: Option<Monotonic>,
+    /// Whether the leader epochs below a follower's log start offset are being downloaded.
+    pub(super) is_lowering: bool,
     pub(super) status: Option<PartitionStatus>,
 }
 
@@ -37,6 +45,8 @@ impl RemoteLogManager {
         let (image, all) = (self.deps.cache.image(), self.deps.partitions.all());
         let tiered = all.iter().filter(|partition| partition.topic_config().tiering().is_some());
         let metadata_topic = image.topic(REMOTE_LOG_METADATA_TOPIC).map(|topic| topic.id);
+        let hold_end = self.deps.runtime.monotonic().plus_millis(REENABLED_HOLD_MS);
+        let mut disabled = std::mem::take(&mut *self.disabled.lock());
         let mut replicas = self.replicas.lock();
         for partition in tiered {
             let name = &partition.name;
@@ -48,6 +58,8 @@ impl RemoteLogManager {
                 is_leader: false,
                 metadata_topic,
                 is_queued: false,
+                held_until: disabled.remove(&key).then_some(hold_end),
+                is_lowering: false,
                 status: None,
             });
             if replica.leader_epoch != state.leader_epoch
@@ -64,6 +76,9 @@ impl RemoteLogManager {
         let removed = std::mem::replace(&mut *replicas, current);
         drop(replicas);
 
+        disabled.extend(removed.keys());
+        disabled.retain(|key| self.partition(*key).is_some());
+        *self.disabled.lock() = disabled;
         for (key, replica) in removed {
             self.stop_leading(key, &replica.name);
             if replica.is_leader {
@@ -107,7 +122,10 @@ impl RemoteLogManager {
         self.update_highest_remote(&partition, &remote);
         match leader_log(&partition) {
             Some(leader) => self.lead(key, &partition, &leader),
-            None => self.stop_leading(key, &partition.name),
+            None => {
+                self.stop_leading(key, &partition.name);
+                self.follow_log_start(key, &partition, &remote);
+            }
         }
     }
 
@@ -123,6 +141,9 @@ impl RemoteLogManager {
 
     /// Tells the log which of its segments local retention may delete.
     pub(super) fn update_highest_remote(&self, partition: &Arc<Partition>, remote: &RemoteLog) {
+        let key = PartitionKey { topic_id: partition.name.topic_id, index: partition.name.index };
+        let nothing = RemoteLog::default();
+        let remote = if self.is_held(key) { &nothing } else { remote };
         let has_advanced = partition.update_log(|log, _| {
             if !log.is_tiered() {
                 return Ok(false);
@@ -135,6 +156,23 @@ impl RemoteLogManager {
         if has_advanced.unwrap_or(false) {
             self.deps.logs.request_retention(partition);
         }
+    }
+
+    /// Whether a deletion from before tiering was enabled again may still remove the partition's segments.
+    fn is_held(&self, key: PartitionKey) -> bool {
+        let Some(until) = self.replicas.lock().get(&key).map(|replica| replica.held_until) else {
+            // The replica is not listed yet, so it may have been enabled a moment ago.
+            return true;
+        };
+        let Some(until) = until else { return false };
+        let has_segments = |log: RemoteLog| log.finished_from(Offset::ZERO).next().is_some();
+        if self.deps.runtime.monotonic() < until && self.loaded_log(key).is_none_or(has_segments) {
+            return true;
+        }
+        if let Some(replica) = self.replicas.lock().get_mut(&key) {
+            replica.held_until = None;
+        }
+        false
     }
 
     /// Applies remote retention, updates the status and starts copying.

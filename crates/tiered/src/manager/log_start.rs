@@ -1,0 +1,78 @@
+//! Lowers a follower's log start offset to its leader's, once remote storage holds the records in between.
+//!
+//! Without tiering each replica applies retention on its own, so a follower may start above its leader when
+//! tiering is enabled. Kafka's followers keep that offset, and delete the leader's earlier segments once they
+//! are elected.
+
+use std::sync::Arc;
+
+use ottla_replication::PartitionKey;
+use ottla_replication::partition::Partition;
+use ottla_storage::{EpochCache, RemoteState};
+
+use super::RemoteLogManager;
+use crate::{Lineage, RemoteLog, RemoteSegment};
+
+impl RemoteLogManager {
+    /// Downloads the missing leader epochs if the follower starts above its leader.
+    pub(super) fn follow_log_start(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        remote: &RemoteLog,
+    ) {
+        if partition.lower_leader_log_start().is_none() {
+            return;
+        }
+        let Ok(lineage) = partition.with_replica(|log, _| Lineage::of(log)) else { return };
+        // A segment that shares a record with this log was copied by a leader with the same history.
+        let shared =
+            remote.finished_from(lineage.log_start).filter(|s| lineage.shared_end(s).is_some());
+        let Some(segment) = shared.last().cloned() else { return };
+        if self.set_lowering(key, true) {
+            return;
+        }
+        let source = Arc::clone(&segment);
+        let then = self.callback(move |this, state: Result<RemoteState, String>| {
+            let lower = move |this: &Self| {
+                this.set_lowering(key, false);
+                match state {
+                    Ok(state) => this.lower_log_start(key, &segment, &state.epochs),
+                    Err(cause) => tracing::debug!(
+                        "failed to download the leader epochs of {segment}: {cause}"
+                    ),
+                }
+            };
+            this.deps.runtime.submit(this.replica_job("lower a log start offset", key, lower));
+        });
+        self.reader.download_state(source, then);
+    }
+
+    /// Returns the previous value.
+    fn set_lowering(&self, key: PartitionKey, is_lowering: bool) -> bool {
+        let mut replicas = self.replicas.lock();
+        replicas
+            .get_mut(&key)
+            .is_none_or(|replica| std::mem::replace(&mut replica.is_lowering, is_lowering))
+    }
+
+    fn lower_log_start(&self, key: PartitionKey, source: &RemoteSegment, earlier: &EpochCache) {
+        let (Some(partition), Some(remote)) = (self.partition(key), self.loaded_log(key)) else {
+            return;
+        };
+        let is_lowered = partition.adopt_leader_log_start(earlier, |log, log_start, epochs| {
+            let current = Lineage::of(log);
+            let extended =
+                Lineage { epochs: epochs.entries().to_vec(), log_start, ..current.clone() };
+            let mut next = log_start;
+            while next < current.log_start {
+                let Some(located) = remote.find(next, &extended) else { return false };
+                next = located.end.plus(1);
+            }
+            current.shared_end(source).is_some()
+        });
+        if is_lowered {
+            tracing::info!(partition = %partition.name, "lowered the log start offset to the leader's");
+        }
+    }
+}
