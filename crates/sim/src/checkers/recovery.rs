@@ -25,6 +25,9 @@ use crate::workload::Activity;
 
 /// The time that the cluster and its clients get to recover after the last fault.
 const RECOVERY_TIME: u64 = 150 * SECOND;
+/// The time that the final checks get after each advance of their readers, in a run with tiered storage. Every
+/// remote segment costs several round trips, so the duration of a whole read depends on the number of segments.
+const FINAL_READ_TIME: u64 = 30 * SECOND;
 /// A read limit that exceeds the size of any log in a run.
 const ALL_BYTES: u32 = 1 << 28;
 
@@ -123,15 +126,17 @@ impl Simulation {
         if self.has_lost_remote_metadata() {
             return Ok(true);
         }
-        let is_overdue = self.now >= self.faults.until + RECOVERY_TIME;
+        let is_reading = self.profile.tiering().is_some()
+            && self.now < self.model.archive.final_read_at + FINAL_READ_TIME;
+        let is_overdue = self.now >= self.faults.until + RECOVERY_TIME && !is_reading;
         match self.cluster_pending().or_else(|| self.clients.pending(&self.model)) {
             Some(_) if !is_overdue => Ok(false),
             Some(pending) => {
                 // Check the logs first: lost records are the more serious finding, and often the cause.
                 self.audit_logs()?;
                 self.check_rebuilds()?;
-                let message =
-                    format!("{} s after the last fault, {pending}", RECOVERY_TIME / SECOND);
+                let seconds = (self.now - self.faults.until) / SECOND;
+                let message = format!("{seconds} s after the last fault, {pending}");
                 Err(ViolationKind::NoRecovery.with(message))
             }
             None if self.start_verifier() => Ok(false),

@@ -40,6 +40,11 @@ impl Simulation {
         topic.is_some_and(|topic| self.invariants.lossy.iter().any(|(id, _)| *id == topic.id))
     }
 
+    /// Whether the partition's topic is deleted or the remote log metadata is lost.
+    fn may_lose_records(&self, (topic_id, _): PartitionId) -> bool {
+        self.has_lost_remote_metadata() || self.invariants.image.topic_by_id(topic_id).is_none()
+    }
+
     /// Whether the newest metadata sets a topic's boolean setting to true.
     pub(super) fn is_set(&self, topic: &str, key: &str) -> bool {
         self.invariants.image.config_value(&ConfigResource::topic(topic), key) == Some("true")
@@ -66,9 +71,8 @@ impl Simulation {
         self.release_disabled_topic();
         for replica in replicas {
             let name = &replica.name;
-            if tiering::is_tiered(&name.topic)
-                && self.invariants.image.topic_by_id(name.topic_id).is_some()
-            {
+            // Deleted topics are included: a lagging broker still appends to them and serves them.
+            if tiering::is_tiered(&name.topic) {
                 let checked =
                     self.check_tiered_replica(id, &replica, tiering.retention(&name.topic));
                 checked.map_err(|violation| violation.context(format_args!("{name} on {id}")))?;
@@ -115,7 +119,7 @@ impl Simulation {
         {
             branches.released = branches.released.max(new.local_start);
         }
-        let is_excused = self.has_lost_remote_metadata();
+        let is_excused = self.may_lose_records(partition_id);
         if new.log_start > old.log_start {
             self.trace.note(self.now, format_args!("{name} on {id} starts at {}", new.log_start));
             if !is_excused {
@@ -131,7 +135,7 @@ impl Simulation {
         let branches = self.model.archive.of(partition_id);
         branches.update(id, view.clone());
         if !is_excused
-            && (has_new_role || new.local_start != old.local_start)
+            && (has_new_role || new.local_start != old.local_start || new.log_start < old.log_start)
             && let Some(offset) = branches.first_lost(&view)
         {
             let message = format!("offset {offset} is neither local nor in the bucket: {view:?}");
@@ -202,8 +206,7 @@ impl Simulation {
     /// Checks that the latest leader does not need an object that has just been deleted.
     pub(crate) fn check_delete(&mut self, key: &str, by: NodeId) -> Result<(), Violation> {
         let (partition_id, segment) = parse_key(key);
-        let is_excused = self.has_lost_remote_metadata()
-            || self.invariants.image.topic_by_id(partition_id.0).is_none();
+        let is_excused = self.may_lose_records(partition_id);
         self.model.archive.counts.objects_deleted += 1;
         let branches = self.model.archive.of(partition_id);
         branches.remove_copies(segment);

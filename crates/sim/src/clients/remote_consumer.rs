@@ -21,8 +21,10 @@ const FETCH: i16 = 17;
 const LIST: i16 = 11;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
-/// The local log start offset, the highest remote offset and the first offset that is not copied.
-const TIERED_OFFSETS: [i64; 3] = [-4, -5, -6];
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+const TIERED_OFFSETS: [i64; 3] = [EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING_UPLOAD];
 
 pub(crate) struct RemoteConsumer {
     connections: Connections,
@@ -35,6 +37,8 @@ pub(crate) struct RemoteConsumer {
     isolation: i8,
     /// In the final check, the partition that this consumer must read once at each isolation level.
     must_read: Option<PartitionId>,
+    /// The isolation level and the offset that the consumer has reached. `read_committed` comes second.
+    furthest: (i8, i64),
     last_error: i16,
 }
 
@@ -54,6 +58,7 @@ impl RemoteConsumer {
             position: None,
             isolation: READ_UNCOMMITTED,
             must_read: None,
+            furthest: (READ_UNCOMMITTED, 0),
             last_error: 0,
         }
     }
@@ -161,8 +166,16 @@ impl RemoteConsumer {
         // These records were visible from the request until the response.
         let visible = branches.walk(&leader.lineage, log_start..self.before.high_watermark);
         let mut visible = visible.filter(|batch| batch.commits.is_none());
+        let is_copied_below =
+            |end: i64| branches.first_without_copy(&leader.lineage, log_start..end).is_none();
         let is_right = match target {
             EARLIEST => offset <= log_start,
+            EARLIEST_LOCAL => {
+                offset >= self.before.local_start
+                    && branches.local_starts.contains(&(self.route.leader_epoch, offset))
+            }
+            LATEST_TIERED => is_copied_below(offset + 1),
+            EARLIEST_PENDING_UPLOAD => is_copied_below(offset),
             MAX_TIMESTAMP => {
                 offset < 0 || visible.all(|batch| batch.max_timestamp <= found.timestamp)
             }
@@ -206,6 +219,10 @@ impl RemoteConsumer {
         let next = self.check_records(branches, leader, data, offset)?;
         cx.model.archive.counts.remote_fetches +=
             u64::from(next > offset && offset < self.before.local_start);
+        if self.must_read.is_some() && (self.isolation, next) > self.furthest {
+            self.furthest = (self.isolation, next);
+            cx.model.archive.final_read_at = cx.now;
+        }
         let is_committed = self.isolation == READ_COMMITTED;
         let end = if is_committed { data.last_stable_offset } else { data.high_watermark };
         self.position = (next < end || end < 0).then_some(next);

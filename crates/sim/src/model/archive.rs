@@ -36,6 +36,8 @@ pub(crate) struct Archive {
     pub(crate) partitions: BTreeMap<PartitionId, Branches>,
     /// The partitions that the final consumers have yet to read, each with its consumer's progress.
     pub(crate) unread: BTreeMap<PartitionId, String>,
+    /// The last time that a reader of the final checks got further than before.
+    pub(crate) final_read_at: u64,
     pub(crate) counts: TieredCounts,
 }
 
@@ -46,6 +48,8 @@ pub(crate) struct Branches {
     batches: BTreeMap<(i32, i64), Batch>,
     /// The leader of each epoch: its lineage when it was elected, and its latest offsets.
     pub(crate) leaders: BTreeMap<i32, View>,
+    /// Every local log start offset that a leader has had, after its leader epoch.
+    pub(crate) local_starts: BTreeSet<(i32, i64)>,
     /// The latest state of each replica.
     pub(crate) replicas: BTreeMap<NodeId, View>,
     /// Disabling tiered storage has allowed the deletion of the offsets below this one.
@@ -165,6 +169,7 @@ impl Branches {
                 first
             });
             leader.bounds = view.bounds;
+            self.local_starts.insert((epoch, view.bounds.local_start));
         }
         self.replicas.insert(node, view);
     }

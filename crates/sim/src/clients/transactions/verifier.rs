@@ -149,6 +149,9 @@ impl TxnVerifier {
                         self.inputs.push((partition_id.1, item.offset));
                     }
                 }
+                if next > self.next {
+                    cx.model.archive.final_read_at = cx.now;
+                }
                 self.next = next;
             }
             ReadResult::Nothing => {}
