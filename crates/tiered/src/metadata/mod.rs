@@ -32,7 +32,7 @@ use std::sync::{Arc, Weak};
 use imbl::OrdMap;
 use ottla_config::{MetadataTopicConfig, REMOTE_LOG_METADATA_TOPIC};
 use ottla_metadata::Command;
-use ottla_protocol::ids::{Monotonic, PartitionIndex};
+use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_replication::{PartitionKey, Partitions, ReplicaJob};
 use ottla_rpc::{CommandResult, ControllerClient, PeerClient, Sender};
 use ottla_runtime::wait::{Waiter, Wake};
@@ -180,15 +180,23 @@ impl RemoteLogMetadata {
             && view.find(partition).is_some_and(|found| found.is_loaded && !found.has_lost_records)
     }
 
+    /// Whether a partition is loaded and its metadata partition has a leader. Otherwise
+    /// [`RemoteLogMetadata::log`] may lag without bound.
+    #[must_use]
+    pub fn is_current(&self, partition: PartitionKey) -> bool {
+        self.is_loaded(partition) && self.leader(partition).is_some()
+    }
+
     /// Whether this broker leads a partition's metadata partition.
     #[must_use]
     pub fn leads(&self, partition: PartitionKey) -> bool {
+        self.leader(partition) == Some(self.deps.cache.node_id())
+    }
+
+    fn leader(&self, partition: PartitionKey) -> Option<BrokerId> {
         let image = self.deps.cache.image();
-        let Some(topic) = image.topic(REMOTE_LOG_METADATA_TOPIC).map(Topic::of) else {
-            return false;
-        };
-        let found = image.partition(topic.id, PartitionIndex(topic.index_for(partition)));
-        found.is_some_and(|found| found.leader == self.deps.cache.node_id())
+        let topic = image.topic(REMOTE_LOG_METADATA_TOPIC).map(Topic::of)?;
+        image.partition(topic.id, PartitionIndex(topic.index_for(partition)))?.leader()
     }
 
     /// Returns the partitions that have segments and are loaded.

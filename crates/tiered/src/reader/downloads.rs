@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Monotonic;
+use ottla_replication::PartitionKey;
 use ottla_runtime::Scheduler;
 use ottla_runtime::wait::{Waiter, Wakes};
 use parking_lot::Mutex;
@@ -35,6 +36,8 @@ pub(super) struct DownloadDeps {
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) layout: Layout,
     pub(super) limits: Box<dyn Fn() -> Limits + Send + Sync>,
+    /// Whether a partition's remote log metadata would soon show the deletion of a segment.
+    pub(super) has_current_metadata: Box<dyn Fn(PartitionKey) -> bool + Send + Sync>,
     pub(super) stats: Arc<RemoteStats>,
     pub(super) problems: Arc<Problems>,
 }
@@ -356,7 +359,9 @@ impl Downloads {
         error: &StoreError,
     ) -> Failure {
         let (kind, cause) = if error.kind == StoreErrorKind::NotFound {
-            (FaultKind::Missing, format!("{} does not exist", self.describe(segment, part)))
+            let is_current = (self.deps.has_current_metadata)(segment.partition);
+            let kind = if is_current { FaultKind::Missing } else { FaultKind::PossiblyDeleted };
+            (kind, format!("{} does not exist", self.describe(segment, part)))
         } else {
             (FaultKind::Transient, error.to_string())
         };

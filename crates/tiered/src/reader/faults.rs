@@ -22,6 +22,8 @@ const FAULTS_MAX: usize = 10_000;
 pub(super) enum FaultKind {
     /// The failure says nothing about the object, as in an outage.
     Transient,
+    /// The object does not exist, but the metadata is too old to show whether its segment was deleted.
+    PossiblyDeleted,
     Missing,
     Corrupt,
     Unsupported,
@@ -66,9 +68,10 @@ impl Fault {
         let message = self.latest.message.clone();
         Stop::Failed(match self.latest.kind {
             FaultKind::Corrupt => RemoteReadError::Corrupt(message),
-            FaultKind::Transient | FaultKind::Missing | FaultKind::Unsupported => {
-                RemoteReadError::Unreadable(message)
-            }
+            FaultKind::Transient
+            | FaultKind::PossiblyDeleted
+            | FaultKind::Missing
+            | FaultKind::Unsupported => RemoteReadError::Unreadable(message),
         })
     }
 }
@@ -108,7 +111,7 @@ impl Faults {
         let (count, since) =
             earlier.map_or((1, now), |fault| (fault.count.saturating_add(1), fault.since));
         let is_confirmed = match failure.kind {
-            FaultKind::Transient => false,
+            FaultKind::Transient | FaultKind::PossiblyDeleted => false,
             FaultKind::Missing => now.since(since) >= METADATA_LAG_MAX,
             // The first download may have been damaged in transit.
             FaultKind::Corrupt => count > 1,

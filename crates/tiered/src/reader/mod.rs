@@ -107,11 +107,13 @@ impl RemoteReader {
         let ReaderDeps { runtime, cache, store, config, metadata, stats, problems } = deps;
         let cache_bytes = config.cache_bytes.min(runtime.memory().request_bytes() as u64);
         let (settings, read_ahead_bytes) = (Arc::clone(&cache), config.read_ahead_bytes);
+        let replayed = Arc::clone(&metadata);
         let downloads = Downloads::new(DownloadDeps {
             runtime,
             store,
             layout: Layout::new(&config),
             limits: Box::new(move || limits(&settings, cache_bytes, read_ahead_bytes)),
+            has_current_metadata: Box::new(move |partition| replayed.is_current(partition)),
             stats,
             problems,
         });

@@ -1,6 +1,7 @@
 mod rig;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
@@ -215,6 +216,24 @@ fn a_damaged_object_is_reported_and_heals_when_restored() {
         assert_eq!(rig.consume(0).unwrap(), all(100), "row {row}");
         assert!(rig.problems.of(ProblemKind::Object).is_empty(), "row {row}");
     }
+}
+
+#[test]
+fn an_object_is_reported_missing_only_with_current_metadata() {
+    let rig = Rig::new(LIMITS, None, segments(1, 10));
+    rig.store.objects.lock().clear();
+    rig.has_current_metadata.store(false, Ordering::Relaxed);
+    for _ in 0..400 {
+        let polled = rig.poll(|view| rig.fetch(view, &uncommitted(0, 1000))).unwrap();
+        assert!(!matches!(polled, Poll::Ready(_)));
+        rig.tick();
+    }
+    assert!(rig.problems.of(ProblemKind::Object).is_empty());
+    assert!(rig.problems.of(ProblemKind::Store).is_empty());
+
+    rig.has_current_metadata.store(true, Ordering::Relaxed);
+    assert_eq!(ErrorCode::from(&rig.consume(0).unwrap_err()), ErrorCode::UnknownServerError);
+    assert_eq!(rig.problems.of(ProblemKind::Object).len(), 1);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -154,6 +155,7 @@ pub(super) struct Rig {
     pub(super) segments: Vec<RemoteSegment>,
     pub(super) local_aborts: Vec<AbortedTxn>,
     pub(super) wanted_end: Offset,
+    pub(super) has_current_metadata: Arc<AtomicBool>,
     streams: Streams,
 }
 
@@ -187,11 +189,14 @@ impl Rig {
         }
         store.run_all();
         let problems = Arc::new(Problems::default());
+        let has_current_metadata = Arc::new(AtomicBool::new(true));
+        let is_current = Arc::clone(&has_current_metadata);
         let downloads = Downloads::new(DownloadDeps {
             runtime: Arc::<Host>::clone(&host),
             store: shared,
             layout,
             limits: Box::new(move || limits),
+            has_current_metadata: Box::new(move |_| is_current.load(Ordering::Relaxed)),
             stats: Arc::default(),
             problems: Arc::clone(&problems),
         });
@@ -206,6 +211,7 @@ impl Rig {
             segments,
             local_aborts: Vec::new(),
             wanted_end: Offset(i64::MAX),
+            has_current_metadata,
             streams: Streams::default(),
         }
     }
