@@ -25,6 +25,7 @@ impl RemoteLogManager {
             return;
         }
         let Ok(lineage) = partition.with_replica(|log, _| Lineage::of(log)) else { return };
+        let lineage = with_predecessor(lineage);
         // A segment that shares a record with this log was copied by a leader with the same history.
         let shared =
             remote.finished_from(lineage.log_start).filter(|s| lineage.shared_end(s).is_some());
@@ -69,10 +70,37 @@ impl RemoteLogManager {
                 let Some(located) = remote.find(next, &extended) else { return false };
                 next = located.end.plus(1);
             }
-            current.shared_end(source).is_some()
+            with_predecessor(current).shared_end(source).is_some()
         });
         if is_lowered {
             tracing::info!(partition = %partition.name, "lowered the log start offset to the leader's");
+        }
+    }
+}
+
+/// Extends the first epoch by the offset below the log start. A segment that has this epoch there precedes the
+/// log, because one leader wrote both records. If the log starts at the leader's active segment, no later
+/// segment is copied yet.
+fn with_predecessor(mut lineage: Lineage) -> Lineage {
+    let start = lineage.log_start;
+    if let Some(first) = lineage.epochs.first_mut().filter(|first| first.start_offset == start) {
+        first.start_offset = start.plus(-1);
+        lineage.log_start = start.plus(-1);
+    }
+    lineage
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{lineage, segment};
+
+    #[test]
+    fn a_segment_that_ends_just_below_the_log_is_shared_only_in_the_same_epoch() {
+        let lineage = with_predecessor(lineage(&[(2, 50)], [50, 50, 60]));
+        for (end, epoch, is_shared) in [(49, 2, true), (49, 1, false), (48, 2, false)] {
+            let segment = segment(40, end, &[(epoch, 40)]);
+            assert_eq!(lineage.shared_end(&segment).is_some(), is_shared, "{segment:?}");
         }
     }
 }
