@@ -265,6 +265,7 @@ impl RemoteLogManager {
         }
         let segment =
             Arc::new(RemoteSegment { custom_metadata, ..RemoteSegment::clone(&attempt.segment) });
+        self.verify_own_uploads();
         self.confirm(Attempt { segment, is_uploaded: true, ..attempt });
     }
 

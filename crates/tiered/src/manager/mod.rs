@@ -6,6 +6,7 @@
 //! - `leftovers`: deletes the objects of abandoned copies.
 //! - `log_start`: lowers a follower's log start offset to its leader's.
 //! - `orphans`: finds the segments of deleted topics.
+//! - `store_check`: checks that the store works and holds the segments.
 //!
 //! Only the lock of [`Problems`] is taken under a lock here. The remote log metadata is the only record of what is in the store: nothing is
 //! concluded from this broker's own writes until it has read them back.
@@ -17,6 +18,7 @@ mod log_start;
 mod orphans;
 mod replicas;
 mod slots;
+mod store_check;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +26,7 @@ use std::sync::{Arc, Weak};
 
 use ottla_config::{RemoteStorageConfig, keys};
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::{Monotonic, Offset};
+use ottla_protocol::ids::Offset;
 use ottla_replication::partition::Partition;
 use ottla_replication::{PartitionKey, Partitions, RemoteBoundary, RemoteLogs};
 use ottla_rpc::ControllerClient;
@@ -37,20 +39,18 @@ use self::delete::Deletions;
 use self::leftovers::Leftovers;
 use self::orphans::Orphans;
 use self::replicas::Replica;
+use self::store_check::StoreCheck;
 use crate::layout::Layout;
 use crate::metadata::RemoteLogMetadata;
 use crate::quota::ByteQuota;
 use crate::reader::{ReaderDeps, RemoteReader};
 use crate::{
-    MetadataEvent, ObjectStore, PartitionStatus, ProblemKind, Problems, RemoteJob, RemoteLog,
-    RemoteSegment, RemoteStats, SegmentState, StoreError,
+    MetadataEvent, ObjectStore, PartitionStatus, Problems, RemoteJob, RemoteLog, RemoteSegment,
+    RemoteStats, SegmentState,
 };
 
 /// How long metadata changes are collected before the replicas are listed again.
 const REFRESH_DELAY_MS: i64 = 20;
-
-/// The shortest interval between two checks of the bucket and the credentials.
-const STORE_CHECK_INTERVAL_MS: i64 = 5000;
 
 /// The most segments that a follower considers as its starting point.
 const BOUNDARIES_MAX: usize = 1000;
@@ -98,8 +98,7 @@ pub struct RemoteLogManager {
     deletions: Mutex<Deletions>,
     leftovers: Mutex<Leftovers>,
     orphans: Mutex<Orphans>,
-    /// When the store is checked next; never while a check runs.
-    store_check_at: Mutex<Monotonic>,
+    store_check: Mutex<StoreCheck>,
     is_refresh_queued: AtomicBool,
     is_running: AtomicBool,
 }
@@ -118,6 +117,7 @@ impl RemoteLogManager {
             stats: stats.clone(),
             problems: deps.problems.clone(),
         });
+        let store_check = StoreCheck::new(deps.cache.node_id(), deps.runtime.now().wall);
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             layout: Layout::new(&deps.config),
@@ -131,7 +131,7 @@ impl RemoteLogManager {
             deletions: Mutex::default(),
             leftovers: Mutex::default(),
             orphans: Mutex::default(),
-            store_check_at: Mutex::default(),
+            store_check: Mutex::new(store_check),
             is_refresh_queued: AtomicBool::new(false),
             is_running: AtomicBool::new(false),
         })
@@ -216,38 +216,13 @@ impl RemoteLogManager {
         self.find_orphans();
         self.delete_leftovers();
         self.check_store();
+        self.expire_probes();
         self.expire_deletion_failure();
         self.reader.expire(self.deps.runtime.monotonic());
         let image = self.deps.cache.image();
         self.stats.retain(|topic| image.topic(topic).is_some());
         let next = self.job("run the tiered storage tasks", None, Self::run_round);
         self.deps.runtime.submit_after(self.task_interval_ms(), next);
-    }
-
-    /// Finds a missing bucket or wrong credentials before the first segment is due.
-    fn check_store(&self) {
-        {
-            let mut check_at = self.store_check_at.lock();
-            if self.deps.runtime.monotonic() < *check_at {
-                return;
-            }
-            *check_at = Monotonic::NEVER;
-        }
-        self.deps.store.check(self.callback(|manager, result: Result<(), StoreError>| {
-            let RemoteDeps { store, problems, runtime, .. } = &manager.deps;
-            let location = store.location();
-            match result {
-                Ok(()) => problems.resolve(ProblemKind::Store, location),
-                Err(error) => problems.report(ProblemKind::Store, location, || {
-                    format!(
-                        "remote storage {location} is unusable: {error}; {}. Segments stay on the local \
-                         disk until they are copied",
-                        error.remedy()
-                    )
-                }),
-            }
-            *manager.store_check_at.lock() = runtime.monotonic().plus_millis(STORE_CHECK_INTERVAL_MS);
-        }));
     }
 
     fn is_running(&self) -> bool {

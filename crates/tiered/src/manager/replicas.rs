@@ -13,7 +13,7 @@ use ottla_storage::Log;
 use super::RemoteLogManager;
 use super::delete::Reason;
 use crate::retention::{self, LeaderLog, Retention, RetentionPlan};
-use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment};
+use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment, SegmentState};
 
 /// How soon a replica is checked again while its metadata is loading.
 const LOADING_RETRY_MS: i64 = 500;
@@ -115,7 +115,7 @@ impl RemoteLogManager {
         }
         let Some(partition) = self.partition(key) else { return };
         let Some(remote) = self.loaded_log(key) else {
-            self.retain_local_segments(&partition);
+            self.retain_local_segments(key, &partition);
             self.stop_leading(key, &partition.name);
             return self.queue_check(key, LOADING_RETRY_MS.min(self.task_interval_ms()));
         };
@@ -130,43 +130,57 @@ impl RemoteLogManager {
     }
 
     /// Stops local retention from relying on metadata that may be lost.
-    fn retain_local_segments(&self, partition: &Arc<Partition>) {
+    fn retain_local_segments(&self, key: PartitionKey, partition: &Arc<Partition>) {
         let has_copies = partition.with_replica(|log, _| {
             log.highest_remote_offset() >= Some(log.local_log_start_offset())
         });
         if has_copies.unwrap_or(false) {
-            self.update_highest_remote(partition, &RemoteLog::default());
+            self.rely_on(key, partition, &RemoteLog::default());
         }
     }
 
     /// Tells the log which of its segments local retention may delete.
     pub(super) fn update_highest_remote(&self, partition: &Arc<Partition>, remote: &RemoteLog) {
         let key = PartitionKey { topic_id: partition.name.topic_id, index: partition.name.index };
-        let nothing = RemoteLog::default();
-        let remote = if self.is_held(key) { &nothing } else { remote };
-        let has_advanced = partition.update_log(|log, _| {
+        match self.is_held(key, remote) {
+            true => self.rely_on(key, partition, &RemoteLog::default()),
+            false => self.rely_on(key, partition, remote),
+        }
+    }
+
+    /// Sets the highest remote offset from those segments of `remote` that are in this broker's store.
+    fn rely_on(&self, key: PartitionKey, partition: &Arc<Partition>, remote: &RemoteLog) {
+        let writers = self.writers();
+        let updated = partition.update_log(|log, _| {
             if !log.is_tiered() {
-                return Ok(false);
+                return Ok(None);
             }
             let before = log.highest_remote_offset().unwrap_or(Offset::NONE);
-            let highest = highest_remote(remote, &Lineage::of(log));
+            let lineage = Lineage::of(log);
+            let (end, unverified) =
+                writers.limit(remote, &lineage, remote.first_uncopied(&lineage));
+            let highest = last_below(end, &lineage);
             log.set_highest_remote_offset(highest);
-            Ok(highest > before)
+            Ok(Some((highest > before, unverified)))
         });
-        if has_advanced.unwrap_or(false) {
+        let (has_advanced, unverified) = updated.ok().flatten().unwrap_or_default();
+        self.verify_writers(key, unverified);
+        if has_advanced {
             self.deps.logs.request_retention(partition);
         }
     }
 
-    /// Whether a deletion from before tiering was enabled again may still remove the partition's segments.
-    fn is_held(&self, key: PartitionKey) -> bool {
+    /// Whether a deletion from before tiering was enabled again may still remove segments of `remote`. That must
+    /// be the snapshot that the caller relies on: a newer one would end the hold for segments that are now deleted.
+    fn is_held(&self, key: PartitionKey, remote: &RemoteLog) -> bool {
         let Some(until) = self.replicas.lock().get(&key).map(|replica| replica.held_until) else {
             // The replica is not listed yet, so it may have been enabled a moment ago.
             return true;
         };
         let Some(until) = until else { return false };
-        let has_segments = |log: RemoteLog| log.finished_from(Offset::ZERO).next().is_some();
-        if self.deps.runtime.monotonic() < until && self.loaded_log(key).is_none_or(has_segments) {
+        // An unfinished copy counts too, because its confirmation may overtake the deletion.
+        let has_segments = remote.segments().any(|s| s.state != SegmentState::DeleteStarted);
+        if self.deps.runtime.monotonic() < until && has_segments {
             return true;
         }
         if let Some(replica) = self.replicas.lock().get_mut(&key) {
@@ -262,7 +276,7 @@ impl RemoteLogManager {
         PartitionStatus {
             name: name.clone(),
             local_start: lineage.local_start,
-            highest_remote: highest_remote(remote, lineage),
+            highest_remote: last_below(uncopied, lineage),
             local_bytes: leader.local.iter().map(|local| u64::from(local.size_bytes)).sum(),
             remote_bytes: remote.finished_from(Offset::ZERO).map(size).sum(),
             remote_segments: remote.len() as u64,
@@ -290,10 +304,9 @@ fn leader_log(partition: &Partition) -> Option<LeaderLog> {
     partition.with_log(Some(leader_epoch), snapshot).ok().flatten()
 }
 
-/// Returns the last offset that is copied, or -1 if no retained offset is.
-fn highest_remote(remote: &RemoteLog, lineage: &Lineage) -> Offset {
-    let uncopied = remote.first_uncopied(lineage);
-    if uncopied > lineage.log_start { uncopied.plus(-1) } else { Offset::NONE }
+/// Returns the last retained offset below `end`, or -1 if there is none.
+fn last_below(end: Offset, lineage: &Lineage) -> Offset {
+    if end > lineage.log_start { end.plus(-1) } else { Offset::NONE }
 }
 
 fn limits(config: &TopicConfig) -> Retention {
