@@ -42,6 +42,9 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
         Some(pattern) => matching(&Pattern::new(pattern)?, cluster).await?,
         None => args.topics.clone(),
     };
+    for topic in &topics {
+        super::tiering::protect_metadata(cluster, topic, "delete").await?;
+    }
     if args.dry_run || (args.matching.is_some() && !args.execute) {
         return preview(args, &topics, cluster, out).await;
     }

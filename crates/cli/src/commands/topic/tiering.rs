@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde_json::Value;
 
 use crate::client::admin::tiering::Tiers;
-use crate::client::{Cluster, TopicPartition};
+use crate::client::{Cluster, TopicPartition, topic_names};
 use crate::commands::cluster::messages::warn;
 use crate::commands::cluster::requests::probe;
+use crate::failure::{Outcome, failed};
 use crate::io::output::{show_bytes, table};
 
 pub(super) const ENABLE: &str = "remote.storage.enable";
@@ -113,6 +115,24 @@ fn extend<const N: usize>(row: &mut Value, names: [&str; N], values: [Value; N])
     if let Some(members) = row.as_object_mut() {
         members.extend(names.into_iter().map(str::to_owned).zip(values));
     }
+}
+
+/// Fails if `topic` is `__remote_log_metadata` and a tiered topic exists. `verb` names the rejected change.
+pub(super) async fn protect_metadata(cluster: &mut Cluster, topic: &str, verb: &str) -> Outcome {
+    if topic != REMOTE_LOG_METADATA_TOPIC {
+        return Ok(());
+    }
+    let names = topic_names(&cluster.all_topics().await?);
+    if !names.iter().any(|name| name == topic) {
+        return Ok(());
+    }
+    let mut tiered = cluster.topic_config_values(&names, &[ENABLE]).await?;
+    tiered.retain(|_, values| values.get(ENABLE).is_some_and(|on| is_enabled(on)));
+    let Some(first) = tiered.into_keys().next() else { return Ok(()) };
+    Err(failed(format_args!(
+        "cannot {verb} {topic}: it is the only index of the remote records of tiered topics such as \
+         {first}; nothing was deleted; delete those topics or disable their tiering first"
+    )))
 }
 
 #[cfg(test)]

@@ -42,6 +42,7 @@ enum FirstKept {
 }
 
 pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    super::tiering::protect_metadata(cluster, &args.topic, "trim").await?;
     let named: BTreeSet<_> =
         args.partitions.iter().map(|index| TopicPartition::new(&args.topic, *index)).collect();
     let partitions = match named.is_empty() {
