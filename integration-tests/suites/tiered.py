@@ -4,12 +4,15 @@ With `--kind kafka` the node is Apache Kafka with Aiven's plug-in, and what only
 """
 
 import json
+import os
 import re
 import shutil
+import subprocess
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -381,6 +384,78 @@ def a_deleted_metadata_topic_is_reported_and_deletes_nothing() -> None:
         node_health.expect_reported(node, "remote-metadata", "consumers cannot read offsets 0 to")
         expect(topic.offset(EARLIEST), 0, "log start offset")
         expect(objects.keys() - topic.objects(node.store).keys(), set(), "deleted objects")
+
+
+@scenario
+def the_cli_protects_the_metadata_topic_while_a_topic_is_tiered() -> None:
+    only_ottla()
+    with running("metadata-protected", {}) as node:
+        def ottla_topic(*words: str) -> subprocess.CompletedProcess[str]:
+            command = [os.environ["OTTLA_BIN"], "topic", *words, "__remote_log_metadata", "-b", node.address]
+            return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+
+        topic = Topic([node], "indexed")
+        topic.write(25)
+        topic.wait_until_tiered()
+        for words in (["delete"], ["trim-prefix", "--offset", "end", "--execute"]):
+            done = ottla_topic(*words)
+            expect(done.returncode, 1, f"{words}: exit code")
+            expect_in("tiered topics such as indexed", done.stderr)
+        topic.verify()
+        topic.delete()
+        until("the metadata topic is deleted", lambda: ottla_topic("delete").returncode == 0)
+
+
+@scenario
+def a_node_that_restarts_with_another_store_keeps_its_segments() -> None:
+    only_ottla()
+    with running("store-changed", {}) as node:
+        topic = Topic([node], "relocated", {"local.retention.bytes": 100 * SEGMENT_BYTES})
+        topic.write(25)
+        until("two segments are copied", lambda: topic.offset(LATEST_TIERED) + 1 == max(topic.segments(node)) > 0)
+        other = Directory(node.directory / "other-store")
+        other.root.mkdir()
+        node.stop()
+        node.settings["ottla.remote.storage.url"] = other.root
+        node.start()
+        topic.write(25)
+        until("copying continues", lambda: topic.objects(other, ".rsm-manifest"))
+        topic.alter("local.retention.bytes=1")
+        time.sleep(QUIET_SECONDS)
+        expect(min(topic.segments(node)), 0, "the first local segment")
+        node_health.expect_reported(node, "remote-storage", "the same store and prefix")
+        shutil.copytree(node.store.root, other.root, dirs_exist_ok=True)
+        until("local retention resumes", lambda: len(topic.segments(node)) == 1)
+        topic.verify()
+        node_health.expect_resolved(node, "remote-storage")
+
+
+@scenario
+def followers_with_a_store_of_their_own_keep_their_segments() -> None:
+    only_ottla()
+    with TemporaryDirectory() as root, tiering.running("tiered-own-stores", {"ottla.remote.storage.url": root}) as cluster:
+        def restart(node: Broker, store: Path) -> None:
+            store.mkdir(exist_ok=True)
+            node.stop()
+            node.settings["ottla.remote.storage.url"] = store
+            node.start()
+
+        leader, *followers = cluster.brokers
+        for node in followers:
+            restart(node, node.directory / "store")
+        topic = Topic(cluster.brokers, "scattered", replicas=[(1, 2, 3)])
+        topic.write(30)
+        until("the leader deletes its segments", lambda: len(topic.segments(leader)) == 1)
+        for node in followers:
+            node_health.expect_reported(node, "remote-storage", "the same store and prefix")
+            expect(min(topic.segments(node)), 0, f"the first segment of node {node.id}")
+        expect(node_health.issues(leader, "remote-storage"), [], "issues of the leader")
+        for node in followers:
+            restart(node, Path(root))
+            tiering.wait_for_isr(cluster)
+        topic.wait_until_tiered()
+        topic.move_to(2, 3, 1)
+        topic.verify()
 
 
 @scenario
