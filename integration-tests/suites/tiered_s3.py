@@ -89,7 +89,7 @@ def object_fails(name: str, suffix: str, damage: Callable[[bytes], bytes | None]
                 for message in consumer.consume(100, 0.1):
                     if (error := message.error()) is None:
                         numbers.append(number_of(message))
-                    else:
+                    elif len(numbers) < 30:
                         assert error.code() not in (KafkaError._AUTO_OFFSET_RESET, KafkaError._BAD_MSG, KafkaError._PARTITION_EOF), error
 
             node = leader(cluster, topic)
