@@ -161,8 +161,12 @@ impl ReplicaManager {
             return self.end_rebuild(assignment, &partition, Rebuilt::Failed(cause.to_owned()));
         }
         let log = partition.follower_log();
-        let prefers_last = log.start == log.end
+        let skips_local = log.start == log.end
             && self.cache.config().get(keys::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE);
+        // The leader's local retention has outrun the previous rebuild, and may do so again.
+        let local_start = partition.with_replica(|log, _| log.local_log_start_offset());
+        let is_outrun = log.start < log.end && local_start.is_ok_and(|start| start == log.end);
+        let prefers_last = skips_local || is_outrun;
         let none = Offset::NONE;
         let rebuild = Rebuild {
             assignment,

@@ -217,6 +217,17 @@ fn a_follower_restarts_after_the_first_segment_that_reaches_the_leaders_disk() {
 }
 
 #[test]
+fn a_follower_that_local_retention_has_outrun_restarts_after_the_last_segment() {
+    let mut tiered = Tiered::new(&[], &[(19, 0), (39, 2), (49, 2)]);
+    tiered.moved();
+    assert_eq!(tiered.download(), 19);
+    tiered.wait(0);
+    tiered.local_start = 40;
+    tiered.moved();
+    assert_eq!(tiered.download(), 49);
+}
+
+#[test]
 fn segments_of_a_discarded_branch_are_skipped() {
     // Epoch 0 ended at offset 24 on the leader, and it never had epoch 1.
     let mut tiered = Tiered::new(&[], &[(25, 0), (27, 0), (29, 1), (39, 2)]);
