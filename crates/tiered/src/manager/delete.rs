@@ -17,6 +17,10 @@ use crate::{ProblemKind, RemoteSegment, SegmentState, StoreError};
 /// The most segments that are deleted in one step.
 const SEGMENTS_PER_STEP: usize = 100;
 
+/// How many more orphaned segments a step marks. Tiering may be enabled again while the objects are deleted, and
+/// local retention relies on every segment that is not marked.
+const ORPHANS_MARKED_AHEAD: usize = 10_000;
+
 /// The subject of the problem that failed deletions raise.
 const SUBJECT: &str = "deletions";
 
@@ -100,9 +104,11 @@ impl RemoteLogManager {
     fn mark_next(&self, key: PartitionKey) {
         let step = self.deletions.lock().pending.get_mut(&key).map(|(reason, segments)| {
             let count = segments.len().min(SEGMENTS_PER_STEP);
-            (*reason, segments.drain(..count).collect::<Segments>())
+            let step: Segments = segments.drain(..count).collect();
+            let ahead = if *reason == Reason::Orphaned { ORPHANS_MARKED_AHEAD } else { 0 };
+            (*reason, step, segments.iter().take(ahead).cloned().collect::<Segments>())
         });
-        let (Some((reason, segments)), Some(log)) = (step, self.loaded_log(key)) else {
+        let (Some((reason, segments, ahead)), Some(log)) = (step, self.loaded_log(key)) else {
             return self.end_deletion(key, false);
         };
         if reason == Reason::Orphaned && !self.is_orphaned(&self.deps.cache.image(), key) {
@@ -110,13 +116,13 @@ impl RemoteLogManager {
             return self.end_deletion(key, false);
         }
         // A copy that has finished since it was selected may be in use, so the next round decides again.
-        let segments: Segments = segments
-            .iter()
-            .filter_map(|old| log.get(old.id).filter(|current| current.state == old.state))
-            .cloned()
-            .collect();
-        let unmarked =
-            segments.iter().filter(|segment| segment.state != SegmentState::DeleteStarted);
+        let current = |old: &Arc<RemoteSegment>| {
+            let states = [old.state, SegmentState::DeleteStarted];
+            log.get(old.id).filter(|current| states.contains(&current.state))
+        };
+        let segments: Segments = segments.iter().filter_map(current).cloned().collect();
+        let unmarked = segments.iter().chain(ahead.iter().filter_map(current));
+        let unmarked = unmarked.filter(|segment| segment.state != SegmentState::DeleteStarted);
         let events: Vec<_> =
             unmarked.map(|segment| self.event(segment, SegmentState::DeleteStarted)).collect();
         if events.is_empty() {
