@@ -33,7 +33,7 @@ pub struct Tiering {
 
 /// The tiered storage settings of a topic as they are set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TieringSettings {
+pub struct TieringSettings {
     pub(crate) is_enabled: bool,
     pub(crate) is_copy_disabled: bool,
     pub(crate) deletes_on_disable: bool,

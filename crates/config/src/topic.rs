@@ -118,7 +118,7 @@ pub struct TopicConfig {
     /// `unclean.leader.election.enable`.
     pub unclean_leader_election: bool,
     /// Read through [`Self::tiering`].
-    pub(crate) remote: TieringSettings,
+    pub remote: TieringSettings,
 }
 
 impl TopicConfig {
