@@ -72,7 +72,7 @@ pub struct Report {
     pub healing_moves: u64,
     /// The number of frozen or isolated brokers that had to be fenced early, and were.
     pub fast_failovers: u64,
-    /// What tiered storage did.
+    /// The coverage counters of tiered storage.
     pub tiered: TieredCounts,
 }
 

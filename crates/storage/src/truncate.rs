@@ -183,7 +183,7 @@ impl Log {
         if self.is_tiered() {
             self.remove_tiered_files()?;
         } else {
-            // What they say of producers must not outlive the records.
+            // A producer snapshot must not outlive the records that it summarizes.
             self.remove_snapshots()?;
             self.remove_segments()?;
         }

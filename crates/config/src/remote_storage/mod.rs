@@ -53,7 +53,7 @@ pub struct RemoteStorageConfig {
     pub compression: bool,
     /// Whether `compression` skips segments whose first batch is already compressed.
     pub compression_heuristic: bool,
-    /// What is stored with the metadata of each segment.
+    /// The fields that the custom metadata of each segment includes.
     pub custom_metadata: CustomMetadataFields,
     /// The memory for downloaded records; never 0.
     pub cache_bytes: u64,

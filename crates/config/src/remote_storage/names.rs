@@ -147,7 +147,7 @@ pub(super) enum Store {
     Azure,
 }
 
-/// What Ottla does with a plug-in setting.
+/// The level of support for a plug-in setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
     Read,

@@ -22,7 +22,7 @@ pub enum RetentionWait {
     ProducerSnapshot(Box<SegmentCopy>),
 }
 
-/// What a segment lacks to become the first one.
+/// The state that must be durable before a segment can become the first local one.
 enum Missing {
     Flush,
     Snapshot,

@@ -25,7 +25,7 @@ const SNAPSHOT_RECORDS_MIN: usize = 1000;
 /// How long the loss of records to a configured retention stays a problem.
 const LOSS_REPORT_MS: i64 = 600_000;
 
-/// What a consumer needs from the partition's leader.
+/// The consumer's next request to the partition's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     /// The log start offset.

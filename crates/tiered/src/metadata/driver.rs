@@ -46,7 +46,7 @@ pub(super) struct MetadataPartition {
     pub(super) commit_waiter: Option<Arc<Waiter>>,
 }
 
-/// What the steps of one run share.
+/// The shared context of one run of the driver.
 pub(super) struct Run<'a> {
     pub(super) metadata: &'a RemoteLogMetadata,
     pub(super) topic: Topic,

@@ -1,4 +1,4 @@
-//! What one poll knows about a partition.
+//! A snapshot of a partition's lineage and remote segments, for one poll.
 
 use std::sync::Arc;
 
