@@ -39,5 +39,6 @@ pub use format::{FirstVoters, Format, InitialController, all_dirs, format, rando
 pub use network::acceptor::BrokerAcceptor;
 pub use process::descriptors::raise_open_files;
 pub use process::memory::cgroup_memory_limit;
+pub use process::run::{run, run_loaded};
 pub use quorum_recovery::{Standalone, stand_alone};
-pub use server::{Node, run, run_loaded, runtime};
+pub use server::{Node, runtime};

@@ -2,6 +2,7 @@
 
 pub(crate) mod descriptors;
 pub(crate) mod memory;
+pub(crate) mod run;
 pub(crate) mod signals;
 pub(crate) mod systemd;
 pub(crate) mod usage;

@@ -2,6 +2,7 @@
 
 mod lifecycle;
 mod log_loader;
+mod status;
 mod waiting;
 
 use std::net::SocketAddr;
@@ -13,32 +14,23 @@ use ottla_broker::{Broker, Env, Stage, StartBroker};
 use ottla_config::{BrokerConfig, keys};
 use ottla_net::{MemoryBudget, NetMetrics, NetServer};
 use ottla_storage::OpenFiles;
-use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 
-use self::log_loader::{LoadProgress, open_logs};
-use self::waiting::Waiting;
+use self::log_loader::open_logs;
+pub(crate) use self::status::NodeStatus;
 use crate::admin::{self, AdminListener};
-use crate::config::{Loaded, Options};
+use crate::config::Loaded;
 use crate::env::clock::Clock;
 use crate::env::disk::RealDisk;
 use crate::env::job_queues::fatal_exit;
 use crate::env::{RealEnv, object_store};
 use crate::error::StartError;
 use crate::format::{all_dirs, auto_format};
-use crate::health::HealthMonitor;
 use crate::history::{self, HistoryThread};
-use crate::logging;
-use crate::logging::audit::AuditLog;
-use crate::metrics::ScrapeState;
-use crate::metrics::latency::QuantileWindow;
 use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding};
 use crate::preflight::{self, Prepared};
 use crate::process::descriptors::Descriptors;
-use crate::process::signals::Signals;
-use crate::process::systemd::ServiceManager;
-use crate::process::usage;
 use crate::security::tls::{self, TlsKeys};
 
 /// How long a shutdown waits for connections to write their last responses.
@@ -65,136 +57,6 @@ pub struct Node {
 struct ControllerNet {
     net: NetServer,
     runtime: Runtime,
-}
-
-/// The node's state as the health checks, the metrics and the console read it.
-pub(crate) struct NodeStatus {
-    pub(crate) broker: Arc<Broker>,
-    /// The counters of the listeners that already accept connections, by listener name.
-    pub(crate) listeners: Mutex<Vec<(String, Arc<NetMetrics>)>>,
-    pub(crate) connections: NetServer,
-    pub(crate) keys: Arc<TlsKeys>,
-    pub(crate) quantile_window: Mutex<QuantileWindow>,
-    pub(crate) scrapes: ScrapeState,
-    pub(crate) is_ready: Arc<AtomicBool>,
-    pub(crate) log_loading: LoadProgress,
-    pub(crate) waiting: Waiting,
-    pub(crate) audit: Arc<AuditLog>,
-    pub(crate) history: Arc<ottla_console::History>,
-    pub(crate) health: Arc<HealthMonitor>,
-    /// The node's start time, in milliseconds since the Unix epoch.
-    started: i64,
-}
-
-impl ottla_console::Host for NodeStatus {
-    fn is_ready(&self) -> bool {
-        self.is_ready.load(Ordering::Acquire)
-    }
-
-    fn process(&self) -> ottla_console::Process {
-        ottla_console::Process { started: self.started, ..usage::read() }
-    }
-
-    fn certificates(&self) -> Vec<(String, i64)> {
-        let expiries = self.keys.days_to_expiry().into_iter();
-        expiries.map(|(listener, days)| (listener.to_owned(), days)).collect()
-    }
-
-    fn cluster_state(&self) -> ottla_health::ClusterState {
-        self.health.state(&self.broker)
-    }
-
-    fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
-        admin::socket_owner::is_own_user(peer, port)
-    }
-
-    fn history(&self) -> Option<&ottla_console::History> {
-        Some(&self.history)
-    }
-
-    fn lag_cache(&self) -> Option<&ottla_console::lag::LagCache> {
-        Some(&self.scrapes.lag)
-    }
-}
-
-impl NodeStatus {
-    fn new(
-        broker: &Arc<Broker>,
-        connections: &NetServer,
-        keys: &Arc<TlsKeys>,
-        is_ready: &Arc<AtomicBool>,
-        env: &RealEnv,
-        [clients, controller]: [&Runtime; 2],
-    ) -> Arc<Self> {
-        let health = HealthMonitor::new(broker, is_ready);
-        env.set_health_monitor(&health);
-        let runtime = if broker.config().is_broker() { clients } else { controller };
-        Arc::new(Self {
-            health,
-            audit: Arc::clone(&env.audit),
-            keys: Arc::clone(keys),
-            broker: Arc::clone(broker),
-            listeners: Mutex::default(),
-            connections: connections.clone(),
-            quantile_window: Mutex::default(),
-            scrapes: ScrapeState::new(broker, env, runtime),
-            is_ready: Arc::clone(is_ready),
-            log_loading: LoadProgress::default(),
-            history: Arc::default(),
-            waiting: Waiting::default(),
-            started: broker.env().now().wall.0,
-        })
-    }
-}
-
-/// Runs a node until SIGTERM, SIGINT or SIGHUP. `started` is the start time of the process.
-///
-/// # Errors
-/// The node cannot start; see [`StartError`].
-pub fn run(options: &Options, started: Instant) -> Result<(), StartError> {
-    run_loaded(&options.load()?, started, |_| ())
-}
-
-/// Like [`run`], with a configuration that is already loaded. Calls `ready` once the node serves clients.
-///
-/// # Errors
-/// The node cannot start; see [`StartError`].
-pub fn run_loaded(
-    loaded: &Loaded,
-    started: Instant,
-    ready: impl FnOnce(&Node),
-) -> Result<(), StartError> {
-    logging::init(&loaded.config);
-    for warning in &loaded.warnings {
-        tracing::warn!("{warning}");
-    }
-    let runtime = runtime()?;
-    let is_ready = Arc::new(AtomicBool::new(false));
-    let stop = runtime
-        .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
-    let manager = ServiceManager::from_env();
-    let starting = manager.extend_timeout(&runtime);
-    let node = Node::start(loaded, &runtime, Arc::clone(&is_ready))
-        .map_err(|error| error.redacted(&loaded.config))?;
-    starting.abort();
-    let addresses: Vec<_> =
-        node.addresses.iter().map(|(name, at)| format!("{name} {at}")).collect();
-    let page = node.console().map(|at| format!("; its console is at {at}"));
-    tracing::info!(
-        "ready after {} ms: node {} of cluster {} listens on {}{}",
-        started.elapsed().as_millis(),
-        node.broker.node_id(),
-        node.broker.cluster_id(),
-        addresses.join(", "),
-        page.unwrap_or_default()
-    );
-    manager.ready(&runtime);
-    ready(&node);
-    // An error means that the signal task is gone, which happens only when the process exits.
-    let _ = runtime.block_on(stop);
-    manager.stopping();
-    node.stop(&runtime);
-    Ok(())
 }
 
 /// Builds the runtime for client connections, with one thread per core.
