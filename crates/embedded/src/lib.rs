@@ -1,0 +1,1 @@
+//! An Ottla broker or cluster inside your process, for tests of Kafka applications.
