@@ -10,6 +10,7 @@ mod der;
 mod filter;
 mod host;
 pub mod jaas;
+#[cfg_attr(not(feature = "kerberos"), path = "kerberos/disabled.rs")]
 pub mod kerberos;
 pub mod login;
 pub mod principal;

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use ottla_config::{BrokerConfig, Value};
 use ottla_security::Secret;
 use ottla_security::jaas::{JaasError, Module, Section, SystemProperties};
-use ottla_security::kerberos::RuleError;
+use ottla_security::kerberos::{RuleError, check_supported};
 use ottla_security::sasl::{Bearer, Keys, Mechanism, TokenError, Validator};
 
 use super::kerberos::Kerberos;
@@ -296,6 +296,10 @@ fn mechanisms(settings: &Settings<'_>) -> Result<Vec<Mechanism>, SaslError> {
     let mut mechanisms = known.collect::<Result<Vec<_>, _>>()?;
     mechanisms.sort_by_key(|mechanism| mechanism.name());
     mechanisms.dedup();
+    if mechanisms.contains(&Mechanism::Gssapi) {
+        check_supported()
+            .map_err(|error| SaslError::Kerberos { key: general, error: error.to_string() })?;
+    }
     if mechanisms.is_empty() { Err(SaslError::NoMechanism { key }) } else { Ok(mechanisms) }
 }
 

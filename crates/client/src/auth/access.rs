@@ -174,6 +174,8 @@ fn bearer(settings: &Properties) -> Result<Source, String> {
 
 /// Reads the Kerberos settings of Java's clients or of librdkafka: a keytab or a credential cache.
 fn kerberos_user(settings: &Properties) -> Result<kerberos::User, String> {
+    ottla_security::kerberos::check_supported()
+        .map_err(|error| format!("sasl.mechanism: {error}"))?;
     let service = settings.first(&["sasl.kerberos.service.name"]);
     let tickets = Arc::default();
     if let Some(module) = module(Mechanism::Gssapi, settings)? {

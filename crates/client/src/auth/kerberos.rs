@@ -46,12 +46,13 @@ impl User {
     /// Reads the options of Java's `Krb5LoginModule`.
     ///
     /// # Errors
-    /// An option is missing.
+    /// An option is missing, or this build lacks the feature `kerberos`.
     pub fn from_module(
         module: &Module,
         service: Option<&str>,
         tickets: Arc<Tickets>,
     ) -> Result<Self, String> {
+        ottla_security::kerberos::check_supported().map_err(|error| error.to_string())?;
         let is_on = |option| {
             module.option(option).is_some_and(|value: &str| value.eq_ignore_ascii_case("true"))
         };

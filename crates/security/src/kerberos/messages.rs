@@ -9,6 +9,15 @@ use rasn_kerberos::{
     KdcOptions, KerberosTime, LastReq, PaData, TicketFlags, TransitedEncoding,
 };
 
+use super::Principal;
+
+/// Of a user, and of a service at a host.
+const USER: i32 = 1;
+const SERVICE: i32 = 2;
+
+/// The first part of the name of a ticket-granting service.
+const KRBTGT: &str = "krbtgt";
+
 /// Any bytes, with the tag of a `GeneralString`.
 #[derive(AsnType, Clone, Debug, Decode, Encode, PartialEq)]
 #[rasn(tag(universal, 27), delegate)]
@@ -31,6 +40,43 @@ pub(super) struct PrincipalName {
     pub(super) r#type: i32,
     #[rasn(tag(explicit(1)))]
     pub(super) string: Vec<KerberosString>,
+}
+
+impl Principal {
+    /// The service that grants tickets for the realm `of`, as the realm `at` knows it.
+    pub(super) fn granting(of: &str, at: &str) -> Self {
+        Self { parts: vec![KRBTGT.to_owned(), of.to_owned()], realm: at.to_owned() }
+    }
+
+    /// The realm for which it grants tickets, if it is a ticket-granting service.
+    pub(super) fn grants_for(&self) -> Option<&str> {
+        match self.parts.as_slice() {
+            [first, realm] if first == KRBTGT => Some(realm),
+            _ => None,
+        }
+    }
+
+    /// Compares as Active Directory and Java's keytab lookup do.
+    pub(super) fn eq_ignore_case(&self, other: &Self) -> bool {
+        let same = |(a, b): (&String, &String)| a.to_lowercase() == b.to_lowercase();
+        self.parts.len() == other.parts.len()
+            && same((&self.realm, &other.realm))
+            && self.parts.iter().zip(&other.parts).all(same)
+    }
+
+    pub(super) fn of(name: &PrincipalName, realm: &KerberosString) -> Self {
+        Self { parts: name.string.iter().map(KerberosString::text).collect(), realm: realm.text() }
+    }
+
+    /// As messages have it, the realm apart.
+    pub(super) fn name(&self) -> PrincipalName {
+        let string = self.parts.iter().map(|part| KerberosString::new(part)).collect();
+        PrincipalName { r#type: if self.parts.len() > 1 { SERVICE } else { USER }, string }
+    }
+
+    pub(super) fn realm(&self) -> KerberosString {
+        KerberosString::new(&self.realm)
+    }
 }
 
 #[derive(AsnType, Clone, Debug, Decode, Encode)]

@@ -2,11 +2,14 @@
 //!
 //! The service's side takes tickets ([`Service::accept`]); the client's side asks the realm's KDC for them ([`kdc`]).
 //! Both then share a [`Context`], in which they sign what they say.
+//!
+//! Without the feature `kerberos`, `disabled.rs` replaces this file.
 
 mod accept;
 mod cache;
 mod context;
 mod crypto;
+mod error;
 pub mod kdc;
 mod keytab;
 mod messages;
@@ -19,6 +22,7 @@ pub mod sample;
 pub use accept::{Accepted, Replays, Service};
 pub use cache::Cache;
 pub use context::Context;
+pub use error::KerberosError;
 pub use keytab::Keytab;
 pub use names::{LocalNames, Principal, RuleError};
 pub use realms::Realms;
@@ -30,29 +34,12 @@ mod tests;
 /// Clocks may differ by this much, in seconds.
 pub const SKEW_S: i64 = 300;
 
-/// What is not accepted, and why.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum KerberosError {
-    /// Not what the standards say.
-    #[error("{0}")]
-    Malformed(&'static str),
-    /// A type of encryption that is not there.
-    #[error("encryption type {0} is not supported; give the principal an AES key (types 17 to 20)")]
-    EncryptionType(i32),
-    /// The key does not fit.
-    #[error("the key does not match: the keytab does not have the realm's current key")]
-    WrongKey,
-    /// The keytab lacks a key.
-    #[error("the keytab has no key for {principal} with encryption type {kind}")]
-    NoKey {
-        /// Whose.
-        principal: String,
-        /// The number of the type.
-        kind: i32,
-    },
-    /// A ticket that does not hold.
-    #[error("{0}")]
-    Refused(String),
+/// Checks that this build has the feature `kerberos`.
+///
+/// # Errors
+/// None in this build.
+pub const fn check_supported() -> Result<(), KerberosError> {
+    Ok(())
 }
 
 /// Derives the random values of one exchange from an unpredictable seed.

@@ -4,7 +4,6 @@ use std::fmt;
 
 use fancy_regex::Regex;
 
-use super::messages::{KerberosString, PrincipalName};
 use crate::replace::{Case, Replacement};
 
 /// `alice@REALM` or `kafka/host@REALM`.
@@ -15,13 +14,6 @@ pub struct Principal {
     /// The realm that knows it.
     pub realm: String,
 }
-
-/// Of a user, and of a service at a host.
-const USER: i32 = 1;
-const SERVICE: i32 = 2;
-
-/// The first part of the name of a ticket-granting service.
-const KRBTGT: &str = "krbtgt";
 
 impl Principal {
     /// Reads one. Without a realm it is of the one given.
@@ -50,41 +42,6 @@ impl Principal {
     #[must_use]
     pub fn service(service: &str, host: &str, realm: &str) -> Self {
         Self { parts: vec![service.to_owned(), host.to_lowercase()], realm: realm.to_owned() }
-    }
-
-    /// The service that grants tickets for the realm `of`, as the realm `at` knows it.
-    pub(super) fn granting(of: &str, at: &str) -> Self {
-        Self { parts: vec![KRBTGT.to_owned(), of.to_owned()], realm: at.to_owned() }
-    }
-
-    /// The realm for which it grants tickets, if it is a ticket-granting service.
-    pub(super) fn grants_for(&self) -> Option<&str> {
-        match self.parts.as_slice() {
-            [first, realm] if first == KRBTGT => Some(realm),
-            _ => None,
-        }
-    }
-
-    /// Compares as Active Directory and Java's keytab lookup do.
-    pub(super) fn eq_ignore_case(&self, other: &Self) -> bool {
-        let same = |(a, b): (&String, &String)| a.to_lowercase() == b.to_lowercase();
-        self.parts.len() == other.parts.len()
-            && same((&self.realm, &other.realm))
-            && self.parts.iter().zip(&other.parts).all(same)
-    }
-
-    pub(super) fn of(name: &PrincipalName, realm: &KerberosString) -> Self {
-        Self { parts: name.string.iter().map(KerberosString::text).collect(), realm: realm.text() }
-    }
-
-    /// As messages have it, the realm apart.
-    pub(super) fn name(&self) -> PrincipalName {
-        let string = self.parts.iter().map(|part| KerberosString::new(part)).collect();
-        PrincipalName { r#type: if self.parts.len() > 1 { SERVICE } else { USER }, string }
-    }
-
-    pub(super) fn realm(&self) -> KerberosString {
-        KerberosString::new(&self.realm)
     }
 }
 

@@ -10,6 +10,7 @@ mod token;
 
 use std::fmt;
 
+#[cfg(feature = "kerberos")]
 pub(crate) use scram::mac;
 pub use scram::{Hash, ScramKeys};
 pub use token::{Bearer, Claims, Keys, KeysError, TokenError, Validator};
