@@ -10,6 +10,7 @@ use ottla_security::Secret;
 use ottla_security::jaas::{JaasError, Module, Section, SystemProperties};
 use ottla_security::kerberos::{RuleError, check_supported};
 use ottla_security::sasl::{Bearer, Keys, Mechanism, TokenError, Validator};
+use parking_lot::Mutex;
 
 use super::kerberos::Kerberos;
 
@@ -36,6 +37,8 @@ pub struct Sasl {
     keys: ArcSwap<Keys>,
     /// Called when a bearer token's signing key is not in `keys`.
     on_unknown_key: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    /// The values from [`Self::hold`].
+    guards: Mutex<Vec<Box<dyn Send>>>,
     /// The login module of OAUTHBEARER.
     bearer_module: Option<Module>,
     /// The GSSAPI settings, if that mechanism is enabled.
@@ -145,6 +148,7 @@ impl Sasl {
             keys_url: None,
             keys: ArcSwap::default(),
             on_unknown_key: OnceLock::new(),
+            guards: Mutex::default(),
             bearer_module: None,
             kerberos: None,
             sessions_ms: BTreeMap::new(),
@@ -235,6 +239,11 @@ impl Sasl {
     /// a network thread and must not block. Later calls of this method have no effect.
     pub fn on_unknown_key(&self, callback: impl Fn() + Send + Sync + 'static) {
         let _ = self.on_unknown_key.set(Box::new(callback));
+    }
+
+    /// Keeps `guard` until these settings are dropped, for example to stop a thread that reloads their keys.
+    pub fn hold(&self, guard: impl Send + 'static) {
+        self.guards.lock().push(Box::new(guard));
     }
 
     /// Validates a bearer token.
