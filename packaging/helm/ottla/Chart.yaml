@@ -1,0 +1,7 @@
+apiVersion: v2
+name: ottla
+description: A cluster of Ottla, a Kafka-compatible broker
+type: application
+version: 0.1.0
+appVersion: "0.1.0"
+keywords: [kafka, streaming]

@@ -1,0 +1,190 @@
+# docs/KUBERNETES.md explains these values. "Fixed" marks those that cannot change once the cluster has data.
+
+# The name of the objects and of the clients' Service. Empty: the release's name. Fixed.
+fullnameOverride: ""
+# The id from `ottla storage random-uuid`. Empty: derived from the release's name and namespace. Fixed.
+clusterId: ""
+# Replaces the labels that select the pods, to take over an existing StatefulSet. Fixed.
+selectorLabels: {}
+# Labels of every object and pod.
+commonLabels: {}
+
+# No image is published: build one and push it to your registry. The slim image works too.
+image:
+  repository: ottla
+  tag: dev
+  # sha256:...; replaces the tag.
+  digest: ""
+  pullPolicy: ""
+# Such as [{name: registry-credentials}].
+imagePullSecrets: []
+
+# Settings of every node, as in server.properties. A change restarts the pods one by one.
+config: {}
+#  num.partitions: 6
+#  log.retention.bytes: 10000000000
+# Settings whose values come from Secrets.
+secretConfig: {}
+#  delegation.token.secret.key: {name: ottla-tokens, key: secret}
+
+brokers:
+  # The number of brokers; with racks.zones, per zone.
+  replicas: 3
+  # To scale down, drain the brokers with the highest ids, then list those ids here.
+  drained: []
+  storage:
+    size: 10Gi
+    # Empty: the default StorageClass.
+    className: ""
+    # The number of volumes, and so of log directories, of each broker.
+    volumes: 1
+  resources:
+    requests:
+      cpu: 500m
+      memory: 512Mi
+  # Overrides `config` on these pods.
+  config: {}
+  podLabels: {}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  # Without a podAntiAffinity here, the pods prefer different machines.
+  affinity: {}
+  topologySpreadConstraints: []
+  priorityClassName: ""
+
+controllers:
+  # false: the first brokers are also the controllers. true: controllers have their own pods, with ids from 1000. Fixed.
+  dedicated: false
+  # 1, 3 or 5. Fixed.
+  replicas: 3
+  # Whether controllers on empty volumes may create the cluster. Set it to false after the first start; that restarts no pod.
+  bootstrap: true
+  # `static` exists for clusters created from docker/kubernetes.yaml. Fixed.
+  quorum: dynamic
+  # The rest applies to dedicated controllers only.
+  storage:
+    # Empty: 5Gi.
+    size: ""
+    className: ""
+  # Empty: as for the brokers.
+  resources: {}
+  config: {}
+  podLabels: {}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+  priorityClassName: ""
+
+racks:
+  # Values of topology.kubernetes.io/zone. The pods spread over these zones, and a broker's rack is its zone.
+  # Needs Kubernetes 1.35, or the feature gate PodTopologyLabelsAdmission.
+  zones: []
+
+# Encrypts every Kafka listener. Nodes authenticate to each other with the certificate.
+tls:
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt.
+  secretName: ""
+  # A key of that Secret with the private key and the chain in one PEM file, such as cert-manager's tls-combined.pem.
+  # It replaces tls.crt and tls.key, and nodes reload it without a restart.
+  combinedKey: ""
+  # The certificate's subject, which becomes a super user.
+  nodeSubject: CN=ottla-node
+  # `required` authenticates clients by their certificates, and enables ACLs.
+  clientAuth: none
+
+# Authenticates clients with SCRAM, and enables ACLs.
+sasl:
+  enabled: false
+  # A Secret with admin-password, the initial password of the super user `admin`.
+  secretName: ""
+  mechanisms: [SCRAM-SHA-512]
+
+# More super users, such as User:CN=operator.
+superUsers: []
+
+# The Service through which clients inside Kubernetes bootstrap.
+service:
+  annotations: {}
+
+# A listener for clients outside Kubernetes, with one Service per broker and one to bootstrap.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The host that each broker advertises; {pod} is the pod's name, as in "{pod}.kafka.example.com".
+  # With NodePort, empty advertises the IPv4 address of the pod's machine.
+  host: ""
+  # The port of the load balancers.
+  port: 9095
+  # With NodePort, the port to bootstrap. Broker N has the port nodePort + 1 + N.
+  nodePort: 31090
+  # Annotations of the brokers' Services, also with {pod}, and of the bootstrap Service.
+  annotations: {}
+  bootstrapAnnotations: {}
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+  externalTrafficPolicy: Cluster
+  # Permits an external listener without TLS or without authentication.
+  allowInsecure: false
+
+tieredStorage:
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or file:///PATH on a shared volume in extraVolumeMounts.
+  url: ""
+  s3:
+    region: ""
+    endpoint: ""
+    # A Secret with access-key-id and secret-access-key. Empty: the pod's cloud identity.
+    secretName: ""
+
+# Lets evictions take one broker and one dedicated controller at a time.
+podDisruptionBudget:
+  enabled: true
+
+# Only the cluster's pods reach the controller and replication ports.
+networkPolicy:
+  enabled: true
+  # NetworkPolicy peers that may reach the client port, and the admin port with metrics and the console. Empty: all.
+  clientsFrom: []
+  adminFrom: []
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  interval: 30s
+  scrapeTimeout: 10s
+  relabelings: []
+  metricRelabelings: []
+
+serviceAccount:
+  create: true
+  # Empty: the objects' name or, without `create`, the namespace's default account.
+  name: ""
+  annotations: {}
+
+# How long an updated pod must be ready before the next one stops. Keep it above the TTL of the cluster's DNS records.
+minReadySeconds: 40
+terminationGracePeriodSeconds: 60
+
+# These defaults meet the Pod Security level `restricted`.
+podSecurityContext:
+  runAsNonRoot: true
+  # Opens the volumes to the image's user. Set it to null where the cluster chooses users, as OpenShift does.
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# Added to every pod, in Kubernetes's syntax.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
