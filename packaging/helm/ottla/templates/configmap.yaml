@@ -1,0 +1,60 @@
+{{- if include "ottla.hasConfigMap" . }}
+{{- $values := .Values }}
+{{- $name := include "ottla.name" . }}
+{{- $voters := include "ottla.voters" . | fromYamlArray }}
+{{- $domain := printf "%s.svc" .Release.Namespace }}
+# Nodes read these files when they start. A change restarts no pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "ottla.metadata" (dict "root" . "name" $name) | nindent 2 }}
+data:
+  {{- $initial := list }}
+  {{- if and $values.controllers.bootstrap (eq $values.controllers.quorum "dynamic") }}
+  {{- range $voters }}
+  {{- $directoryId := include "ottla.uuid" (printf "%s/%s" (include "ottla.clusterId" $) .id) }}
+  {{- $initial = append $initial (printf "%s@%s.%s:9093:%s" .id .host $domain $directoryId) }}
+  {{- end }}
+  {{- end }}
+  initial-controllers: {{ join "," $initial | quote }}
+  nodes.properties: |
+    # The parts of settings that differ between pods. Scale with Helm: a pod without entries does not start.
+    {{- range $id := until (include "ottla.brokerCount" . | int) }}
+    {{- $pod := printf "%s-%d" $name $id }}
+    {{- if include "ottla.hasMixedRoles" $ }}
+    {{- $isVoter := lt $id (len $voters) }}
+    {{ $pod }}.voter={{ $isVoter }}
+    {{ $pod }}.roles=broker{{ if $isVoter }},controller{{ end }}
+    {{ $pod }}.listeners={{ if $isVoter }},CONTROLLER://:9093{{ end }}
+    {{ $pod }}.advertised={{ if $isVoter }},CONTROLLER://{{ (index $voters $id).host }}.{{ $domain }}:9093{{ end }}
+    {{- end }}
+    {{- if include "ottla.hasNodePorts" $ }}
+    {{ $pod }}.port={{ add $values.external.nodePort 1 $id }}
+    {{- end }}
+    {{- end }}
+  {{- if $values.controllers.dedicated }}
+  probe.properties: |
+    security.protocol={{ include "ottla.nodeProtocol" . }}
+    request.timeout.ms=3000
+    default.api.timeout.ms=4000
+    config.providers=dir
+    config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+    {{- if $values.tls.enabled }}
+    ssl.truststore.type=PEM
+    ssl.truststore.location=/etc/ottla/tls/ca.crt
+    # The certificate does not name localhost.
+    ssl.endpoint.identification.algorithm=
+    ssl.keystore.type=PEM
+    {{- if $values.tls.combinedKey }}
+    ssl.keystore.location=/etc/ottla/tls/node.pem
+    {{- else }}
+    ssl.keystore.key=${dir:/etc/ottla/tls:tls.key}
+    ssl.keystore.certificate.chain=${dir:/etc/ottla/tls:tls.crt}
+    {{- end }}
+    {{- else if $values.sasl.enabled }}
+    sasl.mechanism=PLAIN
+    sasl.username=admin
+    sasl.password=${dir:/etc/ottla/sasl:admin-password}
+    {{- end }}
+  {{- end }}
+{{- end }}

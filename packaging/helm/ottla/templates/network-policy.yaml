@@ -1,0 +1,29 @@
+{{- if .Values.networkPolicy.enabled }}
+# Only the cluster's own pods reach the controllers: without authentication, that access controls the cluster.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "ottla.metadata" (dict "root" . "name" (include "ottla.name" .)) | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "ottla.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    {{- range $port, $peers := dict "9092" .Values.networkPolicy.clientsFrom "9644" .Values.networkPolicy.adminFrom }}
+    - ports:
+        - port: {{ $port }}
+      {{- with $peers }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
+    {{- if .Values.external.enabled }}
+    - ports:
+        - port: 9095
+    {{- end }}
+    - from:
+        - podSelector:
+            matchLabels:
+              {{- include "ottla.selector" . | nindent 14 }}
+{{- end }}
