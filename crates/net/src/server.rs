@@ -109,6 +109,17 @@ impl NetServer {
         Ok(metrics)
     }
 
+    /// Stops at once, from any thread: closes the listeners and aborts the connections, without waiting for
+    /// either. [`NetServer::shutdown`] waits until they are gone.
+    pub fn abort(&self) {
+        let registry = &self.0.registry;
+        registry.stopping.store(true, Ordering::Release);
+        self.0.accepting.lock().iter().for_each(JoinHandle::abort);
+        registry.abort_all();
+        // A connection that was just admitted has no abort handle yet; it closes when it sees the flag.
+        registry.wake_all();
+    }
+
     /// Stops: no more connections are accepted; those open write the responses that are ready and
     /// close; those that have not done so after `grace` are aborted. Returns how many were.
     pub async fn shutdown(&self, grace: Duration) -> usize {

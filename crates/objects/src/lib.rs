@@ -1,7 +1,8 @@
 //! The object stores of tiered storage: Amazon S3, Google Cloud Storage, Azure Blob Storage and a directory.
 //!
 //! [`open`] returns an [`ObjectStore`] that runs on its own threads, so a slow store never occupies the
-//! broker's. Dropping it abandons the operations in progress without waiting for them.
+//! broker's. Dropping it abandons the operations in progress without waiting for them; [`StoreHandle::close`]
+//! waits.
 #![allow(
     clippy::disallowed_methods,
     reason = "this crate is an edge: it reaches clocks, files and the network for tiered storage"
@@ -33,19 +34,44 @@ pub struct OpenError {
     cause: String,
 }
 
+/// An object store that its owner can close while others still hold it.
+pub struct StoreHandle(Arc<Store>);
+
+impl StoreHandle {
+    /// Opens the configured store, as [`open`] does.
+    ///
+    /// # Errors
+    /// A setting or a credentials file is invalid, or threads cannot be started.
+    pub fn open(config: &RemoteStorageConfig) -> Result<Self, OpenError> {
+        let error = |cause| OpenError { location: config.backend.to_string(), cause };
+        let store = Store::new(config, &Environment::of_process()).map_err(error)?;
+        if let Backend::Directory(root) = &config.backend
+            && config.is_default_directory
+        {
+            directory::create_root(root).map_err(|cause| error(cause.to_string()))?;
+        }
+        Ok(Self(Arc::new(store)))
+    }
+
+    /// Returns the store.
+    #[must_use]
+    pub fn store(&self) -> Arc<dyn ObjectStore> {
+        Arc::clone(&self.0) as _
+    }
+
+    /// Cancels the operations without calling their callbacks, and ignores later ones. A directory does not
+    /// change after this returns. This blocks, so asynchronous code and callbacks must not call it.
+    pub fn close(&self) {
+        self.0.close();
+    }
+}
+
 /// Opens the configured store without sending a request. Creates the directory if it is the default one.
 ///
 /// # Errors
 /// A setting or a credentials file is invalid, or threads cannot be started.
 pub fn open(config: &RemoteStorageConfig) -> Result<Arc<dyn ObjectStore>, OpenError> {
-    let error = |cause| OpenError { location: config.backend.to_string(), cause };
-    let store = Store::new(config, &Environment::of_process()).map_err(error)?;
-    if let Backend::Directory(root) = &config.backend
-        && config.is_default_directory
-    {
-        directory::create_root(root).map_err(|cause| error(cause.to_string()))?;
-    }
-    Ok(Arc::new(store))
+    StoreHandle::open(config).map(|handle| handle.store())
 }
 
 /// Checks that the store exists and accepts the credentials, without changing anything.

@@ -3,11 +3,13 @@
 use std::num::NonZero;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::{Backend, RemoteStorageConfig};
 use ottla_tiered::{ObjectBody, ObjectStore, OnDone};
-use tokio::runtime::{Builder, Runtime};
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber;
 
@@ -19,9 +21,14 @@ use crate::source::{UPLOADS_MAX, Uploads};
 /// The blocking threads for callbacks and DNS lookups, which no hung disk can occupy.
 const CALLBACK_THREADS: usize = 16;
 
+/// How long closing a bucket waits for its threads. A DNS lookup cannot be cancelled.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(crate) struct Store {
-    /// `None` only while the store is being dropped.
-    runtime: Option<Runtime>,
+    /// `None` once the store is closed.
+    runtime: Mutex<Option<Runtime>>,
+    /// Drops the tasks that it receives after the store is closed.
+    handle: Handle,
     location: String,
     target: Arc<Target>,
     uploads: Arc<Uploads>,
@@ -60,11 +67,21 @@ impl Store {
             .build()
             .map_err(|error| format!("failed to start threads: {error}"))?;
         Ok(Self {
-            runtime: Some(runtime),
+            handle: runtime.handle().clone(),
+            runtime: Mutex::new(Some(runtime)),
             location: config.backend.to_string(),
             target: Arc::new(target),
             uploads: Arc::new(Uploads::new(config, buffered_bytes)),
         })
+    }
+
+    /// Cancels the operations and waits for the threads; for a directory, until its last write has returned.
+    pub(crate) fn close(&self) {
+        let Some(runtime) = self.runtime.lock().take() else { return };
+        match &*self.target {
+            Target::Bucket(_) => runtime.shutdown_timeout(CLOSE_TIMEOUT),
+            Target::Directory(_) => drop(runtime),
+        }
     }
 
     /// Runs `operation`, and then `then` on the blocking pool. `action` is worded to follow "failed to".
@@ -74,7 +91,7 @@ impl Store {
         then: OnDone<T>,
         operation: impl Future<Output = Result<T, Failure>> + Send + 'static,
     ) {
-        let Some(runtime) = &self.runtime else { return };
+        let runtime = &self.handle;
         // `object_store` logs every retry at INFO, which would flood the log during an outage.
         let running = runtime.spawn(operation.with_subscriber(Dispatch::none()));
         runtime.spawn(async move {
@@ -147,7 +164,7 @@ impl ObjectStore for Store {
 impl Drop for Store {
     fn drop(&mut self) {
         // A plain drop would wait for the blocking pool, and panics on the thread of any runtime.
-        if let Some(runtime) = self.runtime.take() {
+        if let Some(runtime) = self.runtime.get_mut().take() {
             runtime.shutdown_background();
         }
     }

@@ -5,12 +5,14 @@ pub(crate) mod clock;
 mod closer;
 pub(crate) mod disk;
 mod disk_monitor;
+pub(crate) mod fenced_disk;
 pub(crate) mod job_queues;
 pub(crate) mod object_store;
 mod timer;
 
 use std::cell::RefCell;
-use std::io::{self, Write};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -21,15 +23,17 @@ use ottla_broker::jobs::Job;
 use ottla_broker::observability::audit::AuditEvent;
 use ottla_broker::{Broker, Call, Env, MemoryPlan};
 use ottla_config::BrokerConfig;
-use ottla_console::Host;
 use ottla_net::NetServer;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_tiered::ObjectStore;
 
 use self::clock::Clock;
 use self::disk::RealDisk;
-use self::job_queues::{JobQueues, fatal_exit};
+use self::job_queues::JobQueues;
+use self::object_store::OpenStore;
 use self::timer::Timer;
+use crate::console::ConsoleHost;
+use crate::fail_stop::FailStop;
 use crate::health::HealthMonitor;
 use crate::logging::audit::AuditLog;
 use crate::peers::Peers;
@@ -37,6 +41,8 @@ use crate::security::tls::TlsKeys;
 
 /// A disk operation or a timer tick that takes this long counts as blocked rather than busy.
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
+
+const NO_RANDOMNESS: &str = "failed to get random bytes from the operating system";
 
 /// The [`Env`] of a real node. It owns the job threads, the timer threads and the connections to other nodes.
 pub struct RealEnv {
@@ -52,48 +58,68 @@ pub struct RealEnv {
     connections_max: u32,
     keys: Arc<TlsKeys>,
     /// Supplies this node's process and listener status to the consoles of other nodes.
-    host: OnceLock<Arc<dyn Host>>,
+    pub(crate) console: ConsoleHost,
     /// Runs from [`Self::attach`] until [`Self::stop`].
     health: OnceLock<Arc<HealthMonitor>>,
     memory: MemoryPlan,
     pub(crate) audit: Arc<AuditLog>,
     /// `None` unless this is a broker with tiered storage.
-    object_store: Option<Arc<dyn ObjectStore>>,
+    object_store: Option<OpenStore>,
+    pub(crate) fail_stop: FailStop,
+}
+
+/// The arguments of [`RealEnv::new`].
+pub(crate) struct EnvParts {
+    pub(crate) clock: Clock,
+    /// The broker listeners.
+    pub(crate) net: NetServer,
+    /// The controller listeners.
+    pub(crate) controller: NetServer,
+    pub(crate) connections_max: u32,
+    pub(crate) keys: Arc<TlsKeys>,
+    pub(crate) disk: Arc<RealDisk>,
+    pub(crate) object_store: Option<OpenStore>,
+    pub(crate) fail_stop: FailStop,
 }
 
 impl RealEnv {
     /// Creates an environment that is idle until [`Self::attach`]. Dynamic configuration changes update the
-    /// TLS `keys` and the connection limits of `net` (the broker listeners) and `controller` (the controller
-    /// listeners). Those limits never exceed `connections_max`.
+    /// TLS keys and the connection limits of the listeners. Those limits never exceed `connections_max`.
     #[must_use]
-    pub(crate) fn new(
-        clock: Clock,
-        net: &NetServer,
-        controller: &NetServer,
-        connections_max: u32,
-        keys: &Arc<TlsKeys>,
-        disk: &Arc<RealDisk>,
-        object_store: Option<Arc<dyn ObjectStore>>,
-    ) -> Self {
+    pub(crate) fn new(parts: EnvParts) -> Self {
+        let EnvParts {
+            clock,
+            net,
+            controller,
+            connections_max,
+            keys,
+            disk,
+            object_store,
+            fail_stop,
+        } = parts;
+        let timer = |name: &'static str, tick: fn(&Broker) -> Monotonic| {
+            Arc::new(Timer::new(name, tick, clock, fail_stop.clone()))
+        };
         Self {
             clock,
-            job_queues: JobQueues::new(),
-            timer: Arc::new(Timer::new("ottla-timer", Broker::tick_data, clock)),
+            job_queues: JobQueues::new(&fail_stop),
+            timer: timer("ottla-timer", Broker::tick_data),
             control_timers: [
-                Arc::new(Timer::new("ottla-control", Broker::tick_quorum, clock)),
-                Arc::new(Timer::new("ottla-lifecycle", Broker::tick_lifecycle, clock)),
+                timer("ottla-control", Broker::tick_quorum),
+                timer("ottla-lifecycle", Broker::tick_lifecycle),
             ],
-            disk: Arc::clone(disk),
-            peers: Peers::new(Arc::clone(keys)),
-            net: net.clone(),
-            controller: controller.clone(),
+            disk,
+            peers: Peers::new(Arc::clone(&keys), fail_stop.clone()),
+            net,
+            controller,
             connections_max,
-            keys: Arc::clone(keys),
-            host: OnceLock::new(),
+            keys,
+            console: ConsoleHost::default(),
             health: OnceLock::new(),
             memory: crate::process::memory::plan(),
             audit: Arc::default(),
             object_store,
+            fail_stop,
         }
     }
 
@@ -114,11 +140,6 @@ impl RealEnv {
         let _ = self.health.set(Arc::clone(health));
     }
 
-    /// Enables responses to the status requests of other nodes' consoles.
-    pub(crate) fn set_console_host(&self, host: Arc<dyn Host>) {
-        let _ = self.host.set(host);
-    }
-
     /// Closes the connections to other nodes, stops the timers, runs the queued jobs and flushes the audit
     /// log. It does not wait for the operations of the object store.
     pub fn stop(&self) {
@@ -130,6 +151,26 @@ impl RealEnv {
         self.timer.stop();
         self.job_queues.stop();
         self.audit.stop();
+    }
+
+    /// Like [`Self::stop`], after the run has ended: drops the queued jobs, and also waits for the health
+    /// monitor and the object store, whose directory may lie in a log directory.
+    pub(crate) fn abort(&self) {
+        self.stop();
+        if let Some(health) = self.health.get() {
+            health.join();
+        }
+        if let Some(open) = &self.object_store {
+            (open.close)();
+        }
+    }
+
+    /// Ends the node, because weaker randomness could yield duplicate directory or producer ids. The result only
+    /// lets a halted node's thread finish its step: it reaches neither the disk nor a client.
+    #[cold]
+    fn without_randomness(&self, error: &io::Error) -> u64 {
+        self.fail_stop.internal_error(&format!("{NO_RANDOMNESS}: {error}"));
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(Instant::now())
     }
 
     /// The clock that the broker reads.
@@ -154,7 +195,10 @@ impl Env for RealEnv {
         thread_local!(static BUFFERED: RefCell<Vec<u64>> = const { RefCell::new(Vec::new()) });
         BUFFERED.with_borrow_mut(|buffered| {
             buffered.pop().unwrap_or_else(|| {
-                let bytes: [u8; NUMBERS * 8] = random_bytes();
+                let mut bytes = [0_u8; NUMBERS * 8];
+                if let Err(error) = ottla_platform::random_bytes(&mut bytes) {
+                    return self.without_randomness(&error);
+                }
                 let (numbers, _) = bytes.as_chunks();
                 buffered.extend(numbers.iter().map(|number| u64::from_ne_bytes(*number)));
                 buffered.pop().unwrap_or_default()
@@ -179,7 +223,7 @@ impl Env for RealEnv {
     }
 
     fn object_store(&self) -> Option<Arc<dyn ObjectStore>> {
-        self.object_store.clone()
+        self.object_store.as_ref().map(|open| Arc::clone(&open.store))
     }
 
     fn run_blocking(&self, work: &mut dyn FnMut()) {
@@ -206,7 +250,7 @@ impl Env for RealEnv {
     }
 
     fn report(&self, broker: &Broker, request: &[u8]) -> Option<Bytes> {
-        ottla_console::handle_query(broker, &**self.host.get()?, request)
+        self.console.report(broker, request)
     }
 
     fn health_report(&self) -> Option<Bytes> {
@@ -236,9 +280,7 @@ impl Env for RealEnv {
     }
 
     fn give_up(&self, reason: &str) {
-        tracing::error!("{reason}");
-        let _ = writeln!(io::stderr(), "ottla: {reason}");
-        std::process::exit(1)
+        self.fail_stop.give_up(reason);
     }
 
     fn set_log_levels(&self, directives: &str) {
@@ -247,18 +289,14 @@ impl Env for RealEnv {
 }
 
 /// Returns cryptographically secure random bytes from the operating system.
+///
+/// # Panics
+/// The operating system provides none. Weaker randomness could yield duplicate ids or predictable nonces.
+#[allow(clippy::panic, reason = "no node is at hand to halt, and an exit would end a host process")]
 pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    let mut filled = 0;
-    while let Some(rest) = bytes.get_mut(filled..).filter(|rest| !rest.is_empty()) {
-        match rustix::rand::getrandom(rest, rustix::rand::GetRandomFlags::empty()) {
-            Ok(count) => filled += count,
-            Err(rustix::io::Errno::INTR) => {}
-            // Exit, because weaker randomness could yield duplicate directory or producer ids.
-            Err(error) => fatal_exit(&format!(
-                "failed to get random bytes from the operating system: {error}"
-            )),
-        }
+    if let Err(error) = ottla_platform::random_bytes(&mut bytes) {
+        panic!("{NO_RANDOMNESS}: {error}");
     }
     bytes
 }

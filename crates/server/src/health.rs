@@ -13,7 +13,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Weak};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -54,6 +54,7 @@ pub(crate) struct HealthMonitor {
     sync: SyncProbe,
     /// Dropping the sender ends the thread.
     running: Mutex<Option<mpsc::Sender<()>>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl HealthMonitor {
@@ -67,6 +68,7 @@ impl HealthMonitor {
             layout: state::LayoutCache::default(),
             sync: SyncProbe::default(),
             running: Mutex::default(),
+            thread: Mutex::default(),
         })
     }
 
@@ -83,15 +85,23 @@ impl HealthMonitor {
                 }
             }
         };
-        thread::Builder::new()
-            .name("ottla-health".to_owned())
-            .stack_size(1 << 20)
-            .spawn(run)
-            .map(drop)
+        let builder = thread::Builder::new().name("ottla-health".to_owned()).stack_size(1 << 20);
+        let thread = builder.spawn(run)?;
+        *self.thread.lock() = Some(thread);
+        Ok(())
     }
 
     pub(crate) fn stop(&self) {
         self.running.lock().take();
+    }
+
+    /// Waits for the thread. Call [`Self::stop`] and close the peer connections first, which ends a poll.
+    pub(crate) fn join(&self) {
+        let thread = self.thread.lock().take();
+        if let Some(thread) = thread {
+            // The panic hook has already reported a panic of the thread.
+            let _ = thread.join();
+        }
     }
 
     /// Polls the voters once. Returns the pause until the next round; `None` if the node has stopped.

@@ -25,14 +25,15 @@ use tokio::sync::mpsc;
 use self::dns::DnsCache;
 use self::probe::{Prober, is_unreachable};
 use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
-use crate::env::job_queues::{enable_inline_replication, fatal_exit};
+use crate::env::job_queues::enable_inline_replication;
+use crate::fail_stop::FailStop;
 use crate::security::tls::TlsKeys;
 
 /// How long an idle connection stays open.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
-/// How long a shutdown waits for the append of a replica fetch response.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a shutdown waits for a thread that appends to a log or looks up a name.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The limit on concurrent DNS lookups. Each blocks a thread for as long as the name server does not respond.
 const LOOKUPS_MAX: usize = 64;
@@ -42,6 +43,7 @@ const REPLICA_THREADS: u8 = 8;
 
 /// The connections to other nodes. Each thread starts with its first request, so a single node runs none.
 pub(crate) struct Peers {
+    fail_stop: FailStop,
     keys: Arc<TlsKeys>,
     broker: OnceLock<Weak<Broker>>,
     dns: Arc<DnsCache>,
@@ -104,8 +106,9 @@ struct Queued {
 
 impl Peers {
     /// Creates the transport without opening a connection. `keys` supplies the TLS client configurations.
-    pub(crate) fn new(keys: Arc<TlsKeys>) -> Self {
+    pub(crate) fn new(keys: Arc<TlsKeys>, fail_stop: FailStop) -> Self {
         Self {
+            fail_stop,
             keys,
             broker: OnceLock::new(),
             dns: Arc::default(),
@@ -125,7 +128,8 @@ impl Peers {
     pub(crate) fn send(&self, call: Call) {
         let Some(broker) = self.broker.get() else { return };
         let mut state = self.state.lock();
-        if state.is_stopped {
+        // A halted node must send nothing: a fetch acknowledges records, and a heartbeat extends its session.
+        if state.is_stopped || self.fail_stop.has_ended() {
             return;
         }
         let key = (call.line, call.to.clone(), call.channel);
@@ -146,7 +150,10 @@ impl Peers {
                 Ok(started) => _ = vacant.insert(started),
                 // A new runtime needs file descriptors, so run this connection on an existing thread.
                 Err(error) if has_other && ottla_storage::is_out_of_files(&error) => {}
-                Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
+                Err(error) => {
+                    let reason = format!("failed to start a thread: {error}");
+                    return self.fail_stop.internal_error(&reason);
+                }
             }
         }
         let Some(runtime) = runtimes.get(&thread).or_else(|| runtimes.values().next()) else {
@@ -174,7 +181,7 @@ impl Peers {
     }
 
     /// Closes all connections; pending calls never complete. Waits for a replica append in progress, because
-    /// the logs are closed next.
+    /// the logs are closed next. Unless the process is about to exit, also waits for the other threads.
     pub(crate) fn stop(&self) {
         let runtimes = {
             let mut state = self.state.lock();
@@ -182,10 +189,12 @@ impl Peers {
             state.connections.clear();
             std::mem::take(&mut state.runtimes)
         };
+        let joins_all = self.fail_stop.is_embedded() || self.fail_stop.has_ended();
         for (thread, runtime) in runtimes {
-            match thread {
-                IoThread::Replicas(_) => runtime.shutdown_timeout(APPEND_TIMEOUT),
-                IoThread::Control | IoThread::Coordinators => runtime.shutdown_background(),
+            if joins_all || matches!(thread, IoThread::Replicas(_)) {
+                runtime.shutdown_timeout(STOP_TIMEOUT);
+            } else {
+                runtime.shutdown_background();
             }
         }
     }

@@ -7,6 +7,9 @@
     reason = "a test fails by panicking, and has files of its own"
 )]
 
+#[path = "node/embedded.rs"]
+mod embedded;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -10,7 +10,7 @@ use ottla_config::RemoteStorageConfig;
 use ottla_tiered::{ObjectStore, StoreErrorKind};
 
 use super::{Scratch, check, delete, errors, get, put, put_pieces};
-use crate::{check_blocking, open};
+use crate::{StoreHandle, check_blocking, open};
 
 fn store(root: &Path) -> Arc<dyn ObjectStore> {
     let mut config = RemoteStorageConfig::directory(root.to_owned());
@@ -138,4 +138,17 @@ fn a_store_can_be_dropped_by_its_own_callback_and_inside_another_runtime() {
 
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async { check(&*store(&scratch.0)).unwrap() });
+}
+
+#[test]
+fn a_closed_store_ignores_operations() {
+    let scratch = Scratch::new("closed");
+    let handle = StoreHandle::open(&RemoteStorageConfig::directory(scratch.0.clone())).unwrap();
+    let store = handle.store();
+    put(&*store, "kept", "text").unwrap();
+    handle.close();
+    let (sender, receiver) = mpsc::channel();
+    store.delete(vec!["kept".to_owned()], Box::new(move |result| drop(sender.send(result))));
+    assert!(receiver.recv().is_err(), "the callback ran");
+    assert_eq!(names(&scratch.0), ["kept"]);
 }

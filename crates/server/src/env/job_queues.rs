@@ -28,6 +28,7 @@ use ottla_protocol::Uuid;
 
 use self::backlog::Placement;
 use self::pool::Pool;
+use crate::fail_stop::FailStop;
 
 /// The least number of fsyncs that a log directory may run at once. They wait for the disk, not for a core, and
 /// a file system commits concurrent ones together.
@@ -48,7 +49,7 @@ thread_local! {
     /// Whether this thread appends small replica fetch responses itself instead of queueing them.
     static REPLICATES_INLINE: Cell<bool> = const { Cell::new(false) };
     /// The jobs that this thread will run once its current request handler returns; `None` outside a handler.
-    static AFTER_REQUEST: RefCell<Option<Vec<Job>>> = const { RefCell::new(None) };
+    static AFTER_REQUEST: RefCell<Option<Vec<(Job, FailStop)>>> = const { RefCell::new(None) };
 }
 
 /// Makes the calling thread append small replica fetch responses itself, which saves waking a job thread.
@@ -62,13 +63,18 @@ pub(crate) fn enable_inline_replication() {
 pub(crate) fn with_inline_commits(broker: &Broker, handle: impl FnOnce()) {
     AFTER_REQUEST.set(Some(Vec::new()));
     let handled = catch_unwind(AssertUnwindSafe(handle));
-    AFTER_REQUEST.take().into_iter().flatten().for_each(|job| run(broker, job));
+    AFTER_REQUEST
+        .take()
+        .into_iter()
+        .flatten()
+        .for_each(|(job, fail_stop)| run(broker, job, &fail_stop));
     handled.unwrap_or_else(|panic| resume_unwind(panic));
 }
 
 /// All job queues, each with its own threads.
 pub(crate) struct JobQueues {
     broker: OnceLock<Weak<Broker>>,
+    fail_stop: FailStop,
     cores: usize,
     quorum: JobPool,
     metadata: JobPool,
@@ -99,10 +105,11 @@ enum Group {
 }
 
 impl JobQueues {
-    pub(crate) fn new() -> Self {
-        let pool = |name| Pool::new(name, IDLE_TIMEOUT);
+    pub(crate) fn new(fail_stop: &FailStop) -> Self {
+        let pool = |name| Pool::new(name, IDLE_TIMEOUT, fail_stop.clone());
         Self {
             broker: OnceLock::new(),
+            fail_stop: fail_stop.clone(),
             cores: thread::available_parallelism().map_or(1, NonZero::get),
             quorum: pool("ottla-quorum"),
             metadata: pool("ottla-metadata"),
@@ -118,9 +125,10 @@ impl JobQueues {
     pub(crate) fn attach(&self, broker: &Arc<Broker>) {
         let broker = Arc::downgrade(broker);
         if self.broker.set(Weak::clone(&broker)).is_ok() {
+            let fail_stop = self.fail_stop.clone();
             let runner = Arc::new(move |job| {
                 if let Some(broker) = broker.upgrade() {
-                    run(&broker, job);
+                    run(&broker, job, &fail_stop);
                 }
             });
             self.all().into_iter().for_each(|pool| pool.start(runner.clone()));
@@ -134,13 +142,14 @@ impl JobQueues {
             && fetched.bytes().is_some_and(|bytes| bytes <= INLINE_BYTES)
             && let Some(broker) = self.broker.get().and_then(Weak::upgrade)
         {
-            return run(&broker, job);
+            return run(&broker, job, &self.fail_stop);
         }
         // Run commits of `__consumer_offsets` on this thread after the request. Those of
         // `__transaction_state` are always queued, because they write markers to any number of partitions.
         if matches!(&job, Job::Committed(partition) if partition.name.topic == OFFSETS_TOPIC)
             && AFTER_REQUEST.with_borrow(Option::is_some)
         {
+            let job = (job, self.fail_stop.clone());
             return AFTER_REQUEST.with_borrow_mut(|jobs| jobs.get_or_insert_default().push(job));
         }
         let pool = match job.queue() {
@@ -155,7 +164,7 @@ impl JobQueues {
         pool.submit(self.placement(&job), job);
     }
 
-    /// Runs the queued jobs and waits for the threads. Jobs submitted later are not run.
+    /// Runs the queued jobs, unless the node has halted, and waits for the threads. Jobs submitted later are not run.
     pub(crate) fn stop(&self) {
         self.all().into_iter().for_each(|pool| pool.stop());
         self.all().into_iter().for_each(|pool| pool.join());
@@ -190,7 +199,11 @@ impl JobQueues {
     }
 }
 
-fn run(broker: &Broker, job: Job) {
+/// Runs `job`, or drops it if the node has halted.
+fn run(broker: &Broker, job: Job, fail_stop: &FailStop) {
+    if fail_stop.has_ended() {
+        return;
+    }
     // These jobs run for every fetch, too often to format a description.
     let description: Cow<'_, str> = match &job {
         Job::Replicate(_) => "replicate".into(),
@@ -198,13 +211,6 @@ fn run(broker: &Broker, job: Job) {
         job => format!("{job:?}").into(),
     };
     if catch_unwind(AssertUnwindSafe(|| broker.run(job))).is_err() {
-        fatal_exit(&format!("internal error in the job \"{description}\""));
+        fail_stop.internal_error(&format!("internal error in the job \"{description}\""));
     }
-}
-
-/// Exits the process after an internal error. The in-memory state may no longer match the disk, so continuing
-/// could acknowledge lost records. The next start recovers from the disk.
-pub(crate) fn fatal_exit(reason: &str) -> ! {
-    tracing::error!("{reason}; exiting because the in-memory state may be inconsistent");
-    std::process::exit(70)
 }

@@ -10,13 +10,14 @@ use ottla_protocol::ids::Monotonic;
 use parking_lot::{Condvar, Mutex};
 
 use crate::env::clock::Clock;
-use crate::env::job_queues::fatal_exit;
+use crate::fail_stop::FailStop;
 
 /// A timer thread and its next deadline, which other threads can move earlier.
 pub(crate) struct Timer {
     name: &'static str,
     tick: fn(&Broker) -> Monotonic,
     clock: Clock,
+    fail_stop: FailStop,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -30,10 +31,15 @@ struct State {
 }
 
 impl Timer {
-    pub(crate) fn new(name: &'static str, tick: fn(&Broker) -> Monotonic, clock: Clock) -> Self {
+    pub(crate) fn new(
+        name: &'static str,
+        tick: fn(&Broker) -> Monotonic,
+        clock: Clock,
+        fail_stop: FailStop,
+    ) -> Self {
         let state =
             State { next: Monotonic::NEVER, ticking_since: None, is_stopped: false, thread: None };
-        Self { name, tick, clock, state: Mutex::new(state), changed: Condvar::new() }
+        Self { name, tick, clock, fail_stop, state: Mutex::new(state), changed: Condvar::new() }
     }
 
     /// Requests a tick no later than `at`.
@@ -67,17 +73,17 @@ impl Timer {
         };
         self.changed.notify_all();
         if let Some(thread) = thread {
-            // The thread cannot have panicked, because a panic exits the process.
+            // The thread cannot have panicked, because it catches the panics of a tick.
             let _ = thread.join();
         }
     }
 
     fn run(&self, broker: &Weak<Broker>) {
-        while self.wait() {
+        while self.wait() && !self.fail_stop.has_ended() {
             let Some(broker) = broker.upgrade() else { return };
             match catch_unwind(AssertUnwindSafe(|| (self.tick)(&broker))) {
                 Ok(next) => self.schedule(next),
-                Err(_) => fatal_exit("internal error in the timer thread"),
+                Err(_) => self.fail_stop.internal_error("internal error in the timer thread"),
             }
         }
     }

@@ -80,8 +80,7 @@ impl Jwks {
         loop {
             let pause = if failures == 0 { self.refresh } else { self.backoff.after(failures) };
             let due = Instant::now() + pause;
-            std::thread::sleep(limited_until.min(due).saturating_duration_since(Instant::now()));
-            match unknown_keys.recv_timeout(due.saturating_duration_since(Instant::now())) {
+            match wait(unknown_keys, due, limited_until) {
                 Ok(()) => limited_until = Instant::now() + UNKNOWN_KEY_INTERVAL,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -112,5 +111,39 @@ impl Jwks {
         }
         tracing::info!("read {count} keys for bearer tokens from {name}");
         Ok(())
+    }
+}
+
+/// Waits until `due`, or only until `limited_until` if a token has an unknown key id; returns `Ok` in that case.
+/// The end of the listener interrupts either wait.
+fn wait(
+    unknown_keys: &Receiver<()>,
+    due: Instant,
+    limited_until: Instant,
+) -> Result<(), RecvTimeoutError> {
+    unknown_keys.recv_timeout(due.saturating_duration_since(Instant::now()))?;
+    while let Some(left) = limited_until.min(due).checked_duration_since(Instant::now()) {
+        if unknown_keys.recv_timeout(left) == Err(RecvTimeoutError::Disconnected) {
+            return Err(RecvTimeoutError::Disconnected);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_the_listener_interrupts_a_rate_limited_refresh() {
+        let (sender, unknown_keys) = mpsc::sync_channel(1);
+        let later = Instant::now() + UNKNOWN_KEY_INTERVAL;
+        let soon = Instant::now() + Duration::from_millis(20);
+        sender.send(()).unwrap();
+        assert_eq!(wait(&unknown_keys, later, soon), Ok(()));
+        assert!(Instant::now() >= soon, "the rate limit applies");
+        sender.send(()).unwrap();
+        drop(sender);
+        assert_eq!(wait(&unknown_keys, later, later), Err(RecvTimeoutError::Disconnected));
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::{Broker, OpenTask};
 
-use crate::env::job_queues::fatal_exit;
+use crate::fail_stop::FailStop;
 
 /// The minimum interval between a thread's progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,11 +32,13 @@ impl LoadProgress {
 }
 
 /// Opens all logs on up to `threads` threads. The broker handles an error by taking the directory offline.
+/// A halt skips the remaining logs.
 pub(crate) fn open_logs(
     broker: &Arc<Broker>,
     tasks: &[OpenTask],
     threads: usize,
     progress: &LoadProgress,
+    fail_stop: &FailStop,
 ) {
     progress.total.store(tasks.len(), Ordering::Relaxed);
     let (next, done) = (&AtomicUsize::new(0), &progress.open);
@@ -44,8 +46,11 @@ pub(crate) fn open_logs(
     let work = move || {
         let mut last_logged = started;
         while let Some(task) = tasks.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if fail_stop.has_ended() {
+                return;
+            }
             if catch_unwind(AssertUnwindSafe(|| broker.open_log(task))).is_err() {
-                fatal_exit(&format!("internal error while opening {task:?}"));
+                fail_stop.internal_error(&format!("internal error while opening {task:?}"));
             }
             let done = done.fetch_add(1, Ordering::Relaxed) + 1;
             if last_logged.elapsed() >= PROGRESS_INTERVAL {
@@ -68,7 +73,7 @@ pub(crate) fn open_logs(
         }
         work();
     });
-    if !tasks.is_empty() {
+    if !tasks.is_empty() && !fail_stop.has_ended() {
         tracing::info!("opened {} logs in {} ms", tasks.len(), started.elapsed().as_millis());
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use ottla_broker::StartupWait;
@@ -39,18 +40,31 @@ impl Waiting {
     }
 }
 
-/// Watches the node until it has joined the cluster or the returned sender is dropped.
+/// The thread that reports the reasons. Dropping this ends and joins it.
+pub(super) struct Watcher(Option<(Sender<()>, JoinHandle<()>)>);
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.0.take() {
+            drop(stop);
+            // The panic hook has already reported a panic of the thread.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Watches the node until it has joined the cluster or the watcher is dropped.
 pub(super) fn watch(
     status: &Arc<NodeStatus>,
     config: &Arc<BrokerConfig>,
-) -> Result<Sender<()>, StartError> {
+) -> Result<Watcher, StartError> {
     let (stop, stopped) = mpsc::channel();
     let (status, config) = (Arc::clone(status), Arc::clone(config));
     let builder = std::thread::Builder::new().name("ottla-startup".to_owned());
-    builder
+    let thread = builder
         .spawn(move || report(&status, &config, &stopped))
         .map_err(StartError::system("start threads"))?;
-    Ok(stop)
+    Ok(Watcher(Some((stop, thread))))
 }
 
 fn report(status: &NodeStatus, config: &BrokerConfig, stopped: &Receiver<()>) {

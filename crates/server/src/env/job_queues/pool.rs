@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::backlog::{Backlog, Placement};
-use super::fatal_exit;
+use crate::fail_stop::FailStop;
 
 /// The stack size of a job thread. Untouched pages cost no memory.
 const STACK_BYTES: usize = 1 << 20;
@@ -17,6 +17,7 @@ pub(super) struct Pool<S, G, J> {
     name: &'static str,
     /// How long a thread waits for a job before it exits. The last thread never does.
     idle_timeout: Duration,
+    fail_stop: FailStop,
     state: Mutex<State<S, G, J>>,
     exited: Condvar,
 }
@@ -39,10 +40,20 @@ where
     G: Ord + Copy + Send + 'static,
     J: Send + 'static,
 {
-    pub(super) fn new(name: &'static str, idle_timeout: Duration) -> Arc<Self> {
+    pub(super) fn new(
+        name: &'static str,
+        idle_timeout: Duration,
+        fail_stop: FailStop,
+    ) -> Arc<Self> {
         let (backlog, idle) = (Backlog::new(), Vec::new());
         let state = State { backlog, run: None, is_stopped: false, threads: 0, waking: 0, idle };
-        Arc::new(Self { name, idle_timeout, state: Mutex::new(state), exited: Condvar::new() })
+        Arc::new(Self {
+            name,
+            idle_timeout,
+            fail_stop,
+            state: Mutex::new(state),
+            exited: Condvar::new(),
+        })
     }
 
     /// Starts running jobs with `run`, including those submitted before this call. `run` must not panic.
@@ -69,9 +80,14 @@ where
         }
     }
 
-    /// Waits until every thread has exited. Call [`Self::stop`] first.
+    /// Waits until every thread has exited, and drops the jobs that never had a thread. Call [`Self::stop`] first.
     pub(super) fn join(&self) {
-        self.exited.wait_while(&mut self.state.lock(), |state| state.threads > 0);
+        let mut state = self.state.lock();
+        self.exited.wait_while(&mut state, |state| state.threads > 0);
+        // A job refers to the environment that owns this pool, so a job that stayed would leak both.
+        let unfinished = std::mem::replace(&mut state.backlog, Backlog::new());
+        drop(state);
+        drop(unfinished);
     }
 
     /// Wakes or starts a thread for each job that may start.
@@ -87,8 +103,11 @@ where
                     Ok(_) => state.threads += 1,
                     // The job runs when one of the other threads is free.
                     Err(_) if state.threads > 0 => return,
-                    // Exit: without a thread, requests would wait forever for their acknowledgements.
-                    Err(error) => fatal_exit(&format!("failed to start a thread: {error}")),
+                    // Fail: without a thread, requests would wait forever for their acknowledgements.
+                    Err(error) => {
+                        let reason = format!("failed to start a thread: {error}");
+                        return self.fail_stop.internal_error(&reason);
+                    }
                 }
             }
             state.waking += 1;
@@ -143,7 +162,7 @@ mod tests {
     type Work = Box<dyn FnOnce() + Send>;
 
     fn started(idle_timeout: Duration) -> Arc<Pool<u32, u32, Work>> {
-        let pool = Pool::new("test", idle_timeout);
+        let pool = Pool::new("test", idle_timeout, FailStop::new());
         pool.start(Arc::new(|work: Work| work()));
         pool
     }
@@ -169,6 +188,16 @@ mod tests {
         pool.exited.wait_while(&mut pool.state.lock(), |state| state.threads > 1);
         pool.stop();
         pool.join();
+    }
+
+    #[test]
+    fn a_pool_that_never_started_drops_its_jobs() {
+        let pool: Arc<Pool<u32, u32, Arc<()>>> = Pool::new("test", Duration::ZERO, FailStop::new());
+        let job = Arc::new(());
+        pool.submit(Placement { sequence: 0, group: 0, limit: 1 }, Arc::clone(&job));
+        pool.stop();
+        pool.join();
+        assert_eq!(Arc::strong_count(&job), 1);
     }
 
     #[test]
