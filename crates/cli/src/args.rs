@@ -4,12 +4,13 @@ mod parse;
 #[cfg(test)]
 mod reference;
 
+use std::io;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use ottla_config::BrokerConfig;
-use ottla_server::Options;
+use ottla_server::{Launch, Options};
 
 use crate::commands::storage::{backup, restore};
 use crate::commands::{
@@ -156,6 +157,7 @@ const START_EXAMPLES: &str = "Examples:
   ottla start --port 19092 --data-dir /tmp/second
   ottla start /etc/kafka/server.properties
   ottla start --secure ~/secure-ottla
+  ottla start --for-tests --ready-json --exit-with-parent
 
 The first SIGTERM or SIGINT starts a graceful shutdown (exit code 0). A second one stops the broker
 immediately (exit code 143 or 130).";
@@ -205,7 +207,7 @@ pub(crate) struct StartArgs {
     file: Option<PathBuf>,
     #[command(flatten)]
     config: ConfigArgs,
-    /// Listen on this port on all interfaces; overrides listeners
+    /// Listen on this port on all interfaces, or on loopback with --for-tests; overrides listeners
     #[arg(long, value_name = "PORT", conflicts_with_all = ["config", "file"])]
     port: Option<u16>,
     /// Run a node with TLS, authentication and ACLs from this directory, created on the first start
@@ -217,6 +219,18 @@ pub(crate) struct StartArgs {
     /// Write the log as JSON, one object per line (ottla.log.format)
     #[arg(long)]
     json: bool,
+    /// Use free loopback ports, small internal topics and, without --data-dir, a temporary directory
+    #[arg(long, conflicts_with_all = ["config", "file", "secure"])]
+    for_tests: bool,
+    /// Cluster ID for automatic formatting; a directory of another cluster is an error
+    #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with = "secure")]
+    cluster_id: Option<String>,
+    /// Print the node's addresses as one line of JSON when it is ready, and log to standard error
+    #[arg(long)]
+    ready_json: bool,
+    /// Shut down when the parent process ends or a pipe on standard input closes
+    #[arg(long)]
+    exit_with_parent: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -305,10 +319,22 @@ pub(crate) struct HealthArgs {
 }
 
 impl StartArgs {
+    pub(crate) fn launch(&self) -> Launch {
+        Launch {
+            cluster_id: self.cluster_id.clone(),
+            temporary_dir: self.for_tests && !self.config.names_directory(),
+            ready_json: self.ready_json,
+            exit_with_parent: self.exit_with_parent,
+        }
+    }
+
     /// Returns the start options, creating the `--secure` directory first if needed.
     pub(crate) fn prepare(self) -> Outcome<Options> {
         let Some(dir) = self.secure.clone() else { return Ok(self.options()) };
-        let made = secure::prepare(&dir, self.port)?;
+        let made = match self.ready_json {
+            true => secure::prepare(&dir, self.port, &mut io::stderr())?,
+            false => secure::prepare(&dir, self.port, &mut io::stdout())?,
+        };
         // Command-line overrides take precedence over the directory's settings.
         Ok(Options { overrides: Self { port: None, ..self }.options().overrides, ..made })
     }
@@ -317,8 +343,15 @@ impl StartArgs {
         let mut options = self.config.options();
         options.config = options.config.or(self.file);
         options.format = self.format;
+        if self.for_tests {
+            options.overrides = [ottla_server::test_defaults(), options.overrides].concat();
+        }
         if let Some(port) = self.port {
-            options.overrides.push(("listeners".to_owned(), format!("PLAINTEXT://:{port}")));
+            let listeners = match self.for_tests {
+                true => format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0"),
+                false => format!("PLAINTEXT://:{port}"),
+            };
+            options.overrides.push(("listeners".to_owned(), listeners));
         }
         if self.json {
             options.overrides.push(("ottla.log.format".to_owned(), "json".to_owned()));
@@ -389,6 +422,32 @@ mod tests {
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         assert_eq!(options.overrides, [pair("a", "b=c"), pair("ottla.log.format", "json")]);
         assert!(Args::try_parse_from(["ottla", "start", "--set", "a"]).is_err());
+    }
+
+    #[test]
+    fn a_start_for_tests_stays_on_loopback_and_keeps_a_named_directory() {
+        let parse = |more: &str| {
+            let line = format!("ottla start --for-tests {more}");
+            Args::try_parse_from(line.split_whitespace()).map(|args| match args.command {
+                Command::Start(start) => start,
+                other => panic!("{other:?}"),
+            })
+        };
+        for (more, is_temporary) in [
+            ("", true),
+            ("--cluster-id -kU3OEVBNTcwNTJENDM2Qg", true),
+            ("--data-dir /d", false),
+            ("--set log.dirs=/d", false),
+            ("--set log.dir=/d", false),
+        ] {
+            assert_eq!(parse(more).unwrap().launch().temporary_dir, is_temporary, "{more}");
+        }
+        for more in ["a.properties", "--config a.properties", "--secure /d"] {
+            assert!(parse(more).is_err(), "{more}");
+        }
+        let options = parse("--port 23000 --data-dir /d").unwrap().options();
+        let config = options.load().unwrap().config;
+        assert_eq!(config.broker_listeners()[0].to_string(), "PLAINTEXT://127.0.0.1:23000");
     }
 
     #[test]

@@ -56,7 +56,8 @@ fn run(command: Command, started: Instant) -> Outcome {
     match command {
         Command::Start(args) => {
             failure::remove_panic_hook();
-            ottla_server::run(&args.prepare()?, started).map_err(failed)
+            let launch = args.launch();
+            ottla_server::run_with(&args.prepare()?, &launch, started).map_err(failed)
         }
         Command::Container(command) => {
             failure::remove_panic_hook();

@@ -6,6 +6,8 @@
     reason = "a test fails by panicking, and has files of its own"
 )]
 
+#[path = "startup/child.rs"]
+mod child;
 mod support;
 
 use std::fs;

@@ -13,12 +13,14 @@
 )]
 
 mod admin;
+mod background;
 mod config;
+mod console;
 mod env;
 mod error;
+mod fail_stop;
 mod format;
 mod health;
-mod history;
 mod logging;
 mod metrics;
 mod network;
@@ -28,17 +30,20 @@ mod process;
 mod quorum_recovery;
 mod security;
 mod server;
+mod testing;
 
 pub use config::{Loaded, Options};
 pub use env::RealEnv;
 pub use env::clock::Clock;
 pub use env::disk::RealDisk;
 pub use error::StartError;
+pub use fail_stop::FailStop;
 pub use format::auto_format::format_for_start;
 pub use format::{FirstVoters, Format, InitialController, all_dirs, format, random_uuid};
 pub use network::acceptor::BrokerAcceptor;
 pub use process::descriptors::raise_open_files;
 pub use process::memory::cgroup_memory_limit;
-pub use process::run::{run, run_loaded};
+pub use process::run::{Launch, run, run_loaded, run_with};
 pub use quorum_recovery::{Standalone, stand_alone};
 pub use server::{Node, runtime};
+pub use testing::test_defaults;

@@ -1,14 +1,15 @@
-//! The process log: one line per event, on standard output.
+//! The process log: one line per event, on standard output or standard error.
 
 pub(crate) mod audit;
 mod capture;
 mod fields;
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 
 use ottla_config::{BrokerConfig, keys, log_directives};
 use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
@@ -19,17 +20,34 @@ use self::fields::EscapedFields;
 /// The handle for changing log levels at runtime; unset until [`init`] installs the subscriber.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
-/// Initializes logging from `ottla.log.level` and `ottla.log.format`. Does nothing if the process already has
-/// a subscriber.
+/// The destination of the log.
+#[derive(Clone, Copy)]
+pub(crate) enum Stream {
+    Stdout,
+    Stderr,
+}
+
+/// Initializes logging to standard output from `ottla.log.level` and `ottla.log.format`. Does nothing if the
+/// process already has a subscriber.
 pub(crate) fn init(config: &BrokerConfig) {
+    init_on(config, Stream::Stdout);
+}
+
+/// Like [`init`], on the given stream.
+pub(crate) fn init_on(config: &BrokerConfig, stream: Stream) {
     let filter = filter(config.get(keys::OTTLA_LOG_LEVEL));
     let filter = filter.unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
-    let layer = tracing_subscriber::fmt::layer();
+    let (writer, is_terminal) = match stream {
+        Stream::Stdout => (BoxMakeWriter::new(io::stdout), io::stdout().is_terminal()),
+        Stream::Stderr => (BoxMakeWriter::new(io::stderr), io::stderr().is_terminal()),
+    };
+    let has_color = is_terminal && allows_color();
+    let layer = tracing_subscriber::fmt::layer().with_writer(writer);
     // A failed write, for example to a closed terminal, must not stop the node.
     let layer = layer.log_internal_errors(false);
     let layer = match config.get(keys::OTTLA_LOG_FORMAT) {
         "json" => layer.json().flatten_event(true).boxed(),
-        _ => layer.with_ansi(use_color()).with_target(false).fmt_fields(EscapedFields).boxed(),
+        _ => layer.with_ansi(has_color).with_target(false).fmt_fields(EscapedFields).boxed(),
     };
     let (filter, handle) = reload::Layer::new(filter);
     let started = tracing_subscriber::registry().with(layer.with_filter(filter)).try_init();
@@ -45,13 +63,21 @@ fn filter(levels: &str) -> Result<Targets, String> {
     directives.parse::<Targets>().map_err(|error| error.to_string())
 }
 
-/// Whether to color the log: only on a capable terminal, and not with `NO_COLOR` (<https://no-color.org>).
-fn use_color() -> bool {
+/// Whether the environment allows color: not on a dumb terminal or with `NO_COLOR` (<https://no-color.org>).
+fn allows_color() -> bool {
     let is = |name: &str, wanted: fn(&std::ffi::OsStr) -> bool| {
         std::env::var_os(name).is_some_and(|value| wanted(&value))
     };
     let disabled = is("NO_COLOR", |value| !value.is_empty()) || is("TERM", |value| value == "dumb");
-    std::io::stdout().is_terminal() && !disabled
+    !disabled
+}
+
+/// Discards all further events.
+pub(crate) fn disable() {
+    if let Some(handle) = FILTER.get() {
+        // This fails only if the subscriber is gone or has panicked.
+        let _ = handle.reload(Targets::new());
+    }
 }
 
 /// Applies a dynamic change of the log levels.

@@ -2,7 +2,10 @@
 
 pub(crate) mod descriptors;
 pub(crate) mod memory;
+mod parent;
+mod ready_line;
 pub(crate) mod run;
 pub(crate) mod signals;
 pub(crate) mod systemd;
+mod temporary_dir;
 pub(crate) mod usage;

@@ -2,7 +2,7 @@
 //! with client configuration files.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::Path;
 
 use ottla_security::Secret;
@@ -16,8 +16,9 @@ use crate::secrets::{self, USER, line, write};
 const SETTINGS: &str = "server.properties";
 const DEFAULT_PORT: u16 = 9092;
 
-/// Initializes the directory on the first start, and returns the node's start options.
-pub(crate) fn prepare(dir: &Path, port: Option<u16>) -> Outcome<Options> {
+/// Initializes the directory on the first start, tells `out` how clients connect, and returns the node's start
+/// options.
+pub(crate) fn prepare(dir: &Path, port: Option<u16>, out: &mut dyn Write) -> Outcome<Options> {
     fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))?;
     let dir = fs::canonicalize(dir).map_err(|error| file_error(dir, &error))?;
     let settings = dir.join(SETTINGS);
@@ -31,12 +32,12 @@ pub(crate) fn prepare(dir: &Path, port: Option<u16>) -> Outcome<Options> {
         }
         (true, None) => {}
     }
-    print_client_settings(&dir)?;
+    print_client_settings(&dir, out)?;
     Ok(Options { config: Some(settings), ..Options::default() })
 }
 
 /// Prints the paths of the client configuration files.
-fn print_client_settings(dir: &Path) -> Outcome {
+fn print_client_settings(dir: &Path, out: &mut dyn Write) -> Outcome {
     let at = |name: &str| dir.join(name).display().to_string();
     let word = |name: &str| crate::client::text::shell_word(&at(name)).into_owned();
     let (java, librdkafka) = (word("java.properties"), word("librdkafka.conf"));
@@ -52,7 +53,7 @@ fn print_client_settings(dir: &Path) -> Outcome {
         at("confluent-kafka.json"),
         at("kafka-python.json")
     );
-    io::stdout().write_all(text.as_bytes()).map_err(failed)
+    out.write_all(text.as_bytes()).map_err(failed)
 }
 
 /// Generates the node's secrets and configuration, and formats its data directory.
@@ -128,7 +129,7 @@ mod tests {
     fn a_directory_is_made_once_and_secrets_are_for_their_owner() {
         use std::os::unix::fs::PermissionsExt;
         let dir = ottla_testkit::scratch("secure");
-        let options = prepare(&dir, Some(21_999)).unwrap();
+        let options = prepare(&dir, Some(21_999), &mut Vec::<u8>::new()).unwrap();
         let config = options.load().unwrap().config;
         assert_eq!(config.log_dirs().len(), 1);
         let text = |name: &str| fs::read_to_string(dir.join(name)).unwrap();
@@ -138,9 +139,9 @@ mod tests {
             let mode = fs::metadata(dir.join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o077, 0, "{name}");
         }
-        prepare(&dir, None).unwrap();
+        prepare(&dir, None, &mut Vec::<u8>::new()).unwrap();
         assert_eq!(text("java.properties"), before);
-        assert!(matches!(prepare(&dir, Some(1)), Err(Failure::Usage(_))));
+        assert!(matches!(prepare(&dir, Some(1), &mut Vec::<u8>::new()), Err(Failure::Usage(_))));
         fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -4,19 +4,71 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
+use ottla_config::BrokerConfig;
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot::Receiver;
+
 use super::signals::Signals;
 use super::systemd::ServiceManager;
+use super::temporary_dir::TemporaryDir;
+use super::{parent, ready_line};
 use crate::config::{Loaded, Options};
+use crate::env::disk::RealDisk;
 use crate::error::StartError;
-use crate::logging;
+use crate::format::known_cluster_id;
+use crate::logging::{self, Stream};
 use crate::server::{Node, runtime};
+
+/// The options of `ottla start` for a program that runs the node as its child, such as a test.
+#[derive(Debug, Clone, Default)]
+pub struct Launch {
+    /// The cluster id for automatic formatting. A directory of another cluster is an error.
+    pub cluster_id: Option<String>,
+    /// Replaces `log.dirs` with a temporary directory, which is deleted when the node stops.
+    pub temporary_dir: bool,
+    /// Prints one line of JSON to standard output once the node serves clients, and logs to standard error.
+    pub ready_json: bool,
+    /// Shuts down when the parent process ends, or when a pipe or socket on standard input closes. The
+    /// process then exits within a few seconds, even if [`run_with`] has returned.
+    pub exit_with_parent: bool,
+}
 
 /// Runs a node until SIGTERM, SIGINT or SIGHUP. `started` is the start time of the process.
 ///
 /// # Errors
 /// The node cannot start; see [`StartError`].
 pub fn run(options: &Options, started: Instant) -> Result<(), StartError> {
-    run_loaded(&options.load()?, started, |_| ())
+    run_with(options, &Launch::default(), started)
+}
+
+/// Like [`run`], with the options of a parent process.
+///
+/// # Errors
+/// The node cannot start; see [`StartError`].
+pub fn run_with(options: &Options, launch: &Launch, started: Instant) -> Result<(), StartError> {
+    if launch.temporary_dir {
+        TemporaryDir::delete_at_exit()?;
+    }
+    // Handle signals before creating the directory: their default action would leave it behind.
+    let process = Process::new(launch.exit_with_parent)?;
+    let temporary = launch.temporary_dir.then(TemporaryDir::create).transpose()?;
+    let mut options = options.clone();
+    if let Some(dir) = &temporary {
+        options.data_dir = Some(dir.path().to_owned());
+    }
+    let loaded = Loaded { cluster_id: launch.cluster_id.clone(), ..options.load()? };
+    if let Some(cluster_id) = &launch.cluster_id {
+        check_cluster_id(&loaded.config, cluster_id)?;
+    }
+    if !launch.ready_json {
+        logging::init(&loaded.config);
+        return process.run(&loaded, started, |_| ());
+    }
+    ready_line::check(&loaded.config)?;
+    logging::init_on(&loaded.config, Stream::Stderr);
+    let result = process.run(&loaded, started, |node| ready_line::print(node, &loaded.config));
+    // The caller's error message must be the last line, although a failed start may leave threads running.
+    result.inspect_err(|_| logging::disable())
 }
 
 /// Like [`run`], with a configuration that is already loaded. Calls `ready` once the node serves clients.
@@ -29,18 +81,63 @@ pub fn run_loaded(
     ready: impl FnOnce(&Node),
 ) -> Result<(), StartError> {
     logging::init(&loaded.config);
-    for warning in &loaded.warnings {
-        tracing::warn!("{warning}");
+    Process::new(false)?.run(loaded, started, ready)
+}
+
+/// The runtime of a node's process, and the events that stop the node.
+struct Process {
+    runtime: Runtime,
+    is_ready: Arc<AtomicBool>,
+    signalled: Receiver<()>,
+    orphaned: Option<Receiver<()>>,
+}
+
+impl Process {
+    fn new(exit_with_parent: bool) -> Result<Self, StartError> {
+        let is_ready = Arc::new(AtomicBool::new(false));
+        let orphaned =
+            exit_with_parent.then(|| parent::watch(Arc::clone(&is_ready))).transpose()?;
+        let runtime = runtime()?;
+        let signalled = runtime
+            .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
+        Ok(Self { runtime, is_ready, signalled, orphaned })
     }
-    let runtime = runtime()?;
-    let is_ready = Arc::new(AtomicBool::new(false));
-    let stop = runtime
-        .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
-    let manager = ServiceManager::from_env();
-    let starting = manager.extend_timeout(&runtime);
-    let node = Node::start(loaded, &runtime, Arc::clone(&is_ready))
-        .map_err(|error| error.redacted(&loaded.config))?;
-    starting.abort();
+
+    fn run(
+        self,
+        loaded: &Loaded,
+        started: Instant,
+        ready: impl FnOnce(&Node),
+    ) -> Result<(), StartError> {
+        let Self { runtime, is_ready, signalled, orphaned } = self;
+        for warning in &loaded.warnings {
+            tracing::warn!("{warning}");
+        }
+        let manager = ServiceManager::from_env();
+        let starting = manager.extend_timeout(&runtime);
+        let node = Node::start(loaded, &runtime, is_ready)
+            .map_err(|error| error.redacted(&loaded.config))?;
+        starting.abort();
+        log_ready(&node, started);
+        manager.ready(&runtime);
+        ready(&node);
+        // An error means that the sender is gone, which happens only when the process exits.
+        let _ = runtime.block_on(async {
+            match orphaned {
+                Some(orphaned) => tokio::select! {
+                    result = signalled => result,
+                    result = orphaned => result,
+                },
+                None => signalled.await,
+            }
+        });
+        manager.stopping();
+        node.stop(&runtime);
+        Ok(())
+    }
+}
+
+fn log_ready(node: &Node, started: Instant) {
     let addresses: Vec<_> =
         node.addresses().iter().map(|(name, at)| format!("{name} {at}")).collect();
     let page = node.console().map(|at| format!("; its console is at {at}"));
@@ -52,11 +149,16 @@ pub fn run_loaded(
         addresses.join(", "),
         page.unwrap_or_default()
     );
-    manager.ready(&runtime);
-    ready(&node);
-    // An error means that the signal task is gone, which happens only when the process exits.
-    let _ = runtime.block_on(stop);
-    manager.stopping();
-    node.stop(&runtime);
-    Ok(())
+}
+
+/// Rejects the directories of another cluster. Automatic formatting alone would adopt their cluster id.
+fn check_cluster_id(config: &BrokerConfig, expected: &str) -> Result<(), StartError> {
+    match known_cluster_id(&RealDisk::default(), config)? {
+        Some(found) if found != expected => Err(StartError::Format(format!(
+            "the data in {} belongs to cluster {found}, but --cluster-id is {expected}; specify \
+             that cluster's id or another directory",
+            config.log_dirs().join(",")
+        ))),
+        _ => Ok(()),
+    }
 }
