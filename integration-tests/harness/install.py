@@ -25,6 +25,7 @@ if str(CACHE / "bin") not in os.environ["PATH"].split(os.pathsep):
 
 # The S3 server, which Debian does not package.
 MINIO_PACKAGE = "minio-server=2025.01.20.14.49.07"
+KUBERNETES_PACKAGES = ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]
 
 # Other programs looked for on PATH, and the Debian packages that bring them.
 PROGRAMS = {
@@ -57,6 +58,8 @@ NEEDS = {
     "secure-tools": ["venv", "kcat", "tools"],
     "image": ["venv"],
     "image-cluster": ["venv"],
+    "helm": ["venv", "kubernetes"],
+    "helm-replay": ["venv", "kubernetes", "minio"],
     "testcontainers": ["testcontainers"],
     "compose": ["venv", "compose"],
     "compose-build": ["venv", "compose", "rust-image"],
@@ -69,6 +72,7 @@ NEEDS = {
     "node": ["node"],
     "quickstart": ["venv", "java", "go", "node"],
     "examples": ["venv"],
+    "testing-examples": ["java", "go", "node"],
     "readme": ["venv", "kcat"],
     "manual": ["venv"],
     "first-use": ["venv", "java", "node"],
@@ -305,6 +309,21 @@ def install_minio():
         run("micromamba", "create", "--quiet", "--yes", "--prefix", CACHE / "minio", "-c", "conda-forge", MINIO_PACKAGE)
 
 
+def kubernetes(program):
+    """The path of helm, kubectl, etcd or a program of Kubernetes' control plane."""
+    return CACHE / "kubernetes" / "bin" / program
+
+
+def install_kubernetes():
+    """Without micromamba nothing is installed, and the suites that need Kubernetes are skipped."""
+    stamp, pins = CACHE / "kubernetes" / ".stamp", " ".join(KUBERNETES_PACKAGES)
+    if shutil.which("micromamba") and not (stamp.exists() and stamp.read_text() == pins):
+        print("installing kubernetes", file=sys.stderr, flush=True)
+        shutil.rmtree(stamp.parent, ignore_errors=True)
+        run("micromamba", "create", "--quiet", "--yes", "--prefix", stamp.parent, "-c", "conda-forge", *KUBERNETES_PACKAGES)
+        stamp.write_text(pins)
+
+
 def install_go():
     need("go")
     source = CLIENTS / "go"
@@ -396,6 +415,7 @@ PARTS = {
     "connect": lambda: resolve_jars("connect"),
     "aiven": install_aiven,
     "minio": install_minio,
+    "kubernetes": install_kubernetes,
     "go": install_go,
     "node": install_node,
     "browser": install_browser,
