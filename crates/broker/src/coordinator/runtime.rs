@@ -6,7 +6,7 @@
 //! the lock is released. Loading a shard replays the whole partition in the same way.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytestring::ByteString;
 use ottla_config::BrokerConfig;
@@ -495,7 +495,7 @@ impl<M: Coordinator> Shard<M> {
         }
         let wake = CommitWake {
             runtime: Arc::clone(&coordinators.runtime),
-            partition: Arc::clone(&self.partition),
+            partition: Arc::downgrade(&self.partition),
         };
         let waiter = Waiter::new(Arc::new(wake));
         self.partition.on_commit(&waiter);
@@ -522,12 +522,15 @@ impl<M: Coordinator> Shard<M> {
 /// Submits [`CoordinatorJob::Committed`] when a partition's high watermark advances.
 struct CommitWake {
     runtime: Arc<dyn Scheduler<CoordinatorJob>>,
-    partition: Arc<Partition>,
+    /// Weak, because the partition's wait list owns this value.
+    partition: Weak<Partition>,
 }
 
 impl Wake for CommitWake {
     fn wake(&self) {
-        self.runtime.submit(CoordinatorJob::Committed(Arc::clone(&self.partition)));
+        if let Some(partition) = self.partition.upgrade() {
+            self.runtime.submit(CoordinatorJob::Committed(partition));
+        }
     }
 }
 
