@@ -1,0 +1,14 @@
+//! Uses embedded brokers and clusters as an application's tests do.
+#![allow(
+    clippy::unwrap_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    clippy::disallowed_methods,
+    reason = "a test fails by panicking, and has files and threads of its own"
+)]
+
+mod broker;
+mod cluster;
+#[cfg(target_os = "linux")]
+mod process;
+mod support;
