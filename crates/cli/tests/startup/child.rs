@@ -202,3 +202,15 @@ fn a_named_directory_is_kept_and_belongs_to_one_cluster() {
     let line = node.last_error_line();
     assert!(line.contains(&format!("belongs to cluster {CLUSTER}")), "{line}");
 }
+
+#[test]
+fn a_lone_node_with_a_cluster_id_contacts_no_other_broker() {
+    let unrelated = TcpListener::bind("127.0.0.1:0").unwrap();
+    unrelated.set_nonblocking(true).unwrap();
+    let servers =
+        format!("controller.quorum.bootstrap.servers={}", unrelated.local_addr().unwrap());
+    let arguments = ["--cluster-id", CLUSTER, "--set", &servers];
+    let mut node = Spawned::node("child-lone", &arguments, Stdio::null());
+    assert_eq!(node.ready()["cluster_id"], CLUSTER);
+    assert_eq!(unrelated.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}

@@ -86,7 +86,9 @@ pub(crate) fn plan(loaded: &Loaded, requested: FirstVoters) -> Result<Format, St
         FirstVoters::Configured => FirstVoters::Others,
         requested => requested,
     };
-    if let Some(warning) = plan.join_existing_quorum(config)? {
+    // The placeholder of a node on an ephemeral port, as in a test, may be the address of an unrelated broker.
+    let is_isolated = has_placeholder_server(loaded) && !has_fixed_controller_port(config);
+    if !is_isolated && let Some(warning) = plan.join_existing_quorum(config)? {
         tracing::warn!("{warning}");
     } else if plan.voters.is_only(BrokerId(config.node_id())) {
         check_new_cluster(config, &plan)?;
@@ -167,8 +169,11 @@ fn has_placeholder_server(loaded: &Loaded) -> bool {
     let uses_defaults = loaded.file.is_none() && loaded.cluster_id.is_none();
     let is_left_over = is_packaged(BOOTSTRAP_SERVERS, server.to_string())
         && (uses_defaults || is_packaged("node.id", config.node_id().to_string()));
-    let has_port = config.controller_listeners().iter().any(|listener| listener.server.port != 0);
-    is_left_over || (!has_port && is_local(&server.host))
+    is_left_over || (!has_fixed_controller_port(config) && is_local(&server.host))
+}
+
+fn has_fixed_controller_port(config: &BrokerConfig) -> bool {
+    config.controller_listeners().iter().any(|listener| listener.server.port != 0)
 }
 
 /// Rejects creating a cluster while a log directory holds partitions. The new cluster knows no topics, and

@@ -97,7 +97,9 @@ pub(super) fn is_contacted_as_voter(
     config: &BrokerConfig,
     cluster_id: &str,
 ) -> Result<bool, StartError> {
-    let Some(listener) = config.controller_listeners().first() else { return Ok(false) };
+    // No other node knows an ephemeral port.
+    let listener = config.controller_listeners().first().filter(|first| first.server.port != 0);
+    let Some(listener) = listener else { return Ok(false) };
     let Server { host, port } = &listener.server;
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let listen = async {
