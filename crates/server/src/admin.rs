@@ -3,12 +3,15 @@
 
 mod http;
 mod probes;
+#[cfg(feature = "console")]
 pub(crate) mod socket_owner;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -17,11 +20,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use ottla_broker::Listener;
 use ottla_config::{BrokerConfig, keys};
-use ottla_console::Console;
+use parking_lot::Mutex;
 
 use self::probes::{readyz, show_health_issues, syncz};
+use crate::console::Console;
 use crate::error::StartError;
-use crate::format::host_name;
 use crate::metrics;
 use crate::process::descriptors::Descriptors;
 use crate::server::NodeStatus;
@@ -30,26 +33,51 @@ use crate::server::NodeStatus;
 const BLOCKING_THREADS_MAX: usize = 20;
 /// Their stack size. In a debug build, the default is too small to parse the deepest valid Avro schema.
 const BLOCKING_STACK_BYTES: usize = 8 << 20;
+/// How long stopping the listener waits for scrapes and console requests that run on blocking threads.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The running admin listener. Dropping it stops the listener.
+/// The running admin listener. Dropping it closes the socket and joins the listener's threads.
 pub(crate) struct AdminListener {
     pub(crate) address: SocketAddr,
-    console: Arc<Console>,
-    _stop: tokio::sync::oneshot::Sender<()>,
+    console: Console,
+    thread: Option<ListenerThread>,
+}
+
+struct ListenerThread {
+    /// Dropping this stops the thread.
+    stop: tokio::sync::oneshot::Sender<()>,
+    /// Disconnects when the thread's runtime has shut down. The mutex only makes the receiver `Sync`.
+    finished: Mutex<mpsc::Receiver<()>>,
+    handle: JoinHandle<()>,
 }
 
 /// The state shared by the health and metrics routes.
 #[derive(Clone)]
 struct AdminState {
     status: Arc<NodeStatus>,
-    console: Arc<Console>,
+    console: Console,
 }
 
 impl AdminListener {
-    /// The console's URL, including its access token if it has one.
-    pub(crate) fn console_url(&self) -> String {
-        let token = self.console.token().map(|token| format!("#token={token}"));
-        format!("http://{}/{}", self.address, token.unwrap_or_default())
+    /// The console's URL, including its access token if it has one; `None` without the feature `console`.
+    pub(crate) fn console_url(&self) -> Option<String> {
+        self.console.url(self.address)
+    }
+}
+
+impl Drop for AdminListener {
+    fn drop(&mut self) {
+        let Some(ListenerThread { stop, finished, handle }) = self.thread.take() else { return };
+        drop(stop);
+        if finished.into_inner().recv_timeout(STOP_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+            tracing::warn!(
+                "stopped waiting for the admin listener's requests after {} s",
+                STOP_TIMEOUT.as_secs()
+            );
+            return;
+        }
+        // The panic hook has already reported a panic.
+        let _ = handle.join();
     }
 }
 
@@ -88,22 +116,21 @@ pub(crate) fn start(
 ) -> Result<AdminListener, StartError> {
     let local =
         socket.local_addr().map_err(StartError::system("read the admin listener's address"))?;
-    let advertised = config.advertised_listeners().iter();
-    let names = advertised.map(|listener| listener.server.host.clone()).chain([host_name()]);
-    let names = (names.filter(|name| !name.is_empty()).collect(), local.port());
-    let host = Arc::clone(&status) as _;
-    let console = Console::new(&status.broker, host, listeners, names);
-    let router = routes(AdminState { status, console: Arc::clone(&console) });
+    let console = Console::new(config, &status, listeners, local.port());
+    let router = routes(AdminState { status, console: console.clone() });
     let limits = http::Limits::new(descriptors.admin_connections());
     let (stop, stopped) = tokio::sync::oneshot::channel();
+    let (finish, finished) = mpsc::channel::<()>();
     let builder = thread::Builder::new().name("ottla-admin".to_owned()).stack_size(1 << 20);
     let serve = move || {
         if let Err(error) = run(socket, router, limits, stopped) {
             tracing::error!("the admin listener failed: {error}");
         }
+        drop(finish);
     };
-    builder.spawn(serve).map_err(StartError::system("start threads"))?;
-    Ok(AdminListener { address: local, console, _stop: stop })
+    let handle = builder.spawn(serve).map_err(StartError::system("start threads"))?;
+    let thread = ListenerThread { stop, finished: Mutex::new(finished), handle };
+    Ok(AdminListener { address: local, console, thread: Some(thread) })
 }
 
 fn run(
@@ -128,10 +155,9 @@ fn run(
 }
 
 fn routes(state: AdminState) -> Router {
-    let console = state.console.routes();
+    let console = state.console.clone();
     let alive = || get(async || "alive\n");
-    let not_found = async || (StatusCode::NOT_FOUND, "page not found; the console is at /\n");
-    Router::new()
+    let router = Router::new()
         .route("/livez", alive())
         .route("/live", alive())
         .route("/readyz", get(readyz))
@@ -141,9 +167,8 @@ fn routes(state: AdminState) -> Router {
         .route("/syncz", get(syncz))
         .route("/troubles", get(show_health_issues))
         .route("/metrics", get(show_metrics))
-        .with_state(state)
-        .merge(console)
-        .fallback(not_found)
+        .with_state(state);
+    console.add_routes(router)
 }
 
 async fn show_metrics(State(state): State<AdminState>) -> Response {

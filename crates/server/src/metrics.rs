@@ -18,7 +18,7 @@ use ottla_broker::Broker;
 use ottla_broker::clients::quotas::{Quota, Usage};
 use ottla_broker::clients::telemetry::SampleKind;
 use ottla_broker::observability::metrics::Counter;
-use ottla_console::lag::{Detail, LagCache};
+use ottla_lag::{Detail, LagCache};
 use ottla_metadata::Image;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;
@@ -29,7 +29,6 @@ use self::rates::RateWindow;
 use self::remote::RemoteTotals;
 use crate::env::RealEnv;
 use crate::peers::RaftTraffic;
-use crate::process::usage;
 use crate::server::NodeStatus;
 
 /// The limit on the series of a family that has one for each partition, committed offset or group.
@@ -402,25 +401,28 @@ fn sanitize_name(text: &str) -> String {
     name
 }
 
-/// Renders the standard process metrics of Prometheus' client libraries.
+/// Renders the standard process metrics of Prometheus' client libraries, without those that the system does not
+/// report.
 fn process(page: &mut Page) {
-    let process = usage::read();
-    let cpu = process.cpu_seconds;
-    page.counter("process_cpu_seconds_total", "CPU time used, in seconds.", cpu);
-    let (resident, size) = (process.resident_bytes, process.virtual_bytes);
-    page.gauge("process_resident_memory_bytes", "Resident memory size, in bytes.", resident);
-    page.gauge("process_virtual_memory_bytes", "Virtual memory size, in bytes.", size);
-    page.gauge("process_threads", "Threads.", process.threads);
-    page.gauge("process_open_fds", "Open file descriptors.", process.descriptors);
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    let help = "Maximum number of open file descriptors.";
-    page.gauge("process_max_fds", help, limit.unwrap_or(u64::MAX));
-    // The JMX exporter's names lack the suffix of a counter.
-    let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
-    for (kind, help) in [("read", "Bytes read from disks."), ("write", "Bytes written to disks.")] {
-        let field = format!("{kind}_bytes: ");
-        if let Some(bytes) = io.lines().find_map(|line| line.strip_prefix(&field)) {
-            page.gauge(&format!("kafka_server_kafkaserver_linux_disk_{kind}_bytes"), help, bytes);
+    let usage = ottla_platform::process_usage();
+    if let Some(cpu) = usage.cpu_seconds {
+        page.counter("process_cpu_seconds_total", "CPU time used, in seconds.", cpu);
+    }
+    let limit = ottla_platform::open_files_limit().unwrap_or(u64::MAX);
+    let io = ottla_platform::io_counters();
+    let (read, written) = io.map(|io| (io.read_bytes, io.write_bytes)).unzip();
+    for (name, help, value) in [
+        ("process_resident_memory_bytes", "Resident memory size, in bytes.", usage.resident_bytes),
+        ("process_virtual_memory_bytes", "Virtual memory size, in bytes.", usage.virtual_bytes),
+        ("process_threads", "Threads.", usage.threads),
+        ("process_open_fds", "Open file descriptors.", usage.descriptors),
+        ("process_max_fds", "Maximum number of open file descriptors.", Some(limit)),
+        // The JMX exporter's names lack the suffix of a counter.
+        ("kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes read from disks.", read),
+        ("kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes written to disks.", written),
+    ] {
+        if let Some(value) = value {
+            page.gauge(name, help, value);
         }
     }
 }

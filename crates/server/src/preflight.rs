@@ -30,7 +30,7 @@ use crate::network::listeners::{self, Authentication, Bindings};
 use crate::peers::security::{CredentialCache, PeerSecurity};
 use crate::security::sasl;
 use crate::security::tls::{self, TlsKeys};
-use crate::{admin, logging};
+use crate::{admin, console, logging};
 
 /// The information that is available to the checks.
 #[derive(Clone, Copy)]
@@ -141,7 +141,7 @@ fn run(loaded: &Loaded, report: &mut Report<'_>) -> Option<Result<Prepared, Star
 fn check_settings(config: &BrokerConfig) -> Result<(), StartError> {
     refuse_unsafe(config).map_err(|error| StartError::config(None, error))?;
     configured_authorizer(config).map_err(ottla_broker::StartError::from)?;
-    Ok(())
+    console::check_settings(config)
 }
 
 /// Checks that this node can authenticate to other nodes. Fails only if it cannot start without a remote

@@ -6,7 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use ottla_server::{Node, Options};
+use ottla_server::{Node, Options, StartError};
+use tokio::runtime::Runtime;
 
 fn get(address: SocketAddr, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
@@ -22,19 +23,62 @@ fn stable_body(response: &str) -> String {
     body.split_inclusive('\n').filter(|line| !line.starts_with("disk-low: ")).collect()
 }
 
-#[test]
-fn the_console_and_the_usual_health_routes_are_served() {
+/// Starts a node on free ports, with `settings` on top.
+fn start(name: &str, settings: &[(&str, &str)], runtime: &Runtime) -> Result<Node, StartError> {
     let pairs = [
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("advertised.listeners", "PLAINTEXT://kafka.example:1234"),
         ("ottla.admin.listener", "127.0.0.1:0"),
     ];
-    let overrides = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
-    let data_dir = Some(ottla_testkit::scratch("page"));
+    let pairs = pairs.iter().chain(settings);
+    let overrides = pairs.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let data_dir = Some(ottla_testkit::scratch(name));
     let options = Options { overrides, data_dir, ..Options::default() };
+    Node::start(&options.load()?, runtime, Arc::new(AtomicBool::new(false)))
+}
+
+#[test]
+fn health_routes_and_metrics_are_served_with_any_features() {
     let runtime = ottla_server::runtime().unwrap();
-    let is_ready = Arc::new(AtomicBool::new(false));
-    let node = Node::start(&options.load().unwrap(), &runtime, is_ready).unwrap();
+    let node = start("routes", &[], &runtime).unwrap();
+    let address = node.admin_address().unwrap();
+    for (path, like) in [
+        ("/health", "/readyz"),
+        ("/healthz", "/readyz"),
+        ("/ready", "/readyz"),
+        ("/live", "/livez"),
+    ] {
+        let body = |path| stable_body(&get(address, path));
+        assert_eq!(body(path), body(like), "{path}");
+        assert!(!body(path).is_empty());
+    }
+    assert!(get(address, "/metrics").contains("# TYPE kafka_consumergroup_lag gauge"));
+    let has_console = cfg!(feature = "console");
+    assert_eq!(node.console().is_some(), has_console);
+    assert_eq!(get(address, "/").contains("lacks the feature console"), !has_console);
+    node.stop(&runtime);
+}
+
+#[test]
+#[cfg(not(any(feature = "console", feature = "kerberos", feature = "object-storage")))]
+fn a_setting_that_needs_a_missing_feature_names_it() {
+    let runtime = ottla_server::runtime().unwrap();
+    let sasl = "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT";
+    for (setting, feature) in [
+        (("ottla.schema.registry.url", "http://127.0.0.1:1"), "console"),
+        (("listener.security.protocol.map", sasl), "kerberos"),
+        (("remote.log.storage.system.enable", "true"), "object-storage"),
+    ] {
+        let error = start(feature, &[setting], &runtime).err().unwrap().to_string();
+        assert!(error.contains(&format!("the feature {feature}")), "{feature}: {error}");
+    }
+}
+
+#[test]
+#[cfg(feature = "console")]
+fn the_console_is_served() {
+    let runtime = ottla_server::runtime().unwrap();
+    let node = start("page", &[], &runtime).unwrap();
     let address = node.admin_address().unwrap();
 
     let page = get(address, "/");
@@ -55,16 +99,6 @@ fn the_console_and_the_usual_health_routes_are_served() {
     let facts = get(address, "/api/v1/nodes");
     for want in [r#""host":"kafka.example""#, r#""port":1234"#, r#""state":"up""#] {
         assert!(facts.contains(want), "{want}: {facts}");
-    }
-    for (path, like) in [
-        ("/health", "/readyz"),
-        ("/healthz", "/readyz"),
-        ("/ready", "/readyz"),
-        ("/live", "/livez"),
-    ] {
-        let body = |path| stable_body(&get(address, path));
-        assert_eq!(body(path), body(like), "{path}");
-        assert!(!body(path).is_empty());
     }
     let mut large = TcpStream::connect(address).unwrap();
     let body = "x".repeat((2 << 20) + 1);

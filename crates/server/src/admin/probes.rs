@@ -12,6 +12,7 @@ use ottla_health::{Finding, cause};
 use serde_json::json;
 
 use super::AdminState;
+use crate::console::Console;
 use crate::health::subject;
 
 /// These causes describe the nodes' own setup. Any other may name a user, an address, a group or a topic.
@@ -41,9 +42,9 @@ impl AdminState {
                 issue.subject.clear();
             }
             finding.message = format!(
-                "the node reports the health issue \"{}\"; for details, see its log or log in to \
-                 the console",
-                finding.cause
+                "the node reports the health issue \"{}\"; for details, {}",
+                finding.cause,
+                Console::DETAILS_HINT
             );
         }
         (findings, is_redacted)

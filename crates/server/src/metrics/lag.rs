@@ -2,7 +2,7 @@
 
 use ottla_broker::Broker;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
-use ottla_console::lag::{GroupLag, PartitionLag};
+use ottla_lag::{GroupLag, PartitionLag};
 use ottla_protocol::ids::Timestamp;
 
 use crate::metrics::{Labels, OTHER, Page, SERIES_MAX, reports_for_cluster};
@@ -161,7 +161,7 @@ fn unavailable_coordinators(broker: &Broker) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use ottla_console::lag::GroupSummary;
+    use ottla_lag::GroupSummary;
     use ottla_protocol::Uuid;
     use ottla_protocol::ids::PartitionIndex;
 

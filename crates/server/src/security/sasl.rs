@@ -12,6 +12,7 @@ use ottla_security::jaas::{Module, Section};
 use ottla_security::kerberos::Keytab;
 use ottla_security::sasl::{Keys, Mechanism};
 
+use crate::background::{BackgroundThread, StopSignal};
 use crate::error::StartError;
 use crate::security::jwks::Jwks;
 
@@ -141,10 +142,10 @@ impl LoadedSasl {
         }
         for (file, modified) in self.files {
             let weak = Arc::downgrade(&self.sasl);
-            std::thread::Builder::new()
-                .name("ottla-keys".to_owned())
-                .spawn(move || watch(&weak, &file, modified))
-                .map_err(StartError::system("start a thread"))?;
+            let builder = std::thread::Builder::new().name("ottla-keys".to_owned());
+            let run = move |signal: StopSignal| watch(&weak, &file, modified, &signal);
+            let thread = BackgroundThread::spawn(builder, run);
+            self.sasl.hold(thread.map_err(StartError::system("start a thread"))?);
         }
         Ok(self.sasl)
     }
@@ -186,9 +187,8 @@ impl KeyFile {
 }
 
 /// Reloads the file whenever its modification time changes, for as long as the listener exists.
-fn watch(sasl: &Weak<Sasl>, file: &KeyFile, mut modified: Option<SystemTime>) {
-    loop {
-        std::thread::sleep(POLL_INTERVAL);
+fn watch(sasl: &Weak<Sasl>, file: &KeyFile, mut modified: Option<SystemTime>, signal: &StopSignal) {
+    while signal.sleep(POLL_INTERVAL) {
         let Some(sasl) = sasl.upgrade() else { return };
         let now = file.modified();
         if std::mem::replace(&mut modified, now) == now {

@@ -1,0 +1,167 @@
+//! The web console: its routes, its view of this node, and the history that it shows.
+
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
+use std::thread::Builder;
+
+use axum::Router;
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use bytes::Bytes;
+use ottla_broker::{Broker, Listener};
+use ottla_config::BrokerConfig;
+use ottla_console::{Host, Process, Sampler};
+use ottla_lag::LagCache;
+
+use crate::admin::socket_owner;
+use crate::background::{BackgroundThread, StopSignal};
+use crate::error::StartError;
+use crate::format::host_name;
+use crate::server::NodeStatus;
+
+/// The console of an admin listener.
+#[derive(Clone)]
+pub(crate) struct Console {
+    inner: Arc<ottla_console::Console>,
+}
+
+impl Console {
+    /// How to see the details of a redacted health issue.
+    pub(crate) const DETAILS_HINT: &str = "see its log or log in to the console";
+
+    /// `listeners` are the listeners whose users can log in, and `port` is the admin listener's port.
+    pub(crate) fn new(
+        config: &BrokerConfig,
+        status: &Arc<NodeStatus>,
+        listeners: Vec<Arc<Listener>>,
+        port: u16,
+    ) -> Self {
+        let advertised = config.advertised_listeners().iter();
+        let names = advertised.map(|listener| listener.server.host.clone()).chain([host_name()]);
+        let names = names.filter(|name| !name.is_empty()).collect();
+        let host = Arc::clone(status) as _;
+        Self { inner: ottla_console::Console::new(&status.broker, host, listeners, (names, port)) }
+    }
+
+    /// The console's URL on the admin listener at `address`, including its access token if it has one.
+    pub(crate) fn url(&self, address: SocketAddr) -> Option<String> {
+        let token = self.inner.token().map(|token| format!("#token={token}"));
+        Some(format!("http://{address}/{}", token.unwrap_or_default()))
+    }
+
+    /// Adds the console's routes, and the response for unknown paths, to `router`.
+    pub(crate) fn add_routes(&self, router: Router) -> Router {
+        let not_found = async || (StatusCode::NOT_FOUND, "page not found; the console is at /\n");
+        router.merge(self.inner.routes()).fallback(not_found)
+    }
+
+    /// Whether the sender of a request may see the users, addresses and topics that health issues name.
+    pub(crate) fn may_see_health_issues(&self, peer: SocketAddr, head: &Parts) -> bool {
+        self.inner.may_see_health_issues(peer, head)
+    }
+}
+
+/// Responds to the queries that the consoles of all nodes send to this node.
+#[derive(Default)]
+pub(crate) struct ConsoleHost {
+    /// Weak, because the status owns the broker, whose environment owns this host.
+    status: OnceLock<Weak<NodeStatus>>,
+}
+
+impl ConsoleHost {
+    /// Sets the source of the reports. Later calls have no effect.
+    pub(crate) fn set(&self, status: &Arc<NodeStatus>) {
+        let _ = self.status.set(Arc::downgrade(status));
+    }
+
+    /// The report for a query; `None` if the query is unknown or the node has no status.
+    pub(crate) fn report(&self, broker: &Broker, request: &[u8]) -> Option<Bytes> {
+        let status = self.status.get()?.upgrade()?;
+        ottla_console::handle_query(broker, &*status, request)
+    }
+}
+
+/// The node's samples of throughput and lag from the last hour.
+pub(crate) struct Samples {
+    ring: Arc<ottla_console::History>,
+    /// The node's start time, in milliseconds since the Unix epoch.
+    started: i64,
+}
+
+impl Samples {
+    /// Creates the empty samples of a node that starts now.
+    pub(crate) fn new(broker: &Broker) -> Self {
+        Self { ring: Arc::default(), started: broker.env().now().wall.0 }
+    }
+}
+
+/// The thread that records the [`Samples`]. It runs on every broker, also without an admin listener, because the
+/// console of any node adds up the samples of all brokers. Dropping it stops and joins the thread.
+pub(crate) struct History {
+    /// `None` on a dedicated controller, which serves no clients.
+    _thread: Option<BackgroundThread>,
+}
+
+impl History {
+    /// Starts sampling.
+    pub(crate) fn start(status: &Arc<NodeStatus>) -> Result<Self, StartError> {
+        if !status.broker.config().is_broker() {
+            return Ok(Self { _thread: None });
+        }
+        let host = Arc::clone(status) as _;
+        let mut sampler = Sampler::new(&status.broker, host, Arc::clone(&status.samples.ring));
+        let run = move |signal: StopSignal| {
+            while signal.sleep(sampler.pause()) {
+                sampler.sample();
+            }
+        };
+        let builder = Builder::new().name("ottla-history".to_owned()).stack_size(1 << 20);
+        let thread = BackgroundThread::spawn(builder, run);
+        Ok(Self { _thread: Some(thread.map_err(StartError::system("start threads"))?) })
+    }
+}
+
+impl Host for NodeStatus {
+    fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::Acquire)
+    }
+
+    fn process(&self) -> Process {
+        let usage = ottla_platform::process_usage();
+        Process {
+            cpu_seconds: usage.cpu_seconds.unwrap_or_default(),
+            resident_bytes: usage.resident_bytes.unwrap_or_default(),
+            virtual_bytes: usage.virtual_bytes.unwrap_or_default(),
+            threads: usage.threads.unwrap_or_default(),
+            descriptors: usage.descriptors.unwrap_or_default(),
+            started: self.samples.started,
+        }
+    }
+
+    fn certificates(&self) -> Vec<(String, i64)> {
+        let expiries = self.keys.days_to_expiry().into_iter();
+        expiries.map(|(listener, days)| (listener.to_owned(), days)).collect()
+    }
+
+    fn cluster_state(&self) -> ottla_health::ClusterState {
+        self.health.state(&self.broker)
+    }
+
+    fn is_own_user(&self, peer: SocketAddr, port: u16) -> bool {
+        socket_owner::is_own_user(peer, port)
+    }
+
+    fn history(&self) -> Option<&ottla_console::History> {
+        Some(&self.samples.ring)
+    }
+
+    fn lag_cache(&self) -> Option<&LagCache> {
+        Some(&self.scrapes.lag)
+    }
+}
+
+/// Accepts the console's settings: this build implements them.
+pub(crate) fn check_settings(_config: &BrokerConfig) -> Result<(), StartError> {
+    Ok(())
+}
