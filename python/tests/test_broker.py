@@ -1,0 +1,121 @@
+"""One broker: clients, restarts, settings and errors."""
+
+import os
+import signal
+import socket
+import subprocess
+from importlib import metadata, resources
+
+import pytest
+from workload import consume, exercise, produce
+
+import ottla
+
+pytestmark = pytest.mark.usefixtures("sandbox")
+
+
+def test_a_client_produces_consumes_in_a_group_and_commits_a_transaction():
+    with ottla.Broker() as broker:
+        exercise(broker.bootstrap_servers)
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_a_restart_keeps_the_ports_and_the_records(end):
+    with ottla.Broker() as broker:
+        addresses = broker.listeners, broker.admin_address
+        produce(broker.bootstrap_servers, "orders", [b"kept"])
+        getattr(broker, end)()
+        assert (broker.pid, broker.failure()) == (None, None)
+        port = int(broker.bootstrap_servers.rpartition(":")[2])
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(("127.0.0.1", port))
+        with socket.socket() as other, pytest.raises(OSError):
+            other.bind(("127.0.0.1", port))
+        broker.restart()
+        assert (broker.listeners, broker.admin_address) == addresses
+        assert consume(broker.bootstrap_servers, "orders", "group", 1) == [b"kept"]
+    assert broker.log().count("ready after") == 2
+
+
+def test_a_data_directory_outlives_its_broker(tmp_path):
+    directory = tmp_path / "my $data"
+    with ottla.Broker(data_dir=directory) as broker:
+        produce(broker.bootstrap_servers, "orders", [b"kept"])
+        broker.shutdown()
+    with ottla.Broker(data_dir=directory) as broker:
+        assert consume(broker.bootstrap_servers, "orders", "group", 1) == [b"kept"]
+
+
+def test_a_data_directory_is_not_split_at_a_comma(tmp_path):
+    with pytest.raises(ottla.StartError, match="cannot hold a comma"):
+        ottla.Broker(data_dir=f"{tmp_path}/one,{tmp_path}/two")
+
+
+def test_own_listeners_with_sasl_survive_a_restart():
+    config = {
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config":
+            'org.apache.kafka.common.security.plain.PlainLoginModule required username="ann" password="secret" user_ann="secret";',
+    }
+    client = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "ann", "sasl.password": "secret"}
+    with ottla.Broker(config) as broker:
+        servers = broker.bootstrap_servers
+        broker.restart()
+        produce(servers, "orders", [b"authenticated"], **client)
+
+
+@pytest.mark.parametrize("config, message", [
+    ({"num.partitions": "many"}, "many.*num.partitions|num.partitions.*many"),
+    ({"num.partition": 3}, "num.partition is not a broker configuration key. Did you mean num.partitions"),
+    ({"log.dirs": "elsewhere"}, "log.dirs: pass data_dir"),
+    ({"num.partitions=3": ""}, "a key is a string without '='"),
+    ({"num.partitions": None}, "its value is a NoneType"),
+])
+def test_a_bad_setting_raises_the_message(config, message):
+    with pytest.raises(ottla.StartError, match=message):
+        ottla.Broker(config)
+
+
+def test_an_unrequested_exit_is_a_failure(sandbox):
+    with ottla.Broker() as broker:
+        os.kill(broker.pid, signal.SIGKILL)
+        sandbox.until(broker.failure)
+        broker.restart()
+        assert broker.failure() is None
+        os.kill(broker.pid, signal.SIGKILL)
+        sandbox.until(broker.failure)
+        with pytest.raises(ottla.Error, match="killed by signal 9"):
+            broker.shutdown()
+        with pytest.raises(ottla.Error, match="closed"):
+            broker.restart()
+
+
+def test_a_start_times_out_with_the_log(fake_binary):
+    fake_binary("echo still loading >&2; read line")
+    with pytest.raises(ottla.StartError, match="(?s)not ready after 1 s.*still loading"):
+        ottla.Broker(timeout=1)
+
+
+def test_a_large_log_does_not_block_the_node(fake_binary):
+    fake_binary("yes line | head -n 200000 >&2; echo 'ottla: the last words' >&2; exit 1")
+    with pytest.raises(ottla.StartError, match="^failed to start the broker: the last words$") as caught:
+        ottla.Broker()
+    assert caught.value.log.count("line") == 200000
+
+
+def test_a_missing_binary_is_named(monkeypatch, tmp_path):
+    monkeypatch.setenv("OTTLA_BIN", str(tmp_path / "absent"))
+    with pytest.raises(ottla.StartError, match="OTTLA_BIN=.*absent"):
+        ottla.Broker()
+
+
+def test_the_package_has_its_binary_types_and_license(monkeypatch):
+    monkeypatch.delenv("OTTLA_BIN", raising=False)
+    monkeypatch.setenv("PATH", os.defpath)
+    version = subprocess.run([ottla.binary(), "--version"], check=True, text=True, stdout=subprocess.PIPE).stdout
+    assert version.split()[:2] == ["ottla", metadata.version("ottla")]
+    assert resources.files("ottla").joinpath("py.typed").is_file()
+    assert "LICENSE" in [file.name for file in metadata.files("ottla")]
+    assert not metadata.requires("ottla")

@@ -1,0 +1,65 @@
+"""Clusters: replication, lost nodes and settings."""
+
+import pytest
+from confluent_kafka.admin import AdminClient
+from workload import SECONDS, consume, exercise, produce
+
+import ottla
+
+pytestmark = pytest.mark.usefixtures("sandbox")
+
+
+def metadata(servers):
+    client = AdminClient({"bootstrap.servers": servers})
+    return client.list_topics(timeout=SECONDS)
+
+
+@pytest.mark.parametrize("nodes", [1, 2, 3, 4])
+def test_every_node_lists_all_brokers_and_topics_are_replicated(nodes):
+    with ottla.Cluster(nodes, {"num.partitions": 2}) as cluster:
+        for node_id in cluster.node_ids:
+            assert sorted(metadata(cluster.address(node_id)).brokers) == list(range(1, nodes + 1))
+        exercise(cluster.bootstrap_servers)
+        partitions = metadata(cluster.bootstrap_servers).topics["orders"].partitions
+        assert [len(partition.replicas) for partition in partitions.values()] == [min(nodes, 3)] * 2
+        cluster.shutdown()
+
+
+def test_records_survive_a_killed_leader_and_a_restart():
+    with ottla.Cluster() as cluster:
+        servers = cluster.bootstrap_servers
+        produce(servers, "orders", [b"before"])
+        leader = metadata(servers).topics["orders"].partitions[0].leader
+        cluster.kill_node(leader)
+        assert (cluster.pid(leader), cluster.failure(leader)) == (None, None)
+        produce(servers, "orders", [b"during"])
+        cluster.start_node(leader)
+        cluster.restart_node(leader % 3 + 1)
+        produce(servers, "orders", [b"after"])
+        assert cluster.bootstrap_servers == servers
+        assert consume(cluster.address(leader), "orders", "group", 3) == [b"before", b"during", b"after"]
+
+
+def test_a_cluster_starts_again_after_all_nodes_were_killed():
+    with ottla.Cluster() as cluster:
+        produce(cluster.bootstrap_servers, "orders", [b"kept"])
+        for action in (cluster.kill_node, cluster.start_node):
+            for node_id in cluster.node_ids:
+                action(node_id)
+        assert consume(cluster.bootstrap_servers, "orders", "group", 1) == [b"kept"]
+
+
+@pytest.mark.parametrize("arguments, message", [
+    ({"nodes": 2, "node_config": {2: {"num.partitions": "many"}}}, "node 2: .*num.partitions"),
+    ({"config": {"node.id": 7}}, "node.id: the cluster sets it"),
+    ({"node_config": {4: {}}}, "node 4: the node ids are 1 to 3"),
+    ({"nodes": 0}, "at least one node"),
+])
+def test_a_bad_argument_raises_the_message(arguments, message):
+    with pytest.raises(ottla.StartError, match=message):
+        ottla.Cluster(**arguments)
+
+
+def test_an_unknown_node_is_an_error():
+    with ottla.Cluster(1) as cluster, pytest.raises(ottla.Error, match="node 0: the node ids are 1 to 1"):
+        cluster.kill_node(0)
