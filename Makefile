@@ -6,8 +6,9 @@ UNIT = $(CARGO) test --workspace --exclude ottla-fuzz --quiet
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 .PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
+	check-macos test-portable \
 	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster soak-overload upgrade-test sim-mutations sim-coverage txn-chaos \
-	tiered-soak tiered-kafka bench-tiered manual streams connect docs image dist
+	tiered-soak tiered-kafka bench-tiered manual test-helm streams connect docs image dist wheel test-install bench-fixtures
 
 run:            ## build, then start a broker on localhost:9092
 	$(CARGO) run --profile optimized --bin ottla -- start $(ARGS)
@@ -41,6 +42,12 @@ conformance:    ## kcat, Java and librdkafka against one node and three
 	$(UNIT) --no-run
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance --nodes 3
+
+check-macos:    ## type-checks the binary and the embedded crate for aarch64-apple-darwin; needs micromamba
+	scripts/check-macos $(ARGS)
+
+test-portable:  ## storage, network and conformance tests on the portable platform layer, which macOS uses
+	scripts/test-portable
 
 licenses:       ## licenses and sources of the dependencies
 	scripts/check-licenses
@@ -79,6 +86,9 @@ bench:          ## benchmarks beside Apache Kafka; see benchmarks/README.md
 bench-tiered:   ## remote reads with store latency and beside Apache Kafka; untiered topics beside the binary OTTLA_OLD_BIN
 	benchmarks/tiered $(ARGS)
 
+bench-fixtures: ## the time until a Python test has a broker, and a cluster of three
+	benchmarks/fixtures $(ARGS)
+
 kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
 	integration-tests/kill-loop --rounds 100
 	integration-tests/kill-loop-transactions --rounds 50
@@ -116,6 +126,9 @@ tiered-kafka:   ## tiered topics move between Ottla and Apache Kafka with Aiven'
 manual:         ## the manual's command blocks under load on eight nodes, also with a node dead; needs root
 	integration-tests/run --only manual
 
+test-helm:      ## the Helm chart's four value sets through a rolling update, a scale-up and lost volumes under load; needs root
+	integration-tests/run --only helm-replay
+
 streams:        ## Kafka Streams with exactly_once_v2, killed in the middle
 	integration-tests/run --only streams
 
@@ -128,5 +141,12 @@ image:          ## the container images ottla:dev and ottla:dev-slim
 dist:           ## an archive and a Debian package, in .build/dist
 	scripts/dist
 
-docs:           ## regenerate docs/reference from the code
+wheel:          ## the Python wheel with the binary, in .build/dist; PROFILE=optimized builds faster
+	scripts/wheel
+
+test-install:   ## installs the binary, the Rust crate and the wheel from packages and git URLs; PROFILE=optimized builds faster
+	integration-tests/run --only install
+
+docs:           ## regenerate docs/reference from the code, and docker/kubernetes.yaml from the Helm chart
 	OTTLA_BLESS=1 $(UNIT) reference
+	scripts/check-chart --write

@@ -64,6 +64,8 @@ NEEDS = {
     "compose": ["venv", "compose"],
     "compose-build": ["venv", "compose", "rust-image"],
     "packages": [],
+    "wheel": ["venv"],
+    "install": ["venv"],
     "java": ["java"],
     "confluent": ["venv"],
     "aiokafka": ["venv"],
@@ -107,7 +109,7 @@ NEEDS = {
     "soak-cluster": ["venv", "java", "tools"],
     "soak-overload": ["venv"],
     "upgrade-test": ["venv", "java", "streams", "tools"],
-    "lint": ["venv"],
+    "lint": ["venv", "pytest"],
     "lint-javascript": ["javascript"],
 }
 
@@ -239,6 +241,19 @@ def install_venv():
             PROGRAMS["ensurepip"] = ["python3-venv"]
             need("ensurepip")
             run(sys.executable, "-m", "venv", target)
+        run(target / "bin" / "pip", "install", "--disable-pip-version-check", "-r", requirements)
+
+    stamped(target, requirements, build=build)
+
+
+def install_pytest():
+    """mypy reads pytest's types from here when it checks the Python package's plug-in."""
+    install_venv()
+    requirements = HOME.parent / "python" / "tests" / "requirements.txt"
+    target = CACHE / "pytest"
+
+    def build():
+        run(sys.executable, "-m", "venv", target)
         run(target / "bin" / "pip", "install", "--disable-pip-version-check", "-r", requirements)
 
     stamped(target, requirements, build=build)
@@ -403,6 +418,7 @@ def examples():
 
 PARTS = {
     "venv": install_venv,
+    "pytest": install_pytest,
     "kcat": lambda: need("kcat"),
     "kdc": lambda: need("krb5kdc", "kadmin.local", "kinit"),
     "compose": lambda: need("dockerd", "docker-compose"),
