@@ -49,7 +49,7 @@ pub(crate) enum BenchError {
     /// An answer lacks what was asked for.
     #[error("the answer to {0} lacks what was asked for")]
     Incomplete(&'static str),
-    /// `/proc` says nothing of a process.
+    /// The system does not report the CPU time of a process.
     #[error("cannot read the CPU time of process {pid}: {error}")]
     Process {
         /// The process.

@@ -236,9 +236,9 @@ fn main() {
     floor("floor: write from one 1 MiB buffer", seconds, |s, buf| s.write(buf), read_all);
     let position = std::sync::atomic::AtomicU64::new(0);
     let send = move |stream: &mut TcpStream, _: &mut [u8]| {
-        let mut from = position.load(std::sync::atomic::Ordering::Relaxed) % FILE_BYTES;
-        let sent = rustix::fs::sendfile(stream, &sendable, Some(&mut from), 1 << 20)?;
-        position.store(from, std::sync::atomic::Ordering::Relaxed);
+        let from = position.load(std::sync::atomic::Ordering::Relaxed) % FILE_BYTES;
+        let sent = ottla_platform::send_file(stream.as_fd(), sendable.as_fd(), from, 1 << 20)?;
+        position.store(from + sent as u64, std::sync::atomic::Ordering::Relaxed);
         Ok(sent)
     };
     floor("floor: sendfile, 1 MiB steps", seconds, send, read_all);

@@ -2,8 +2,10 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
+use ottla_platform::{SocketBuffer, set_buffer_size};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::tls::ListenerTls;
@@ -127,10 +129,10 @@ impl BoundListener {
         // Accepted sockets inherit all of these. The receive buffer must be set before listening,
         // for the window scale is agreed on during the handshake.
         if let Some(bytes) = settings.send_buffer_bytes {
-            socket.set_send_buffer_size(bytes as usize)?;
+            set_buffer_size(socket.as_fd(), SocketBuffer::Send, bytes)?;
         }
         if let Some(bytes) = settings.receive_buffer_bytes {
-            socket.set_recv_buffer_size(bytes as usize)?;
+            set_buffer_size(socket.as_fd(), SocketBuffer::Receive, bytes)?;
         }
         socket.set_tcp_nodelay(true)?;
         socket.set_keepalive(true)?;

@@ -2,15 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io::{self, IoSlice, IoSliceMut};
-use std::os::fd::BorrowedFd;
+use std::io::{self, IoSlice};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use rustix::io::{Errno, ReadWriteFlags};
-use rustix::net::{SendAncillaryBuffer, SendFlags};
+use ottla_platform::{Errno, is_unsupported};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -116,14 +115,14 @@ impl Outbox {
         }
         let files = self.parts.iter().filter(|part| matches!(part, Part::File(_))).take(2).count();
         if files > 1 && !self.started {
-            self.corked = rustix::net::sockopt::set_tcp_cork(stream, true).is_ok();
+            self.corked = ottla_platform::set_cork(stream.as_fd(), true).is_ok();
         }
         self.started = !self.parts.is_empty();
         let result = self.poll_parts(cx, stream, quota, written);
         // Also when the client must be waited for: what fills no packet would be held back for
         // 200 ms, and the client may need it to make room.
         if std::mem::take(&mut self.corked) {
-            rustix::net::sockopt::set_tcp_cork(stream, false)
+            ottla_platform::set_cork(stream.as_fd(), false)
                 .map_err(|error| CloseReason::Socket(error.into()))?;
         }
         ready!(result)?;
@@ -169,11 +168,8 @@ impl Outbox {
         let slices = slices.get(..count).unwrap_or_default();
         // More follows at once: the kernel may fill the packet with it.
         let more = self.parts.len() > count;
-        let flags = SendFlags::NOSIGNAL | if more { SendFlags::MORE } else { SendFlags::empty() };
-        let sent = ready!(poll_socket(cx, stream, || match slices {
-            [only] => rustix::net::send(stream, only, flags),
-            _ => rustix::net::sendmsg(stream, slices, &mut SendAncillaryBuffer::default(), flags),
-        }));
+        let sent =
+            ready!(poll_socket(cx, stream, || ottla_platform::send(stream.as_fd(), slices, more)));
         let sent = sent.map_err(|error| CloseReason::Socket(error.into()))?;
         written.bytes += sent;
         self.consume(sent);
@@ -217,9 +213,8 @@ impl Outbox {
             return Poll::Ready(self.copy_file());
         }
         let count = slice.len.min(self.resident_end.saturating_sub(slice.position));
-        let mut position = slice.position;
         let sent = ready!(poll_socket(cx, stream, || {
-            rustix::fs::sendfile(stream, fd, Some(&mut position), count as usize)
+            ottla_platform::send_file(stream.as_fd(), fd, slice.position, count as usize)
         }));
         match sent {
             Ok(0) => Poll::Ready(Err(too_short(slice))),
@@ -228,7 +223,7 @@ impl Outbox {
                 self.advance_file(sent as u64);
                 Poll::Ready(Ok(()))
             }
-            Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
+            Err(error) if is_unsupported(error) => {
                 self.copying = true;
                 Poll::Ready(Ok(()))
             }
@@ -255,7 +250,11 @@ impl Outbox {
                     return Poll::Pending;
                 }
                 let sent = ready!(poll_socket(cx, stream, || {
-                    rustix::net::send(stream, tls.outgoing.unsent(), SendFlags::NOSIGNAL)
+                    ottla_platform::send(
+                        stream.as_fd(),
+                        &[IoSlice::new(tls.outgoing.unsent())],
+                        false,
+                    )
                 }));
                 let sent = sent.map_err(|error| CloseReason::Socket(error.into()))?;
                 written.bytes += sent;
@@ -433,20 +432,14 @@ fn is_resident(file: &Arc<dyn FileSource>, fd: BorrowedFd<'_>, position: u64, le
     let probes = if len > (64 << 10) { all.as_slice() } else { all.get(..2).unwrap_or_default() };
     let mut byte = [0];
     for offset in probes {
-        let mut byte = [IoSliceMut::new(&mut byte)];
-        match rustix::io::preadv2(fd, &mut byte, position + offset, ReadWriteFlags::NOWAIT) {
+        match ottla_platform::read_nowait(fd, &mut byte, position + offset) {
             Err(Errno::AGAIN) => return false,
-            Err(error) if is_nowait_unsupported(error) => return file.is_in_memory(position, len),
+            Err(error) if is_unsupported(error) => return file.is_in_memory(position, len),
             // Any other failure shows again, with a proper error, in `sendfile`.
             _ => {}
         }
     }
     true
-}
-
-/// Whether the file system does not tell if a read would wait for the disk, as overlayfs and tmpfs.
-fn is_nowait_unsupported(error: Errno) -> bool {
-    matches!(error, Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL)
 }
 
 /// The bytes of a small slice, if the disk need not be waited for. Whatever else goes wrong shows
@@ -465,10 +458,9 @@ fn read_now(slice: &FileSlice, buf: &mut [u8]) -> Option<io::Result<usize>> {
     let (file, position) = (&slice.file, slice.position);
     // Without a descriptor a read does not wait.
     let Some(fd) = file.fd() else { return Some(file.read_at(buf, position)) };
-    let room = &mut [IoSliceMut::new(buf)];
-    match rustix::io::preadv2(fd, room, position, ReadWriteFlags::NOWAIT) {
+    match ottla_platform::read_nowait(fd, buf, position) {
         Err(Errno::AGAIN) => None,
-        Err(error) if is_nowait_unsupported(error) => {
+        Err(error) if is_unsupported(error) => {
             file.is_in_memory(position, buf.len() as u64).then(|| file.read_at(buf, position))
         }
         Err(error) => Some(Err(error.into())),

@@ -1,12 +1,12 @@
 //! A socket, with or without TLS.
 
-use std::io;
-use std::os::fd::AsRawFd;
+use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, Shutdown};
+use ottla_platform::{Errno, set_receive_low_mark};
+use rustix::net::{RecvFlags, Shutdown};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -34,13 +34,14 @@ impl Transport {
     }
 
     /// Suppresses wake-ups for small frames until [`Transport::poll_read`] finds no data. Returns false if
-    /// deferral is not worthwhile: with TLS, or after a recent miss.
+    /// deferral is not worthwhile: with TLS, after a recent miss, or on a platform without it.
     pub(crate) fn defer_read(&mut self) -> bool {
         if self.tls.is_some() || self.eager_reads > 0 {
             self.eager_reads = self.eager_reads.saturating_sub(1);
             return false;
         }
-        self.defers_read = self.defers_read || receive_low_mark(&self.stream, DEFER_BYTES).is_ok();
+        self.defers_read =
+            self.defers_read || set_receive_low_mark(self.stream.as_fd(), DEFER_BYTES).is_ok();
         self.defers_read
     }
 
@@ -59,7 +60,7 @@ impl Transport {
             Err(Errno::AGAIN | Errno::INTR) => {
                 (self.defers_read, self.eager_reads) = (false, EAGER_READS);
                 // The kernel reports bytes that have arrived since then at once.
-                match receive_low_mark(&self.stream, 1) {
+                match set_receive_low_mark(self.stream.as_fd(), 1) {
                     Ok(()) => Poll::Pending,
                     Err(error) => Poll::Ready(Err(error)),
                 }
@@ -115,27 +116,11 @@ impl Transport {
     /// Ends the connection. What was written is still delivered, also if the socket is kept open by someone.
     pub(crate) fn close(&mut self) {
         if let Some(tls) = &mut self.tls {
-            // One attempt: a client that does not read gets no alert.
+            // One attempt on the non-blocking socket: a client that does not read gets no alert.
             tls.close();
-            let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
-            let _ = rustix::net::send(&self.stream, tls.outgoing.unsent(), flags);
+            let alert = [IoSlice::new(tls.outgoing.unsent())];
+            let _ = ottla_platform::send(self.stream.as_fd(), &alert, false);
         }
         let _ = rustix::net::shutdown(&self.stream, Shutdown::Both);
     }
-}
-
-/// Sets `SO_RCVLOWAT`: the number of bytes with which the socket becomes readable.
-fn receive_low_mark(stream: &TcpStream, bytes: libc::c_int) -> io::Result<()> {
-    // SAFETY: the descriptor is open as long as `stream`, and the option's value is a `c_int` that lives until
-    // the call returns.
-    let done = unsafe {
-        libc::setsockopt(
-            stream.as_raw_fd(),
-            libc::SOL_SOCKET,
-            libc::SO_RCVLOWAT,
-            (&raw const bytes).cast(),
-            size_of::<libc::c_int>() as libc::socklen_t,
-        )
-    };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -52,7 +52,7 @@ fn source(has_fd: bool) -> Arc<dyn FileSource> {
     file.write_all(&(0..FILE_BYTES).map(byte_at).collect::<Vec<u8>>()).unwrap();
     file.sync_all().unwrap();
     // On file systems that support it, the first read finds the pages gone.
-    let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+    ottla_platform::drop_cached(&file, 0, file.metadata().unwrap().len().next_multiple_of(1 << 16));
     Arc::new(Source { file, has_fd })
 }
 

@@ -171,7 +171,11 @@ async fn files_arrive_whole_between_other_bytes() {
         file.write_all(&content).unwrap();
         file.sync_all().unwrap();
         // On file systems that support it, the first read finds the pages gone.
-        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+        ottla_platform::drop_cached(
+            &file,
+            0,
+            file.metadata().unwrap().len().next_multiple_of(1 << 16),
+        );
         let file: Arc<dyn FileSource> = Arc::new(Source { file, has_fd });
         let settings = settings(authority.server("server")).0;
         let (running, log) = start_scripted(settings, MemoryBudget::unlimited(), move |c| {

@@ -201,7 +201,9 @@ fn try_stage(root: &Path, path: &Path) -> io::Result<Staged> {
 /// Renames the staging file to `path`, or else removes it. The caller must not remove it after a timeout:
 /// another upload could take its name, and this call would publish that unfinished file.
 fn publish(root: &Path, staged: &Staged, path: &Path) -> io::Result<()> {
-    if let Err(error) = staged.file.sync_all().and_then(|()| fs::rename(&staged.path, path)) {
+    if let Err(error) =
+        ottla_platform::sync_all(&staged.file).and_then(|()| fs::rename(&staged.path, path))
+    {
         let _ = discard(root, staged);
         return Err(error);
     }
@@ -229,7 +231,7 @@ fn remove(root: &Path, paths: &[PathBuf]) -> io::Result<()> {
 }
 
 fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
+    ottla_platform::sync_all(&File::open(path)?)
 }
 
 fn ignore(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! The operating system's view of this process: limits, resource usage, signals and systemd.
+//! The operating system's view of this process: limits, signals and systemd.
 
 pub(crate) mod descriptors;
 pub(crate) mod memory;
@@ -8,4 +8,3 @@ pub(crate) mod run;
 pub(crate) mod signals;
 pub(crate) mod systemd;
 mod temporary_dir;
-pub(crate) mod usage;

@@ -1,6 +1,6 @@
 //! Inspects the container: its mounts, its addresses and the gateway to its host.
 
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -58,17 +58,7 @@ pub(super) fn gateway() -> Option<IpAddr> {
     if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
         return None;
     }
-    gateway_of(&std::fs::read_to_string("/proc/net/route").ok()?)
-}
-
-/// Parses the default gateway from `/proc/net/route`, whose addresses are hexadecimal in host byte order.
-fn gateway_of(routes: &str) -> Option<IpAddr> {
-    routes.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let (destination, gateway) = (fields.next()?, fields.next()?);
-        let gateway = u32::from_str_radix(gateway, 16).ok().filter(|gateway| *gateway != 0)?;
-        (destination == "00000000").then(|| Ipv4Addr::from(gateway.to_ne_bytes()).into())
-    })
+    ottla_platform::default_gateway()
 }
 
 #[cfg(test)]
@@ -84,17 +74,7 @@ mod tests {
         ] {
             assert_eq!(choose(|dir| dir == has_data, |dir| dir == is_mounted), want);
         }
-        assert!(is_mounted("/proc/none/such") && !is_mounted("/none/such"));
-    }
-
-    #[test]
-    #[cfg(target_endian = "little")]
-    fn the_gateway_is_that_of_the_default_route() {
-        let head = "Iface\tDestination\tGateway \tFlags\n";
-        let own = "eth0\t000011AC\t00000000\t0001\n";
-        assert_eq!(gateway_of(&format!("{head}{own}")), None);
-        let routes = format!("{head}{own}eth0\t00000000\t010011AC\t0003\n");
-        assert_eq!(gateway_of(&routes), Some(IpAddr::from([172, 17, 0, 1])));
+        assert!(is_mounted("/dev/none/such") && !is_mounted("/none/such"));
     }
 
     #[test]

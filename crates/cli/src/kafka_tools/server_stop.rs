@@ -2,17 +2,13 @@
 //!
 //! Kafka's script searches the command lines of all processes for a word. This tool stops only a process that
 //! runs this same executable as a broker, for the same user, and outside any container. It signals through a
-//! pidfd, so it cannot hit another process that has reused the pid.
+//! pidfd, so it cannot hit another process that has reused the pid. The portable platform layer cannot do
+//! either, so the tool fails there.
 
 use std::ffi::OsString;
-use std::fs::Metadata;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
 
+use ottla_platform::{Errno, Sibling, Signal};
 use ottla_server::Options as Configuration;
-use rustix::fd::OwnedFd;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::options::{Options, Spec};
 use super::{Exit, exit, parse};
@@ -32,9 +28,7 @@ pub(super) const SPEC: Spec = Spec {
 };
 
 struct Broker {
-    pid: i32,
-    /// A pidfd, which still refers to this process if its PID is reused.
-    process: OwnedFd,
+    process: Sibling,
     /// The configuration from the broker's command line.
     configuration: Configuration,
 }
@@ -60,15 +54,16 @@ fn stop(options: &Options) -> Outcome<u8> {
     let mut failures = Vec::new();
     let mut stopped = 0;
     for broker in brokers {
+        let pid = broker.process.pid;
         match is_selected(&broker, options) {
-            Ok(true) => match pidfd_send_signal(&broker.process, signal) {
+            Ok(true) => match broker.process.signal(signal) {
                 Ok(()) => stopped += 1,
                 // The process has already exited.
-                Err(rustix::io::Errno::SRCH) => {}
-                Err(error) => failures.push(format!("process {}: {error}", broker.pid)),
+                Err(Errno::SRCH) => {}
+                Err(error) => failures.push(format!("process {pid}: {error}")),
             },
             Ok(false) => {}
-            Err(why) => failures.push(format!("process {} is left alone: {why}", broker.pid)),
+            Err(why) => failures.push(format!("process {pid} is left alone: {why}")),
         }
     }
     if !failures.is_empty() {
@@ -113,59 +108,18 @@ fn roles(list: &str) -> Vec<String> {
 
 /// Finds the broker processes of this executable and this user.
 fn brokers() -> Outcome<Vec<Broker>> {
-    let entries = std::fs::read_dir("/proc")
-        .map_err(|error| failed(format!("cannot list processes: /proc: {error}")))?;
-    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let this = Identity::of("self")
-        .ok_or_else(|| failed("cannot read what this process is: /proc/self"))?;
-    let own = i32::try_from(std::process::id()).unwrap_or(0);
-    Ok(pids.filter(|pid| *pid != own).filter_map(|pid| broker(pid, &this)).collect())
+    let siblings = ottla_platform::siblings().map_err(|error| {
+        failed(format!("failed to list processes: {error}; stop the broker with `kill PID`"))
+    })?;
+    Ok(siblings.into_iter().filter_map(broker).collect())
 }
 
-fn broker(pid: i32, this: &Identity) -> Option<Broker> {
-    // Open the pidfd first: if the PID is reused during the checks, the new process gets no signal.
-    let process = pidfd_open(Pid::from_raw(pid)?, PidfdFlags::empty()).ok()?;
-    if Identity::of(pid).as_ref() != Some(this) {
-        return None;
-    }
-    let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let words = line.strip_suffix(b"\0")?.split(|byte| *byte == 0);
-    let words: Vec<_> = words.map(|word| OsString::from_vec(word.to_vec())).collect();
-    let mut configuration = started_with(&words)?;
+fn broker(process: Sibling) -> Option<Broker> {
+    let mut configuration = started_with(&process.arguments)?;
     if let Some(path) = configuration.config.take() {
-        let dir = std::fs::read_link(format!("/proc/{pid}/cwd")).ok()?;
-        configuration.config = Some(dir.join(path));
+        configuration.config = Some(process.directory.as_ref()?.join(path));
     }
-    Some(Broker { pid, process, configuration })
-}
-
-/// Identifies a process's executable, user and root directory.
-#[derive(Debug, PartialEq, Eq)]
-struct Identity {
-    user: u32,
-    program: PathBuf,
-    /// The device and inode of the process's root directory.
-    root: (u64, u64),
-}
-
-impl Identity {
-    /// Reads a process's identity from `/proc`.
-    fn of(pid: impl std::fmt::Display) -> Option<Self> {
-        let dir = PathBuf::from(format!("/proc/{pid}"));
-        let identity = |meta: &Metadata| (meta.dev(), meta.ino());
-        Some(Self {
-            user: std::fs::metadata(&dir).ok()?.uid(),
-            program: installed(&std::fs::read_link(dir.join("exe")).ok()?),
-            root: identity(&std::fs::metadata(dir.join("root/.")).ok()?),
-        })
-    }
-}
-
-/// Strips the ` (deleted)` that `/proc` appends to an executable's path after an upgrade replaces it.
-fn installed(program: &Path) -> PathBuf {
-    let bytes = program.as_os_str().as_bytes();
-    let bytes = bytes.strip_suffix(b" (deleted)").unwrap_or(bytes);
-    PathBuf::from(OsString::from_vec(bytes.to_vec()))
+    Some(Broker { process, configuration })
 }
 
 /// The broker configuration of a command line, or `None` if it does not start a broker.
@@ -180,6 +134,8 @@ fn started_with(words: &[OsString]) -> Option<Configuration> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     fn started(line: &str) -> Option<Configuration> {
@@ -205,22 +161,6 @@ mod tests {
         ] {
             assert!(started(line).is_none(), "{line}");
         }
-    }
-
-    #[test]
-    fn an_updated_program_is_still_the_same() {
-        let path = Path::new("/usr/bin/ottla");
-        assert_eq!(installed(Path::new("/usr/bin/ottla (deleted)")), path);
-        assert_eq!(installed(path), path);
-    }
-
-    #[test]
-    fn a_process_of_another_program_or_file_system_is_another() {
-        let this = Identity::of("self").unwrap();
-        assert_eq!(Identity::of(std::process::id()).as_ref(), Some(&this));
-        let other = Identity { root: (0, 0), ..Identity::of("self").unwrap() };
-        assert_ne!(other, this);
-        assert!(broker(i32::try_from(std::process::id()).unwrap(), &this).is_none());
     }
 
     #[test]

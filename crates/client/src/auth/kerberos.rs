@@ -1,7 +1,6 @@
 //! Kerberos service tickets, obtained from the KDC with a keytab or with kinit's credential cache.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -96,10 +95,7 @@ impl User {
                      -c FILE"
                 ));
             }
-            None => {
-                let user = std::fs::metadata("/proc/self").map_or(0, |about| about.uid());
-                format!("/tmp/krb5cc_{user}").into()
-            }
+            None => format!("/tmp/krb5cc_{}", ottla_platform::user_id()).into(),
         };
         let service = service.unwrap_or("kafka").to_owned();
         Ok(Self { service, source: Source::Cache(path), tickets })

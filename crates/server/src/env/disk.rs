@@ -1,27 +1,25 @@
 //! Implements [`Disk`] on the operating system's file systems.
 
+mod case_guard;
+
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut};
-use std::num::NonZeroU64;
+use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime};
 
+use ottla_platform::{Errno, FileLock, is_unsupported};
 use ottla_storage::{DirEntry, Disk, DiskFile, OpenMode, Space};
 use parking_lot::Mutex;
-use rustix::fs::{Advice, FlockOperation, fadvise};
-use rustix::io::{Errno, ReadWriteFlags};
 
+use self::case_guard::CaseGuard;
 use crate::env::closer::{ClosedLater, Closer};
 use crate::env::disk_monitor::DiskMonitor;
-
-/// The maximum number of buffers in one `pwritev` (`IOV_MAX` on Linux).
-const PARTS_MAX: usize = 1024;
 
 /// A low estimate of the bytes that a disk writes in the time of one fsync. On ext4 on an SSD, closing a log
 /// takes 12 ms, in which the disk writes 6 MB.
@@ -65,6 +63,8 @@ struct DataDir {
     closer: Arc<Closer>,
     /// Bytes that this process has written to the directory since its last `syncfs`.
     written: Arc<AtomicU64>,
+    /// `None` on a case-sensitive file system.
+    case_guard: Option<CaseGuard>,
 }
 
 /// Remembers a failed `syncfs`. The kernel reports a write error once per descriptor, so another caller would
@@ -88,12 +88,13 @@ impl RealDisk {
     pub fn new(data_dirs: &[PathBuf]) -> Self {
         let data_dir = |path: &PathBuf| DataDir {
             path: path.clone(),
-            handle: File::open(path).ok().filter(syncfs_reports_errors),
+            handle: File::open(path).ok().filter(ottla_platform::sync_file_system_reports_errors),
             syncfs_failure: SyncFailure::default(),
             spare: File::open(path).ok(),
             monitor: Arc::default(),
             closer: Arc::default(),
             written: Arc::default(),
+            case_guard: CaseGuard::if_needed(path),
         };
         Self { data_dirs: data_dirs.iter().map(data_dir).collect(), ..Self::default() }
     }
@@ -108,43 +109,41 @@ impl RealDisk {
         self.data_dir(path).map_or(&self.default_monitor, |dir| &dir.monitor)
     }
 
+    fn case_guard(&self, path: &Path) -> Option<&CaseGuard> {
+        self.data_dir(path)?.case_guard.as_ref()
+    }
+
+    /// Runs an operation on an existing path, which must be spelled as it was created.
+    fn access<T>(&self, path: &Path, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        match self.case_guard(path) {
+            Some(guard) => guard.access(path, operation),
+            None => operation(),
+        }
+    }
+
+    /// Runs an operation that creates `path`.
+    fn create(&self, path: &Path, operation: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        match self.case_guard(path) {
+            Some(guard) => guard.create(path, operation),
+            None => operation(),
+        }
+    }
+
+    /// Runs an operation that renames or removes `path`.
+    fn remove(&self, path: &Path, operation: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.access(path, operation)?;
+        if let Some(guard) = self.case_guard(path) {
+            guard.release(path);
+        }
+        Ok(())
+    }
+
     /// Estimates the dirty page cache bytes that belong to other programs.
     fn unsynced_of_others(&self) -> u64 {
-        let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let kilobytes = |name: &str| {
-            let line = memory.lines().find_map(|line| line.strip_prefix(name));
-            line.and_then(|rest| rest.split_whitespace().next()?.parse().ok()).unwrap_or(0_u64)
-        };
-        let all = (kilobytes("Dirty:") + kilobytes("Writeback:")) << 10;
+        let all = ottla_platform::dirty_bytes().unwrap_or(0);
         let ours = self.data_dirs.iter().map(|dir| dir.written.load(Ordering::Relaxed));
         ours.fold(all, u64::saturating_sub)
     }
-}
-
-/// Whether `syncfs` reports write errors on this directory's file system.
-fn syncfs_reports_errors(directory: &File) -> bool {
-    const EXT4: u64 = 0xEF53;
-    const XFS: u64 = 0x5846_5342;
-    const BTRFS: u64 = 0x9123_683E;
-    const F2FS: u64 = 0xF2F5_2010;
-    let kernel = rustix::system::uname();
-    let mut version = kernel.release().to_str().unwrap_or_default().split(['.', '-']);
-    let mut number = || version.next().and_then(|part| part.parse().ok()).unwrap_or(0_u32);
-    let recent = (number(), number()) >= (5, 8);
-    recent && [EXT4, XFS, BTRFS, F2FS, TMPFS].contains(&file_system(directory))
-}
-
-const TMPFS: u64 = 0x0102_1994;
-const RAMFS: u64 = 0x8584_58F6;
-
-/// The magic number of the file's file system; 0 if `fstatfs` fails.
-fn file_system(file: &File) -> u64 {
-    rustix::fs::fstatfs(file).map_or(0, |found| found.f_type as u64)
-}
-
-/// Whether the kernel or the file system lacks the operation. Such an error does not indicate a disk failure.
-fn is_unsupported(error: Errno) -> bool {
-    matches!(error, Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP)
 }
 
 /// An open file of a [`RealDisk`].
@@ -175,7 +174,7 @@ impl Disk for RealDisk {
         let _operation = self.monitor(path).begin();
         let data_dir = self.data_dir(path);
         let closer = data_dir.map_or(&self.default_closer, |dir| &dir.closer);
-        let file = closer.adopt(options.open(path)?);
+        let file = closer.adopt(self.access(path, || options.open(path))?);
         let written = data_dir.map_or_else(Arc::default, |dir| Arc::clone(&dir.written));
         let (dirty, fetched, is_memory) = <_>::default();
         let monitor = Arc::clone(self.monitor(path));
@@ -184,12 +183,12 @@ impl Disk for RealDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let _operation = self.monitor(path).begin();
-        fs::create_dir_all(path)
+        self.create(path, || fs::create_dir_all(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(path)? {
+        for entry in self.access(path, || fs::read_dir(path))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
             let is_dir = entry.file_type()?.is_dir();
@@ -208,16 +207,16 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let _operation = self.monitor(from).begin();
-        fs::rename(from, to)
+        self.remove(from, || self.create(to, || fs::rename(from, to)))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let _operation = self.monitor(path).begin();
-        fs::remove_file(path)
+        self.access(path, || fs::remove_file(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir_all(path)
+        self.remove(path, || fs::remove_dir_all(path))
     }
 
     /// Syncs a directory, but succeeds without syncing if the process may not read it (as with the parent of
@@ -225,17 +224,17 @@ impl Disk for RealDisk {
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let _operation = self.monitor(path).begin_sync(0);
         let synced = match File::open(path) {
-            Ok(directory) => rustix::fs::fsync(&directory),
+            Ok(directory) => ottla_platform::sync_all(&directory),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
             Err(error) if ottla_storage::is_out_of_files(&error) => {
                 let data_dir = self.data_dir(path).filter(|dir| dir.path == path);
-                rustix::fs::fsync(data_dir.and_then(|dir| dir.spare.as_ref()).ok_or(error)?)
+                ottla_platform::sync_all(data_dir.and_then(|dir| dir.spare.as_ref()).ok_or(error)?)
             }
             Err(error) => return Err(error),
         };
         match synced {
-            Err(error) if !is_unsupported(error) => Err(error.into()),
-            _ => Ok(()),
+            Err(error) if Errno::from_io_error(&error).is_some_and(is_unsupported) => Ok(()),
+            synced => synced,
         }
     }
 
@@ -256,7 +255,7 @@ impl Disk for RealDisk {
         }
         let before = written.load(Ordering::Relaxed);
         let _operation = self.monitor(path).begin_sync(before.saturating_add(of_others));
-        match syncfs_failure.check(|| rustix::fs::syncfs(handle)) {
+        match syncfs_failure.check(|| ottla_platform::sync_file_system(handle)) {
             Err(error) if is_unsupported(error) => return Ok(false),
             done => done?,
         }
@@ -268,39 +267,30 @@ impl Disk for RealDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         let _operation = self.monitor(path).begin();
-        path.try_exists()
+        match self.access(path, || path.try_exists()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            found => found,
+        }
     }
 
-    /// Takes a POSIX record lock on the whole file, as Java's `FileChannel.lock` does, so Kafka and Ottla
-    /// exclude each other. Do not open the file again while it is locked: closing any of its descriptors
-    /// releases the lock.
+    /// Takes a lock that excludes Kafka, other Ottla processes and other nodes of this process. Do not open the
+    /// file while it is locked: closing any of its descriptors releases the lock for other processes.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        let file =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Box::new(file)),
-            // The file system does not support locks, so no other process can hold one.
-            Err(error) if is_unsupported(error) => {
-                let path = path.display();
-                tracing::warn!(
-                    "failed to lock {path}: {error}; make sure that no other node uses this \
-                     directory"
-                );
-                Ok(Box::new(file))
-            }
-            // POSIX allows either error for a lock that another process holds.
-            Err(Errno::ACCESS | Errno::AGAIN) => Err(io::ErrorKind::WouldBlock.into()),
-            Err(error) => Err(error.into()),
+        let lock = FileLock::acquire(path)?;
+        // The file system does not support locks, so no other process can hold one.
+        if let Some(error) = lock.unsupported() {
+            let path = path.display();
+            tracing::warn!(
+                "failed to lock {path}: {error}; make sure that no other node uses this directory"
+            );
         }
+        Ok(Box::new(lock))
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
         let _operation = self.monitor(path).begin();
-        let found = rustix::fs::statvfs(path)?;
-        Ok(Space {
-            total: found.f_blocks.saturating_mul(found.f_frsize),
-            available: found.f_bavail.saturating_mul(found.f_frsize),
-        })
+        let found = ottla_platform::space(path)?;
+        Ok(Space { total: found.total_bytes, available: found.available_bytes })
     }
 }
 
@@ -317,8 +307,7 @@ impl DiskFile for RealFile {
     fn read_cached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let end = position.saturating_add(buf.len() as u64);
         let read = read_all(buf, position, |buf, position| {
-            let buf = &mut [IoSliceMut::new(buf)];
-            Ok(rustix::io::preadv2(&*self.file, buf, position, ReadWriteFlags::NOWAIT)?)
+            Ok(ottla_platform::read_nowait(self.file.as_fd(), buf, position)?)
         });
         match read {
             Err(error) if Errno::from_io_error(&error).is_some_and(is_unsupported) => {
@@ -332,11 +321,9 @@ impl DiskFile for RealFile {
     }
 
     fn read_uncached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        // Read-ahead would make the next range look as if another reader had cached it. The advice is only
-        // an optimization, so its errors do not matter.
-        let _ = fadvise(&*self.file, 0, None, Advice::Random);
-        let parts = &mut [IoSliceMut::new(buf)];
-        let cached = rustix::io::preadv2(&*self.file, parts, position, ReadWriteFlags::NOWAIT);
+        // Read-ahead would make the next range look as if another reader had cached it.
+        ottla_platform::advise_random(&self.file);
+        let cached = ottla_platform::read_nowait(self.file.as_fd(), buf, position);
         if cached == Ok(buf.len()) {
             return Ok(buf.len());
         }
@@ -345,9 +332,7 @@ impl DiskFile for RealFile {
         if !cached.is_err_and(is_unsupported) {
             let start = (position + cached.unwrap_or(0) as u64) / PAGE_BYTES * PAGE_BYTES;
             let end = (position + read as u64).next_multiple_of(PAGE_BYTES);
-            if let Some(len) = NonZeroU64::new(end.saturating_sub(start)) {
-                let _ = fadvise(&*self.file, start, Some(len), Advice::DontNeed);
-            }
+            ottla_platform::drop_cached(&self.file, start, end.saturating_sub(start));
         }
         Ok(read)
     }
@@ -375,7 +360,7 @@ impl DiskFile for RealFile {
         self.written.fetch_add(total as u64, Ordering::Relaxed);
         self.dirty.fetch_add(total as u64, Ordering::Relaxed);
         let _operation = self.monitor.begin();
-        let written = write_some(&self.file, parts, position)?;
+        let written = ottla_platform::write_parts_at(&self.file, parts, position)?;
         if written < total { write_rest(&self.file, parts, written, position) } else { Ok(()) }
     }
 
@@ -394,7 +379,7 @@ impl DiskFile for RealFile {
 
     fn sync(&self) -> io::Result<()> {
         let _operation = self.monitor.begin_sync(self.dirty.swap(0, Ordering::Relaxed));
-        self.file.sync_data()
+        ottla_platform::sync_data(&self.file)
     }
 
     fn raw_fd(&self) -> Option<i32> {
@@ -403,9 +388,9 @@ impl DiskFile for RealFile {
 }
 
 impl RealFile {
-    /// Guesses whether a range is in the page cache, for file systems without `RWF_NOWAIT` (overlayfs).
+    /// Guesses whether a range is in the page cache, where `RWF_NOWAIT` is missing (overlayfs, macOS).
     fn is_fetched(&self, range: Range<u64>) -> bool {
-        let in_memory = || [TMPFS, RAMFS].contains(&file_system(&self.file));
+        let in_memory = || ottla_platform::is_memory_backed(&self.file);
         *self.is_memory.get_or_init(in_memory)
             || self.fetched.lock().iter().any(|(fetched, at)| {
                 fetched.start <= range.start
@@ -452,17 +437,11 @@ fn write_rest(
         if rest.iter().all(|part| part.is_empty()) {
             return Ok(());
         }
-        written = write_some(file, rest, position)?;
+        written = ottla_platform::write_parts_at(file, rest, position)?;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
     }
-}
-
-/// Issues one `pwritev`, and retries it if a signal interrupts it.
-fn write_some(file: &File, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
-    let parts = parts.get(..parts.len().min(PARTS_MAX)).unwrap_or(parts);
-    Ok(rustix::io::retry_on_intr(|| rustix::io::pwritev(file, parts, position))?)
 }
 
 #[cfg(test)]
@@ -484,7 +463,7 @@ mod tests {
     fn parts_beyond_the_systems_limit_are_all_written() {
         let dir = scratch("parts");
         let file = RealDisk::default().open(&dir.join("f"), OpenMode::CreateNew).unwrap();
-        let bytes: Vec<u8> = (0..3 * PARTS_MAX + 7).map(|i| i as u8).collect();
+        let bytes: Vec<u8> = (0..3 * 1024 + 7).map(|i| i as u8).collect();
         let parts: Vec<_> = bytes.chunks(1).map(IoSlice::new).collect();
         file.write_at(&parts, 5).unwrap();
         let mut read = vec![0; bytes.len() + 9];
@@ -492,6 +471,52 @@ mod tests {
         assert_eq!(read[..bytes.len()], bytes);
         assert_eq!(file.len().unwrap(), 5 + bytes.len() as u64);
         file.write_at(&[], 0).unwrap();
+    }
+
+    #[test]
+    fn a_lock_excludes_another_disk_of_this_process_until_it_is_dropped() {
+        let path = scratch("lock").join(".lock");
+        let lock = || RealDisk::default().lock(&path).map_err(|error| error.kind());
+        let held = lock().unwrap();
+        assert_eq!(lock().err(), Some(io::ErrorKind::WouldBlock));
+        drop(held);
+        assert_eq!(lock().err(), None);
+    }
+
+    #[test]
+    fn where_case_is_ignored_a_log_is_reached_only_by_its_own_spelling() {
+        let dir = scratch("case");
+        let (upper, lower) = (dir.join("Foo-0"), dir.join("foo-0"));
+        fs::create_dir(&upper).unwrap();
+        fs::write(upper.join("f"), "records").unwrap();
+        let mut disk = RealDisk::new(std::slice::from_ref(&dir));
+        disk.data_dirs[0].case_guard = Some(CaseGuard::new(&dir));
+        // On a case-sensitive file system, a link imitates the other spelling.
+        let is_linked = std::os::unix::fs::symlink("Foo-0", &lower).is_ok();
+
+        assert!(disk.exists(&upper).unwrap() && !disk.exists(&lower).unwrap());
+        let errors = [
+            disk.list(&lower).err(),
+            disk.open(&lower.join("f"), OpenMode::Create).err(),
+            disk.remove_file(&lower.join("f")).err(),
+            disk.rename(&lower, &dir.join("foo-0.a-delete")).err(),
+            disk.remove_dir_all(&lower).err(),
+        ];
+        assert_eq!(errors.map(|error| error.unwrap().kind()), [io::ErrorKind::NotFound; 5]);
+        disk.create_dir_all(&dir.join("foo-0.a-future")).unwrap();
+        let moved = disk.rename(&dir.join("foo-0.a-future"), &lower);
+        for error in [disk.create_dir_all(&lower), moved].map(Result::unwrap_err) {
+            assert!(ottla_storage::is_temporary(&error), "{error}");
+            assert!(error.to_string().contains("already has Foo-0"), "{error}");
+        }
+        assert_eq!(fs::read(upper.join("f")).unwrap(), b"records");
+
+        if is_linked {
+            fs::remove_file(&lower).unwrap();
+        }
+        disk.rename(&upper, &dir.join("Foo-0.b-delete")).unwrap();
+        disk.create_dir_all(&lower).unwrap();
+        assert!(disk.list(&lower).unwrap().is_empty() && disk.create_dir_all(&upper).is_err());
     }
 
     #[test]

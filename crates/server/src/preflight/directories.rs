@@ -1,15 +1,14 @@
 //! Checks the identity of a node's directories, and locks them for a start.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_config::BrokerConfig;
+use ottla_platform::FileLock;
 use ottla_protocol::ids::BrokerId;
 use ottla_storage::Disk;
 use ottla_storage::dirs::{DirState, DirsError, LOCK, LogDirs, OpenDirs};
 use rustix::fs::Access;
-use rustix::process::{Flock, FlockType, fcntl_getlk};
 
 use crate::config::Loaded;
 use crate::env::disk::RealDisk;
@@ -38,12 +37,9 @@ pub(super) fn check(loaded: &Loaded) -> Result<(), StartError> {
         .map_err(|error| DirsError::Io { action: "write to", path, source: error.into() }.into())
 }
 
-/// Whether another process, Kafka or Ottla, has locked one of the directories. Never call this in a running
-/// node: closing a lock file releases the process's own lock.
+/// Whether a node, Kafka or Ottla, has locked one of the directories.
 pub(super) fn are_locked(config: &BrokerConfig) -> bool {
-    let files = all_dirs(config).into_iter().filter_map(|dir| File::open(dir.join(LOCK)).ok());
-    let mut locks = files.map(|file| fcntl_getlk(file, &Flock::from(FlockType::WriteLock)));
-    locks.any(|lock| matches!(lock, Ok(Some(_))))
+    all_dirs(config).iter().any(|dir| FileLock::is_held(&dir.join(LOCK)))
 }
 
 /// Validates and locks the node's directories.

@@ -2,7 +2,7 @@
 //! the hard limit and stays within the result.
 
 use ottla_config::{BrokerConfig, keys};
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 
 /// The highest open file limit that is used, even if the actual limit is higher or unlimited.
 const LIMIT_MAX: u64 = 1 << 20;
@@ -63,17 +63,7 @@ pub fn raise_open_files() {
 
 /// Raises the soft open file limit to the hard limit, and returns the effective limit.
 fn raise() -> u64 {
-    let mut limit = getrlimit(Resource::Nofile);
-    let soft = limit.current;
-    limit.current = limit.maximum;
-    let now = match setrlimit(Resource::Nofile, limit) {
-        Ok(()) => limit.current,
-        Err(error) => {
-            tracing::debug!("failed to raise the open file limit from {soft:?}: {error}");
-            soft
-        }
-    };
-    now.unwrap_or(LIMIT_MAX).min(LIMIT_MAX)
+    ottla_platform::raise_open_files_limit().unwrap_or(LIMIT_MAX).min(LIMIT_MAX)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ottla_platform::{SIGXFSZ, is_signal_ignored};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
@@ -13,9 +14,6 @@ use crate::error::StartError;
 /// Signals within this window count as one: `timeout` and some supervisors signal both the process and its
 /// group.
 const COALESCE_WINDOW: Duration = Duration::from_secs(1);
-
-/// The number of SIGXFSZ on Linux, except on MIPS.
-const SIGXFSZ: i32 = 25;
 
 /// The termination signals that the process has received since this value was created.
 pub(crate) struct Signals {
@@ -36,7 +34,11 @@ impl Signals {
         Ok(Self {
             interrupt: take(SignalKind::interrupt())?,
             terminate: take(SignalKind::terminate())?,
-            hangup: if is_ignored(hangup) { None } else { Some(take(hangup)?) },
+            hangup: if is_signal_ignored(hangup.as_raw_value()) {
+                None
+            } else {
+                Some(take(hangup)?)
+            },
         })
     }
 
@@ -80,12 +82,4 @@ impl Signals {
         });
         stopped
     }
-}
-
-/// Whether the process was started with this signal ignored.
-fn is_ignored(kind: SignalKind) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    mask & 1 << (kind.as_raw_value() - 1) != 0
 }

@@ -28,7 +28,6 @@ const FILES_LOW: u64 = 4096;
 const CLOCK_LEAST: i64 = 1_735_689_600_000;
 /// How far in the future a file's modification time may be.
 const CLOCK_AHEAD: Duration = Duration::from_secs(60);
-const TMPFS: i64 = 0x0102_1994;
 
 const NO_DIR: &str =
     "create the directory or specify the correct one; the user that runs the node must own it";
@@ -114,21 +113,22 @@ fn time_syncs(mut file: &File) -> io::Result<Vec<Duration>> {
     for _ in 0..SYNCS {
         file.write_all(&[0; 4096])?;
         let started = Instant::now();
-        file.sync_data()?;
+        ottla_platform::sync_data(file)?;
         times.push(started.elapsed());
     }
     Ok(times)
 }
 
 fn is_memory(dir: &Path) -> bool {
-    rustix::fs::statfs(dir).is_ok_and(|stat| stat.f_type == TMPFS)
+    File::open(dir).is_ok_and(|dir| ottla_platform::is_memory_backed(&dir))
 }
 
 fn memory() -> Finding {
-    let Ok(text) = fs::read_to_string("/proc/meminfo") else {
-        return Finding::ok("memory", "not available on this system");
+    let Some(memory) = ottla_platform::memory() else {
+        let platform = ottla_platform::NAME;
+        return Finding::ok("memory", format!("not reported by the {platform} platform layer"));
     };
-    let (total, free) = (meminfo(&text, "MemTotal:"), meminfo(&text, "MemAvailable:"));
+    let (total, free) = (memory.total_bytes, memory.available_bytes);
     let limit = ottla_server::cgroup_memory_limit();
     let mut found = format!("{} available of {}", show_bytes(free), show_bytes(total));
     if let Some(limit) = limit {
@@ -140,13 +140,6 @@ fn memory() -> Finding {
     } else {
         Finding::ok("memory", found)
     }
-}
-
-/// A value from `/proc/meminfo` in bytes, or 0 if it is absent.
-fn meminfo(text: &str, name: &str) -> u64 {
-    let line = text.lines().find_map(|line| line.strip_prefix(name));
-    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok());
-    kib.unwrap_or(0).saturating_mul(1024)
 }
 
 fn open_files() -> Finding {
@@ -203,11 +196,5 @@ mod tests {
         directory(&dir, &mut findings);
         assert_eq!(findings.len(), 1);
         assert_eq!(findings[0].verdict, super::super::Verdict::Failed);
-    }
-
-    #[test]
-    fn memory_is_read_in_kibibytes() {
-        assert_eq!(meminfo("MemTotal:  12 kB\nMemAvailable: 3 kB\n", "MemAvailable:"), 3072);
-        assert_eq!(meminfo("", "MemTotal:"), 0);
     }
 }

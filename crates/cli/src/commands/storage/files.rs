@@ -15,6 +15,8 @@ use crate::io::output::show_bytes;
 
 /// A mount point has this directory, and only root may read it.
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
+/// The file that macOS's Finder leaves in the directories that it shows.
+const FINDER_FILE: &str = ".DS_Store";
 /// The number of components in the longest path of a backup: data directory, log and file.
 const DEPTH_MAX: usize = 3;
 
@@ -102,7 +104,7 @@ impl Listing {
             for entry in fs::read_dir(&dir).map_err(|error| file_error(&dir, &error))? {
                 let entry = entry.map_err(|error| file_error(&dir, &error))?;
                 let path = format!("{prefix}{}", entry.file_name().to_string_lossy());
-                if path == manifest || path == LOST_AND_FOUND {
+                if path == manifest || path == LOST_AND_FOUND || entry.file_name() == FINDER_FILE {
                     continue;
                 }
                 let meta = entry.metadata().map_err(|error| file_error(&entry.path(), &error))?;
@@ -184,16 +186,17 @@ fn sync_each(path: &Path) -> Outcome {
             }
         }
     }
-    file.sync_all().map_err(failed)
+    ottla_platform::sync_all(&file).map_err(failed)
 }
 
-/// Fails unless a directory is absent or empty, apart from `lost+found`.
+/// Fails unless a directory is absent or empty, apart from `lost+found` and `.DS_Store`.
 pub(super) fn check_empty(dir: &Path) -> Outcome {
     let mut entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(|error| file_error(dir, &error))?,
     };
-    if entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOST_AND_FOUND)) {
+    let is_ignored = |name: std::ffi::OsString| name == LOST_AND_FOUND || name == FINDER_FILE;
+    if entries.all(|entry| entry.is_ok_and(|entry| is_ignored(entry.file_name()))) {
         return Ok(());
     }
     let dir = dir.display();

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ottla_config::REASSIGNMENT_STATE_PREFIX;
+use ottla_platform::pid_space;
 use ottla_protocol::ErrorCode;
 use rustix::process::{Pid, test_kill_process};
 use serde_json::{Value, json};
@@ -270,13 +271,6 @@ fn live_owner(record: &Value) -> Option<String> {
     Some(format!("process {pid} on {}", record.get("host")?.as_str()?))
 }
 
-/// Identifies the boot and the namespace in which this process's id is valid.
-fn pid_space() -> Option<String> {
-    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let namespace = std::fs::read_link("/proc/self/ns/pid").ok()?;
-    Some(format!("{}/{}", boot.trim(), namespace.display()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -287,7 +281,7 @@ mod tests {
         // Linux's process ids end at 2^22.
         let (alive, dead) = (std::process::id(), 1 << 23);
         assert_eq!(live_owner(&Undo::default().to_json()), None);
-        assert_eq!(live_owner(&record(dead, pid_space())), None);
+        assert_eq!(live_owner(&record(dead, pid_space())).is_none(), pid_space().is_some());
         assert!(live_owner(&record(alive, pid_space())).is_some());
         let elsewhere = live_owner(&record(dead, Some("other".to_owned())));
         assert_eq!(elsewhere.as_deref(), Some("process 8388608 on h"));
