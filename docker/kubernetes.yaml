@@ -1,8 +1,45 @@
-# Three nodes, each a controller and a broker; any one of them may die. Clients in the cluster connect to ottla:9092.
+# Three nodes, each a controller and a broker; any one of them may fail. Clients in the cluster connect to ottla:9092.
+# `scripts/check-chart --write` renders this file from the Helm chart. See docs/KUBERNETES.md.
+# Only the cluster's own pods reach the controllers: without authentication, that access controls the cluster.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: "ottla"
+  labels:
+    app: ottla
+spec:
+  podSelector:
+    matchLabels:
+      app: ottla
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - port: 9092
+    - ports:
+        - port: 9644
+    - from:
+        - podSelector:
+            matchLabels:
+              app: ottla
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "ottla"
+  labels:
+    app: ottla
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app: ottla
+---
 apiVersion: v1
 kind: Service
 metadata:
-  name: ottla
+  name: "ottla"
+  labels:
+    app: ottla
 spec:
   selector:
     app: ottla
@@ -10,11 +47,13 @@ spec:
     - name: kafka
       port: 9092
 ---
-# Gives each node a name. Nodes find each other by it before they are ready, which they must to catch up.
+# Gives each pod a name. A node must be reachable before it is ready, or it cannot catch up.
 apiVersion: v1
 kind: Service
 metadata:
-  name: ottla-nodes
+  name: "ottla-nodes"
+  labels:
+    app: ottla
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -25,46 +64,21 @@ spec:
       port: 9092
     - name: controller
       port: 9093
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: ottla
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app: ottla
----
-# Whoever reaches the controllers decides about the cluster.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: ottla
-spec:
-  podSelector:
-    matchLabels:
-      app: ottla
-  policyTypes: [Ingress]
-  ingress:
-    - ports:
-        - port: 9092
-        - port: 9644
-    - from:
-        - podSelector:
-            matchLabels:
-              app: ottla
+    - name: admin
+      port: 9644
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: ottla
+  name: "ottla"
+  labels:
+    app: ottla
 spec:
   serviceName: ottla-nodes
   replicas: 3
-  # No node gets ready without a majority, so they must start together.
+  # No node becomes ready without a majority of the controllers, so the pods must start together.
   podManagementPolicy: Parallel
-  # Time for name servers to learn a pod's new address. The readiness probe waits for its replicas.
+  # Time for name servers to learn a pod's new address.
   minReadySeconds: 40
   selector:
     matchLabels:
@@ -76,25 +90,26 @@ spec:
     spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
+      enableServiceLinks: false
+      # fsGroup opens the volumes to the image's user. Leave it out where the cluster chooses users, as OpenShift does.
       securityContext:
-        runAsNonRoot: true
-        # Opens the volume to the image's user. Leave it out where the cluster chooses users, as OpenShift does.
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
+        runAsNonRoot: true
         seccompProfile:
           type: RuntimeDefault
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    app: ottla
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app: ottla
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       containers:
         - name: ottla
-          image: ottla:dev
+          image: "ottla:dev"
           command: ["ottla", "container", "run"]
           ports:
             - name: kafka
@@ -104,35 +119,42 @@ spec:
             - name: admin
               containerPort: 9644
           env:
-            - name: NAMESPACE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.namespace
-            # The pod's name: the number at its end is the node's id.
+            # The number at the end of the pod's name is the node id.
             - name: KAFKA_NODE_ID
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
             - name: CLUSTER_ID
-              value: Bb0hlNFHSCS2Yc7p-QN8ew
-            - name: KAFKA_PROCESS_ROLES
-              value: broker,controller
-            - name: KAFKA_CONTROLLER_QUORUM_VOTERS
-              value: 0@ottla-0.ottla-nodes:9093,1@ottla-1.ottla-nodes:9093,2@ottla-2.ottla-nodes:9093
-            - name: KAFKA_LISTENERS
-              value: PLAINTEXT://:9092,CONTROLLER://:9093
+              value: "Bb0hlNFHSCS2Yc7p-QN8ew"
             - name: KAFKA_ADVERTISED_LISTENERS
-              value: PLAINTEXT://$(KAFKA_NODE_ID).ottla-nodes.$(NAMESPACE).svc:9092
-            - name: KAFKA_LOG_DIRS
-              value: /var/lib/kafka/data
+              value: "PLAINTEXT://$(POD_NAME).ottla-nodes.$(NAMESPACE).svc:9092"
+            - name: KAFKA_CONTROLLER_QUORUM_VOTERS
+              value: "0@ottla-0.ottla-nodes:9093,1@ottla-1.ottla-nodes:9093,2@ottla-2.ottla-nodes:9093"
             - name: KAFKA_DEFAULT_REPLICATION_FACTOR
               value: "3"
+            - name: KAFKA_INTER_BROKER_LISTENER_NAME
+              value: "PLAINTEXT"
+            - name: KAFKA_LISTENER_SECURITY_PROTOCOL_MAP
+              value: "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
+            - name: KAFKA_LISTENERS
+              value: "PLAINTEXT://:9092,CONTROLLER://:9093"
+            - name: KAFKA_LOG_DIRS
+              value: "/var/lib/kafka/data"
             - name: KAFKA_MIN_INSYNC_REPLICAS
               value: "2"
             - name: KAFKA_OTTLA_ADMIN_LISTENER
-              value: 0.0.0.0:9644
-          # A node is alive while it waits for others, and ready once its replicas are in sync.
-          # An update or an eviction stops the next node only then.
+              value: "0.0.0.0:9644"
+            - name: KAFKA_PROCESS_ROLES
+              value: "broker,controller"
+          # A node is live while it waits for others, and ready once it has caught up. Updates and evictions wait for that.
           startupProbe:
             httpGet:
               path: /livez
@@ -157,9 +179,10 @@ spec:
               memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
-              drop: [ALL]
+              drop:
+              - ALL
+            readOnlyRootFilesystem: true
           volumeMounts:
             - name: data
               mountPath: /var/lib/kafka/data
@@ -170,4 +193,4 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 10Gi
+            storage: "10Gi"

@@ -23,6 +23,11 @@
 {{- if gt $count 1000 -}}
 {{- fail (printf "%d brokers would reach the controllers' ids, which start at 1000; lower brokers.replicas" $count) -}}
 {{- end -}}
+{{- range .Values.brokers.drained -}}
+{{- if lt (int .) $count -}}
+{{- fail (printf "brokers.drained lists broker %d, which stays; remove it from the list, or lower brokers.replicas" (int .)) -}}
+{{- end -}}
+{{- end -}}
 {{- if not $controllers.dedicated -}}
 {{- if lt $count (int $controllers.replicas) -}}
 {{- fail (printf "%d broker(s) cannot host %d controllers; raise brokers.replicas or, for a new cluster, lower controllers.replicas" $count (int $controllers.replicas)) -}}
