@@ -1,6 +1,7 @@
 //! Owns everything of a node that runs by itself, and ends it after a halt, a kill, a stop or a failed start.
 
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ use crate::env::RealEnv;
 use crate::env::fenced_disk::FencedDisk;
 use crate::error::StartError;
 use crate::fail_stop::FailStop;
+
+/// How long a process waits for its threads after a failed start. A hung disk must not prevent its exit.
+const FAILED_START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The listeners and threads of a node. A thread is in its slot from its start until it is stopped.
 pub(super) struct Services {
@@ -100,13 +104,25 @@ impl Supervisor {
         }
     }
 
+    /// Ends the run after a failed start. Only an embedded node waits for its threads without a time limit.
+    pub(super) fn abandon(self, runtime: &Runtime) {
+        self.services.env.fail_stop.end();
+        let services = Arc::clone(&self.services);
+        if self.watchdog.is_some() || run_detached(FAILED_START_TIMEOUT, move || services.abort()) {
+            return self.kill(runtime);
+        }
+        self.controller_runtime.shutdown_background();
+    }
+
     /// Ends the run after a graceful shutdown. Only an embedded node waits for operations that may hang, such
     /// as those of the object store: the exit of a process ends them.
     pub(super) fn finish(self, runtime: &Runtime) {
         if self.watchdog.is_some() {
             return self.kill(runtime);
         }
-        self.services.stop_observers();
+        // A scrape or a lag measurement may wait for seconds for peers whose connections are already closed.
+        let services = self.services;
+        run_detached(Duration::ZERO, move || services.stop_observers());
         self.controller_runtime.shutdown_background();
     }
 }
@@ -139,4 +155,29 @@ impl Drop for Watchdog {
 pub(super) fn stop<T>(slot: &Mutex<Option<T>>) {
     let service = slot.lock().take();
     drop(service);
+}
+
+/// Runs `work` on a new thread and waits for at most `timeout`. Returns false if it still runs. If the thread
+/// cannot start, this drops `work`.
+fn run_detached(timeout: Duration, work: impl FnOnce() + Send + 'static) -> bool {
+    let (finish, finished) = mpsc::channel::<()>();
+    let run = move || {
+        work();
+        drop(finish);
+    };
+    let _ = thread::Builder::new().name("ottla-stop".to_owned()).spawn(run);
+    finished.recv_timeout(timeout) != Err(RecvTimeoutError::Timeout)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocked_work_delays_the_caller_only_until_the_timeout() {
+        assert!(run_detached(Duration::from_secs(60), || ()));
+        let (release, released) = mpsc::channel::<()>();
+        assert!(!run_detached(Duration::from_millis(1), move || _ = released.recv()));
+        drop(release);
+    }
 }

@@ -50,7 +50,7 @@ struct Starting<'a> {
     status: Arc<NodeStatus>,
 }
 
-/// Starts a node. After an error, nothing of the node is left.
+/// Starts a node. After an error, nothing of an embedded node is left.
 pub(super) fn start(
     loaded: &Loaded,
     runtime: &Runtime,
@@ -65,7 +65,7 @@ pub(super) fn start(
     match launch(&supervisor, resources, runtime, is_ready) {
         Ok(status) => Ok(Node { supervisor, status, addresses }),
         Err(error) => {
-            supervisor.kill(runtime);
+            supervisor.abandon(runtime);
             Err(error)
         }
     }
