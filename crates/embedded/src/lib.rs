@@ -19,7 +19,9 @@
 //! - A fatal error halts only its node; [`Broker::failure`] and [`Cluster::failure`] return the reason.
 //! - The crate installs no signal handler, panic hook or `tracing` subscriber. Nodes log to your global
 //!   subscriber, if you have one.
-//! - Starting a node raises the process's soft limit on open files to the hard limit.
+//! - Starting a node raises the process's soft limit on open files to the hard limit. A broker needs about
+//!   25 descriptors, and a cluster of three about 125, plus those for partitions and connections.
+//! - SIGPIPE must stay ignored, as Rust sets it before `main`: `sendfile` raises it when a consumer disconnects.
 //!
 //! # Features
 //!
