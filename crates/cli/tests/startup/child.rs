@@ -119,6 +119,7 @@ fn a_failed_start_ends_with_its_message_and_leaves_no_file() {
     let port = taken.local_addr().unwrap().port().to_string();
     for (arguments, want) in [
         (["--set", "num.partitions=many"], "num.partitions"),
+        (["--set=num.partition=3", "--set=ottla.log.level=error"], "Did you mean num.partitions?"),
         (["--set", "ottla.audit.log.file=-"], "--ready-json"),
         (["--port", port.as_str()], "choose another port"),
     ] {
