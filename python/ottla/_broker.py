@@ -1,8 +1,10 @@
 """A single node that is both broker and controller."""
 
 import os
+import re
 from pathlib import Path
 
+from ._errors import StartError
 from ._fixture import Fixture
 from ._node import TIMEOUT_SECONDS, Node, wait_until_ready
 from ._settings import Config, as_text
@@ -14,6 +16,7 @@ _REJECTED = {
     "security.inter.broker.protocol": "set inter.broker.listener.name instead",
 }
 _LISTENERS = "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"
+_PARTITION_DIRECTORY = re.compile(r".+-\d+(\..+-(delete|future|stray))?")
 
 
 class Broker(Fixture):
@@ -25,11 +28,14 @@ class Broker(Fixture):
 
     def __init__(self, config: Config | None = None, data_dir: str | os.PathLike[str] | None = None, timeout: float = TIMEOUT_SECONDS):
         settings = {"listeners": _LISTENERS, "ottla.admin.listener": "127.0.0.1:0", **as_text(config, _REJECTED)}
+        # The broker would add this listener too, but on another port after each restart.
+        if "controller.listener.names" not in settings and "CONTROLLER://" not in settings["listeners"].upper():
+            settings["listeners"] += ",CONTROLLER://127.0.0.1:0"
         super().__init__(timeout)
         with self._first_start():
             for key in ("listeners", "ottla.admin.listener"):
                 settings[key] = self._with_ports(settings[key])
-            directory = self._workspace.directory / "data" if data_dir is None else Path(data_dir).absolute()
+            directory = self._workspace.directory / "data" if data_dir is None else _checked_data_dir(data_dir)
             self._node = Node(self._workspace, "the broker", directory, _with_inter_broker_listener(settings))
             self._nodes.append(self._node)
             self.restart()
@@ -84,6 +90,19 @@ class Broker(Fixture):
     def log(self) -> str:
         """The broker's log, across restarts."""
         return self._node.log()
+
+
+def _checked_data_dir(data_dir: str | os.PathLike[str]) -> Path:
+    """A broker renames or deletes each subdirectory that is named like a partition that it does not have."""
+    if not os.fspath(data_dir):
+        raise StartError("rejected an empty data_dir: pass a directory, or None for a temporary one")
+    directory = Path(data_dir).absolute()
+    if directory.is_dir() and not (directory / "meta.properties").exists():
+        for entry in directory.iterdir():
+            if _PARTITION_DIRECTORY.fullmatch(entry.name) and entry.name != "__cluster_metadata-0" and entry.is_dir():
+                raise StartError(f"rejected the data directory {directory}: it is not a broker's, and the broker would "
+                                 f"take {entry.name} for a partition; pass an empty directory")
+    return directory
 
 
 def _with_inter_broker_listener(settings: dict[str, str]) -> dict[str, str]:

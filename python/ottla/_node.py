@@ -1,7 +1,7 @@
 """One node across its restarts, run with `ottla start --for-tests --ready-json --exit-with-parent`."""
 
 import json
-import re
+import os
 import selectors
 import subprocess
 import time
@@ -12,13 +12,13 @@ from typing import TypedDict
 
 from ._binary import binary
 from ._errors import Error, StartError
+from ._settings import hide_secrets
 from ._workspace import Child, Workspace
 
 TIMEOUT_SECONDS = 60.0
 _TAIL_LINES = 10
 # A node closes its standard output by exiting, so its exit status follows at once.
 _EXIT_SECONDS_MAX = 5
-_UNKNOWN_KEY = re.compile(r'([^\s"]+ is not a broker configuration key); ignored([^\n"]*)')
 
 
 class Ready(TypedDict):
@@ -39,6 +39,7 @@ class Node:
         self.data_dir = data_dir
         self.is_ready = False
         self._workspace = workspace
+        settings, self._secrets = hide_secrets(settings)
         self._command = [str(binary()), "start", "--for-tests", "--ready-json", "--exit-with-parent", f"--data-dir={data_dir}", *flags,
                          *(f"--set={key}={value}" for key, value in settings.items())]
         self._log = f"{name.replace(' ', '-')}.log"
@@ -58,7 +59,7 @@ class Node:
     def pid(self) -> int | None:
         """The process id while the node runs."""
         child = self._child
-        return child.process.pid if child and child.process.poll() is None else None
+        return child.process.pid if child and not self._has_exited(child) else None
 
     def log(self) -> str:
         """The log of all runs."""
@@ -67,7 +68,7 @@ class Node:
     def failure(self) -> str | None:
         """Why the most recent run ended, unless it was stopped or killed on request."""
         child = self._child
-        if child and child.process.poll() is not None:
+        if child and self._has_exited(child):
             return self._describe_exit(child.process.returncode)
         return self._failure
 
@@ -77,8 +78,11 @@ class Node:
             return
         self.kill()
         self._log_start, self._output, self._failure = len(self._workspace.read_log(self._log)), b"", None
+        environment = {**os.environ, **self._secrets}
+        # The node would tell systemd that the test runner's service is ready, or stopping.
+        environment.pop("NOTIFY_SOCKET", None)
         try:
-            self._child = self._workspace.spawn(self._command, self._log)
+            self._child = self._workspace.spawn(self._command, environment, self._log)
         except OSError as error:
             raise StartError(f"failed to start {self.name} with {self._command[0]}: {error}") from error
 
@@ -126,8 +130,6 @@ class Node:
             ready = None
         if not isinstance(ready, dict) or ready.get("event") != "ready":
             raise self.start_error(f"{self._command[0]} printed {self._output[:200]!r} instead of the readiness line")
-        if unknown := _UNKNOWN_KEY.findall(self._run_log()):
-            raise self.start_error("; ".join(map("".join, unknown)))
         self._ready = Ready(bootstrap_servers=ready["bootstrap_servers"], listeners=ready["listeners"], admin=ready["admin"])
         self.is_ready = True
 
@@ -140,6 +142,10 @@ class Node:
     def timeout_error(self, condition: str, timeout: float) -> StartError:
         """Like `start_error`, for a node that missed its deadline."""
         return self.start_error(f"{condition} after {timeout:g} s; raise `timeout` on a slow machine; its log ends with:\n{self._tail()}")
+
+    def _has_exited(self, child: Child) -> bool:
+        """A forked child cannot wait for the node, so `poll` would report an exit."""
+        return (child.process.poll() if self._workspace.is_owner else child.process.returncode) is not None
 
     def _run_log(self) -> str:
         return self._workspace.read_log(self._log)[self._log_start:].decode(errors="replace")

@@ -1,11 +1,15 @@
 """Checks the user's settings and converts them to text."""
 
+import re
 from collections.abc import Mapping
 
 from ._errors import StartError
 
 Config = Mapping[str, str | int | float | bool]
 """Broker settings by their names in server.properties."""
+
+_SECRET_KEY = re.compile(r"(password|passphrase|secret|\.(jaas\.config|key|login|token|connection\.string|credentials\.json))$")
+_PROVIDER = "ottlasecrets"
 
 
 def as_text(config: Config | None, rejected: Mapping[str, str]) -> dict[str, str]:
@@ -22,3 +26,19 @@ def as_text(config: Config | None, rejected: Mapping[str, str]) -> dict[str, str
         if "\0" in key + settings[key]:
             raise StartError(f"rejected the setting {key!r}: it contains a null character")
     return settings
+
+
+def hide_secrets(settings: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
+    """Moves secrets to environment variables, because `ps` shows a command line to all users. Returns the settings and the variables."""
+    visible = dict(settings)
+    variables: dict[str, str] = {}
+    providers = [name for name in settings.get("config.providers", "").split(",") if name.strip()]
+    for key, value in settings.items():
+        # The broker does not replace a placeholder in a value that a provider returned.
+        if _SECRET_KEY.search(key) and value.strip() and not (providers and "${" in value):
+            name = f"OTTLA_SECRET_{len(variables)}"
+            visible[key], variables[name] = f"${{{_PROVIDER}:{name}}}", value.strip()
+    if variables:
+        visible["config.providers"] = ",".join([*providers, _PROVIDER])
+        visible[f"config.providers.{_PROVIDER}.class"] = "org.apache.kafka.common.config.provider.EnvVarConfigProvider"
+    return visible, variables

@@ -57,6 +57,11 @@ class Workspace:
         self._cleaner_fds: list[int] = []
         self._logs: dict[str, bytes] = {}
 
+    @property
+    def is_owner(self) -> bool:
+        """False in a forked child."""
+        return os.getpid() == self._owner
+
     def open(self) -> None:
         """Starts the cleaner before it creates the directory, so that the directory never exists without one."""
         with _descriptors_lock:
@@ -71,7 +76,7 @@ class Workspace:
     @contextmanager
     def in_use(self) -> Iterator[None]:
         """Serializes the operations on a broker or cluster."""
-        if os.getpid() != self._owner:
+        if not self.is_owner:
             raise Error(f"failed to control a node: process {self._owner} started it; a forked child can only connect to it")
         with self._lock:
             if self._is_closed:
@@ -88,14 +93,14 @@ class Workspace:
         holder.bind(("127.0.0.1" if sys.platform == "linux" else "0.0.0.0", 0))
         return int(holder.getsockname()[1])
 
-    def spawn(self, command: list[str], log: str) -> Child:
+    def spawn(self, command: list[str], environment: dict[str, str], log: str) -> Child:
         """Starts a node. Its standard error goes to a file, which cannot fill up like a pipe."""
         with _descriptors_lock, open(self.directory / log, "ab") as stderr:
             self._logs[log] = b""
             (their_stdin, stdin), (stdout, their_stdout) = self._pipe(), self._pipe()
             with their_stdin, their_stdout:
-                process = subprocess.Popen(
-                    command, stdin=their_stdin, stdout=their_stdout, stderr=stderr, pass_fds=self._cleaner_fds, start_new_session=True)
+                process = subprocess.Popen(command, env=environment, stdin=their_stdin, stdout=their_stdout, stderr=stderr,
+                                           pass_fds=self._cleaner_fds, start_new_session=True)
             self._children.append(Child(process, stdin, stdout))
             return self._children[-1]
 
@@ -108,7 +113,7 @@ class Workspace:
 
     def close(self) -> None:
         """Kills the nodes and deletes the directory. In a forked child it does nothing."""
-        if os.getpid() != self._owner:
+        if not self.is_owner:
             return
         with self._lock:
             if self._is_closed:

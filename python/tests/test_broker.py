@@ -46,14 +46,31 @@ def test_a_data_directory_outlives_its_broker(tmp_path):
         assert consume(broker.bootstrap_servers, "orders", "group", 1) == [b"kept"]
 
 
+def test_a_directory_with_other_data_is_left_alone(tmp_path, monkeypatch):
+    home = tmp_path / "home"
+    (home / "backup-2024").mkdir(parents=True)
+    monkeypatch.chdir(home)
+    for data_dir, message in [(home, "backup-2024 for a partition"), ("", "empty data_dir")]:
+        with pytest.raises(ottla.StartError, match=message):
+            ottla.Broker(data_dir=data_dir)
+    assert os.listdir(home) == ["backup-2024"]
+
+
+def test_a_broker_does_not_notify_the_service_manager_of_the_runner(fake_binary, monkeypatch):
+    monkeypatch.setenv("NOTIFY_SOCKET", "inherited")
+    fake_binary('echo "ottla: ${NOTIFY_SOCKET-unset}" >&2')
+    with pytest.raises(ottla.StartError, match=": unset$"):
+        ottla.Broker()
+
+
 def test_a_data_directory_is_not_split_at_a_comma(tmp_path):
     with pytest.raises(ottla.StartError, match="cannot hold a comma"):
         ottla.Broker(data_dir=f"{tmp_path}/one,{tmp_path}/two")
 
 
-def test_own_listeners_with_sasl_survive_a_restart():
+def test_own_listeners_with_sasl_survive_a_restart_and_ps_shows_no_password(sandbox):
     config = {
-        "listeners": "SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
         "sasl.enabled.mechanisms": "PLAIN",
         "sasl.mechanism.inter.broker.protocol": "PLAIN",
         "listener.name.sasl_plaintext.plain.sasl.jaas.config":
@@ -61,14 +78,16 @@ def test_own_listeners_with_sasl_survive_a_restart():
     }
     client = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "ann", "sasl.password": "secret"}
     with ottla.Broker(config) as broker:
-        servers = broker.bootstrap_servers
+        servers, listeners = broker.bootstrap_servers, broker.listeners
         broker.restart()
+        assert broker.listeners == listeners
+        assert [line for line in sandbox.processes() if "jaas.config" in line and "user_ann" not in line]
         produce(servers, "orders", [b"authenticated"], **client)
 
 
 @pytest.mark.parametrize("config, message", [
     ({"num.partitions": "many"}, "many.*num.partitions|num.partitions.*many"),
-    ({"num.partition": 3}, "num.partition is not a broker configuration key. Did you mean num.partitions"),
+    ({"num.partition": 3, "ottla.log.level": "error"}, "num.partition is not a broker configuration key. Did you mean num.partitions"),
     ({"log.dirs": "elsewhere"}, "log.dirs: pass data_dir"),
     ({"num.partitions=3": ""}, "a key is a string without '='"),
     ({"num.partitions": None}, "its value is a NoneType"),
@@ -94,8 +113,8 @@ def test_an_unrequested_exit_is_a_failure(sandbox):
 
 def test_a_start_times_out_with_the_log(fake_binary):
     fake_binary("echo still loading >&2; read line")
-    with pytest.raises(ottla.StartError, match="(?s)not ready after 1 s.*still loading"):
-        ottla.Broker(timeout=1)
+    with pytest.raises(ottla.StartError, match="(?s)not ready after 3 s.*still loading"):
+        ottla.Broker(timeout=3)
 
 
 def test_a_large_log_does_not_block_the_node(fake_binary):

@@ -47,7 +47,7 @@ def test_a_forked_child_does_not_keep_the_nodes_of_a_killed_runner(sandbox):
 
 def test_the_exit_of_a_forked_child_leaves_the_nodes_to_the_parent(sandbox):
     runner = sandbox.python(RUNNER.format(
-        "if os.fork() == 0: ottla.Broker().close(); broker.close(); sys.exit()\n"
+        "if os.fork() == 0: ottla.Broker().close(); broker.close(); sys.exit(broker.failure() or not broker.pid)\n"
         "assert os.wait()[1] == 0 and broker.pid and broker.data_dir.exists() and cluster.pid(1)"))
     assert runner.communicate()[0] == "ready\n"
     assert runner.returncode == 0
