@@ -81,8 +81,12 @@ class Container:
         """Starts it, also again after an end, with the files that it has left."""
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                ["unshare", "--mount", "--net", "--uts", "--ipc", "--pid", "--fork", "--kill-child", *self.command],
+                [*self.unshare(), "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", *self.command],
                 env=self.env, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT)
+
+    def unshare(self):
+        """The beginning of the command line, which decides the network namespace."""
+        return ["unshare", "--net"]
 
     def pid(self):
         """Process 1 of the container, by its number outside."""

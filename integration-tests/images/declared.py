@@ -93,7 +93,8 @@ def service_variables(service, address, port):
 
 def pod(stateful, name, injected, services):
     spec = stateful["template"]["spec"]
-    grace, context, [container] = take(spec, "terminationGracePeriodSeconds", "securityContext", "containers")
+    # The variables of Services are set even with enableServiceLinks: false, because users' own manifests have them.
+    grace, context, [container], _ = take(spec, "terminationGracePeriodSeconds", "securityContext", "containers", "enableServiceLinks")
     _, command, ports, variables, mounts, own, *probes = take(
         container, "name", "command", "ports", "env", "volumeMounts", "securityContext",
         "startupProbe", "livenessProbe", "readinessProbe")
