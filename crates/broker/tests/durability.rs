@@ -156,8 +156,19 @@ fn a_start_after_a_crash_reads_again_only_what_is_young() {
 /// Whoever reads it may rely on it, whether or not its log can be flushed in full.
 #[test]
 fn what_a_start_on_a_full_disk_recovers_survives_a_power_cut() {
+    recover_on_a_full_disk_and_cut_power(&formatted());
+}
+
+/// macOS and overlayfs have no usable `syncfs`.
+#[test]
+fn records_recovered_on_a_full_disk_are_synced_without_syncfs() {
     let disk = formatted();
-    let node = Node::start(&disk).unwrap();
+    disk.refuse_tree_syncs();
+    recover_on_a_full_disk_and_cut_power(&disk);
+}
+
+fn recover_on_a_full_disk_and_cut_power(disk: &MemDisk) {
+    let node = Node::start(disk).unwrap();
     let mut client = node.connect();
     create(&node, &mut client, "t", 1);
     node.pass(20_000);
@@ -166,10 +177,10 @@ fn what_a_start_on_a_full_disk_recovers_survives_a_power_cut() {
     }
     drop((client, node)); // The process ends; what it wrote is in memory.
     disk.fail(Fault::on(OpKind::Create).path("*/t-0/*").error(Errno::NoSpace));
-    let node = Node::start(&disk).unwrap();
+    let node = Node::start(disk).unwrap();
     assert_eq!(ends(&node, "t", 0), (0, 3));
     drop(node);
-    assert_eq!(ends(&after_a_power_cut(&disk), "t", 0), (0, 3));
+    assert_eq!(ends(&after_a_power_cut(disk), "t", 0), (0, 3));
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! Flushes logs: on request, in the background to shorten crash recovery, and after recovery before serving.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_config::keys;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Directory, Partition, Unsynced};
-use ottla_storage::{SharedFlush, StorageError, is_temporary};
+use ottla_storage::dirs::log_dir_name;
+use ottla_storage::{Disk, OpenMode, SharedFlush, StorageError, is_temporary};
 
 use super::tasks::DirectoryState;
 use super::{LogJob, LogManager, id};
@@ -164,8 +166,9 @@ impl LogManager {
             *self.recovered.lock() = others;
             self.flush_together(directory, &local);
             let is_unsynced = |log: &Arc<Partition>| log.recovery_point() < log.log_end_offset();
-            if local.iter().any(is_unsynced) {
-                self.sync_unflushed(directory);
+            let unsynced: Vec<_> = local.into_iter().filter(is_unsynced).collect();
+            if !unsynced.is_empty() {
+                self.sync_unflushed(directory, &unsynced);
             }
         }
         self.recovered.lock().clear();
@@ -173,9 +176,14 @@ impl LogManager {
 
     /// Syncs a directory's existing files when a full disk kept a flush from writing files such as indexes.
     /// The recovery points do not advance, so the next crash recovery scans these records again.
-    fn sync_unflushed(&self, directory: &Arc<Directory>) {
-        match self.disk().sync_tree(&directory.path, usize::MAX) {
-            Ok(_) => {}
+    fn sync_unflushed(&self, directory: &Arc<Directory>, logs: &[Arc<Partition>]) {
+        let (disk, root) = (self.disk(), &directory.path);
+        let synced = match disk.sync_tree(root, usize::MAX) {
+            Ok(false) => sync_each_file(disk, root, logs),
+            result => result.map(drop),
+        };
+        match synced {
+            Ok(()) => {}
             Err(error) if is_temporary(&error) => {
                 tracing::warn!("failed to sync {}: {error}", directory.path.display());
             }
@@ -184,4 +192,23 @@ impl LogManager {
             }
         }
     }
+}
+
+/// Syncs the files and the names of `logs`, for a disk that cannot sync a whole tree.
+fn sync_each_file(disk: &dyn Disk, root: &Path, logs: &[Arc<Partition>]) -> io::Result<()> {
+    let unless_deleted = |result: io::Result<()>| match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    };
+    let sync_log = |dir: &Path| {
+        for entry in disk.list(dir)?.iter().filter(|entry| !entry.is_dir) {
+            let file = disk.open(&dir.join(&entry.name), OpenMode::ReadWrite);
+            unless_deleted(file.and_then(|file| file.sync()))?;
+        }
+        disk.sync_dir(dir)
+    };
+    for log in logs {
+        unless_deleted(sync_log(&root.join(log_dir_name(&log.name.topic, log.name.index))))?;
+    }
+    disk.sync_dir(root)
 }
