@@ -110,8 +110,8 @@ pub enum DirsError {
     },
     /// Another process works on it.
     #[error(
-        "{path} is in use by another process, which holds the lock on {path}/.lock; stop that \
-         process"
+        "{path} is in use by another process or node, which holds the lock on {path}/.lock; stop it, \
+         or choose another directory"
     )]
     Locked {
         /// The directory.

@@ -12,10 +12,7 @@ use crate::cold::ColdRead;
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// No space: the log is unchanged, reads go on, and a later append may succeed.
-    #[error(
-        "disk full: failed to {action} {path}: {source}; free disk space on that file system and \
-         writes resume automatically"
-    )]
+    #[error("{}", describe_full(action, path, source))]
     Full {
         /// What was tried.
         action: &'static str,
@@ -113,6 +110,35 @@ impl StorageError {
     pub const fn is_fatal(&self) -> bool {
         matches!(self, Self::Offline { .. } | Self::Corrupt { .. } | Self::AlreadyOffline { .. })
     }
+}
+
+/// A directory cannot be created, because its file system ignores case and has the name in another spelling.
+///
+/// As an [`io::Error`] it counts as temporary, so the broker retries the partition and the disk stays online.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the file system ignores case and already has {existing}; delete one of the two topics, or put \
+     log.dirs on a case-sensitive volume"
+)]
+pub struct CaseConflict {
+    /// The name that exists.
+    pub existing: String,
+}
+
+impl From<CaseConflict> for io::Error {
+    fn from(conflict: CaseConflict) -> Self {
+        Self::new(io::ErrorKind::QuotaExceeded, conflict)
+    }
+}
+
+fn describe_full(action: &str, path: &Path, source: &io::Error) -> String {
+    let failure = format!("failed to {action} {}: {source}", path.display());
+    if source.get_ref().is_some_and(|inner| inner.is::<CaseConflict>()) {
+        return failure;
+    }
+    format!(
+        "disk full: {failure}; free disk space on that file system and writes resume automatically"
+    )
 }
 
 /// Whether there is no room: in the file system, in a quota, or below the file size limit of the process.

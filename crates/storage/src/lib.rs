@@ -50,7 +50,8 @@ pub use config::{LocalRetention, LogConfig, OpenLog};
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
 pub use epochs::{EpochCache, EpochEntry};
 pub use error::{
-    AppendError, ProducerStateError, ReadError, StorageError, is_out_of_files, is_temporary,
+    AppendError, CaseConflict, ProducerStateError, ReadError, StorageError, is_out_of_files,
+    is_temporary,
 };
 pub use flush::{FlushWork, Flushed, SharedFlush};
 pub use location::LogDisk;

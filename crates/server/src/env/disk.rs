@@ -507,7 +507,9 @@ mod tests {
         let moved = disk.rename(&dir.join("foo-0.a-future"), &lower);
         for error in [disk.create_dir_all(&lower), moved].map(Result::unwrap_err) {
             assert!(ottla_storage::is_temporary(&error), "{error}");
-            assert!(error.to_string().contains("already has Foo-0"), "{error}");
+            let message = ottla_storage::StorageError::io("create", &lower, error).to_string();
+            assert!(message.contains("already has Foo-0"), "{message}");
+            assert!(!message.contains("disk full"), "{message}");
         }
         assert_eq!(fs::read(upper.join("f")).unwrap(), b"records");
 

@@ -9,6 +9,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ottla_storage::CaseConflict;
 use parking_lot::Mutex;
 
 /// The spelling of each subdirectory of one data directory.
@@ -44,8 +45,7 @@ impl CaseGuard {
         self.check(path).and(result)
     }
 
-    /// Runs `operation`, which creates `path`, unless another spelling exists. The error's kind counts as temporary,
-    /// so the broker retries the partition later instead of taking the whole directory offline.
+    /// Runs `operation`, which creates `path`, unless another spelling exists.
     pub(super) fn create(
         &self,
         path: &Path,
@@ -55,11 +55,7 @@ impl CaseGuard {
         let mut names = self.names.lock();
         let existing = names.entry(name.to_ascii_lowercase()).or_insert_with(|| name.to_owned());
         if existing != name {
-            let message = format!(
-                "the file system ignores case and already has {existing}; delete one of the two \
-                 topics, or put log.dirs on a case-sensitive volume"
-            );
-            return Err(io::Error::new(io::ErrorKind::QuotaExceeded, message));
+            return Err(CaseConflict { existing: existing.clone() }.into());
         }
         drop(names);
         operation().inspect_err(|_| self.release(path))
