@@ -21,7 +21,6 @@
 //!   subscriber, if you have one.
 //! - Starting a node raises the process's soft limit on open files to the hard limit. A broker needs about
 //!   25 descriptors, and a cluster of three about 125, plus those for partitions and connections.
-//! - SIGPIPE must stay ignored, as Rust sets it before `main`: `sendfile` raises it when a consumer disconnects.
 //!
 //! # Features
 //!

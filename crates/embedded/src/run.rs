@@ -56,6 +56,7 @@ impl Run {
         let thread = builder.spawn({
             let (fail_stop, started) = (fail_stop.clone(), Arc::clone(&started));
             move || {
+                ottla_platform::block_sigpipe();
                 if let Err(reason) = serve(&loaded, &fail_stop, &started, &endings) {
                     started.get_or_init(|| Err(reason));
                 }

@@ -38,9 +38,41 @@ pub fn is_signal_ignored(signal: i32) -> bool {
     result == 0 && unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN
 }
 
+/// Blocks SIGPIPE on the calling thread and on the threads that it starts later. `sendfile` to a closed socket
+/// raises that signal, which ends a process that does not ignore it.
+pub fn block_sigpipe() {
+    let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
+    // SAFETY: `sigemptyset` initializes `set`. The calls fail only for an invalid signal or operation.
+    unsafe {
+        libc::sigemptyset(set.as_mut_ptr());
+        libc::sigaddset(set.as_mut_ptr(), libc::SIGPIPE);
+        libc::pthread_sigmask(libc::SIG_BLOCK, set.as_ptr(), std::ptr::null_mut());
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn is_sigpipe_blocked() -> bool {
+        let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
+        // SAFETY: without a new mask, the first call only writes the current one to `set`.
+        unsafe {
+            libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::null(), set.as_mut_ptr());
+            libc::sigismember(set.as_ptr(), libc::SIGPIPE) == 1
+        }
+    }
+
+    #[test]
+    fn sigpipe_is_blocked_only_on_the_thread_and_its_descendants() {
+        let before = is_sigpipe_blocked();
+        let blocking = std::thread::spawn(|| {
+            block_sigpipe();
+            std::thread::spawn(is_sigpipe_blocked).join().unwrap()
+        });
+        assert!(blocking.join().unwrap());
+        assert_eq!(is_sigpipe_blocked(), before);
+    }
 
     #[test]
     fn only_an_ignored_signal_is_reported() {
