@@ -1,7 +1,6 @@
 """A single node that is both broker and controller."""
 
 import os
-import re
 from pathlib import Path
 
 from ._errors import StartError
@@ -16,7 +15,6 @@ _REJECTED = {
     "security.inter.broker.protocol": "set inter.broker.listener.name instead",
 }
 _LISTENERS = "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"
-_PARTITION_DIRECTORY = re.compile(r".+-\d+(\..+-(delete|future|stray))?")
 
 
 class Broker(Fixture):
@@ -93,16 +91,10 @@ class Broker(Fixture):
 
 
 def _checked_data_dir(data_dir: str | os.PathLike[str]) -> Path:
-    """A broker renames or deletes each subdirectory that is named like a partition that it does not have."""
+    """An empty path would select the working directory."""
     if not os.fspath(data_dir):
         raise StartError("rejected an empty data_dir: pass a directory, or None for a temporary one")
-    directory = Path(data_dir).absolute()
-    if directory.is_dir() and not (directory / "meta.properties").exists():
-        for entry in directory.iterdir():
-            if _PARTITION_DIRECTORY.fullmatch(entry.name) and entry.name != "__cluster_metadata-0" and entry.is_dir():
-                raise StartError(f"rejected the data directory {directory}: it is not a broker's, and the broker would "
-                                 f"take {entry.name} for a partition; pass an empty directory")
-    return directory
+    return Path(data_dir).absolute()
 
 
 def _with_inter_broker_listener(settings: dict[str, str]) -> dict[str, str]:

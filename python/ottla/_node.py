@@ -78,11 +78,8 @@ class Node:
             return
         self.kill()
         self._log_start, self._output, self._failure = len(self._workspace.read_log(self._log)), b"", None
-        environment = {**os.environ, **self._secrets}
-        # The node would tell systemd that the test runner's service is ready, or stopping.
-        environment.pop("NOTIFY_SOCKET", None)
         try:
-            self._child = self._workspace.spawn(self._command, environment, self._log)
+            self._child = self._workspace.spawn(self._command, {**os.environ, **self._secrets}, self._log)
         except OSError as error:
             raise StartError(f"failed to start {self.name} with {self._command[0]}: {error}") from error
 

@@ -50,17 +50,22 @@ def test_a_directory_with_other_data_is_left_alone(tmp_path, monkeypatch):
     home = tmp_path / "home"
     (home / "backup-2024").mkdir(parents=True)
     monkeypatch.chdir(home)
-    for data_dir, message in [(home, "backup-2024 for a partition"), ("", "empty data_dir")]:
+    for data_dir, message in [(home, "backup-2024 in it for a partition"), ("", "empty data_dir")]:
         with pytest.raises(ottla.StartError, match=message):
             ottla.Broker(data_dir=data_dir)
     assert os.listdir(home) == ["backup-2024"]
 
 
-def test_a_broker_does_not_notify_the_service_manager_of_the_runner(fake_binary, monkeypatch):
-    monkeypatch.setenv("NOTIFY_SOCKET", "inherited")
-    fake_binary('echo "ottla: ${NOTIFY_SOCKET-unset}" >&2')
-    with pytest.raises(ottla.StartError, match=": unset$"):
-        ottla.Broker()
+def test_a_broker_does_not_notify_the_service_manager_of_the_runner(tmp_path, monkeypatch):
+    # A socket's path must be short.
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NOTIFY_SOCKET", "notify")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind("notify")
+        with ottla.Broker() as broker:
+            broker.stop()
+        with pytest.raises(BlockingIOError):
+            manager.recv(100, socket.MSG_DONTWAIT)
 
 
 def test_a_data_directory_is_not_split_at_a_comma(tmp_path):

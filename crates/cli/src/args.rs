@@ -322,6 +322,7 @@ impl StartArgs {
     pub(crate) fn launch(&self) -> Launch {
         Launch {
             cluster_id: self.cluster_id.clone(),
+            for_tests: self.for_tests,
             temporary_dir: self.for_tests && !self.config.names_directory(),
             ready_json: self.ready_json,
             exit_with_parent: self.exit_with_parent,
@@ -330,9 +331,6 @@ impl StartArgs {
 
     /// Returns the start options, creating the `--secure` directory first if needed.
     pub(crate) fn prepare(self) -> Outcome<Options> {
-        if self.for_tests {
-            return reject_unknown_keys(self.options());
-        }
         let Some(dir) = self.secure.clone() else { return Ok(self.options()) };
         let made = match self.ready_json {
             true => secure::prepare(&dir, self.port, &mut io::stderr())?,
@@ -361,22 +359,6 @@ impl StartArgs {
         }
         options
     }
-}
-
-/// The node only warns of an unknown key, but a test rarely shows its log. The start reports other errors.
-fn reject_unknown_keys(options: Options) -> Outcome<Options> {
-    // The temporary directory does not exist yet, and the default directory would need `$HOME`.
-    let probe = Options { data_dir: Some(PathBuf::from("/unused")), ..options.clone() };
-    let warnings = probe.load().map(|loaded| loaded.warnings).unwrap_or_default();
-    let unknown: Vec<String> = warnings
-        .iter()
-        .filter(|warning| warning.0.contains(" is not a broker configuration key"))
-        .map(|warning| warning.0.replace("; ignored", ""))
-        .collect();
-    if unknown.is_empty() {
-        return Ok(options);
-    }
-    Err(failed(format!("configuration: {}", unknown.join("; "))))
 }
 
 impl ConfigArgs {

@@ -3,13 +3,10 @@
 use std::path::Path;
 
 use ottla_config::{BrokerConfig, keys};
-use ottla_server::{Loaded, Options};
+use ottla_server::{Loaded, Options, check_for_tests};
 
 use crate::error::Error;
 use crate::ports::Ports;
-
-/// The part of the broker's warning about an unknown key that follows the key.
-const UNKNOWN_KEY: &str = " is not a broker configuration key";
 
 /// Settings in order; the last value of a key wins. It has no `Debug`, because values may be passwords.
 #[derive(Clone, Default)]
@@ -64,12 +61,7 @@ impl Settings {
             ..Options::default()
         };
         let loaded = options.load().map_err(|error| Error::Config(error.to_string()))?;
-        // The broker only warns of an unknown key, but a test rarely shows its log.
-        let unknown = loaded.warnings.iter().filter(|warning| warning.0.contains(UNKNOWN_KEY));
-        let unknown: Vec<_> = unknown.map(|warning| warning.0.replace("; ignored", "")).collect();
-        if !unknown.is_empty() {
-            return Err(Error::Config(unknown.join("; ")));
-        }
+        check_for_tests(&loaded).map_err(|error| Error::Config(error.to_string()))?;
         if !matches!(loaded.config.log_dirs(), [only] if Path::new(only) == dir) {
             return Err(Error::Config(format!(
                 "{dir:?} cannot be a value of log.dirs; choose a data directory without commas \

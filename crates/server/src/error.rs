@@ -46,7 +46,7 @@ pub enum StartError {
         /// The command that formats it.
         command: String,
     },
-    /// Formatting or quorum recovery was rejected, for the given reason.
+    /// Formatting, quorum recovery or a test's configuration was rejected, for the given reason.
     #[error("{0}")]
     Format(String),
     /// The broker failed to start.

@@ -46,4 +46,4 @@ pub use process::memory::cgroup_memory_limit;
 pub use process::run::{Launch, run, run_loaded, run_with};
 pub use quorum_recovery::{Standalone, stand_alone};
 pub use server::{Node, runtime};
-pub use testing::test_defaults;
+pub use testing::{check_for_tests, test_defaults};

@@ -1,4 +1,16 @@
-//! The settings of a node that serves an application's tests.
+//! The settings of a node that serves an application's tests, and its additional checks.
+
+use std::path::Path;
+
+use ottla_storage::dirs::{META_PROPERTIES, list_logs};
+
+use crate::config::Loaded;
+use crate::env::disk::RealDisk;
+use crate::error::StartError;
+use crate::format::all_dirs;
+
+/// The part of the warning about an unknown key that follows the key.
+const UNKNOWN_KEY: &str = " is not a broker configuration key";
 
 /// These settings save time and files, and change nothing that a client may rely on. Timeouts, topic defaults
 /// and durability stay as in production, because applications test against them.
@@ -22,12 +34,54 @@ pub fn test_defaults() -> Vec<(String, String)> {
     DEFAULTS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
+/// Rejects two mistakes that a node otherwise only logs, because a test rarely shows its log: an unknown key,
+/// and an unformatted directory whose subdirectories the node would rename or delete as stray partitions.
+///
+/// # Errors
+/// One of those mistakes.
+pub fn check_for_tests(loaded: &Loaded) -> Result<(), StartError> {
+    let unknown = loaded.warnings.iter().filter(|warning| warning.0.contains(UNKNOWN_KEY));
+    let unknown: Vec<_> = unknown.map(|warning| warning.0.replace("; ignored", "")).collect();
+    if !unknown.is_empty() {
+        return Err(StartError::Format(format!("configuration: {}", unknown.join("; "))));
+    }
+    all_dirs(&loaded.config).iter().try_for_each(|dir| reject_foreign_data(dir))
+}
+
+fn reject_foreign_data(dir: &Path) -> Result<(), StartError> {
+    if !dir.is_dir() || dir.join(META_PROPERTIES).exists() {
+        return Ok(());
+    }
+    match list_logs(&RealDisk::default(), dir)?.logs.first() {
+        None => Ok(()),
+        Some(found) => Err(StartError::Format(format!(
+            "{} is not a broker's data directory, and the broker would take {} in it for a \
+             partition; specify an empty directory",
+            dir.display(),
+            found.dir_name
+        ))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_config::keys;
 
     use super::*;
     use crate::Options;
+
+    #[test]
+    fn an_unformatted_directory_must_not_hold_names_of_partitions() {
+        let dir = std::env::temp_dir().join(format!("ottla-foreign-{}", std::process::id()));
+        std::fs::create_dir_all(dir.join("notes")).unwrap();
+        reject_foreign_data(&dir).unwrap();
+        std::fs::create_dir(dir.join("backup-2024")).unwrap();
+        let error = reject_foreign_data(&dir).unwrap_err().to_string();
+        assert!(error.contains("would take backup-2024"), "{error}");
+        std::fs::write(dir.join(META_PROPERTIES), "").unwrap();
+        reject_foreign_data(&dir).unwrap();
+        std::fs::remove_dir_all(dir).unwrap();
+    }
 
     #[test]
     fn the_defaults_load_without_warnings_and_later_overrides_win() {

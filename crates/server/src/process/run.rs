@@ -18,12 +18,15 @@ use crate::error::StartError;
 use crate::format::known_cluster_id;
 use crate::logging::{self, Stream};
 use crate::server::{Node, runtime};
+use crate::testing::check_for_tests;
 
 /// The options of `ottla start` for a program that runs the node as its child, such as a test.
 #[derive(Debug, Clone, Default)]
 pub struct Launch {
     /// The cluster id for automatic formatting. A directory of another cluster is an error.
     pub cluster_id: Option<String>,
+    /// Applies [`check_for_tests`], and does not notify systemd, whose socket is the test runner's.
+    pub for_tests: bool,
     /// Replaces `log.dirs` with a temporary directory, which is deleted when the node stops.
     pub temporary_dir: bool,
     /// Prints one line of JSON to standard output once the node serves clients, and logs to standard error.
@@ -50,13 +53,16 @@ pub fn run_with(options: &Options, launch: &Launch, started: Instant) -> Result<
         TemporaryDir::delete_at_exit()?;
     }
     // Handle signals before creating the directory: their default action would leave it behind.
-    let process = Process::new(launch.exit_with_parent)?;
+    let process = Process::new(launch)?;
     let temporary = launch.temporary_dir.then(TemporaryDir::create).transpose()?;
     let mut options = options.clone();
     if let Some(dir) = &temporary {
         options.data_dir = Some(dir.path().to_owned());
     }
     let loaded = Loaded { cluster_id: launch.cluster_id.clone(), ..options.load()? };
+    if launch.for_tests {
+        check_for_tests(&loaded)?;
+    }
     if let Some(cluster_id) = &launch.cluster_id {
         check_cluster_id(&loaded.config, cluster_id)?;
     }
@@ -81,26 +87,29 @@ pub fn run_loaded(
     ready: impl FnOnce(&Node),
 ) -> Result<(), StartError> {
     logging::init(&loaded.config);
-    Process::new(false)?.run(loaded, started, ready)
+    Process::new(&Launch::default())?.run(loaded, started, ready)
 }
 
 /// The runtime of a node's process, and the events that stop the node.
 struct Process {
     runtime: Runtime,
+    manager: ServiceManager,
     is_ready: Arc<AtomicBool>,
     signalled: Receiver<()>,
     orphaned: Option<Receiver<()>>,
 }
 
 impl Process {
-    fn new(exit_with_parent: bool) -> Result<Self, StartError> {
+    fn new(launch: &Launch) -> Result<Self, StartError> {
         let is_ready = Arc::new(AtomicBool::new(false));
         let orphaned =
-            exit_with_parent.then(|| parent::watch(Arc::clone(&is_ready))).transpose()?;
+            launch.exit_with_parent.then(|| parent::watch(Arc::clone(&is_ready))).transpose()?;
         let runtime = runtime()?;
         let signalled = runtime
             .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
-        Ok(Self { runtime, is_ready, signalled, orphaned })
+        let manager =
+            if launch.for_tests { ServiceManager::default() } else { ServiceManager::from_env() };
+        Ok(Self { runtime, manager, is_ready, signalled, orphaned })
     }
 
     fn run(
@@ -109,11 +118,10 @@ impl Process {
         started: Instant,
         ready: impl FnOnce(&Node),
     ) -> Result<(), StartError> {
-        let Self { runtime, is_ready, signalled, orphaned } = self;
+        let Self { runtime, manager, is_ready, signalled, orphaned } = self;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        let manager = ServiceManager::from_env();
         let starting = manager.extend_timeout(&runtime);
         let node = Node::start(loaded, &runtime, is_ready)
             .map_err(|error| error.redacted(&loaded.config))?;

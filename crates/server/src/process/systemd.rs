@@ -17,7 +17,7 @@ const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
 const EXTEND_BY: Duration = Duration::from_secs(30);
 
 /// The service manager that started this process, if any.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ServiceManager {
     socket: Option<OsString>,
 }
