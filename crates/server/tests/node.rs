@@ -47,6 +47,8 @@ fn options(dir: &Path) -> Options {
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("ottla.admin.listener", "127.0.0.1:0"),
         ("log.initial.task.delay.ms", "1"),
+        // The records have fixed timestamps, which the first retention check would find expired.
+        ("log.retention.ms", "-1"),
     ];
     let overrides = pairs.map(|(key, value)| (key.to_owned(), value.to_owned()));
     Options {
