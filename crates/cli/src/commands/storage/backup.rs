@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::capture::{self, Log};
-use super::files::{Checksum, Checksums, Listing, check_empty, check_space, create_dir, discard};
+use super::files::{
+    Checksum, Checksums, Listing, check_empty, check_space, create_dir, create_log_dir, discard,
+};
 use super::manifest::{self, check_skipped, incomplete_note, warn, warn_incomplete};
 use super::{replicas, segments, tiered};
 use crate::args::ConfigArgs;
@@ -260,7 +262,7 @@ fn check_metadata(
 /// Copies a log's files, each up to the length that it had when the log was captured.
 fn copy(log: &Log, to: &Path, progress: &mut Progress) -> Outcome {
     let dir = to.join(&log.name);
-    create_dir(&dir)?;
+    create_log_dir(&dir)?;
     for (name, bytes) in &log.small {
         write(&dir.join(name), bytes)?;
     }

@@ -221,6 +221,19 @@ pub(super) fn create_dir(dir: &Path) -> Outcome {
     fs::create_dir_all(dir).map_err(|error| file_error(dir, &error))
 }
 
+/// Creates the directory of one log. It must be new: a file system that ignores case would otherwise merge the
+/// logs `Foo-0` and `foo-0`.
+pub(crate) fn create_log_dir(dir: &Path) -> Outcome {
+    fs::create_dir(dir).map_err(|error| match error.kind() {
+        io::ErrorKind::AlreadyExists => Failure::Failed(format!(
+            "failed to create {}: it already exists; if two topic names differ only in case, use \
+             a case-sensitive volume",
+            dir.display()
+        )),
+        _ => file_error(dir, &error),
+    })
+}
+
 /// Removes a file or a directory that a failed command has written. Prints a warning if it remains.
 pub(crate) fn discard(path: &Path) {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };

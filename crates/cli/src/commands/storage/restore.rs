@@ -12,7 +12,9 @@ use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG, MetaProperties};
 use serde_json::json;
 
 use super::backup::{MANIFEST, Manifest};
-use super::files::{Checksum, Listing, check_empty, check_space, create_dir, discard, sync};
+use super::files::{
+    Checksum, Listing, check_empty, check_space, create_dir, create_log_dir, discard, sync,
+};
 use super::manifest::{self, check_defects, incomplete_note, warn, warn_incomplete};
 use super::{segments, tiered};
 use crate::args::ConfigArgs;
@@ -257,9 +259,14 @@ impl Target<'_> {
     /// Copies every file except `meta.properties`.
     fn copy(&self, from: &Path, expected: Option<&Manifest>, progress: &mut Progress) -> Outcome {
         let checksums = expected.and_then(|manifest| manifest.files.as_ref());
+        let mut logs = BTreeSet::new();
         for name in self.files.keys().filter(|name| **name != META_PROPERTIES) {
             let (path, to) = (format!("{}{name}", self.prefix), self.dir.join(name));
-            create_dir(to.parent().unwrap_or(self.dir))?;
+            if let Some((log, _)) = name.split_once('/')
+                && logs.insert(log)
+            {
+                create_log_dir(&self.dir.join(log))?;
+            }
             let failed = |why: &dyn std::fmt::Display| {
                 let (from, to) = (from.display(), to.display());
                 Failure::Failed(format!("failed to copy {from}/{path} to {to}: {why}"))
@@ -292,5 +299,35 @@ impl Target<'_> {
         for name in entries.chain(["meta.properties.tmp", META_PROPERTIES]) {
             discard(&self.dir.join(name));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_that_differ_only_in_case_are_not_merged() {
+        let root = ottla_testkit::scratch("restore-case");
+        let (from, dir) = (root.join("from"), root.join("to"));
+        let names = ["Foo-0/a", "Foo-0/b", "foo-0/a"];
+        for name in names {
+            let path = from.join("1").join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, name).unwrap();
+        }
+        fs::create_dir(&dir).unwrap();
+        // On a case-sensitive file system, a link imitates the other spelling.
+        if !root.join("TO").exists() {
+            std::os::unix::fs::symlink("Foo-0", dir.join("foo-0")).unwrap();
+        }
+        let files = names.into_iter().map(|name| (name, 7)).collect();
+        let target = Target { dir: &dir, files, prefix: "1/".to_owned() };
+        let failure = target.copy(&from, None, &mut Progress::none()).unwrap_err().to_string();
+        assert!(failure.contains("foo-0: it already exists"), "{failure}");
+        assert_eq!(
+            fs::read(dir.join("Foo-0/a")).unwrap(),
+            fs::read(from.join("1/Foo-0/a")).unwrap()
+        );
     }
 }

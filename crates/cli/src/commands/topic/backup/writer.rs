@@ -1,7 +1,7 @@
 //! Writes consumed records to one segment file per partition.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::ranges::{Ranges, read};
 use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
-use crate::commands::storage::files::Hasher;
+use crate::commands::storage::files::{Hasher, create_log_dir};
 use crate::commands::storage::manifest::check_skipped;
 use crate::failure::{Failure, Outcome, failed, file_error};
 use crate::io::progress::Progress;
@@ -99,15 +99,17 @@ impl<'a> Writer<'a> {
     fn write(&mut self, partition: &TopicPartition) -> Outcome {
         let Some((_, builder)) = self.open.remove(partition) else { return Ok(()) };
         self.open_bytes = self.open_bytes.saturating_sub(builder.uncompressed_size());
+        let path = self.to.join(segment(partition));
+        if !self.written.contains_key(partition) {
+            create_log_dir(path.parent().unwrap_or(self.to))?;
+        }
         let (count, hasher) = self.written.entry(partition.clone()).or_default();
         *count += builder.count() as u64;
         let batch = builder.build().map_err(failed)?;
         hasher.update(&batch);
         self.bytes += batch.len() as u64;
-        let path = self.to.join(segment(partition));
-        let written = fs::create_dir_all(path.parent().unwrap_or(self.to))
-            .and_then(|()| OpenOptions::new().create(true).append(true).open(&path))
-            .and_then(|mut file| file.write_all(&batch));
+        let file = OpenOptions::new().create(true).append(true).open(&path);
+        let written = file.and_then(|mut file| file.write_all(&batch));
         written.map_err(|error| file_error(&path, &error))
     }
 
