@@ -267,6 +267,7 @@ impl Target<'_> {
             {
                 create_log_dir(&self.dir.join(log))?;
             }
+            create_dir(to.parent().unwrap_or(self.dir))?;
             let failed = |why: &dyn std::fmt::Display| {
                 let (from, to) = (from.display(), to.display());
                 Failure::Failed(format!("failed to copy {from}/{path} to {to}: {why}"))
