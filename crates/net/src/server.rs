@@ -213,7 +213,10 @@ impl Accepting {
         add(&self.shared.metrics.accept_errors, 1);
         // The peer went away while it waited: no reason to pause.
         let of_peer = [io::ErrorKind::ConnectionAborted, io::ErrorKind::ConnectionReset];
-        if !of_peer.contains(&error.kind()) {
+        // macOS reports such a peer with an empty address, which fails to parse.
+        let is_empty_address =
+            error.kind() == io::ErrorKind::InvalidInput && error.raw_os_error().is_none();
+        if !of_peer.contains(&error.kind()) && !is_empty_address {
             if let Some(left_out) = self.log.allow(Instant::now()) {
                 tracing::debug!(
                     listener = &*self.key.name,
