@@ -130,7 +130,8 @@ class Pod:
         self.note("SIGTERM")
         grace = self.pod["spec"]["terminationGracePeriodSeconds"]
         assert container.stop(grace), f"{self.name} did not exit within its grace period of {grace} s"
-        assert container.process.returncode == 0, f"{self.name} exited with {container.process.returncode} after SIGTERM"
+        code = container.process.returncode
+        assert code == 0, f"{self.name} exited with {code} after SIGTERM: {container.text()[-300:]}"
         self.note("exited")
 
     def report(self, phase: str) -> None:
