@@ -165,6 +165,11 @@ class Replay:
         self.cluster.until(f"the end of {node.pod.name}", node.pod.crashed.is_set)
         self.release.kubectl("delete", f"persistentvolumeclaim/{claim}", f"pod/{node.pod.name}", "--wait=false")
         self.cluster.until(f"the deletion of {claim}", lambda: not node.directories[claim].exists())
+        self.cluster.until(f"the readiness of node {number}", lambda: any(
+            pod.name == node.pod.name and pod is not node.pod and pod.is_ready
+            for pod in self.cluster.kubelet.running(self.release.namespace)))
+        members = self.release.info()["quorum"]["members"]
+        expect({one["node"] for one in members if one["role"] != "observer"}, self.voters, "the voters when the new pod is ready:")
         self.cluster.wait_for_rollout(self.release.namespace)
         self.cluster.until(f"node {number} in the ISRs", lambda: all(len(one.isrs) == len(one.replicas) for one in self.partitions()))
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_broker::Broker;
+use ottla_config::keys;
 use ottla_health::{ClusterState, Quorum, Voter};
 
 /// How long a dedicated controller waits for a majority of the voters before it passes without one. The
@@ -41,6 +42,11 @@ impl SyncProbe {
         }
         if config.is_controller() && !broker.quorum.is_alone() {
             check_voter(id.0, &state.quorum, broker.quorum.has_caught_up())?;
+            if config.get(keys::CONTROLLER_QUORUM_AUTO_JOIN_ENABLE)
+                && broker.quorum.kraft_version() > 0
+            {
+                check_joined(id.0, &state.quorum)?;
+            }
         }
         if config.is_broker() {
             // Older metadata may still list the previous process in the ISRs.
@@ -80,9 +86,25 @@ fn check_voter(id: i32, quorum: &Quorum, has_caught_up: bool) -> Result<(), Stri
     }
 }
 
+/// A controller that replaces its old voter entry is briefly no voter at all. Stopping another one then would
+/// leave a quorum of three without a majority.
+fn check_joined(id: i32, quorum: &Quorum) -> Result<(), String> {
+    match quorum {
+        Quorum::Active { voters, .. } if voters.contains_key(&id) => Ok(()),
+        _ => Err("waiting for this controller to join the voters".to_owned()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_joining_controller_waits_until_it_is_a_voter() {
+        let voters = [(1, Voter::InSync), (2, Voter::InSync)];
+        let quorum = Quorum::Active { leader: 1, voters: voters.into() };
+        assert_eq!([2, 3].map(|id| check_joined(id, &quorum).is_ok()), [true, false]);
+    }
 
     #[test]
     fn a_controller_waits_until_it_and_the_leader_agree_that_it_has_caught_up() {
