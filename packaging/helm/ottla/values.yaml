@@ -20,6 +20,7 @@ image:
 imagePullSecrets: []
 
 # Settings of every node, as in server.properties. A change restarts the pods one by one.
+# min.insync.replicas applies only to a new cluster.
 config: {}
 #  num.partitions: 6
 #  log.retention.bytes: 10000000000
@@ -58,7 +59,8 @@ controllers:
   dedicated: false
   # 1, 3 or 5. Fixed.
   replicas: 3
-  # Whether controllers on empty volumes may create the cluster. Set it to false after the first start; that restarts no pod.
+  # Whether controllers on empty volumes may create the cluster. With 3 or 5 controllers, set it to false after the first start;
+  # that restarts no pod.
   bootstrap: true
   # `static` exists for clusters created from docker/kubernetes.yaml. Fixed.
   quorum: dynamic
@@ -144,7 +146,7 @@ tieredStorage:
 podDisruptionBudget:
   enabled: true
 
-# Only the cluster's pods reach the controller and replication ports.
+# Only the cluster's pods reach the controller and internal ports. The external listener is open to all.
 networkPolicy:
   enabled: true
   # NetworkPolicy peers that may reach the client port, and the admin port with metrics and the console. Empty: all.
@@ -167,6 +169,7 @@ serviceAccount:
   annotations: {}
 
 # How long an updated pod must be ready before the next one stops. Keep it above the TTL of the cluster's DNS records.
+# Evictions ignore it, and so do the updates of some Kubernetes versions, because the pods start in parallel.
 minReadySeconds: 40
 terminationGracePeriodSeconds: 60
 

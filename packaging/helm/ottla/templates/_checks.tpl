@@ -39,6 +39,12 @@
 {{- if and (eq $controllers.quorum "static") (or $controllers.dedicated .Values.tls.enabled .Values.sasl.enabled (not $controllers.bootstrap)) -}}
 {{- fail "controllers.quorum=static supports neither dedicated controllers, TLS, SASL nor controllers.bootstrap=false; use `dynamic` for a new cluster" -}}
 {{- end -}}
+{{- if and (eq (int $controllers.replicas) 1) (not $controllers.bootstrap) -}}
+{{- fail "controllers.bootstrap=false has no effect with one controller, which creates a cluster whenever its volume is empty; remove the value" -}}
+{{- end -}}
+{{- if and $controllers.dedicated (get .Values.brokers.config "min.insync.replicas") -}}
+{{- fail "brokers.config: min.insync.replicas has no effect, because the controllers set the cluster's default; move it to `config`" -}}
+{{- end -}}
 {{- $selector := (include "ottla.sets" . | fromYaml).brokers.selector -}}
 {{- range $labels := list .Values.commonLabels .Values.brokers.podLabels $controllers.podLabels .Values.serviceMonitor.labels -}}
 {{- range $key, $_ := $labels -}}
@@ -131,6 +137,9 @@
 {{- fail (printf "%s: the chart manages %s; remove it and use %s" $path $key $remedy) -}}
 {{- end -}}
 {{- end -}}
+{{- if and (eq $key "ottla.admin.listener") (not (has (toString $value) (list "0.0.0.0:9644" "[::]:9644"))) -}}
+{{- fail (printf "%s: the probes need %s on 0.0.0.0:9644 or, with IPv6, on [::]:9644; restrict it with networkPolicy.adminFrom" $path $key) -}}
+{{- end -}}
 {{- if and (ne $path "secretConfig") (not (kindIs "invalid" $value)) -}}
 {{- $text := include "ottla.text" $value -}}
 {{- if hasKey $values.secretConfig $key -}}
@@ -157,49 +166,76 @@
 {{- end -}}
 
 {{/*
-Compares the values with the running cluster. `lookup` finds nothing under `helm template`. The API server then still rejects a
-change of the annotations on the volume claim templates, which are immutable.
+Compares the values with the running cluster, which `helm template` cannot see. The API server then still rejects a change of the
+annotations on the volume claim templates, which are immutable.
 */}}
 {{- define "ottla.check.running" -}}
 {{- $name := include "ottla.name" . -}}
-{{- $namespace := .Release.Namespace -}}
-{{- $isStatic := eq .Values.controllers.quorum "static" -}}
-{{- $identity := include "ottla.identity" . -}}
-{{- $claim := lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-0" $name) -}}
-{{- with dig "metadata" "annotations" "ottla/identity" "" $claim -}}
-{{- if or $isStatic (ne . $identity) -}}
-{{- fail (printf "the volumes of %s belong to a cluster with controllers.quorum=dynamic %s; restore these values, or install a new release and copy the topics" $name .) -}}
+{{- $drained := list -}}
+{{- range .Values.brokers.drained -}}
+{{- $drained = append $drained (int .) -}}
+{{- end -}}
+{{- range (include "ottla.lookup" (dict "root" . "version" "apps/v1" "kind" "StatefulSet") | fromJson).items -}}
+{{- $isOwn := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
+{{- $isOfChart := hasPrefix "ottla-" (dig "metadata" "labels" "helm.sh/chart" "" .) -}}
+{{- if eq .metadata.name $name -}}
+{{- include "ottla.check.statefulSet" (dict "root" $ "running" . "drained" $drained) -}}
+{{- else if and $isOwn $isOfChart (ne .metadata.name (print $name "-controller")) -}}
+{{- fail (printf "the name %s would replace the StatefulSet %s with an empty cluster; restore fullnameOverride" $name .metadata.name) -}}
 {{- end -}}
 {{- end -}}
-{{- $volumes := int .Values.brokers.storage.volumes -}}
-{{- if lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%d-%s-0" $volumes $name) -}}
-{{- fail (printf "brokers.storage.volumes=%d would drop the replicas on the claims data-%d-%s-*; restore the value" $volumes $volumes $name) -}}
+{{- range (include "ottla.lookup" (dict "root" . "version" "v1" "kind" "PersistentVolumeClaim") | fromJson).items -}}
+{{- if regexMatch (printf "^data-([0-9]+-)?%s-[0-9]+$" $name) .metadata.name -}}
+{{- include "ottla.check.claim" (dict "root" $ "claim" . "drained" $drained) -}}
 {{- end -}}
-{{- with lookup "apps/v1" "StatefulSet" $namespace $name -}}
-{{- $before := dig "metadata" "annotations" "ottla/node-protocol" "" (first .spec.volumeClaimTemplates) -}}
-{{- $after := include "ottla.nodeProtocol" $ -}}
-{{- if and (not $before) (not $isStatic) -}}
+{{- end -}}
+{{- if and .Values.controllers.bootstrap (eq .Values.controllers.quorum "dynamic") -}}
+{{- range (include "ottla.lookup" (dict "root" . "version" "v1" "kind" "ConfigMap") | fromJson).items -}}
+{{- if and (eq .metadata.name $name) (eq (dig "data" "initial-controllers" "absent" .) "") -}}
+{{- fail "controllers.bootstrap=true would let empty controllers create the cluster again; keep it false or, if the cluster never started, uninstall the release and install it again" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes root, the brokers' StatefulSet as `running`, and the `drained` ids. */}}
+{{- define "ottla.check.statefulSet" -}}
+{{- $name := .running.metadata.name -}}
+{{- $spec := .running.spec -}}
+{{- $before := dig "metadata" "annotations" "ottla/node-protocol" "" (first $spec.volumeClaimTemplates) -}}
+{{- $after := include "ottla.nodeProtocol" .root -}}
+{{- if and (not $before) (ne .root.Values.controllers.quorum "static") -}}
 {{- fail (printf "the StatefulSet %s has a static quorum; keep controllers.quorum=static" $name) -}}
 {{- else if and $before (ne $before $after) -}}
 {{- fail (printf "nodes that use %s cannot reach those that use %s, so a rolling update would stall; restore `tls` and `sasl`, or uninstall the release, which keeps the volumes, and install it again" $after $before) -}}
 {{- end -}}
-{{- $drained := list -}}
-{{- range $.Values.brokers.drained -}}
-{{- $drained = append $drained (int .) -}}
+{{- /* The API server rejects the StatefulSet too, but only after Helm has changed the Services. */ -}}
+{{- if ne (toJson $spec.selector.matchLabels) (toJson (include "ottla.sets" .root | fromYaml).brokers.selector) -}}
+{{- fail (printf "the Services would lose the pods of the StatefulSet %s, which selects %s; restore selectorLabels and controllers.dedicated" $name (toJson $spec.selector.matchLabels)) -}}
 {{- end -}}
-{{- range untilStep (include "ottla.brokerCount" $ | int) (int .spec.replicas) 1 -}}
-{{- if not (has . $drained) -}}
+{{- range untilStep (include "ottla.brokerCount" .root | int) (int $spec.replicas) 1 -}}
+{{- if not (has . $.drained) -}}
 {{- fail (printf "scaling down removes broker %d and its replicas; run `ottla cluster drain %d --execute`, then add %d to brokers.drained" . . .) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
-{{- if .Release.IsUpgrade -}}
-{{- range (lookup "apps/v1" "StatefulSet" $namespace "").items -}}
-{{- $isOwn := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
-{{- $isOfChart := hasPrefix "ottla-" (dig "metadata" "labels" "helm.sh/chart" "" .) -}}
-{{- if and $isOwn $isOfChart (not (has .metadata.name (list $name (print $name "-controller")))) -}}
-{{- fail (printf "the name %s would replace the StatefulSet %s with an empty cluster; restore fullnameOverride" $name .metadata.name) -}}
+
+{{/* Takes root, a broker's `claim`, and the `drained` ids. Claims outlive the StatefulSet, so this also checks a reinstallation. */}}
+{{- define "ottla.check.claim" -}}
+{{- $values := .root.Values -}}
+{{- $claim := .claim.metadata.name -}}
+{{- $parts := splitList "-" $claim -}}
+{{- $id := last $parts | int -}}
+{{- with dig "metadata" "annotations" "ottla/identity" "" .claim -}}
+{{- if or (eq $values.controllers.quorum "static") (ne . (include "ottla.identity" $.root)) -}}
+{{- fail (printf "the claim %s belongs to a cluster with controllers.quorum=dynamic %s; restore these values, or install a new release and copy the topics" $claim .) -}}
 {{- end -}}
 {{- end -}}
+{{- if ge $id (include "ottla.brokerCount" .root | int) -}}
+{{- if not (has $id .drained) -}}
+{{- fail (printf "no pod would use the claim %s; raise brokers.replicas or, if broker %d has no replicas, add %d to brokers.drained" $claim $id $id) -}}
+{{- end -}}
+{{- else if ge (index $parts 1 | atoi) (int $values.brokers.storage.volumes) -}}
+{{- fail (printf "brokers.storage.volumes=%d would drop the replicas on the claim %s; restore the value" (int $values.brokers.storage.volumes) $claim) -}}
 {{- end -}}
 {{- end -}}

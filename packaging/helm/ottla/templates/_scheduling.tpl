@@ -22,14 +22,17 @@
 {{- $_ := set $affinity "nodeAffinity" $nodes -}}
 {{- $even := dict "maxSkew" 1 "topologyKey" $zoneLabel "whenUnsatisfiable" "DoNotSchedule" "labelSelector" $pods -}}
 {{- $spread = list $even -}}
-{{- if include "ottla.hasMixedRoles" $.root -}}
-{{- /* A pod can have one strict constraint per topology key. The voters get it, or one zone could hold their majority. */ -}}
+{{- if $.set.isBroker -}}
+{{- /*
+Only the voters, or else the first three brokers, spread strictly. While one zone is down, a strict constraint on all brokers
+would keep a restarted broker of another zone pending.
+*/ -}}
 {{- $names := list -}}
-{{- range include "ottla.voters" $.root | fromYamlArray -}}
-{{- $names = append $names .pod -}}
+{{- range until (ternary (min 3 (len .)) $values.controllers.replicas $values.controllers.dedicated | int) -}}
+{{- $names = append $names (printf "%s-%d" $.set.name .) -}}
 {{- end -}}
-{{- $voters := dict "matchExpressions" (list (dict "key" "statefulset.kubernetes.io/pod-name" "operator" "In" "values" $names)) -}}
-{{- $spread = list (merge (dict "labelSelector" $voters) (omit $even "labelSelector")) (merge (dict "whenUnsatisfiable" "ScheduleAnyway") $even) -}}
+{{- $first := dict "matchExpressions" (list (dict "key" "statefulset.kubernetes.io/pod-name" "operator" "In" "values" $names)) -}}
+{{- $spread = list (merge (dict "labelSelector" $first) (omit $even "labelSelector")) (merge (dict "whenUnsatisfiable" "ScheduleAnyway") $even) -}}
 {{- end -}}
 {{- end -}}
 {{- $fields := dict "affinity" $affinity -}}
