@@ -1,6 +1,5 @@
 """The lifetime that `Broker` and `Cluster` share."""
 
-import math
 import re
 import weakref
 from collections.abc import Iterator
@@ -13,14 +12,15 @@ from ._workspace import Workspace
 
 _PORT_ZERO = re.compile(r":0(?=\s*(,|$))")
 _Self = TypeVar("_Self", bound="Fixture")
+_TIMEOUT_SECONDS_MAX = 86400
 
 
 class Fixture:
     """Nodes that run until `close`, the end of a `with` block, garbage collection or the end of the process."""
 
     def __init__(self, timeout: float) -> None:
-        if not 0 < timeout < math.inf:
-            raise StartError(f"rejected timeout={timeout}: pass a positive, finite number of seconds")
+        if not isinstance(timeout, int | float) or not 0 < timeout <= _TIMEOUT_SECONDS_MAX:
+            raise StartError(f"rejected timeout={timeout!r}: pass a positive number of seconds, at most {_TIMEOUT_SECONDS_MAX}")
         self._timeout = timeout
         self._nodes: list[Node] = []
         self._workspace = Workspace()

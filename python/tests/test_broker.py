@@ -68,6 +68,12 @@ def test_a_broker_does_not_notify_the_service_manager_of_the_runner(tmp_path, mo
             manager.recv(100, socket.MSG_DONTWAIT)
 
 
+@pytest.mark.parametrize("timeout", [0, 1e9, None])
+def test_a_bad_timeout_is_rejected(timeout):
+    with pytest.raises(ottla.StartError, match="rejected timeout"):
+        ottla.Broker(timeout=timeout)
+
+
 def test_a_data_directory_is_not_split_at_a_comma(tmp_path):
     with pytest.raises(ottla.StartError, match="cannot hold a comma"):
         ottla.Broker(data_dir=f"{tmp_path}/one,{tmp_path}/two")
