@@ -6,7 +6,7 @@ UNIT = $(CARGO) test --workspace --exclude ottla-fuzz --quiet
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 .PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
-	check-macos test-portable \
+	check-macos check-arm64 test-portable \
 	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster soak-overload upgrade-test sim-mutations sim-coverage txn-chaos \
 	tiered-soak tiered-kafka bench-tiered manual test-helm streams connect docs image dist wheel test-install bench-fixtures
 
@@ -44,7 +44,10 @@ conformance:    ## kcat, Java and librdkafka against one node and three
 	OTTLA_BIN=$${OTTLA_BIN:-$(TARGET)/debug/ottla} integration-tests/run --tier conformance --nodes 3
 
 check-macos:    ## type-checks the binary and the embedded crate for aarch64-apple-darwin; needs micromamba
-	scripts/check-macos $(ARGS)
+	scripts/check-target aarch64-apple-darwin $(ARGS)
+
+check-arm64:    ## the same for aarch64-unknown-linux-gnu
+	scripts/check-target aarch64-unknown-linux-gnu $(ARGS)
 
 test-portable:  ## storage, network and conformance tests on the portable platform layer, which macOS uses
 	scripts/test-portable
