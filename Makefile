@@ -6,7 +6,7 @@ UNIT = $(CARGO) test --workspace --exclude ottla-fuzz --quiet
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 .PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
-	check-macos check-arm64 test-portable \
+	check-macos check-arm64 test-portable test-minimal \
 	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster soak-overload upgrade-test sim-mutations sim-coverage txn-chaos \
 	tiered-soak tiered-kafka bench-tiered manual test-helm streams connect docs image dist wheel test-install bench-fixtures
 
@@ -51,6 +51,9 @@ check-arm64:    ## the same for aarch64-unknown-linux-gnu
 
 test-portable:  ## storage, network and conformance tests on the portable platform layer, which macOS uses
 	scripts/test-portable
+
+test-minimal:   ## the tests of the crates with optional features, without those features
+	$(CARGO) test --quiet --no-default-features --package ottla-embedded --package ottla-server --package ottla-security
 
 licenses:       ## licenses and sources of the dependencies
 	scripts/check-licenses

@@ -272,3 +272,26 @@ fn a_configuration_file_disables_automatic_formatting() {
     assert!(!data.exists());
     start(&Options { format: true, ..options }, &runtime).unwrap().stop(&runtime);
 }
+
+#[cfg(not(any(feature = "kerberos", feature = "object-storage")))]
+#[test]
+fn a_setting_that_needs_a_missing_feature_names_it() {
+    let scratch = Scratch::new("features");
+    let runtime = ottla_server::runtime().unwrap();
+    let store = format!("file://{}/remote", scratch.0.display());
+    let listeners = "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0";
+    let login = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true \
+                 keyTab=\"/none\" principal=\"kafka/localhost@EXAMPLE.COM\";";
+    let kerberos = vec![
+        ("listeners", listeners),
+        ("sasl.enabled.mechanisms", "GSSAPI"),
+        ("listener.name.sasl_plaintext.gssapi.sasl.jaas.config", login),
+    ];
+    let tiered = vec![("ottla.remote.storage.url", store.as_str())];
+    for (feature, settings) in [("kerberos", kerberos), ("object-storage", tiered)] {
+        let mut options = options(&scratch.0.join("data"));
+        options.overrides.extend(settings.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())));
+        let error = start(&options, &runtime).err().unwrap().to_string();
+        assert!(error.contains(feature) && error.contains("feature"), "{error}");
+    }
+}
