@@ -2,6 +2,7 @@
 
 import base64
 import os
+import re
 import time
 from collections.abc import Mapping
 
@@ -14,6 +15,9 @@ from ._settings import Config, as_text
 _ANY_PORT = "127.0.0.1:0"
 _VOTERS_MAX = 3
 _POLL_SECONDS = 0.005
+_METADATA_SECONDS_MAX = 2
+# Matches a listener.security.protocol.map that gives the client listener TLS or SASL.
+_SECURED = re.compile(r"(^|,)\s*PLAINTEXT\s*:\s*(SSL|SASL)", re.IGNORECASE)
 _REJECTED = dict.fromkeys(
     ["log.dirs", "log.dir", "metadata.log.dir", "node.id", "broker.id", "process.roles", "listeners", "advertised.listeners",
      "controller.listener.names", "inter.broker.listener.name", "security.inter.broker.protocol", "controller.quorum.voters",
@@ -41,6 +45,7 @@ class Cluster(Fixture):
         if unknown := [node_id for node_id in node_config or {} if node_id not in self._ids]:
             raise StartError(f"rejected the settings for node {unknown[0]!r}: the node ids are 1 to {nodes}")
         settings = [{**as_text(config, _REJECTED), **as_text((node_config or {}).get(node_id), _REJECTED)} for node_id in self._ids]
+        self._is_secured = any(_SECURED.search(own.get("listener.security.protocol.map", "")) for own in settings)
         super().__init__(timeout)
         with self._first_start():
             self._create_nodes(settings)
@@ -81,7 +86,7 @@ class Cluster(Fixture):
             self._node(node_id).kill()
 
     def start_node(self, node_id: int) -> None:
-        """Starts a node unless it runs, and waits until all running nodes serve clients.
+        """Starts a node unless it runs, and waits until all running nodes serve clients. Its replicas may rejoin their ISRs later.
 
         Without a majority of the controllers no node can become ready, so the call returns at once.
         """
@@ -147,14 +152,25 @@ class Cluster(Fixture):
             self._nodes.append(Node(self._workspace, f"node {node_id}", directory, merged, [f"--cluster-id={cluster_id}"]))
 
     def _wait_for(self, node_ids: list[int]) -> None:
-        """Waits until each of these nodes is ready and lists all of them as brokers."""
+        """Waits until each of these nodes is ready and lists those that were starting. An error kills only one of the latter."""
         deadline = time.monotonic() + self._timeout
-        wait_until_ready([self._node(node_id) for node_id in node_ids], self._timeout)
+        starting = [node_id for node_id in node_ids if not self._node(node_id).is_ready]
+        wait_until_ready([self._node(node_id) for node_id in starting], self._timeout)
+        # The package cannot authenticate. The controller has unfenced every ready broker, so the metadata follows shortly.
+        if self._is_secured:
+            return
         for node_id in node_ids:
-            while missing := sorted(set(node_ids) - broker_ids(self.address(node_id), self._timeout)):
-                for node in map(self._node, node_ids):
+            while missing := self._unlisted(starting, node_id):
+                for node in map(self._node, starting):
                     if failure := node.failure():
                         raise node.start_error(failure)
                 if time.monotonic() > deadline:
-                    raise self._node(node_id).timeout_error(f"its metadata lacks the brokers {missing}", self._timeout)
+                    raise self._node(missing[0]).timeout_error(f"the metadata of node {node_id} lacks it", self._timeout)
                 time.sleep(_POLL_SECONDS)
+
+    def _unlisted(self, starting: list[int], node_id: int) -> list[int]:
+        """The starting brokers that a node's metadata lacks. A node that was ready need not respond: a test may have frozen it."""
+        listed = broker_ids(self.address(node_id), _METADATA_SECONDS_MAX)
+        if listed is None:
+            return [node_id] if node_id in starting else []
+        return [other for other in starting if other not in listed]

@@ -1,4 +1,4 @@
-"""Asks a node which brokers it knows."""
+"""Reads the broker ids from a node's metadata."""
 
 import socket
 import struct
@@ -7,8 +7,8 @@ import struct
 _REQUEST = struct.pack(">ihhihi", 14, 3, 1, 0, -1, 0)
 
 
-def broker_ids(address: str, timeout: float) -> set[int]:
-    """The brokers in the node's Metadata response; none if the node does not respond."""
+def broker_ids(address: str, timeout: float) -> set[int] | None:
+    """The brokers in the node's Metadata response; `None` if the node does not respond."""
     host, _, port = address.rpartition(":")
     try:
         with socket.create_connection((host, int(port)), timeout) as connection, connection.makefile("rb") as response:
@@ -23,4 +23,4 @@ def broker_ids(address: str, timeout: float) -> set[int]:
                 ids.add(node_id)
             return ids
     except (OSError, struct.error):
-        return set()
+        return None

@@ -68,7 +68,7 @@ class Node:
     def failure(self) -> str | None:
         """Why the most recent run ended, unless it was stopped or killed on request."""
         child = self._child
-        if child and self._has_exited(child):
+        if child and self._has_exited(child) and not child.is_killed:
             return self._describe_exit(child.process.returncode)
         return self._failure
 

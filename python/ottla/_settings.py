@@ -1,12 +1,14 @@
 """Checks the user's settings and converts them to text."""
 
+import os
 import re
 from collections.abc import Mapping
 
 from ._errors import StartError
 
-Config = Mapping[str, str | int | float | bool]
-"""Broker settings by their names in server.properties."""
+# Type checkers infer `object` for the values of a dictionary that mixes strings and numbers.
+Config = Mapping[str, object]
+"""Broker settings by their names in server.properties. A value is a string, a number, a bool or a path."""
 
 _SECRET_KEY = re.compile(r"(password|passphrase|secret|\.(jaas\.config|key|login|token|connection\.string|credentials\.json))$")
 _PROVIDER = "ottlasecrets"
@@ -20,8 +22,10 @@ def as_text(config: Config | None, rejected: Mapping[str, str]) -> dict[str, str
             raise StartError(f"rejected the setting {key!r}: a key is a string without '=' or white space")
         if key in rejected:
             raise StartError(f"rejected the setting {key}: {rejected[key]}")
+        if isinstance(value, os.PathLike):
+            value = os.fsdecode(value)
         if not isinstance(value, str | int | float):
-            raise StartError(f"rejected the setting {key}: its value is a {type(value).__name__}; pass a string, a number or a bool")
+            raise StartError(f"rejected the setting {key}: its value is a {type(value).__name__}; pass a string, a number, a bool or a path")
         settings[key] = str(value).lower() if isinstance(value, bool) else str(value)
         if "\0" in key + settings[key]:
             raise StartError(f"rejected the setting {key!r}: it contains a null character")

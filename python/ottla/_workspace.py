@@ -26,6 +26,8 @@ _CLEANER_SECONDS_MAX = 5
 # Held while descriptors open or close, and across a fork, so that a forked child can close all of them.
 _descriptors_lock = threading.RLock()
 _descriptors: "weakref.WeakSet[io.FileIO | socket.socket]" = weakref.WeakSet()
+# Whether the holder of that lock is starting a process.
+_is_spawning = False
 
 
 class Child:
@@ -35,10 +37,13 @@ class Child:
         self.process = process
         self.stdin = stdin
         self.stdout = stdout
+        self.is_killed = False
 
     def kill(self) -> None:
         """Sends SIGKILL unless the process has exited, waits for it and closes the pipes."""
-        self.process.kill()
+        if self.process.poll() is None:
+            self.is_killed = True
+            self.process.kill()
         self.process.wait()
         _close(self.stdin, self.stdout)
 
@@ -66,7 +71,7 @@ class Workspace:
         """Starts the cleaner before it creates the directory, so that the directory never exists without one."""
         with _descriptors_lock:
             theirs, ours = self._pipe()
-            with theirs:
+            with theirs, _spawning():
                 self._cleaner = subprocess.Popen(
                     ["/bin/sh", "-c", _CLEANER, "ottla-cleaner", self.directory],
                     stdin=theirs, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, cwd="/", start_new_session=True)
@@ -98,7 +103,7 @@ class Workspace:
         with _descriptors_lock, open(self.directory / log, "ab") as stderr:
             self._logs[log] = b""
             (their_stdin, stdin), (stdout, their_stdout) = self._pipe(), self._pipe()
-            with their_stdin, their_stdout:
+            with their_stdin, their_stdout, _spawning():
                 process = subprocess.Popen(command, env=environment, stdin=their_stdin, stdout=their_stdout, stderr=stderr,
                                            pass_fds=self._cleaner_fds, start_new_session=True)
             self._children.append(Child(process, stdin, stdout))
@@ -150,10 +155,22 @@ def _close(*descriptors: io.FileIO | socket.socket) -> None:
             descriptor.close()
 
 
+@contextmanager
+def _spawning() -> Iterator[None]:
+    """gevent's `Popen` runs the fork hooks, which must not close the new process's pipes. The caller holds the lock."""
+    global _is_spawning
+    _is_spawning = True
+    try:
+        yield
+    finally:
+        _is_spawning = False
+
+
 def _after_fork_in_child() -> None:
     """A child that held the pipes would keep the directory after its parent has exited."""
     try:
-        _close(*_descriptors)
+        if not _is_spawning:
+            _close(*_descriptors)
     finally:
         _descriptors_lock.release()
 

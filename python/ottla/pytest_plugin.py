@@ -1,5 +1,8 @@
 """The fixtures `ottla_broker` and `ottla_cluster` and the marker `ottla`. pytest loads this module through an entry point."""
 
+# Older versions of pytest load this module too, and lack the types in its annotations.
+from __future__ import annotations
+
 from collections.abc import Generator, Iterator
 from typing import Any
 
@@ -10,6 +13,9 @@ from . import Broker, Cluster
 _LOG_LINES_MAX = 100
 _MARKER = "ottla(config=None, nodes=3, node_config=None, timeout=60): arguments for the fixtures ottla_broker and ottla_cluster"
 _CLUSTER_ONLY = {"nodes", "node_config"}
+
+# The fixtures that currently hold a broker or a cluster.
+_active: dict[pytest.FixtureDef[Any], Broker | Cluster] = {}
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -37,12 +43,23 @@ def ottla_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 
 @pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+    """Records brokers and clusters, because a test's arguments lack those that it requested dynamically or for a failed fixture."""
+    outcome = yield
+    if outcome.excinfo is None and issubclass(type(outcome.get_result()), Broker | Cluster):
+        _active[fixturedef] = outcome.get_result()
+        request.addfinalizer(lambda: _active.pop(fixturedef, None))
+
+
+@pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Adds the log of each fixture that is a broker or a cluster to the report of a failed test."""
     report = (yield).get_result()
     if not report.failed:
         return
-    for name, value in (getattr(item, "funcargs", None) or {}).items():
+    used = {fixture.argname: value for fixture, value in _active.items()
+            if fixture.scope == "function" or fixture.argname in getattr(item, "fixturenames", ())}
+    for name, value in {**used, **(getattr(item, "funcargs", None) or {})}.items():
         logs = {}
         # `isinstance` would also accept mocks with a spec.
         if issubclass(type(value), Broker):

@@ -122,6 +122,30 @@ def test_an_unrequested_exit_is_a_failure(sandbox):
             broker.restart()
 
 
+def test_closing_is_no_failure_and_hides_none(sandbox):
+    with ottla.Broker() as healthy, ottla.Broker() as crashed:
+        os.kill(crashed.pid, signal.SIGKILL)
+        sandbox.until(crashed.failure)
+    assert healthy.failure() is None
+    assert "killed by signal 9" in crashed.failure()
+
+
+def test_a_setting_can_be_a_path(tmp_path):
+    with ottla.Broker({"ottla.audit.log.file": tmp_path / "audit.log"}):
+        assert (tmp_path / "audit.log").exists()
+
+
+def test_a_broker_starts_under_gevent(sandbox):
+    runner = sandbox.python("from gevent import monkey; monkey.patch_all(); import ottla; ottla.Broker().shutdown()")
+    assert runner.wait(60) == 0
+
+
+def test_a_missing_jaas_file_names_the_variable(monkeypatch, tmp_path):
+    monkeypatch.setenv("KAFKA_OPTS", f"-Djava.security.auth.login.config={tmp_path}/absent")
+    with pytest.raises(ottla.StartError, match="absent.*KAFKA_OPTS"):
+        ottla.Broker()
+
+
 def test_a_start_times_out_with_the_log(fake_binary):
     fake_binary("echo still loading >&2; read line")
     with pytest.raises(ottla.StartError, match="(?s)not ready after 3 s.*still loading"):

@@ -1,5 +1,8 @@
 """Clusters: replication, lost nodes and settings."""
 
+import os
+import signal
+
 import pytest
 from confluent_kafka.admin import AdminClient
 from workload import SECONDS, consume, exercise, produce
@@ -47,6 +50,27 @@ def test_a_cluster_starts_again_after_all_nodes_were_killed():
             for node_id in cluster.node_ids:
                 action(node_id)
         assert consume(cluster.bootstrap_servers, "orders", "group", 1) == [b"kept"]
+
+
+def test_a_node_restarts_while_another_is_frozen():
+    with ottla.Cluster(5, timeout=30) as cluster:
+        os.kill(cluster.pid(5), signal.SIGSTOP)
+        cluster.restart_node(4)
+        assert all(map(cluster.pid, cluster.node_ids))
+        assert 4 in metadata(cluster.address(1)).brokers
+
+
+def test_a_cluster_can_require_authentication():
+    config = {
+        "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+        "listener.name.plaintext.plain.sasl.jaas.config":
+            'org.apache.kafka.common.security.plain.PlainLoginModule required username="app" password="secret" user_app="secret";',
+    }
+    client = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "app", "sasl.password": "secret"}
+    with ottla.Cluster(3, config, timeout=30) as cluster:
+        produce(cluster.bootstrap_servers, "orders", [b"authenticated"], **client)
 
 
 @pytest.mark.parametrize("arguments, message", [

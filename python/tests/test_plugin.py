@@ -67,3 +67,28 @@ def test_a_failed_test_shows_the_logs_and_a_bad_marker_its_cause(session):
     result.stdout.fnmatch_lines([
         "E *StartError: failed to start the broker: *num.partitions*", "rejected nodes= in the marker*", "*takes only keywords*",
         "*Captured log of ottla_broker*", "*ready after*", "*Captured log of ottla_cluster, node 3*", "*ready after*"])
+
+
+def test_a_failure_shows_the_logs_of_the_brokers_that_the_test_uses_indirectly(session):
+    result = session("""
+        import ottla, pytest
+
+        @pytest.fixture(scope="session")
+        def shared():
+            with ottla.Broker() as broker:
+                yield broker
+
+        @pytest.fixture
+        def topic(shared, ottla_broker):
+            assert False
+
+        def test_setup(topic): ...
+
+        def test_dynamic(request):
+            assert not request.getfixturevalue("ottla_broker")
+
+        def test_unrelated():
+            assert False
+        """)
+    result.assert_outcomes(failed=2, errors=1)
+    assert [result.stdout.str().count(f"Captured log of {name}") for name in ("shared", "ottla_broker")] == [1, 2]
