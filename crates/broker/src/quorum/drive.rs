@@ -297,11 +297,19 @@ impl MetadataQuorum {
             state.publish_queued = false;
             std::mem::take(&mut state.committed)
         };
+        let position = committed.image.as_ref().map(Image::provenance);
         if let Some(image) = committed.image {
             publish(image);
         }
         for (promise, response) in committed.responses {
             promise.complete(response);
+        }
+        // The only voter follows no leader, so nothing truncates its log.
+        if let Some(position) = position.filter(|_| !self.is_alone())
+            && let Err(error) = self.divergence.checkpoint(position)
+        {
+            // The log's own writes report a full or failed disk.
+            tracing::debug!("failed to checkpoint the committed metadata offset: {error}");
         }
     }
 

@@ -150,13 +150,11 @@ impl MetadataQuorum {
             Follow::Truncate(epoch, end) => {
                 let (_, local_end) = state.log.end_offset_for_epoch(epoch);
                 let end = if local_end < Offset::ZERO { end } else { end.min(local_end) };
-                let committed = state.committed_end();
-                if end < committed {
-                    return Err(super::divergence::record(&*self.disk, &self.dir, end, committed));
-                }
+                self.divergence.check_truncation(end, state.committed_end())?;
                 state.truncate(end, todo)
             }
             Follow::Load(id) => {
+                self.divergence.check_truncation(id.end, state.committed_end())?;
                 let Some((from, epoch)) = state.raft.leader_address() else {
                     state.raft.fetch_failed(number, FetchFailure::Other, now);
                     return Ok(());

@@ -9,7 +9,7 @@
 //! - Publishing takes other components' locks and may then flush, so take those locks before `step_lock`.
 //! - `state` is released while the log is flushed and while `quorum-state` or a snapshot is written.
 //! - The mutation quota and the rate limits of `decisions` are locked under `state`.
-//! - No lock is taken while `in_flight`, `follow_error_at` or the status is locked.
+//! - No lock is taken while `in_flight`, `follow_error_at`, `divergence` or the status is locked.
 
 mod commands;
 mod contacts;
@@ -64,6 +64,7 @@ use parking_lot::Mutex;
 pub use stats::{QuorumCounters, QuorumStats};
 
 use self::decisions::{Decision, DecisionLog};
+use self::divergence::DivergenceGuard;
 use self::drive::Todo;
 use self::session_clock::SessionClock;
 use self::status::{StateGuard, StateLock};
@@ -167,6 +168,7 @@ pub struct MetadataQuorum {
     /// Held while an image is published.
     publish_lock: Mutex<()>,
     decisions: DecisionLog,
+    divergence: DivergenceGuard,
     /// The earliest time to log another retriable replication error, which recurs with every fetch.
     follow_error_at: Mutex<Monotonic>,
     in_flight: Mutex<requests::InFlight>,

@@ -23,8 +23,8 @@ use parking_lot::Mutex;
 
 use super::drive::Todo;
 use super::{
-    Committed, DecisionLog, MetadataQuorum, QuorumError, QuorumJob, SessionClock, State, StateLock,
-    WriteHealth, divergence, snapshot, state_file,
+    Committed, DecisionLog, DivergenceGuard, MetadataQuorum, QuorumError, QuorumJob, SessionClock,
+    State, StateLock, WriteHealth, divergence, snapshot, state_file,
 };
 use crate::log::KnownTopics;
 use crate::observability::health::HealthIssues;
@@ -101,6 +101,8 @@ impl MetadataQuorum {
             Start { quorum_state, log_end: log.log_end_offset(), last_epoch, voters, before };
         let settings = quorum_config(config, replica, open.endpoints, open.seed);
         let raft = Quorum::new(settings, start)?;
+        let epoch_at = |offset| log.epoch_at(offset).filter(|_| offset < log.log_end_offset());
+        let divergence = DivergenceGuard::open(Arc::clone(&disk), dir.clone(), epoch_at);
         let state = State::new(raft, controller, log, snapshot::list(&*disk, &dir)?);
         let state = StateLock::new(state);
         let QuorumDeps { runtime, cache, peers, controller_transport, liveness, health } = deps;
@@ -120,6 +122,7 @@ impl MetadataQuorum {
             step_lock: Mutex::default(),
             publish_lock: Mutex::default(),
             decisions: DecisionLog::default(),
+            divergence,
             follow_error_at: Mutex::default(),
             in_flight: Mutex::default(),
         };

@@ -289,3 +289,20 @@ fn a_broker_does_not_adopt_the_metadata_of_a_controller_that_lost_its_log() {
     cluster.disks[1].remove_file(Path::new(marker)).unwrap();
     restart().unwrap();
 }
+
+#[test]
+fn a_broker_that_was_down_keeps_the_metadata_that_the_controller_lost() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[2]);
+    cluster.kill(2);
+    cluster.kill(1);
+    cluster.disks[0] = formatted();
+    cluster.start_node(1);
+    cluster.prepare(2);
+    cluster.until(|cluster| cluster.node(2).world.gave_up().is_some(), "without broker 2");
+    cluster.kill(2);
+    let disk = &cluster.disks[1];
+    disk.remove_file(Path::new("/data/__cluster_metadata-0/controller-diverged")).unwrap();
+    let stored = ottla_broker::quorum::stored_image(disk, Path::new("/data")).unwrap();
+    assert!(stored.topic("t").is_some());
+}
