@@ -277,6 +277,9 @@ impl Users {
         let pair = |of: &str| -> Outcome<Option<(String, String)>> {
             let (user, password) = (format!("KAFKA_{of}_USER"), format!("KAFKA_{of}_PASSWORD"));
             match (variables.get(&user)?, variables.get(&password)?) {
+                (Some(_), Some(value)) if value.trim().is_empty() => Err(Failure::Failed(format!(
+                    "the file that {password}_FILE names is empty; write a password to it"
+                ))),
                 (Some(user), Some(password)) => Ok(Some((user, password))),
                 (None, None) => Ok(None),
                 _ => Err(Failure::Failed(format!("{user} and {password} must be set together"))),
@@ -419,7 +422,8 @@ mod tests {
 
     #[test]
     fn users_authenticate_where_their_listener_requires_it() {
-        let (dir, folders) = folders("image-users", &[]);
+        let (dir, folders) = folders("image-users", &[("empty", "\n")]);
+        let empty = text(&dir.join("empty"));
         let variables = [
             ("KAFKA_CLIENT_USERS", "alice,bob"),
             ("KAFKA_CLIENT_PASSWORDS", "a\"b;c"),
@@ -456,6 +460,10 @@ mod tests {
         for (wrong, reason) in [
             (vec![("KAFKA_CLIENT_USERS", "alice")], "1 users"),
             (vec![("KAFKA_CONTROLLER_USER", "node")], "must be set together"),
+            (
+                vec![("KAFKA_CONTROLLER_USER", "node"), ("KAFKA_CONTROLLER_PASSWORD_FILE", &empty)],
+                "is empty",
+            ),
             (
                 vec![("KAFKA_CLIENT_USERS", "node"), ("KAFKA_CLIENT_PASSWORDS", "e")],
                 "conflicting passwords",

@@ -144,7 +144,8 @@ fn password(mechanism: Mechanism, settings: &Properties) -> Result<Credentials, 
     match (of_librdkafka("sasl.username"), of_librdkafka("sasl.password")) {
         (Some(user), Some(password)) => Ok(Credentials::Password {
             user: user.to_owned(),
-            password: password.into(),
+            // A config provider returns a file with its final newline, which a container's node removes too.
+            password: password.trim_end_matches(['\r', '\n']).into(),
             is_token: false,
         }),
         (Some(_), None) => Err("sasl.password is missing; sasl.username requires it".to_owned()),
