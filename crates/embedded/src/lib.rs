@@ -19,8 +19,10 @@
 //! - A fatal error halts only its node; [`Broker::failure`] and [`Cluster::failure`] return the reason.
 //! - The crate installs no signal handler, panic hook or `tracing` subscriber. Nodes log to your global
 //!   subscriber, if you have one.
-//! - Starting a node raises the process's soft limit on open files to the hard limit. A broker needs about
-//!   25 descriptors, and a cluster of three about 125, plus those for partitions and connections.
+//! - Starting a node raises the process's soft limit on open files as far as the system allows. A broker needs
+//!   about 25 descriptors, and a cluster of three about 125, plus those for partitions and connections.
+//! - The crate enables `rustls/ring` and `jsonwebtoken/rust_crypto`. If you enable another provider of either
+//!   library, call its `install_default` first; otherwise that library panics.
 //!
 //! # Features
 //!

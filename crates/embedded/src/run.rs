@@ -2,12 +2,13 @@
 //!
 //! That thread creates and drops the node's runtime, which tokio forbids inside the caller's runtime.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use ottla_server::{FailStop, Loaded, Node};
+use ottla_server::{FailStop, Loaded, Node, StartError};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::error::Error;
@@ -17,6 +18,10 @@ const WORKER_THREADS: usize = 2;
 
 /// The limit on threads that read uncached file ranges for connections.
 const BLOCKING_THREADS_MAX: usize = 4;
+
+/// How long a start retries while one of its ports is in use.
+const BIND_TIMEOUT: Duration = Duration::from_secs(2);
+const BIND_BACKOFF: Duration = Duration::from_millis(10);
 
 /// A node that is starting, serving or halted. Dropping the value kills it.
 pub(crate) struct Run {
@@ -57,6 +62,8 @@ impl Run {
             let (fail_stop, started) = (fail_stop.clone(), Arc::clone(&started));
             move || {
                 ottla_platform::block_sigpipe();
+                // A write beyond the file size limit then fails instead of ending the process.
+                ottla_platform::block_signal(ottla_platform::SIGXFSZ);
                 if let Err(reason) = serve(&loaded, &fail_stop, &started, &endings) {
                     started.get_or_init(|| Err(reason));
                 }
@@ -119,8 +126,7 @@ fn serve(
     endings: &mpsc::Receiver<Ending>,
 ) -> Result<(), String> {
     let runtime = runtime().map_err(|error| format!("failed to start threads: {error}"))?;
-    let node =
-        Node::start_embedded(loaded, &runtime, fail_stop).map_err(|error| error.to_string())?;
+    let node = start(loaded, &runtime, fail_stop).map_err(|error| error.to_string())?;
     let ready = Ready {
         broker: Arc::downgrade(node.broker()),
         admin_address: node.admin_address(),
@@ -137,6 +143,22 @@ fn serve(
         Ending::Kill => node.kill(&runtime),
     }
     Ok(())
+}
+
+/// Starts the node, and retries while a port is in use: between its fork and its exec, any child of this
+/// process holds copies of the previous run's listeners.
+fn start(loaded: &Loaded, runtime: &Runtime, fail_stop: &FailStop) -> Result<Node, StartError> {
+    let begun = Instant::now();
+    loop {
+        match Node::start_embedded(loaded, runtime, fail_stop) {
+            Err(StartError::Listen { error, .. })
+                if error.kind() == ErrorKind::AddrInUse && begun.elapsed() < BIND_TIMEOUT =>
+            {
+                thread::sleep(BIND_BACKOFF);
+            }
+            result => return result,
+        }
+    }
 }
 
 fn runtime() -> std::io::Result<Runtime> {

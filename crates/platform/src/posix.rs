@@ -38,14 +38,19 @@ pub fn is_signal_ignored(signal: i32) -> bool {
     result == 0 && unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN
 }
 
-/// Blocks SIGPIPE on the calling thread and on the threads that it starts later. `sendfile` to a closed socket
-/// raises that signal, which ends a process that does not ignore it.
+/// Blocks SIGPIPE as [`block_signal`] does. `sendfile` to a closed socket raises that signal, which ends a
+/// process that does not ignore it.
 pub fn block_sigpipe() {
+    block_signal(libc::SIGPIPE);
+}
+
+/// Blocks a signal on the calling thread and on the threads that it starts later.
+pub fn block_signal(signal: i32) {
     let mut set = MaybeUninit::<libc::sigset_t>::zeroed();
     // SAFETY: `sigemptyset` initializes `set`. The calls fail only for an invalid signal or operation.
     unsafe {
         libc::sigemptyset(set.as_mut_ptr());
-        libc::sigaddset(set.as_mut_ptr(), libc::SIGPIPE);
+        libc::sigaddset(set.as_mut_ptr(), signal);
         libc::pthread_sigmask(libc::SIG_BLOCK, set.as_ptr(), std::ptr::null_mut());
     }
 }

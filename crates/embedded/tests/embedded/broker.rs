@@ -1,7 +1,7 @@
 //! A single broker.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc;
 use std::thread;
@@ -125,7 +125,7 @@ async fn a_sasl_listener_on_port_0_keeps_its_port() {
     assert_eq!(broker.listener("sasl_plaintext"), Some(servers.clone()));
     assert_eq!(broker.listener("CONTROLLER"), None);
     broker.restart().unwrap();
-    for (password, is_accepted) in [("secret", true), ("wrong", false)] {
+    for (password, is_accepted) in [("secret", true), ("secret\n", true), ("wrong", false)] {
         let pairs = [
             ("security.protocol", "SASL_PLAINTEXT"),
             ("sasl.mechanism", "PLAIN"),
@@ -164,6 +164,24 @@ fn a_port_in_use_fails_the_start() {
     let listeners = format!("PLAINTEXT://{}", taken.local_addr().unwrap());
     let error = Broker::builder().set("listeners", listeners).start().unwrap_err();
     assert!(error.to_string().contains("choose another port"), "{error}");
+}
+
+#[test]
+fn a_restart_waits_for_a_listener_that_is_about_to_close() {
+    let broker = Broker::start().unwrap();
+    for address in [broker.bootstrap_servers(), broker.admin_address().unwrap().to_string()] {
+        broker.kill();
+        // This stands for the copy that a child of this process holds between its fork and its exec. Such a
+        // child of another test may hold the port itself.
+        let copy = TcpListener::bind(&address);
+        assert!(copy.as_ref().err().is_none_or(|error| error.kind() == ErrorKind::AddrInUse));
+        let child = thread::spawn(move || {
+            thread::sleep(Duration::from_millis(300));
+            drop(copy);
+        });
+        broker.restart().unwrap();
+        child.join().unwrap();
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What brokers leave in their process. The test runs itself in a child process, where no other test runs.
+//! The effects of brokers on their process. Each test runs itself in a child process, where no other test runs.
 
 use std::fs;
 use std::path::Path;
@@ -51,23 +51,37 @@ impl Resources {
 
 #[test]
 fn no_thread_descriptor_file_handler_or_subscriber_remains() {
+    in_child("no_thread_descriptor_file_handler_or_subscriber_remains", "true", use_brokers);
+}
+
+#[test]
+fn the_file_size_limit_fails_the_start_but_not_the_process() {
+    in_child("the_file_size_limit_fails_the_start_but_not_the_process", "ulimit -f 1024", || {
+        let message = Broker::start().unwrap_err().to_string();
+        assert!(message.contains("file size limit"), "{message}");
+    });
+}
+
+/// Runs the test `name` again in a child process, after the shell command `setup`. The child calls `body`.
+fn in_child(name: &str, setup: &str, body: fn()) {
     if std::env::var_os(CHILD).is_some() {
-        use_brokers();
+        body();
         println!("{PASSED}");
         return;
     }
     let scratch = Scratch::new();
     fs::create_dir(&scratch.0).unwrap();
-    let name = "process::no_thread_descriptor_file_handler_or_subscriber_remains";
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--nocapture"])
+    let output = Command::new("sh")
+        .args(["-c", &format!(r#"{setup} && exec "$0" --exact process::{name} --nocapture"#)])
+        .arg(std::env::current_exe().unwrap())
         .env(CHILD, "1")
         .env("TMPDIR", &scratch.0)
         .output()
         .unwrap();
     let [stdout, stderr] =
         [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-    assert!(output.status.success() && stdout.contains(PASSED), "{stdout}{stderr}");
+    let status = output.status;
+    assert!(status.success() && stdout.contains(PASSED), "{status}: {stdout}{stderr}");
 }
 
 fn use_brokers() {
