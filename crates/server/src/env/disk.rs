@@ -28,9 +28,6 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 /// If other programs have more dirty bytes than this, individual fsyncs are preferred to `syncfs`.
 const BYTES_OF_OTHERS_MAX: u64 = 1 << 30;
 
-/// The kernel drops only whole pages from the page cache.
-const PAGE_BYTES: u64 = 4096;
-
 /// The size of each read that loads a range into the page cache.
 const FETCH_STEP: usize = 128 << 10;
 
@@ -330,8 +327,10 @@ impl DiskFile for RealFile {
         let read = self.read_at(buf, position)?;
         // Keep the pages if the file system cannot tell whether they were cached before.
         if !cached.is_err_and(is_unsupported) {
-            let start = (position + cached.unwrap_or(0) as u64) / PAGE_BYTES * PAGE_BYTES;
-            let end = (position + read as u64).next_multiple_of(PAGE_BYTES);
+            // The kernel drops only whole pages, which have up to 64 KiB on arm64.
+            let page_bytes = ottla_platform::page_size() as u64;
+            let start = (position + cached.unwrap_or(0) as u64) / page_bytes * page_bytes;
+            let end = (position + read as u64).next_multiple_of(page_bytes);
             ottla_platform::drop_cached(&self.file, start, end.saturating_sub(start));
         }
         Ok(read)
