@@ -25,7 +25,7 @@ def as_text(config: Config | None, rejected: Mapping[str, str]) -> dict[str, str
         if isinstance(value, os.PathLike):
             value = os.fsdecode(value)
         if not isinstance(value, str | int | float):
-            raise StartError(f"rejected the setting {key}: its value is a {type(value).__name__}; pass a string, a number, a bool or a path")
+            raise StartError(f"rejected the setting {key}: its value is a {type(value).__name__}; pass a string, number, bool or path")
         settings[key] = str(value).lower() if isinstance(value, bool) else str(value)
         if "\0" in key + settings[key]:
             raise StartError(f"rejected the setting {key!r}: it contains a null character")

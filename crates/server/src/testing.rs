@@ -9,8 +9,9 @@ use crate::env::disk::RealDisk;
 use crate::error::StartError;
 use crate::format::all_dirs;
 
-/// The part of the warning about an unknown key that follows the key.
-const UNKNOWN_KEY: &str = " is not a broker configuration key";
+/// The parts of the warnings about an unknown key that follow the key.
+const UNKNOWN_KEY: [&str; 2] =
+    [" is not a broker configuration key", " is not a tiered storage setting"];
 
 /// These settings save time and files, and change nothing that a client may rely on. Timeouts, topic defaults
 /// and durability stay as in production, because applications test against them.
@@ -40,7 +41,8 @@ pub fn test_defaults() -> Vec<(String, String)> {
 /// # Errors
 /// One of those mistakes.
 pub fn check_for_tests(loaded: &Loaded) -> Result<(), StartError> {
-    let unknown = loaded.warnings.iter().filter(|warning| warning.0.contains(UNKNOWN_KEY));
+    let is_unknown = |warning: &str| UNKNOWN_KEY.iter().any(|part| warning.contains(part));
+    let unknown = loaded.warnings.iter().filter(|warning| is_unknown(&warning.0));
     let unknown: Vec<_> = unknown.map(|warning| warning.0.replace("; ignored", "")).collect();
     if !unknown.is_empty() {
         return Err(StartError::Format(format!("configuration: {}", unknown.join("; "))));
@@ -81,6 +83,15 @@ mod tests {
         std::fs::write(dir.join(META_PROPERTIES), "").unwrap();
         reject_foreign_data(&dir).unwrap();
         std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn an_unknown_tiered_storage_key_is_rejected() {
+        let settings = [("ottla.remote.storage.url", "file:///r"), ("rsm.config.bogus", "1")];
+        let overrides = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
+        let options = Options { overrides, data_dir: Some("/d".into()), ..Options::default() };
+        let error = check_for_tests(&options.load().unwrap()).unwrap_err().to_string();
+        assert!(error.contains("rsm.config.bogus is not"), "{error}");
     }
 
     #[test]

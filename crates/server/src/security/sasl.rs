@@ -26,8 +26,11 @@ const EVERY_MODULE: &str = "KafkaServer { PlainLoginModule required; ScramLoginM
 /// The contents of the JAAS file that `KAFKA_OPTS` names, if any.
 pub(crate) fn login_file() -> Result<Option<String>, StartError> {
     let Some(path) = java::file("java.security.auth.login.config") else { return Ok(None) };
-    let text = std::fs::read_to_string(&path);
-    text.map(Some).map_err(|error| StartError::ConfigFile { path, error })
+    std::fs::read_to_string(&path).map(Some).map_err(|error| {
+        let advice = "correct or remove java.security.auth.login.config in KAFKA_OPTS";
+        let message = format!("{}: {error}; {advice}", path.display());
+        StartError::system("read the JAAS file")(std::io::Error::new(error.kind(), message))
+    })
 }
 
 /// Validates the login modules that no listener of this node reads at startup: those of other listeners, and
