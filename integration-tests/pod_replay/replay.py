@@ -13,6 +13,7 @@ from confluent_kafka.admin import AdminClient, PartitionMetadata
 from harness import accounted
 from harness.report import expect
 from pod_replay import checks
+from pod_replay.cluster import SECONDS
 from pod_replay.release import Release
 
 TOPIC, PARTITIONS = "load", 4
@@ -133,6 +134,13 @@ class Replay:
                     expect(names - {other.name for other in ready}, {pod.name}, f"pods that were not ready when {pod.name} stopped:")
         checks.isr_never_fell_below_the_minimum(self.release)
 
+    def run_in_pod(self, *arguments: str) -> None:
+        """Runs the CLI in the first broker's pod, as the manual does."""
+        container = self.release.nodes()[0].pod.container
+        assert container
+        has_passed, output = container.execute(["ottla", "-C", "/etc/ottla/cluster/admin.properties", *arguments], SECONDS)
+        assert has_passed, f"ottla {' '.join(arguments)}: {output}"
+
     def scale_up(self) -> None:
         """Adds brokers, which restarts no other pod, and moves replicas to them."""
         values, brokers, pods = self.release.values(), self.brokers(), self.release.pods()
@@ -140,7 +148,7 @@ class Replay:
         self.release.deploy("upgrade", {"brokers.replicas": values["brokers"]["replicas"] + 1})
         expect([pod.name for pod in pods if pod not in self.release.pods()], [], "pods that the scale-up restarted:")
         self.cluster.until(f"{count} brokers", lambda: len(self.brokers()) == count)
-        self.release.ottla("cluster", "balance", "--execute")
+        self.run_in_pod("cluster", "balance", "--execute")
         self.cluster.until("in-sync replicas on every broker",
                            lambda: {broker for partition in self.partitions() for broker in partition.isrs} == self.brokers())
 

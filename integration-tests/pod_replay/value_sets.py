@@ -3,13 +3,13 @@
 import re
 import secrets
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
 from harness import object_store
 from harness.report import expect
 from harness.tiered_topic import EARLIEST_LOCAL
-from pod_replay import checks, network
+from pod_replay import checks, network, quorum_loss
 from pod_replay.api import Object
 from pod_replay.proxy import Forwarder
 from pod_replay.release import Access
@@ -30,6 +30,12 @@ class Combined(Replay):
 
 
 class DedicatedRacks(Replay):
+    def steps(self) -> list[Callable[[], None]]:
+        return [*super().steps(), self.lose_quorum]
+
+    def lose_quorum(self) -> None:
+        quorum_loss.lose_and_recover(self.release, self.voters)
+
     def install(self) -> None:
         super().install()
         self.forbid_bootstrap()

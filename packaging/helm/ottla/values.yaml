@@ -158,7 +158,8 @@ serviceMonitor:
   enabled: false
   labels: {}
   interval: 30s
-  scrapeTimeout: 10s
+  # At most the interval. Empty: the default of Prometheus.
+  scrapeTimeout: ""
   relabelings: []
   metricRelabelings: []
 

@@ -1,5 +1,8 @@
 {{/* Rejects values that are unsafe or would have no effect. values.schema.json checks each value alone. */}}
 {{- define "ottla.check" -}}
+{{- if eq (toString .Values.enabled) "false" -}}
+{{- fail "enabled=false has no effect in this chart; name the value in the `condition` of the parent chart's dependency" -}}
+{{- end -}}
 {{- include "ottla.check.nodes" . -}}
 {{- include "ottla.check.security" . -}}
 {{- include "ottla.check.external" . -}}
@@ -154,88 +157,20 @@
 {{- if and (regexMatch `(replication\.factor|min\.insync\.replicas|min\.isr)$` $key) (gt (int $text) $count) -}}
 {{- fail (printf "%s: %s=%s exceeds the %d broker(s); lower it, or raise brokers.replicas" $path $key $text $count) -}}
 {{- end -}}
+{{- if and (regexMatch `^listener\.name\.[^.]+\.ssl\.keystore\.location$` $key) $values.tls.enabled (not $values.tls.combinedKey) -}}
+{{- $prefix := trimSuffix "location" $key -}}
+{{- if not (hasKey $config (print $prefix "key")) -}}
+{{- fail (printf "%s: %s conflicts with the chart's inline PEM; set %skey and %scertificate.chain in secretConfig, or use tls.combinedKey" $path $key $prefix $prefix) -}}
+{{- end -}}
+{{- end -}}
 {{- if and (hasSuffix "sasl.enabled.mechanisms" $key) (contains "OAUTHBEARER" (upper $text)) -}}
 {{- $url := "sasl.oauthbearer.jwks.endpoint.url" -}}
-{{- if not (or (get $config $url) (get $values.config $url)) -}}
+{{- $own := printf "%soauthbearer.%s" (trimSuffix "sasl.enabled.mechanisms" $key) $url -}}
+{{- if not (or (get $config $url) (get $values.config $url) (get $config $own) (get $values.config $own)) -}}
 {{- fail (printf "%s: without %s, OAUTHBEARER accepts unsigned tokens; set it in `config`" $path $url) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/*
-Compares the values with the running cluster, which `helm template` cannot see. The API server then still rejects a change of the
-annotations on the volume claim templates, which are immutable.
-*/}}
-{{- define "ottla.check.running" -}}
-{{- $name := include "ottla.name" . -}}
-{{- $drained := list -}}
-{{- range .Values.brokers.drained -}}
-{{- $drained = append $drained (int .) -}}
-{{- end -}}
-{{- range (include "ottla.lookup" (dict "root" . "version" "apps/v1" "kind" "StatefulSet") | fromJson).items -}}
-{{- $isOwn := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
-{{- $isOfChart := hasPrefix "ottla-" (dig "metadata" "labels" "helm.sh/chart" "" .) -}}
-{{- if eq .metadata.name $name -}}
-{{- include "ottla.check.statefulSet" (dict "root" $ "running" . "drained" $drained) -}}
-{{- else if and $isOwn $isOfChart (ne .metadata.name (print $name "-controller")) -}}
-{{- fail (printf "the name %s would replace the StatefulSet %s with an empty cluster; restore fullnameOverride" $name .metadata.name) -}}
-{{- end -}}
-{{- end -}}
-{{- range (include "ottla.lookup" (dict "root" . "version" "v1" "kind" "PersistentVolumeClaim") | fromJson).items -}}
-{{- if regexMatch (printf "^data-([0-9]+-)?%s-[0-9]+$" $name) .metadata.name -}}
-{{- include "ottla.check.claim" (dict "root" $ "claim" . "drained" $drained) -}}
-{{- end -}}
-{{- end -}}
-{{- if and .Values.controllers.bootstrap (eq .Values.controllers.quorum "dynamic") -}}
-{{- range (include "ottla.lookup" (dict "root" . "version" "v1" "kind" "ConfigMap") | fromJson).items -}}
-{{- if and (eq .metadata.name $name) (eq (dig "data" "initial-controllers" "absent" .) "") -}}
-{{- fail "controllers.bootstrap=true would let empty controllers create the cluster again; keep it false or, if the cluster never started, uninstall the release and install it again" -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/* Takes root, the brokers' StatefulSet as `running`, and the `drained` ids. */}}
-{{- define "ottla.check.statefulSet" -}}
-{{- $name := .running.metadata.name -}}
-{{- $spec := .running.spec -}}
-{{- $before := dig "metadata" "annotations" "ottla/node-protocol" "" (first $spec.volumeClaimTemplates) -}}
-{{- $after := include "ottla.nodeProtocol" .root -}}
-{{- if and (not $before) (ne .root.Values.controllers.quorum "static") -}}
-{{- fail (printf "the StatefulSet %s has a static quorum; keep controllers.quorum=static" $name) -}}
-{{- else if and $before (ne $before $after) -}}
-{{- fail (printf "nodes that use %s cannot reach those that use %s, so a rolling update would stall; restore `tls` and `sasl`, or uninstall the release, which keeps the volumes, and install it again" $after $before) -}}
-{{- end -}}
-{{- /* The API server rejects the StatefulSet too, but only after Helm has changed the Services. */ -}}
-{{- if ne (toJson $spec.selector.matchLabels) (toJson (include "ottla.sets" .root | fromYaml).brokers.selector) -}}
-{{- fail (printf "the Services would lose the pods of the StatefulSet %s, which selects %s; restore selectorLabels and controllers.dedicated" $name (toJson $spec.selector.matchLabels)) -}}
-{{- end -}}
-{{- range untilStep (include "ottla.brokerCount" .root | int) (int $spec.replicas) 1 -}}
-{{- if not (has . $.drained) -}}
-{{- fail (printf "scaling down removes broker %d and its replicas; run `ottla cluster drain %d --execute`, then add %d to brokers.drained" . . .) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/* Takes root, a broker's `claim`, and the `drained` ids. Claims outlive the StatefulSet, so this also checks a reinstallation. */}}
-{{- define "ottla.check.claim" -}}
-{{- $values := .root.Values -}}
-{{- $claim := .claim.metadata.name -}}
-{{- $parts := splitList "-" $claim -}}
-{{- $id := last $parts | int -}}
-{{- with dig "metadata" "annotations" "ottla/identity" "" .claim -}}
-{{- if or (eq $values.controllers.quorum "static") (ne . (include "ottla.identity" $.root)) -}}
-{{- fail (printf "the claim %s belongs to a cluster with controllers.quorum=dynamic %s; restore these values, or install a new release and copy the topics" $claim .) -}}
-{{- end -}}
-{{- end -}}
-{{- if ge $id (include "ottla.brokerCount" .root | int) -}}
-{{- if not (has $id .drained) -}}
-{{- fail (printf "no pod would use the claim %s; raise brokers.replicas or, if broker %d has no replicas, add %d to brokers.drained" $claim $id $id) -}}
-{{- end -}}
-{{- else if ge (index $parts 1 | atoi) (int $values.brokers.storage.volumes) -}}
-{{- fail (printf "brokers.storage.volumes=%d would drop the replicas on the claim %s; restore the value" (int $values.brokers.storage.volumes) $claim) -}}
 {{- end -}}
 {{- end -}}

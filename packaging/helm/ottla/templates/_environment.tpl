@@ -19,6 +19,12 @@ revision. Only what differs between the pods of a StatefulSet comes from the Con
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- if and $values.tls.enabled (hasKey $settings "ssl.principal.mapping.rules") (contains "=" $values.tls.nodeSubject) -}}
+{{- /* The nodes' principal must remain their subject, which is the super user. */ -}}
+{{- range list "controller" "internal" -}}
+{{- $_ := merge $settings (dict (printf "listener.name.%s.ssl.principal.mapping.rules" .) "DEFAULT") -}}
+{{- end -}}
+{{- end -}}
 {{- $fields := dict "POD_NAME" "metadata.name" "NAMESPACE" "metadata.namespace" "KAFKA_NODE_ID" "metadata.name" -}}
 {{- $plain := dict "CLUSTER_ID" (include "ottla.clusterId" .root) -}}
 {{- $secrets := dict -}}

@@ -32,29 +32,44 @@ data:
     {{ $pod }}.port={{ add $values.external.nodePort 1 $id }}
     {{- end }}
     {{- end }}
+  admin.properties: |
+    {{- $port := ternary 9092 9094 (eq (include "ottla.nodeProtocol" .) "PLAINTEXT") }}
+    {{- $servers := list }}
+    {{- range until (include "ottla.brokerCount" . | min 3 | int) }}
+    {{- $servers = append $servers (printf "%s-%d.%s-nodes.%s:%d" $name . $name $domain $port) }}
+    {{- end }}
+    bootstrap.servers={{ join "," $servers }}
+    {{- include "ottla.nodeCredentials" . | nindent 4 }}
   {{- if $values.controllers.dedicated }}
   probe.properties: |
-    security.protocol={{ include "ottla.nodeProtocol" . }}
     request.timeout.ms=3000
     default.api.timeout.ms=4000
-    config.providers=dir
-    config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
     {{- if $values.tls.enabled }}
-    ssl.truststore.type=PEM
-    ssl.truststore.location=/etc/ottla/tls/ca.crt
     # The certificate does not name localhost.
     ssl.endpoint.identification.algorithm=
-    ssl.keystore.type=PEM
-    {{- if $values.tls.combinedKey }}
-    ssl.keystore.location=/etc/ottla/tls/node.pem
-    {{- else }}
-    ssl.keystore.key=${dir:/etc/ottla/tls:tls.key}
-    ssl.keystore.certificate.chain=${dir:/etc/ottla/tls:tls.crt}
     {{- end }}
-    {{- else if $values.sasl.enabled }}
-    sasl.mechanism=PLAIN
-    sasl.username=admin
-    sasl.password=${dir:/etc/ottla/sasl:admin-password}
-    {{- end }}
+    {{- include "ottla.nodeCredentials" . | nindent 4 }}
   {{- end }}
+{{- end }}
+
+{{- /* The settings with which the CLI in a pod authenticates as a node. */}}
+{{- define "ottla.nodeCredentials" -}}
+security.protocol={{ include "ottla.nodeProtocol" . }}
+config.providers=dir
+config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+{{- if .Values.tls.enabled }}
+ssl.truststore.type=PEM
+ssl.truststore.location=/etc/ottla/tls/ca.crt
+ssl.keystore.type=PEM
+{{- if .Values.tls.combinedKey }}
+ssl.keystore.location=/etc/ottla/tls/node.pem
+{{- else }}
+ssl.keystore.key=${dir:/etc/ottla/tls:tls.key}
+ssl.keystore.certificate.chain=${dir:/etc/ottla/tls:tls.crt}
+{{- end }}
+{{- else if .Values.sasl.enabled }}
+sasl.mechanism=PLAIN
+sasl.username=admin
+sasl.password=${dir:/etc/ottla/sasl:admin-password}
+{{- end }}
 {{- end }}

@@ -13,7 +13,9 @@ spec:
     - port: admin
       path: /metrics
       interval: {{ $monitor.interval }}
-      scrapeTimeout: {{ $monitor.scrapeTimeout }}
+      {{- with $monitor.scrapeTimeout }}
+      scrapeTimeout: {{ . }}
+      {{- end }}
       relabelings:
         # The alert rules and the dashboard expect this job name.
         - action: replace
