@@ -143,6 +143,12 @@
 {{- if and (eq $key "ottla.admin.listener") (not (has (toString $value) (list "0.0.0.0:9644" "[::]:9644"))) -}}
 {{- fail (printf "%s: the probes need %s on 0.0.0.0:9644 or, with IPv6, on [::]:9644; restrict it with networkPolicy.adminFrom" $path $key) -}}
 {{- end -}}
+{{- if and (regexMatch `^listener\.name\.[^.]+\.ssl\.keystore\.key$` $key) $values.tls.combinedKey -}}
+{{- $location := print (trimSuffix "key" $key) "location" -}}
+{{- if not (or (hasKey $values.config $location) (hasKey $values.brokers.config $location)) -}}
+{{- fail (printf "%s: %s conflicts with the file of tls.combinedKey; mount a PEM file, and name it in %s" $path $key $location) -}}
+{{- end -}}
+{{- end -}}
 {{- if and (ne $path "secretConfig") (not (kindIs "invalid" $value)) -}}
 {{- $text := include "ottla.text" $value -}}
 {{- if hasKey $values.secretConfig $key -}}
