@@ -185,6 +185,12 @@ impl QuorumView {
                  listener {listener} match on all nodes"
             ));
         }
+        if contacts().any(|contact| *contact == Ok(ErrorCode::UnknownLeaderEpoch)) {
+            advice.push_str(
+                "; if the controllers have a leader, it is in an older epoch than this node and may have \
+                 lost metadata (see \"Diverged metadata\" in docs/DISASTER-RECOVERY.md)",
+            );
+        }
         let responds = contacts().any(Result::is_ok);
         if !self.is_voter && !responds {
             return ("no controller is reachable", advice);
@@ -224,6 +230,13 @@ mod tests {
             (true, None, vec![refused(), refused()], "no majority", "c:1: connection refused"),
             (false, Some(0), vec![refused(), follower()], "active controller is not", "servers=c"),
             (true, None, vec![refused(), denied], "denies", "super.users"),
+            (
+                false,
+                None,
+                vec![Ok(ErrorCode::UnknownLeaderEpoch)],
+                "no majority",
+                "Diverged metadata",
+            ),
             (
                 false,
                 None,

@@ -5,6 +5,7 @@
 //! writes a marker file instead, which makes startup fail until an operator deletes it.
 //!
 //! Raft does not persist the high watermark, so a checkpoint tells a restarted node which records were committed.
+//! It outlives the marker: two histories can share epochs, so a truncation could also splice unrelated logs.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,6 @@ use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::records::crc32c;
 use ottla_storage::dirs::{DirsError, files};
 use ottla_storage::{Disk, OpenMode};
-use parking_lot::Mutex;
 
 use super::QuorumError;
 
@@ -30,8 +30,6 @@ pub(super) struct DivergenceGuard {
     dir: PathBuf,
     /// The offset after the last record that an earlier process saw committed.
     recovered_end: Offset,
-    /// Whether the marker was written. Held while the checkpoint is written or deleted.
-    has_diverged: Mutex<bool>,
 }
 
 impl DivergenceGuard {
@@ -47,13 +45,12 @@ impl DivergenceGuard {
             Some((offset, epoch)) if epoch_at(offset) == Some(epoch) => offset.plus(1),
             _ => Offset::ZERO,
         };
-        Self { disk, dir, recovered_end, has_diverged: Mutex::default() }
+        Self { disk, dir, recovered_end }
     }
 
     /// Overwrites the checkpoint in place, without an fsync: a stale or torn one only protects fewer records.
     pub(super) fn checkpoint(&self, committed: Provenance) -> io::Result<()> {
-        let has_diverged = self.has_diverged.lock();
-        if *has_diverged || committed.offset < self.recovered_end {
+        if committed.offset < self.recovered_end {
             return Ok(());
         }
         let file = self.disk.open(&self.dir.join(CHECKPOINT), OpenMode::Create)?;
@@ -75,12 +72,7 @@ impl DivergenceGuard {
             "the active controller's metadata log diverges at offset {end}, but this node saw offset \
              {committed} committed"
         );
-        let mut has_diverged = self.has_diverged.lock();
-        *has_diverged = true;
-        // The marker replaces the checkpoint, so that deleting the marker accepts the loss.
-        let recorded = files::replace(&*self.disk, &self.dir.join(MARKER), text.as_bytes())
-            .and_then(|()| files::remove(&*self.disk, &self.dir.join(CHECKPOINT)));
-        if let Err(error) = recorded {
+        if let Err(error) = files::replace(&*self.disk, &self.dir.join(MARKER), text.as_bytes()) {
             tracing::error!(
                 "failed to write {MARKER}; copy this node's metadata log before a restart: {error}"
             );
@@ -96,8 +88,9 @@ pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
 
 fn error(dir: &Path, text: &str) -> QuorumError {
     let what = format!(
-        "{text}. The controller has lost committed metadata. Restore its metadata directory, or \
-         accept the loss; then delete this file (see \"Diverged metadata\" in docs/DISASTER-RECOVERY.md)"
+        "{text}. The controller has lost committed metadata. Restore the controllers' metadata and \
+         delete this file, or accept the loss by moving this file's directory away \
+         (see \"Diverged metadata\" in docs/DISASTER-RECOVERY.md)"
     );
     DirsError::Malformed { path: dir.join(MARKER), what }.into()
 }
@@ -133,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_checkpoint_protects_its_record_until_the_marker_replaces_it() {
+    fn the_checkpoint_protects_its_record_across_restarts() {
         let disk = MemDisk::with_dirs(&["/m"]);
         open(&disk, None).checkpoint(at(9)).unwrap();
         // A restarted node first learns of earlier commits.
@@ -141,9 +134,9 @@ mod tests {
         let guard = open(&disk, Some(EPOCH));
         guard.check_truncation(Offset(10), Offset::ZERO).unwrap();
         guard.check_truncation(Offset(9), Offset::ZERO).unwrap_err();
-        guard.checkpoint(at(12)).unwrap();
         check(&disk, Path::new("/m")).unwrap_err();
-        open(&disk, Some(EPOCH)).check_truncation(Offset::ZERO, Offset::ZERO).unwrap();
+        disk.remove_file(&Path::new("/m").join(MARKER)).unwrap();
+        open(&disk, Some(EPOCH)).check_truncation(Offset(9), Offset::ZERO).unwrap_err();
     }
 
     #[test]

@@ -9,7 +9,7 @@
 //! - Publishing takes other components' locks and may then flush, so take those locks before `step_lock`.
 //! - `state` is released while the log is flushed and while `quorum-state` or a snapshot is written.
 //! - The mutation quota and the rate limits of `decisions` are locked under `state`.
-//! - No lock is taken while `in_flight`, `follow_error_at`, `divergence` or the status is locked.
+//! - No lock is taken while `in_flight`, `follow_error_at` or the status is locked.
 
 mod commands;
 mod contacts;
