@@ -23,9 +23,8 @@ pub use lock::FileLock;
 pub use portable::*;
 pub use posix::{
     SIGXFSZ, block_signal, block_sigpipe, is_signal_ignored, is_unsupported, open_files_limit,
-    user_id,
+    page_size, user_id,
 };
 pub use rustix::io::Errno;
-pub use rustix::param::page_size;
 pub use rustix::process::Signal;
 pub use types::{IoCounters, Memory, ProcessUsage, ReservedPort, SocketBuffer, Space};

@@ -28,6 +28,17 @@ pub fn open_files_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
+/// The size of a memory page in bytes.
+///
+/// `rustix::param` panics before Linux 6.4 if `/proc/self/auxv` is unreadable, so this calls the C library.
+#[must_use]
+pub fn page_size() -> usize {
+    // SAFETY: the call takes no pointer.
+    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    // POSIX requires a positive value.
+    usize::try_from(bytes).unwrap_or(1)
+}
+
 /// Whether this process ignores the signal, as it does SIGHUP under `nohup`.
 #[must_use]
 pub fn is_signal_ignored(signal: i32) -> bool {
@@ -58,6 +69,11 @@ pub fn block_signal(signal: i32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_page_size_is_the_kernels() {
+        assert_eq!(page_size(), rustix::param::page_size());
+    }
 
     fn is_sigpipe_blocked() -> bool {
         let mut set = MaybeUninit::<libc::sigset_t>::zeroed();

@@ -28,7 +28,7 @@ pub fn random_bytes(buf: &mut [u8]) -> io::Result<()> {
 #[must_use]
 pub fn process_usage() -> ProcessUsage {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let page_size = rustix::param::page_size() as u64;
+    let page_size = crate::page_size() as u64;
     ProcessUsage {
         cpu_seconds: cpu_seconds(&stat),
         resident_bytes: field(&stat, 24).map(|pages| pages * page_size),
@@ -73,7 +73,9 @@ pub fn raise_open_files_limit() -> Option<u64> {
 
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let ticks = field(stat, 14)? + field(stat, 15)?;
-    Some(ticks as f64 / rustix::param::clock_ticks_per_second().max(1) as f64)
+    // SAFETY: the call takes no pointer.
+    let ticks_per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
+    Some(ticks as f64 / ticks_per_second.max(1) as f64)
 }
 
 /// A field of `proc_pid_stat(5)`. Field 3 follows the command name, which may contain spaces and parentheses.

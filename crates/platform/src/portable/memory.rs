@@ -8,7 +8,7 @@ pub fn physical_memory_bytes() -> Option<u64> {
     // SAFETY: `sysconf` has no preconditions.
     let pages = unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) };
     let pages = u64::try_from(pages).ok().filter(|pages| *pages > 0)?;
-    Some(pages.saturating_mul(rustix::param::page_size() as u64))
+    Some(pages.saturating_mul(crate::page_size() as u64))
 }
 
 /// The machine's total and available memory: unknown.
