@@ -1,0 +1,539 @@
+//! Several nodes in one process, with a network that the test carries. All are brokers; the first ones, mostly
+//! only node 1, are controllers too.
+
+mod clients;
+mod control_plane;
+mod deltas;
+mod disks;
+mod quorum;
+mod replication;
+
+use std::path::Path;
+
+use crate::support::{Client, Node, directory_of, formatted, formatted_for, formatted_to_change};
+use ottla_broker::{Call, CallError, ListenerKind, Stage, TrafficClass};
+use ottla_protocol::codec::Request;
+use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
+use ottla_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use ottla_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
+use ottla_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use ottla_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::share_fetch_request::AcknowledgementBatch;
+use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
+use ottla_protocol::messages::{
+    AlterPartitionReassignmentsRequest, CreateTopicsRequest, FetchRequest,
+    IncrementalAlterConfigsRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest,
+    OffsetFetchRequest, ProduceRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
+    UpdateFeaturesRequest, share_fetch_request,
+};
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
+use ottla_protocol::{ApiKey, ErrorCode, messages as m};
+use ottla_protocol::{Records, ids::Timestamp};
+use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
+use ottla_storage::Disk;
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+
+/// A request on its way, or waiting for its answer.
+struct Carried {
+    from: usize,
+    to: usize,
+    client: Client,
+    call: Option<Call>,
+}
+
+/// Nodes by index; node 1 is at 0. One that is down is absent.
+struct Cluster {
+    nodes: Vec<Option<Node>>,
+    /// The voters are in the metadata log, and controllers join by themselves.
+    changes: bool,
+    /// How many of them are controllers.
+    controllers: i32,
+    disks: Vec<MemDisk>,
+    carried: Vec<Carried>,
+    /// Those that were answered: their connections stay open.
+    answered: Vec<Carried>,
+    /// Nodes that neither do nor say anything, by index.
+    silent: Vec<usize>,
+    /// What was sent to them.
+    unheard: Vec<Call>,
+    /// Further settings, by node id.
+    overrides: Vec<(i32, &'static str, &'static str)>,
+    /// Selects, by the sender's id, the requests that go to `held` in place of the network.
+    holds: fn(i32, &Call) -> bool,
+    held: Vec<(i32, Call)>,
+}
+
+fn is_api(call: &Call, key: ApiKey) -> bool {
+    call.frame[4..6] == key.key().to_be_bytes()
+}
+
+const PORTS: i32 = 9000;
+const OFFSETS: &str = "__consumer_offsets";
+
+fn settings(id: i32, controllers: i32, changes: bool) -> Vec<(&'static str, String)> {
+    let port = PORTS + 10 * id;
+    let server = |id| format!("localhost:{}", PORTS + 10 * id + 1);
+    let (key, servers): (_, Vec<_>) = match changes {
+        true => ("controller.quorum.bootstrap.servers", (1..=controllers).map(server).collect()),
+        false => {
+            let voter = |id| format!("{id}@{}", server(id));
+            ("controller.quorum.voters", (1..=controllers).map(voter).collect())
+        }
+    };
+    let mut settings = vec![
+        ("node.id", id.to_string()),
+        (key, servers.join(",")),
+        ("controller.quorum.auto.join.enable", changes.to_string()),
+        ("controller.listener.names", "CONTROLLER".to_owned()),
+        ("auto.create.topics.enable", "false".to_owned()),
+        // Shorter than `offsets.commit.timeout.ms`.
+        ("broker.session.timeout.ms", "3000".to_owned()),
+        ("broker.heartbeat.interval.ms", "500".to_owned()),
+        ("broker.rack", format!("r{id}")),
+        // One record in each answer to a follower, if that is large.
+        ("replica.fetch.max.bytes", "1000".to_owned()),
+        ("replica.fetch.response.max.bytes", "1000".to_owned()),
+        ("replica.selector.class", "any.RackAwareReplicaSelector".to_owned()),
+        ("metadata.log.max.record.bytes.between.snapshots", "3000".to_owned()),
+        ("metadata.max.retention.bytes", "0".to_owned()),
+    ];
+    if changes {
+        settings.push(("controller.quorum.voters", String::new()));
+    }
+    if id <= controllers {
+        let listeners = format!("PLAINTEXT://localhost:{port},CONTROLLER://localhost:{}", port + 1);
+        settings.push(("advertised.listeners", listeners.clone()));
+        settings.push(("listeners", listeners));
+    } else {
+        settings.push(("process.roles", "broker".to_owned()));
+        settings.push(("listeners", format!("PLAINTEXT://localhost:{port}")));
+        settings.push(("advertised.listeners", format!("PLAINTEXT://localhost:{port}")));
+    }
+    settings
+}
+
+impl Cluster {
+    fn start(brokers: i32) -> Self {
+        let mut cluster = Self::stopped(brokers, 1);
+        for id in 1..=brokers {
+            cluster.start_node(id);
+        }
+        cluster
+    }
+
+    /// Nodes that are controllers and brokers.
+    fn start_quorum(nodes: i32) -> Self {
+        let mut cluster = Self::stopped(nodes, nodes);
+        cluster.start_nodes(1..=nodes);
+        cluster
+    }
+
+    fn stopped(brokers: i32, controllers: i32) -> Self {
+        let disk = |id| if id == 1 { formatted() } else { formatted_for(id, id <= controllers) };
+        let disks = (1..=brokers).map(disk).collect();
+        let nodes = (1..=brokers).map(|_| None).collect();
+        Self {
+            nodes,
+            changes: false,
+            controllers,
+            disks,
+            carried: Vec::new(),
+            answered: Vec::new(),
+            silent: Vec::new(),
+            unheard: Vec::new(),
+            overrides: Vec::new(),
+            holds: |_, _| false,
+            held: Vec::new(),
+        }
+    }
+
+    /// Starts a process whose logs are still to be opened.
+    fn prepare(&mut self, id: i32) -> Vec<ottla_broker::OpenTask> {
+        let at = id as usize - 1;
+        let settings = settings(id, self.controllers, self.changes);
+        let mut settings: Vec<_> =
+            settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
+        let own = self.overrides.iter().filter(|(node, ..)| *node == id);
+        settings.extend(own.map(|(_, key, value)| (*key, *value)));
+        let (node, tasks) = Node::prepare(&self.disks[at], &settings, usize::MAX).unwrap();
+        self.nodes[at] = Some(node);
+        tasks
+    }
+
+    fn restart_with(&mut self, id: i32, key: &'static str, value: &'static str) {
+        self.kill(id);
+        self.overrides.push((id, key, value));
+        self.start_node(id);
+    }
+
+    fn run_for(&mut self, millis: i64) {
+        (0..millis / 50).for_each(|_| self.step(50));
+    }
+
+    /// Fails the requests that were held.
+    fn fail_held(&mut self, error: fn(String) -> CallError) {
+        for (from, call) in std::mem::take(&mut self.held) {
+            call.complete(&self.node(from).broker, Err(error("injected".to_owned())));
+        }
+    }
+
+    /// Lets time pass in which every held request times out.
+    fn run_without_responses(&mut self, millis: i64) {
+        for _ in 0..millis / 250 {
+            self.step(250);
+            self.fail_held(CallError::NoAnswer);
+        }
+    }
+
+    fn heal(&mut self) {
+        self.holds = |_, _| false;
+        self.fail_held(CallError::NoAnswer);
+    }
+
+    fn is_fenced(&self, id: i32) -> bool {
+        self.node(1).broker.image().broker(BrokerId(id)).unwrap().fenced
+    }
+
+    fn replica(&self, id: i32, topic: &str) -> std::sync::Arc<ottla_broker::Partition> {
+        let broker = &self.node(id).broker;
+        broker.partitions.get(broker.image().topic(topic).unwrap().id, 0).unwrap()
+    }
+
+    fn log_start(&self, id: i32, topic: &str) -> i64 {
+        self.replica(id, topic).with_replica(|_, offsets| offsets.log_start.0).unwrap()
+    }
+
+    fn delete_records(&mut self, id: i32, topic: &str, offset: i64) -> (i16, i64) {
+        use m::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+        let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+        let topics =
+            vec![DeleteRecordsTopic { name: topic.into(), partitions, ..Default::default() }];
+        let request = m::DeleteRecordsRequest { topics, timeout_ms: 300, ..Default::default() };
+        let result = &self.ask(id, 2, &request).unwrap().topics[0].partitions[0];
+        (result.error_code, result.low_watermark)
+    }
+
+    fn start_node(&mut self, id: i32) {
+        self.start_nodes([id]);
+    }
+
+    fn start_nodes(&mut self, ids: impl IntoIterator<Item = i32>) {
+        let mut started = Vec::new();
+        for id in ids {
+            let tasks = self.prepare(id);
+            started.push((self.node(id).broker.clone(), tasks));
+        }
+        for (broker, tasks) in &mut started {
+            if broker.stage() != Stage::Registered {
+                self.until(|_| broker.stage() == Stage::Registered, "registered");
+                *tasks = broker.take_over_metadata();
+            }
+            for task in std::mem::take(tasks) {
+                broker.open_log(&task);
+            }
+            broker.serve().unwrap();
+        }
+        for (broker, _) in &started {
+            self.until(|_| broker.stage() == Stage::Serving, "serving");
+        }
+    }
+
+    /// The process is gone; what it had not synced stays in the page cache.
+    fn kill(&mut self, id: i32) {
+        let at = id as usize - 1;
+        self.nodes[at] = None;
+        for carried in [&mut self.carried, &mut self.answered] {
+            for gone in carried.extract_if(.., |carried| carried.from == at) {
+                // Its connections are closed.
+                if let Some(target) = &self.nodes[gone.to] {
+                    gone.client.connection.closed(target.broker.env().now());
+                }
+            }
+        }
+        self.answered.retain(|carried| carried.to != at);
+        let lost: Vec<_> = self.carried.extract_if(.., |carried| carried.to == at).collect();
+        for mut carried in lost {
+            let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
+            let call = carried.call.take().unwrap();
+            call.complete(broker, Err(CallError::Disconnected("the connection broke".to_owned())));
+        }
+    }
+
+    fn node(&self, id: i32) -> &Node {
+        self.nodes[id as usize - 1].as_ref().unwrap()
+    }
+
+    /// Lets time pass in small steps until something holds.
+    fn until(&mut self, holds: impl Fn(&Self) -> bool, what: &str) {
+        for _ in 0..3000 {
+            self.step(10);
+            if holds(self) {
+                return;
+            }
+        }
+        panic!("after 30 s the cluster is not {what}");
+    }
+
+    fn step(&mut self, millis: i64) {
+        for (at, node) in self.nodes.iter().enumerate() {
+            if let Some(node) = node.as_ref().filter(|_| !self.silent.contains(&at)) {
+                node.pass(millis);
+            }
+        }
+        for _ in 0..20 {
+            self.carry();
+        }
+    }
+
+    fn carry(&mut self) {
+        for from in 0..self.nodes.len() {
+            let Some(node) = &self.nodes[from] else { continue };
+            if self.silent.contains(&from) {
+                continue;
+            }
+            node.run_jobs();
+            for call in node.world.take_calls() {
+                if (self.holds)(from as i32 + 1, &call) {
+                    self.held.push((from as i32 + 1, call));
+                    continue;
+                }
+                let to = (i32::from(call.to.port) - PORTS) / 10 - 1;
+                let Some(target) = &self.nodes[to as usize] else {
+                    call.complete(
+                        &node.broker,
+                        Err(CallError::Refused("connection refused".to_owned())),
+                    );
+                    continue;
+                };
+                if self.silent.contains(&(to as usize)) {
+                    self.unheard.push(call);
+                    continue;
+                }
+                let is_controller = call.to.port % 10 == 1;
+                let mut client = match is_controller {
+                    true => target.connect_to("CONTROLLER", ListenerKind::Controller, call.to.port),
+                    false => target.connect_to("PLAINTEXT", ListenerKind::Broker, call.to.port),
+                };
+                client.send(target, call.frame.slice(4..));
+                self.carried.push(Carried { from, to: to as usize, client, call: Some(call) });
+            }
+        }
+        let is_heard = |carried: &&mut Carried| !self.silent.contains(&carried.to);
+        for carried in self.carried.iter_mut().filter(is_heard) {
+            let target = self.nodes[carried.to].as_ref().unwrap();
+            carried.client.settle(target);
+            if let Some(response) = carried.client.response() {
+                let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
+                carried.call.take().unwrap().complete(broker, Ok(response.slice(4..)));
+            } else if let Some(reason) = carried.client.connection.should_close() {
+                let error = CallError::NoAnswer(reason.to_owned());
+                let broker = &self.nodes[carried.from].as_ref().unwrap().broker;
+                carried.call.take().unwrap().complete(broker, Err(error));
+            }
+        }
+        let done = |carried: &mut Carried| carried.call.is_none();
+        self.answered.extend(self.carried.extract_if(.., done));
+    }
+
+    /// Creates a topic of one partition with replicas on these brokers, the first one leading.
+    fn create(&mut self, name: &str, brokers: &[i32]) {
+        self.create_at_controller(name, brokers);
+        let known = |cluster: &Self| {
+            let has = |id: &i32| cluster.node(*id).broker.image().topic(name).is_some();
+            brokers.iter().all(has)
+        };
+        self.until(known, "told of the topic");
+    }
+
+    /// The same, but no other node learns of it yet.
+    fn create_at_controller(&self, name: &str, brokers: &[i32]) {
+        let assignment = CreatableReplicaAssignment {
+            partition_index: 0,
+            broker_ids: brokers.to_vec(),
+            ..Default::default()
+        };
+        let topic = CreatableTopic {
+            name: name.into(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: vec![assignment],
+            ..Default::default()
+        };
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
+        let mut client = self.node(1).connect();
+        let answer = client.call(self.node(1), 5, &request);
+        assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
+    }
+
+    /// The node that leads the metadata quorum, as far as node `id` knows.
+    fn controller(&self, id: i32) -> i32 {
+        self.node(id).broker.quorum.leader("CONTROLLER").id.0
+    }
+
+    /// Produces one record with acks=all; the answer comes within `millis`, or is none.
+    fn produce(&mut self, id: i32, topic: &str, value: &str) -> Option<(i16, i64)> {
+        let request = produce_request(topic, value);
+        let answer = self.ask(id, 9, &request)?;
+        let part = &answer.responses[0].partition_responses[0];
+        Some((part.error_code, part.base_offset))
+    }
+
+    /// Asks a node; the answer comes within four seconds, or is none.
+    fn ask<R: Request>(&mut self, id: i32, version: i16, request: &R) -> Option<R::Response> {
+        let mut client = self.node(id).connect();
+        client.ask(self.node(id), version, request);
+        for _ in 0..400 {
+            client.settle(self.node(id));
+            if let Some(answer) = client.answer::<R>(version) {
+                return Some(answer);
+            }
+            self.step(10);
+        }
+        None
+    }
+
+    /// Commits an offset of a group, which node `id` coordinates.
+    fn commit(&mut self, id: i32, offset: i64) -> Option<i16> {
+        let partition = OffsetCommitRequestPartition {
+            partition_index: 0,
+            committed_offset: offset,
+            ..Default::default()
+        };
+        let topic = OffsetCommitRequestTopic {
+            name: "t".into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = OffsetCommitRequest {
+            group_id: "g".into(),
+            generation_id_or_member_epoch: -1,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        self.ask(id, 8, &request).map(|answer| answer.topics[0].partitions[0].error_code)
+    }
+
+    fn committed(&mut self, id: i32) -> Option<(i16, i64)> {
+        let topic = OffsetFetchRequestTopics {
+            name: "t".into(),
+            partition_indexes: vec![0],
+            ..Default::default()
+        };
+        let group = OffsetFetchRequestGroup {
+            group_id: "g".into(),
+            topics: Some(vec![topic]),
+            ..Default::default()
+        };
+        let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+        let group = self.ask(id, 8, &request)?.groups.remove(0);
+        let offset = group.topics.first().map_or(-1, |topic| topic.partitions[0].committed_offset);
+        Some((group.error_code, offset))
+    }
+
+    /// Gives the topic's partition replicas on these brokers, and waits until they are all that it has.
+    fn reassign(&mut self, topic: &str, brokers: &[i32]) {
+        self.begin_reassignment(topic, brokers, false);
+        self.until(|cluster| cluster.replicas(topic) == brokers, "done with the reassignment");
+        self.step(1000);
+    }
+
+    fn begin_reassignment(&mut self, topic: &str, brokers: &[i32], factor_may_change: bool) {
+        let partition = ReassignablePartition {
+            partition_index: 0,
+            replicas: Some(brokers.to_vec()),
+            ..Default::default()
+        };
+        let moved = ReassignableTopic {
+            name: topic.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
+        let request = AlterPartitionReassignmentsRequest {
+            timeout_ms: 1000,
+            allow_replication_factor_change: factor_may_change,
+            topics: vec![moved],
+            ..Default::default()
+        };
+        let answer = self.ask(1, 1, &request).unwrap();
+        assert_eq!(answer.responses[0].partitions[0].error_code, 0, "{answer:?}");
+    }
+
+    /// Sets dynamic settings of a topic (2) or of a broker (4).
+    fn configure(&mut self, (kind, name): (i8, &str), settings: &[(&str, &str)]) {
+        let configs = settings.iter().map(|(name, value)| AlterableConfig {
+            name: (*name).into(),
+            value: Some((*value).into()),
+            ..Default::default()
+        });
+        let resource = AlterConfigsResource {
+            resource_type: kind,
+            resource_name: name.into(),
+            configs: configs.collect(),
+            ..Default::default()
+        };
+        let request =
+            IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        // A broker is asked about its own.
+        let asked = if kind == 4 { name.parse().unwrap() } else { 1 };
+        let answer = self.ask(asked, 1, &request).unwrap();
+        assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+        self.step(1000);
+    }
+
+    fn replicas(&self, topic: &str) -> Vec<i32> {
+        let image = self.node(1).broker.image();
+        let partition = image.topic(topic).unwrap().partition(PartitionIndex(0)).unwrap();
+        partition.replicas.iter().map(|id| id.0).collect()
+    }
+
+    /// The directories on a node's disk of a topic's partition, whatever they are for.
+    fn directories(&self, id: i32, topic: &str) -> Vec<String> {
+        let disk = &self.disks[id as usize - 1];
+        let entries = disk.list(Path::new(crate::support::DIR)).unwrap();
+        let names = entries.into_iter().map(|entry| entry.name);
+        names.filter(|name| name.starts_with(&format!("{topic}-0"))).collect()
+    }
+
+    fn leader(&self, topic: &str) -> i32 {
+        let image = self.node(1).broker.image();
+        image.topic(topic).unwrap().partition(PartitionIndex(0)).unwrap().leader.0
+    }
+
+    fn log_end(&self, id: i32, topic: &str) -> Offset {
+        self.replica(id, topic).log_end_offset()
+    }
+
+    fn isr(&self, topic: &str) -> Vec<i32> {
+        let image = self.node(1).broker.image();
+        let partition = image.topic(topic).unwrap().partition(PartitionIndex(0)).unwrap();
+        partition.isr.iter().map(|id| id.0).collect()
+    }
+}
+
+/// One record, with acks=all.
+fn produce_request(topic: &str, value: &str) -> ProduceRequest {
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(Timestamp(1_700_000_000_000), None, Some(value.as_bytes())).unwrap();
+    let data = PartitionProduceData {
+        index: 0,
+        records: Some(Records::Bytes(batch.build().unwrap().into())),
+        ..Default::default()
+    };
+    let topic =
+        TopicProduceData { name: topic.into(), partition_data: vec![data], ..Default::default() };
+    ProduceRequest { acks: -1, timeout_ms: 20_000, topic_data: vec![topic], ..Default::default() }
+}

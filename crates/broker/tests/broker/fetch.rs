@@ -1,0 +1,297 @@
+//! Fetches of many partitions: what one answer holds, and that every partition has its turn.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use ottla_protocol::Records;
+use ottla_protocol::codec::Request;
+use ottla_protocol::frame::encode_request;
+use ottla_protocol::ids::Timestamp;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_protocol::messages::{
+    CreateTopicsRequest, FetchRequest, FetchResponse, ListOffsetsRequest, ProduceRequest,
+};
+use ottla_protocol::records::{BatchBuilder, BatchOptions};
+
+use crate::support::{Client, Node, formatted};
+use ottla_broker::Env;
+use ottla_testkit::OpKind;
+
+const PARTITIONS: i32 = 20;
+
+fn create() -> CreateTopicsRequest {
+    let topic = CreatableTopic {
+        name: "t".into(),
+        num_partitions: PARTITIONS,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    CreateTopicsRequest { topics: vec![topic], ..Default::default() }
+}
+
+/// One record for every partition.
+fn produce() -> ProduceRequest {
+    let data = |index| {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.append(Timestamp(1_700_000_000_000), Some(b"k"), Some(b"v")).unwrap();
+        let records = Some(Records::from(Bytes::from(batch.build().unwrap())));
+        PartitionProduceData { index, records, ..Default::default() }
+    };
+    let topic = TopicProduceData {
+        name: "t".into(),
+        partition_data: (0..PARTITIONS).map(data).collect(),
+        ..Default::default()
+    };
+    ProduceRequest { acks: 1, timeout_ms: 1000, topic_data: vec![topic], ..Default::default() }
+}
+
+/// Fetches these offsets of all partitions, and waits up to a second for a megabyte.
+fn fetch(offsets: &[i64]) -> FetchRequest {
+    let partition = |(index, &fetch_offset): (usize, &i64)| FetchPartition {
+        partition: index as i32,
+        fetch_offset,
+        partition_max_bytes: 1 << 20,
+        current_leader_epoch: -1,
+        last_fetched_epoch: -1,
+        log_start_offset: -1,
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic: "t".into(),
+        partitions: offsets.iter().enumerate().map(partition).collect(),
+        ..Default::default()
+    };
+    FetchRequest {
+        replica_id: -1,
+        max_wait_ms: 1000,
+        min_bytes: 1 << 20,
+        max_bytes: 50 << 20,
+        session_epoch: -1,
+        topics: vec![topic],
+        ..Default::default()
+    }
+}
+
+/// The partitions of which an answer holds records.
+fn found(answer: &FetchResponse) -> Vec<usize> {
+    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    let full = partitions
+        .filter(|p| p.records.as_ref().and_then(Records::as_bytes).is_some_and(|r| !r.is_empty()));
+    full.map(|p| p.partition_index as usize).collect()
+}
+
+#[test]
+fn an_answer_is_made_of_few_files_and_the_next_one_of_others() {
+    let node = Node::open_within(&formatted(), &[], 32).unwrap();
+    node.run_jobs();
+    let mut client = node.connect();
+    assert_eq!(client.call(&node, 7, &create()).topics[0].error_code, 0);
+    client.call(&node, 9, &produce());
+    let mut offsets = [0; PARTITIONS as usize];
+    let mut seen = BTreeSet::new();
+    for _ in 0..5 {
+        // It answers at once, although a megabyte is not there.
+        let answer = client.call(&node, 11, &fetch(&offsets));
+        assert_eq!(answer.responses[0].partitions.len(), PARTITIONS as usize);
+        let found = found(&answer);
+        assert_eq!(found.len(), 4, "an eighth of the files that may be open");
+        for index in found {
+            offsets[index] += 1;
+            assert!(seen.insert(index), "partition {index} twice");
+        }
+    }
+    assert_eq!(seen.len(), PARTITIONS as usize);
+}
+
+/// Sends a request, of which only that is done which waits for no disk.
+fn ask_only<R: Request>(client: &mut Client, node: &Node, version: i16, request: &R) {
+    let frame = encode_request(version, 5, None, request).unwrap().bytes;
+    client.connection.frame(frame.slice(4..), node.world.now());
+}
+
+#[test]
+fn who_reads_old_records_waits_for_the_disk_and_nobody_else() {
+    let disk = formatted();
+    let node = Node::start(&disk).unwrap();
+    let (mut client, mut other) = (node.connect(), node.connect());
+    assert_eq!(client.call(&node, 7, &create()).topics[0].error_code, 0);
+    // More than the log remembers the places of.
+    for _ in 0..40 {
+        client.call(&node, 9, &produce());
+    }
+    let at_once = |offset| FetchRequest { max_wait_ms: 0, min_bytes: 1, ..fetch(&[offset]) };
+    let timestamp = ListOffsetsPartition { timestamp: 5, ..Default::default() };
+    let topic =
+        ListOffsetsTopic { name: "t".into(), partitions: vec![timestamp], ..Default::default() };
+    let lookup = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+
+    disk.evict("/data/t-0/*");
+    ask_only(&mut client, &node, 11, &at_once(0));
+    assert!(client.answer::<FetchRequest>(11).is_none(), "old records are on the disk");
+    ask_only(&mut other, &node, 11, &at_once(39));
+    assert_eq!(found(&other.answer::<FetchRequest>(11).unwrap()), [0], "the newest are not");
+    client.settle(&node);
+    assert_eq!(found(&client.answer::<FetchRequest>(11).unwrap()), [0]);
+
+    disk.evict("/data/t-0/*");
+    ask_only(&mut client, &node, 7, &lookup);
+    assert!(client.answer::<ListOffsetsRequest>(7).is_none(), "so is their time");
+    client.settle(&node);
+    let answer = client.answer::<ListOffsetsRequest>(7).unwrap();
+    assert_eq!(answer.topics[0].partitions[0].offset, 0);
+}
+
+#[test]
+fn a_consumer_that_keeps_up_is_listened_to_when_there_is_more() {
+    let node = Node::start(&formatted()).unwrap();
+    let (mut consumer, mut producer) = (node.connect(), node.connect());
+    assert_eq!(consumer.call(&node, 7, &create()).topics[0].error_code, 0);
+    let next = |offset| FetchRequest { min_bytes: 1, ..fetch(&[offset]) };
+    for offset in 0..20 {
+        consumer.ask(&node, 11, &next(offset));
+        producer.call(&node, 9, &produce());
+        consumer.settle(&node);
+        assert_eq!(found(&consumer.answer::<FetchRequest>(11).unwrap()), [0]);
+        assert_eq!(consumer.connection.defers_read(), offset >= 7, "after {offset}");
+    }
+    let now = node.world.now().monotonic;
+    let soon = now.plus_millis(2);
+    assert!(consumer.connection.deadline() <= soon, "what else it may ask for does not wait long");
+    producer.call(&node, 9, &produce());
+    assert!(consumer.flag.take(), "records wake it");
+    consumer.connection.poll(node.world.now());
+    assert!(!consumer.connection.defers_read());
+
+    // There is more already: it is not left alone.
+    producer.call(&node, 9, &produce());
+    let mut small = next(20);
+    small.topics[0].partitions[0].partition_max_bytes = 1;
+    assert_eq!(found(&consumer.call(&node, 11, &small)), [0]);
+    assert!(!consumer.connection.defers_read(), "the next records are there");
+    assert_eq!(found(&consumer.call(&node, 11, &next(21))), [0]);
+    assert!(consumer.connection.defers_read());
+    // Who asks for something else is listened to.
+    consumer.call(&node, 7, &create());
+    consumer.ask(&node, 11, &next(22));
+    producer.call(&node, 9, &produce());
+    consumer.settle(&node);
+    assert_eq!(found(&consumer.answer::<FetchRequest>(11).unwrap()), [0]);
+    assert!(!consumer.connection.defers_read());
+}
+
+#[test]
+fn a_consumer_that_keeps_up_is_answered_without_a_read_of_the_file() {
+    let disk = formatted();
+    let node = Node::start(&disk).unwrap();
+    let mut client = node.connect();
+    assert_eq!(client.call(&node, 7, &create()).topics[0].error_code, 0);
+    for offset in 0..500 {
+        client.call(&node, 9, &produce());
+        let before = disk.count(OpKind::Read);
+        let next = FetchRequest { min_bytes: 1, ..fetch(&[offset]) };
+        assert_eq!(found(&client.call(&node, 11, &next)), [0]);
+        assert_eq!(disk.count(OpKind::Read) - before, u64::from(offset == 0), "at {offset}");
+    }
+}
+
+#[test]
+fn an_idle_connection_holds_no_read_buffer() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut client = node.connect();
+    let request = ottla_protocol::messages::ApiVersionsRequest::default();
+    let buffer = encode_request(0, 5, Some(&"idle".into()), &request).unwrap().bytes;
+    client.send(&node, buffer.slice(4..));
+    assert!(client.response().is_some());
+    assert!(buffer.is_unique(), "a slice of the frame is kept");
+}
+
+/// A consumer of all partitions with a fetch session.
+struct SessionConsumer {
+    client: Client,
+    session: (i32, i32),
+}
+
+impl SessionConsumer {
+    /// Creates the topic and a session in which every partition is at its end.
+    fn start(node: &Node) -> Self {
+        let mut client = node.connect();
+        assert_eq!(client.call(node, 7, &create()).topics[0].error_code, 0);
+        let all = fetch(&[0; PARTITIONS as usize]);
+        let id = client.call(node, 11, &FetchRequest { session_epoch: 0, max_wait_ms: 0, ..all });
+        Self { client, session: (id.session_id, 1) }
+    }
+
+    /// Sends an incremental request that lists `moved`, a partition and its offset, and has room for one batch.
+    fn ask(&mut self, node: &Node, moved: Option<(usize, i64)>) {
+        let (session_id, session_epoch) = self.session;
+        self.session.1 += 1;
+        let mut request = fetch(moved.map(|(_, offset)| offset).as_slice());
+        request.topics[0].partitions.iter_mut().for_each(|p| p.partition = moved.unwrap().0 as i32);
+        let request =
+            FetchRequest { session_id, session_epoch, min_bytes: 1, max_bytes: 1, ..request };
+        self.client.ask(node, 11, &request);
+    }
+
+    fn answer(&mut self, node: &Node) -> Option<Vec<usize>> {
+        self.client.settle(node);
+        self.client.answer::<FetchRequest>(11).as_ref().map(found)
+    }
+}
+
+fn produce_to(node: &Node, index: usize) {
+    let mut request = produce();
+    request.topic_data[0].partition_data.retain(|data| data.index == index as i32);
+    node.connect().call(node, 9, &request);
+}
+
+#[test]
+fn an_incremental_fetch_reads_only_the_partitions_that_changed() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    let reads = || node.broker.partitions.all().iter().map(|p| p.requests.fetch.get()).sum::<u64>();
+    let mut moved = None;
+    for index in 0..PARTITIONS as usize {
+        let before = reads();
+        // The record arrives before the request or while it is parked.
+        if index % 2 == 0 {
+            produce_to(&node, index);
+            consumer.ask(&node, moved);
+        } else {
+            consumer.ask(&node, moved);
+            assert_eq!(consumer.answer(&node), None);
+            produce_to(&node, index);
+        }
+        assert_eq!(consumer.answer(&node), Some(vec![index]));
+        assert!(reads() - before <= 2, "{} reads for partition {index}", reads() - before);
+        moved = Some((index, 1));
+    }
+}
+
+#[test]
+fn a_session_serves_the_partition_that_has_waited_longest() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    // The consumer never advances, so a partition keeps its records.
+    for (produced, served) in [(5, 5), (9, 9), (3, 3), (3, 5), (3, 9), (3, 3)] {
+        produce_to(&node, produced);
+        consumer.ask(&node, None);
+        assert_eq!(consumer.answer(&node), Some(vec![served]));
+    }
+}
+
+#[test]
+fn a_consumer_with_a_session_is_woken_from_a_deferred_read_by_any_partition() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut consumer = SessionConsumer::start(&node);
+    for offset in 0..10 {
+        produce_to(&node, 0);
+        consumer.ask(&node, Some((0, offset)));
+        assert_eq!(consumer.answer(&node), Some(vec![0]));
+    }
+    assert!(consumer.client.connection.defers_read() && !consumer.client.flag.take());
+    produce_to(&node, 7);
+    assert!(consumer.client.flag.take());
+}

@@ -1,0 +1,32 @@
+//! The integration tests of this crate. They share one binary, because each binary takes time to link.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "tests may panic"
+)]
+
+#[allow(dead_code, reason = "shared with the fuzz targets")]
+#[path = "../support/mod.rs"]
+mod support;
+
+mod admin;
+mod burst;
+mod cluster;
+mod concurrency;
+mod controller;
+mod coordinators;
+mod deleted_topics;
+mod descriptors;
+mod durability;
+mod dynamic_config;
+mod fetch;
+mod groups;
+mod moves;
+mod quorum_disks;
+mod quotas;
+mod security;
+mod share;
+mod transactions;
+mod troubles;

@@ -1,0 +1,164 @@
+//! Three controllers, one of which has a full or hung disk.
+
+use std::sync::{Arc, OnceLock};
+
+use crate::support::{Client, Node, formatted_for};
+use ottla_broker::jobs::JobQueue;
+use ottla_broker::{Call, TrafficClass};
+use ottla_protocol::frame::encode_request;
+use ottla_protocol::{ErrorCode, messages as m};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+
+const VOTERS: &str = "0@localhost:9000,1@localhost:9001,2@localhost:9002";
+
+struct Exchange {
+    from: usize,
+    client: Client,
+    call: Call,
+}
+
+/// Node ids are indexes.
+struct Controllers {
+    nodes: Vec<Node>,
+    disks: Vec<MemDisk>,
+    in_flight: Vec<Exchange>,
+    /// The node that runs no jobs, as if the first one were stuck in an fsync.
+    hung: Option<usize>,
+}
+
+impl Controllers {
+    fn start() -> Self {
+        let disks: Vec<_> = (0..3).map(|id| formatted_for(id, true)).collect();
+        let start = |(id, disk): (usize, _)| {
+            let (id, listener) = (id.to_string(), format!("CONTROLLER://localhost:900{id}"));
+            let settings = [
+                ("node.id", id.as_str()),
+                ("process.roles", "controller"),
+                ("listeners", &listener),
+                ("advertised.listeners", &listener),
+                ("controller.quorum.voters", VOTERS),
+                ("metadata.max.idle.interval.ms", "500"),
+            ];
+            Node::prepare(disk, &settings, usize::MAX).unwrap().0
+        };
+        let nodes = disks.iter().enumerate().map(start).collect();
+        let mut controllers = Self { nodes, disks, in_flight: Vec::new(), hung: None };
+        controllers.run(2);
+        controllers
+    }
+
+    fn run(&mut self, seconds: u32) {
+        for _ in 0..seconds * 100 {
+            (0..3).for_each(|id| self.step(id));
+            for mut exchange in std::mem::take(&mut self.in_flight) {
+                let sender = &self.nodes[exchange.from].broker;
+                exchange.client.connection.poll(sender.env().now());
+                match exchange.client.response() {
+                    Some(response) => exchange.call.complete(sender, Ok(response.slice(4..))),
+                    None => self.in_flight.push(exchange),
+                }
+            }
+        }
+    }
+
+    fn step(&mut self, from: usize) {
+        let node = &self.nodes[from];
+        node.world.advance(10);
+        node.broker.tick();
+        if self.hung != Some(from) {
+            node.run_jobs();
+        }
+        for call in node.world.take_calls() {
+            let mut client = self.nodes[usize::from(call.to.port - 9000)].connect_controller();
+            client.connection.frame(call.frame.slice(4..), node.broker.env().now());
+            self.in_flight.push(Exchange { from, client, call });
+        }
+    }
+
+    fn leader_known_to(&self, id: usize) -> usize {
+        usize::from(self.nodes[id].broker.quorum.leader_address().unwrap().0.port - 9000)
+    }
+
+    fn fill(&self, id: usize) {
+        self.disks[id].fail(Fault::on(OpKind::Write).error(Errno::NoSpace));
+    }
+
+    fn failing(&self) -> Vec<usize> {
+        (0..3).filter(|id| self.nodes[*id].broker.quorum.write_failing_since().is_some()).collect()
+    }
+}
+
+#[test]
+fn a_leader_with_a_full_disk_resigns_and_tracks_its_successor() {
+    let mut controllers = Controllers::start();
+    let full = controllers.leader_known_to(0);
+    controllers.fill(full);
+    controllers.run(3);
+    let successor = controllers.leader_known_to((full + 1) % 3);
+    assert_ne!(successor, full);
+    for _ in 0..15 {
+        controllers.run(1);
+        assert_eq!(controllers.leader_known_to(full), successor);
+        assert_eq!(controllers.failing(), [full]);
+    }
+    controllers.disks[full].clear_faults();
+    controllers.run(2);
+    assert!(controllers.failing().is_empty());
+}
+
+#[test]
+fn no_node_is_singled_out_when_all_disks_are_full() {
+    let mut controllers = Controllers::start();
+    (0..3).for_each(|id| controllers.fill(id));
+    controllers.run(15);
+    assert!(controllers.failing().is_empty());
+    let before = controllers.nodes[0].broker.image().provenance().offset;
+    controllers.disks.iter().for_each(MemDisk::clear_faults);
+    controllers.run(8);
+    assert!(controllers.nodes[0].broker.image().provenance().offset > before);
+}
+
+#[test]
+fn a_leader_whose_sync_hangs_resigns_and_requests_to_it_do_not_pile_up() {
+    let mut controllers = Controllers::start();
+    let hung = controllers.leader_known_to(0);
+    controllers.hung = Some(hung);
+    controllers.run(7);
+    assert_ne!(controllers.leader_known_to((hung + 1) % 3), hung);
+    controllers.run(15);
+    let waiting =
+        controllers.in_flight.iter().filter(|sent| sent.call.line == TrafficClass::Quorum);
+    assert!(waiting.count() <= 5);
+}
+
+/// The activation aborts a metadata transaction that the previous leader left open.
+#[test]
+fn a_new_leader_runs_no_command_before_its_activation() {
+    let mut controllers = Controllers::start();
+    let hung = controllers.leader_known_to(0);
+    controllers.hung = Some(hung);
+    let error = Arc::new(OnceLock::new());
+    for (id, node) in controllers.nodes.iter().enumerate().filter(|(id, _)| *id != hung) {
+        let (broker, error) = (node.broker.clone(), error.clone());
+        let client = parking_lot::Mutex::new(node.connect_controller());
+        // A leader submits the publishing of its first commit just before it activates.
+        let hook = move |lane| {
+            let leader = broker.quorum.leader_address().map(|(address, _)| address.port - 9000);
+            if lane == JobQueue::Metadata && leader.map(usize::from) == Some(id) {
+                error.get_or_init(|| {
+                    let request = m::BrokerHeartbeatRequest::default();
+                    let frame = encode_request(1, 5, None, &request).unwrap().bytes;
+                    let mut client = client.lock();
+                    client.connection.frame(frame.slice(4..), broker.env().now());
+                    client.connection.poll(broker.env().now());
+                    client
+                        .answer::<m::BrokerHeartbeatRequest>(1)
+                        .map(|response| response.error_code)
+                });
+            }
+        };
+        node.world.after_submit.get_or_init(|| Box::new(hook));
+    }
+    controllers.run(7);
+    assert_eq!(error.get(), Some(&Some(ErrorCode::NotController.code())));
+}

@@ -1,0 +1,428 @@
+//! Who is let in, and who may do what: each guard, by a client that tries to get around it.
+
+use std::sync::Arc;
+
+use crate::support::{Client, Node, formatted};
+use bytes::Bytes;
+use ottla_broker::request::api::{Rule, TABLE, row};
+use ottla_broker::security::{Machine, Sasl};
+use ottla_broker::{Listener, ListenerKind};
+use ottla_config::BrokerConfig;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::codec::{Message, Request};
+use ottla_protocol::messages as m;
+use ottla_security::sasl::client::{Client as SaslClient, Credentials};
+use ottla_security::sasl::{Hash, Mechanism};
+
+const AUTHORIZER: (&str, &str) =
+    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+const SETTINGS: [(&str, &str); 2] = [AUTHORIZER, ("super.users", "User:admin")];
+
+const ALLOW: i8 = 3;
+const DENY: i8 = 2;
+const TOPIC: i8 = 2;
+
+fn listener(kind: ListenerKind, sasl: Option<Arc<Sasl>>) -> Listener {
+    let name = "CLIENT".to_owned();
+    Listener { name, kind, advertised: None, port: 9092, gateway: None, sasl }
+}
+
+fn connect(node: &Node, user: &str) -> Client {
+    node.connect_as(&format!("User:{user}"), listener(ListenerKind::Broker, None))
+}
+
+fn add_acl(node: &Node, (user, topic): (&str, &str), (operation, permission): (i8, i8)) {
+    let creation = m::create_acls_request::AclCreation {
+        resource_type: TOPIC,
+        resource_name: topic.into(),
+        resource_pattern_type: 3,
+        principal: format!("User:{user}").into(),
+        host: "*".into(),
+        operation,
+        permission_type: permission,
+        ..Default::default()
+    };
+    let request = m::CreateAclsRequest { creations: vec![creation], ..Default::default() };
+    let answer = connect(node, "admin").call(node, 3, &request);
+    assert_eq!(answer.results[0].error_code, 0, "{answer:?}");
+}
+
+fn create_topic(node: &Node, client: &mut Client, name: &str) -> i16 {
+    let topic = m::create_topics_request::CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let topics = vec![topic];
+    let request = m::CreateTopicsRequest { topics, timeout_ms: 1000, ..Default::default() };
+    client.call(node, 7, &request).topics[0].error_code
+}
+
+/// What a Metadata request says of a topic.
+fn describe(node: &Node, user: &str, topic: &str) -> ErrorCode {
+    let topics = vec![m::metadata_request::MetadataRequestTopic {
+        name: Some(topic.into()),
+        ..Default::default()
+    }];
+    let request = m::MetadataRequest { topics: Some(topics), ..Default::default() };
+    let answer = connect(node, user).call(node, 12, &request);
+    ErrorCode::from_code(answer.topics[0].error_code).unwrap()
+}
+
+#[test]
+fn only_these_apis_are_open_to_everybody() {
+    let open = TABLE.iter().filter(|row| row.rule == Rule::Open).map(|row| row.name());
+    let expected = [
+        "SaslHandshake",
+        "ApiVersions",
+        "SaslAuthenticate",
+        // They look at the requester themselves.
+        "CreateDelegationToken",
+        "RenewDelegationToken",
+        "ExpireDelegationToken",
+        "DescribeDelegationToken",
+        // Addresses, which every client needs.
+        "DescribeCluster",
+        "GetTelemetrySubscriptions",
+        "PushTelemetry",
+    ];
+    assert_eq!(open.collect::<Vec<_>>(), expected);
+}
+
+/// Sends a request as it is by default to a listener, and expects a refusal in its answer.
+fn refused<R: Request>(node: &Node, kind: ListenerKind) {
+    let version = *row(R::KEY.key()).unwrap().versions.end();
+    let mut client = node.connect_as("User:mallory", listener(kind, None));
+    let answer = client.call(node, version, &R::default());
+    let mut refusal = R::Response::default();
+    assert!(refusal.fail(31, Some("not authorized")), "{} has no place for an error", R::NAME);
+    assert_eq!(answer, refusal, "{}", R::NAME);
+}
+
+#[test]
+fn what_nodes_say_to_each_other_is_not_taken_from_clients() {
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    macro_rules! refused {
+        ($($request:ident)*) => { $(refused::<m::$request>(&node, ListenerKind::Controller);)* };
+    }
+    refused! {
+        VoteRequest BeginQuorumEpochRequest EndQuorumEpochRequest FetchSnapshotRequest
+        AlterPartitionRequest EnvelopeRequest BrokerRegistrationRequest BrokerHeartbeatRequest
+        AllocateProducerIdsRequest ControllerRegistrationRequest AssignReplicasToDirsRequest
+        UpdateRaftVoterRequest UnregisterBrokerRequest UnregisterControllerRequest UpdateFeaturesRequest
+        AddRaftVoterRequest RemoveRaftVoterRequest
+    }
+    // They have other answers, or are on the brokers' listeners.
+    let by_client = |version, request| {
+        let mut client = connect(&node, "mallory");
+        client.call::<m::AddPartitionsToTxnRequest>(&node, version, &request)
+    };
+    assert_eq!(by_client(5, Default::default()).error_code, 31);
+    let topic = m::write_txn_markers_request::WritableTxnMarkerTopic {
+        name: "t".into(),
+        partition_indexes: vec![0],
+        ..Default::default()
+    };
+    let marker = m::write_txn_markers_request::WritableTxnMarker {
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let request = m::WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+    let answer = connect(&node, "mallory").call(&node, 2, &request);
+    assert_eq!(answer.markers[0].topics[0].partitions[0].error_code, 31);
+}
+
+#[test]
+fn a_denial_is_not_overtaken_and_rules_count_at_once() {
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    assert_eq!(create_topic(&node, &mut connect(&node, "alice"), "t"), 29);
+    assert_eq!(create_topic(&node, &mut connect(&node, "admin"), "t"), 0);
+    let refused = ErrorCode::TopicAuthorizationFailed;
+    assert_eq!(describe(&node, "alice", "t"), refused);
+    assert_eq!(describe(&node, "alice", "nothing"), refused, "it tells which topics exist");
+    add_acl(&node, ("alice", "*"), (8, ALLOW));
+    assert_eq!(describe(&node, "alice", "t"), ErrorCode::None);
+    assert_eq!(describe(&node, "bob", "t"), refused);
+    add_acl(&node, ("alice", "t"), (8, DENY));
+    assert_eq!(describe(&node, "alice", "t"), refused);
+    assert_eq!(describe(&node, "admin", "t"), ErrorCode::None);
+}
+
+#[test]
+fn transactions_and_offsets_of_others_are_not_touched() {
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    let mut client = connect(&node, "mallory");
+    let init = m::InitProducerIdRequest {
+        transactional_id: Some("pay".into()),
+        producer_id: -1,
+        producer_epoch: -1,
+        ..Default::default()
+    };
+    assert_eq!(client.call(&node, 5, &init).error_code, 53);
+    let end = m::EndTxnRequest { transactional_id: "pay".into(), ..Default::default() };
+    assert_eq!(client.call(&node, 5, &end).error_code, 53);
+    let offsets = m::AddOffsetsToTxnRequest {
+        transactional_id: "pay".into(),
+        group_id: "g".into(),
+        ..Default::default()
+    };
+    assert_eq!(client.call(&node, 4, &offsets).error_code, 53);
+    let topic = m::offset_commit_request::OffsetCommitRequestTopic {
+        name: "t".into(),
+        partitions: vec![Default::default()],
+        ..Default::default()
+    };
+    let commit =
+        m::OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
+    assert_eq!(client.call(&node, 9, &commit).topics[0].partitions[0].error_code, 30);
+    let leave = m::LeaveGroupRequest { group_id: "g".into(), ..Default::default() };
+    assert_eq!(client.call(&node, 5, &leave).error_code, 30);
+}
+
+#[test]
+fn a_node_that_does_not_know_the_rules_yet_lets_in_super_users_only() {
+    // Its controller is another node, which it has not heard of anything.
+    let settings = [
+        AUTHORIZER,
+        ("super.users", "User:admin"),
+        ("allow.everyone.if.no.acl.found", "true"),
+        ("process.roles", "broker"),
+        ("node.id", "2"),
+        ("listeners", "PLAINTEXT://localhost:9092"),
+    ];
+    let disk = crate::support::formatted_for(2, false);
+    let (node, _) = Node::prepare(&disk, &settings, usize::MAX).unwrap();
+    assert_eq!(describe(&node, "alice", "t"), ErrorCode::TopicAuthorizationFailed);
+    assert_eq!(describe(&node, "admin", "t"), ErrorCode::UnknownTopicOrPartition);
+}
+
+// Logging in.
+
+const USERS: &str = "PlainLoginModule required user_alice=\"pencil\";";
+
+fn sasl(more: &[(&str, &str)]) -> Arc<Sasl> {
+    let mut settings = vec![
+        ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
+        ("listener.name.client.plain.sasl.jaas.config", USERS),
+        ("listener.name.client.scram-sha-256.sasl.jaas.config", "ScramLoginModule required;"),
+    ];
+    settings.extend_from_slice(more);
+    let (config, _) = BrokerConfig::load(None, &settings).unwrap();
+    Arc::new(Sasl::new(&config, "CLIENT", Machine::default()).unwrap())
+}
+
+fn stranger(node: &Node, more: &[(&str, &str)]) -> Client {
+    node.connect_as(ottla_broker::ANONYMOUS, listener(ListenerKind::Broker, Some(sasl(more))))
+}
+
+fn handshake(node: &Node, client: &mut Client, mechanism: &str) -> Option<i16> {
+    let request = m::SaslHandshakeRequest { mechanism: mechanism.into() };
+    client.ask(node, 1, &request);
+    client.answer::<m::SaslHandshakeRequest>(1).map(|answer| answer.error_code)
+}
+
+fn authenticate(
+    node: &Node,
+    client: &mut Client,
+    message: Vec<u8>,
+) -> Option<m::SaslAuthenticateResponse> {
+    let request = m::SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() };
+    client.ask(node, 2, &request);
+    client.answer::<m::SaslAuthenticateRequest>(2)
+}
+
+fn plain(password: &str) -> Vec<u8> {
+    format!("\0alice\0{password}").into_bytes()
+}
+
+#[test]
+fn nothing_is_answered_before_the_log_in() {
+    let node = Node::start(&formatted()).unwrap();
+    let ask = |client: &mut Client| {
+        client.ask(&node, 12, &m::MetadataRequest::default());
+        client.answer::<m::MetadataRequest>(12)
+    };
+    let mut client = stranger(&node, &[]);
+    assert!(ask(&mut client).is_none() && client.connection.should_close().is_some());
+    assert!(client.connection.frame_bytes_max() < 1_000_000, "strangers may send a lot");
+
+    // Versions once, then the mechanism, then the password; and a wrong one ends it, after a while.
+    let mut client = stranger(&node, &[]);
+    client.call(&node, 0, &m::ApiVersionsRequest::default());
+    assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(0));
+    assert!(authenticate(&node, &mut client, plain("pen")).is_none(), "it is answered at once");
+    assert!(!client.connection.ready_for_frame());
+    node.pass(100);
+    client.settle(&node);
+    let answer = client.answer::<m::SaslAuthenticateRequest>(2).unwrap();
+    assert_eq!(answer.error_code, 58);
+    assert!(client.connection.should_close().is_some());
+
+    let mut client = stranger(&node, &[]);
+    assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(0));
+    assert_eq!(authenticate(&node, &mut client, plain("pencil")).unwrap().error_code, 0);
+    assert!(ask(&mut client).is_some());
+    assert_eq!(client.connection.frame_bytes_max(), u32::MAX);
+}
+
+#[test]
+fn a_rejected_token_is_reported_although_the_client_does_not_acknowledge_it() {
+    let node = Node::start(&formatted()).unwrap();
+    let module =
+        ("listener.name.client.oauthbearer.sasl.jaas.config", "OAuthBearerLoginModule required;");
+    let mut client = stranger(&node, &[("sasl.enabled.mechanisms", "OAUTHBEARER"), module]);
+    assert_eq!(handshake(&node, &mut client, "OAUTHBEARER"), Some(0));
+    let response = authenticate(&node, &mut client, b"n,,\x01auth=Bearer a.b.\x01\x01".to_vec());
+    assert_eq!(&response.unwrap().auth_bytes[..], br#"{"status":"invalid_token"}"#);
+    let issues = node.broker.health_issues();
+    assert!(issues.iter().any(|issue| issue.cause.name() == "log-in"), "{issues:?}");
+}
+
+#[test]
+fn who_does_not_log_in_is_closed() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut client = stranger(&node, &[]);
+    client.call(&node, 0, &m::ApiVersionsRequest::default());
+    node.pass(29_000);
+    client.settle(&node);
+    assert!(client.connection.should_close().is_none());
+    node.pass(1_000);
+    client.settle(&node);
+    assert!(client.connection.should_close().is_some());
+}
+
+#[test]
+fn a_session_that_is_over_takes_nothing_but_a_new_log_in() {
+    let node = Node::start(&formatted()).unwrap();
+    let limited = [("connections.max.reauth.ms", "60000")];
+    let log_in = || {
+        let mut client = stranger(&node, &limited);
+        handshake(&node, &mut client, "PLAIN");
+        let answer = authenticate(&node, &mut client, plain("pencil")).unwrap();
+        assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 60_000));
+        client
+    };
+    let mut client = log_in();
+    node.pass(59_000);
+    client.call(&node, 12, &m::MetadataRequest::default());
+    node.pass(1_000);
+    client.ask(&node, 12, &m::MetadataRequest::default());
+    assert!(client.response().is_none() && client.connection.should_close().is_some());
+
+    let mut client = log_in();
+    node.pass(70_000);
+    assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(0));
+    assert_eq!(authenticate(&node, &mut client, plain("pencil")).unwrap().error_code, 0);
+    client.call(&node, 12, &m::MetadataRequest::default());
+    assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(34), "again at once");
+}
+
+#[test]
+fn a_user_of_the_metadata_logs_in_after_the_other_was_deleted_and_the_node_restarted() {
+    let disk = formatted();
+    let mechanism = Mechanism::Scram(Hash::Sha256);
+    {
+        let node = Node::start(&disk).unwrap();
+        let alter = |request: &m::AlterUserScramCredentialsRequest| {
+            let answer = node.connect().call(&node, 0, request);
+            assert!(answer.results.iter().all(|result| result.error_code == 0), "{answer:?}");
+        };
+        for user in ["a", "b"] {
+            let upsertion = m::alter_user_scram_credentials_request::ScramCredentialUpsertion {
+                name: user.into(),
+                mechanism: 1,
+                iterations: 4096,
+                salt: Bytes::from_static(b"salt"),
+                salted_password: Hash::Sha256.salted_password(b"secret", b"salt", 4096).into(),
+                ..Default::default()
+            };
+            alter(&m::AlterUserScramCredentialsRequest {
+                upsertions: vec![upsertion],
+                ..Default::default()
+            });
+        }
+        let deletion = m::alter_user_scram_credentials_request::ScramCredentialDeletion {
+            name: "a".into(),
+            mechanism: 1,
+            ..Default::default()
+        };
+        alter(&m::AlterUserScramCredentialsRequest {
+            deletions: vec![deletion],
+            ..Default::default()
+        });
+        node.broker.shut_down();
+    }
+    let node = Node::start(&disk).unwrap();
+    let log_in = |user: &str| {
+        let (user, password) = (user.to_owned(), "secret".into());
+        let credentials = Credentials::Password { user, password, is_token: false };
+        let mut sasl = SaslClient::new(mechanism, &credentials, ("nonce".to_owned(), 0)).unwrap();
+        let mut client = stranger(&node, &[]);
+        handshake(&node, &mut client, mechanism.name());
+        let first = authenticate(&node, &mut client, sasl.first()).unwrap();
+        let last = sasl.step(&first.auth_bytes).unwrap().unwrap();
+        authenticate(&node, &mut client, last).map(|answer| sasl.step(&answer.auth_bytes))
+    };
+    assert_eq!(log_in("b"), Some(Ok(None)));
+    assert_eq!(log_in("a"), None, "a deleted user is let in, or refused without a pause");
+}
+
+#[test]
+fn a_denied_topic_is_listed_once_when_the_controller_times_out() {
+    const DELETE: i8 = 6;
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    for name in ["allowed", "denied"] {
+        assert_eq!(create_topic(&node, &mut connect(&node, "admin"), name), 0);
+    }
+    add_acl(&node, ("bob", "allowed"), (DELETE, ALLOW));
+    let topic_names = vec!["allowed".into(), "denied".into()];
+    let request = m::DeleteTopicsRequest { topic_names, timeout_ms: 1000, ..Default::default() };
+    let frame = ottla_protocol::frame::encode_request(5, 5, None, &request).unwrap().bytes;
+    // No job runs, so the deletion is not committed in time.
+    let mut client = connect(&node, "bob");
+    client.connection.frame(frame.slice(4..), node.broker.env().now());
+    node.world.advance(60_000);
+    client.connection.poll(node.broker.env().now());
+    let response = client.answer::<m::DeleteTopicsRequest>(5).unwrap();
+    let results = response.responses.iter().map(|t| (t.name.as_deref().unwrap(), t.error_code));
+    let want = [
+        ("allowed", ErrorCode::RequestTimedOut.code()),
+        ("denied", ErrorCode::TopicAuthorizationFailed.code()),
+    ];
+    assert_eq!(results.collect::<Vec<_>>(), want);
+}
+
+#[test]
+fn only_a_broker_gets_offsets_for_lag_without_a_topic_acl() {
+    use m::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    assert_eq!(create_topic(&node, &mut connect(&node, "admin"), "t"), 0);
+    let cluster_action = m::create_acls_request::AclCreation {
+        resource_type: 4,
+        resource_name: "kafka-cluster".into(),
+        resource_pattern_type: 3,
+        principal: "User:broker".into(),
+        host: "*".into(),
+        operation: 9,
+        permission_type: ALLOW,
+        ..Default::default()
+    };
+    let request = m::CreateAclsRequest { creations: vec![cluster_action], ..Default::default() };
+    assert_eq!(connect(&node, "admin").call(&node, 3, &request).results[0].error_code, 0);
+    let mut partition = ListOffsetsPartition { timestamp: -1, ..Default::default() };
+    // The field's length is not a multiple of an offset's.
+    let field = ottla_protocol::codec::UnknownTaggedField { tag: 20_300, data: vec![0; 11].into() };
+    partition.unknown_tagged_fields.push(field);
+    let topic =
+        ListOffsetsTopic { name: "t".into(), partitions: vec![partition], ..Default::default() };
+    let request =
+        m::ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+    for (user, error) in [("broker", ErrorCode::None), ("bob", ErrorCode::TopicAuthorizationFailed)]
+    {
+        let response = connect(&node, user).call(&node, 6, &request);
+        let result = &response.topics[0].partitions[0];
+        assert_eq!(result.error_code, error.code(), "{user}");
+        assert_eq!(result.unknown_tagged_fields.is_empty(), user == "bob");
+    }
+}

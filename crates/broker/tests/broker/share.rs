@@ -1,0 +1,296 @@
+//! Share groups on the leader of a partition, with requests as members send them.
+
+use crate::support::{Client, Node, formatted};
+use ottla_broker::observability::health::Cause;
+use ottla_protocol::codec::Request;
+use ottla_protocol::messages as m;
+use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
+use ottla_protocol::{Records, Uuid, frame};
+
+fn ask<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
+    let mut client = node.connect();
+    client.send(node, frame::encode_request(version, 1, None, request).unwrap().bytes.slice(4..));
+    let answer = client.response().expect("an answer");
+    frame::decode_response::<R>(answer.slice(4..), version).unwrap().1
+}
+
+/// A topic, and the one that the state of share groups is in.
+fn start() -> (Node, Uuid) {
+    let node = Node::start_with(
+        &formatted(),
+        &[
+            ("share.coordinator.state.topic.num.partitions", "1"),
+            ("share.coordinator.state.topic.replication.factor", "1"),
+            ("share.coordinator.state.topic.min.isr", "1"),
+        ],
+    );
+    let node = node.unwrap();
+    let topic = m::create_topics_request::CreatableTopic {
+        name: "t".into(),
+        num_partitions: 1,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    let request =
+        m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
+    let id = ask(&node, 7, &request).topics[0].topic_id;
+    let request =
+        m::FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
+    ask(&node, 4, &request);
+    let request = m::ShareGroupHeartbeatRequest {
+        group_id: "other".into(),
+        member_id: "m".into(),
+        subscribed_topic_names: Some(vec!["t".into()]),
+        ..Default::default()
+    };
+    ask(&node, 1, &request);
+    (node, id)
+}
+
+/// Has group "g", which has no members, go on from an offset.
+fn set_offset(node: &Node, start_offset: i64) {
+    use m::alter_share_group_offsets_request as alter;
+    let partition =
+        alter::AlterShareGroupOffsetsRequestPartition { start_offset, ..Default::default() };
+    let topic = alter::AlterShareGroupOffsetsRequestTopic {
+        topic_name: "t".into(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = m::AlterShareGroupOffsetsRequest {
+        group_id: "g".into(),
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let answer = ask(node, 0, &request);
+    assert_eq!((answer.error_code, answer.responses[0].partitions[0].error_code), (0, 0));
+}
+
+#[test]
+fn a_group_that_was_set_ahead_of_the_log_waits_for_it() {
+    use m::share_fetch_request::{FetchPartition, FetchTopic};
+    let (node, topic_id) = start();
+    set_offset(&node, 10);
+    let partitions = vec![FetchPartition::default()];
+    let request = m::ShareFetchRequest {
+        group_id: Some("g".into()),
+        member_id: Some("m".into()),
+        max_bytes: 1 << 20,
+        max_records: 10,
+        batch_size: 10,
+        topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    let answer = ask(&node, 1, &request);
+    let found = &answer.responses[0].partitions[0];
+    assert_eq!((answer.error_code, found.error_code), (0, 0), "{found:?}");
+    assert!(found.acquired_records.is_empty());
+}
+
+/// Sets what a topic (2), a broker (4) or a group (32) is to do.
+fn configure(node: &Node, (resource_type, name): (i8, &str), settings: &[(&str, &str)]) {
+    use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let configs = settings.iter().map(|(name, value)| AlterableConfig {
+        name: (*name).into(),
+        value: Some((*value).into()),
+        ..Default::default()
+    });
+    let resource = AlterConfigsResource {
+        resource_type,
+        resource_name: name.into(),
+        configs: configs.collect(),
+        ..Default::default()
+    };
+    let request =
+        m::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    assert_eq!(ask(node, 1, &request).responses[0].error_code, 0);
+}
+
+fn join(node: &Node) {
+    let beat = m::ShareGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        subscribed_topic_names: Some(vec!["t".into()]),
+        ..Default::default()
+    };
+    assert_eq!(ask(node, 1, &beat).error_code, 0);
+    node.pass(1000);
+}
+
+/// Fetches in a session's `epoch`-th request, and rejects the two records before. Returns how many there were.
+fn take(node: &Node, client: &mut Client, epoch: i32, rejects: bool) -> i64 {
+    use m::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+    let said =
+        AcknowledgementBatch { last_offset: 1, acknowledge_types: vec![3], ..Default::default() };
+    let partition = FetchPartition {
+        acknowledgement_batches: if rejects { vec![said] } else { vec![] },
+        ..Default::default()
+    };
+    let topic = FetchTopic {
+        topic_id: node.broker.image().topic("t").unwrap().id,
+        partitions: vec![partition],
+        ..Default::default()
+    };
+    let request = m::ShareFetchRequest {
+        group_id: Some("g".into()),
+        member_id: Some("m".into()),
+        share_session_epoch: epoch,
+        max_bytes: 1 << 20,
+        max_records: 10,
+        batch_size: 10,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let answer: m::ShareFetchResponse = client.call(node, 1, &request);
+    assert_eq!(answer.error_code, 0);
+    let parts = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    let acquired = parts.flat_map(|part| {
+        assert_eq!((part.error_code, part.acknowledge_error_code), (0, 0), "{part:?}");
+        &part.acquired_records
+    });
+    acquired.map(|acquired| acquired.last_offset - acquired.first_offset + 1).sum()
+}
+
+/// A group whose member rejects the two records of its topic, with a dead-letter topic of this name. Returns
+/// the node a minute later.
+fn reject(dead_letters: &str, brokers: &[(&str, &str)]) -> Node {
+    use m::produce_request::{PartitionProduceData, TopicProduceData};
+    let (node, _) = start();
+    configure(&node, (4, ""), brokers);
+    configure(&node, (2, "t"), &[("max.message.bytes", "10000")]);
+    let rules = [
+        ("share.auto.offset.reset", "earliest"),
+        ("errors.deadletterqueue.topic.name", dead_letters),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    configure(&node, (32, "g"), &rules);
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    for value in [vec![b'x'; 2000], b"small".to_vec()] {
+        batch.append(node.broker.env().now().wall, Some(b"key"), Some(&value)).unwrap();
+    }
+    let records = Some(Records::Bytes(batch.build().unwrap().into()));
+    let data = PartitionProduceData { records, ..Default::default() };
+    let topic =
+        TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
+    let request = m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() };
+    assert_eq!(ask(&node, 9, &request).responses[0].partition_responses[0].error_code, 0);
+
+    join(&node);
+    let mut client = node.connect();
+    assert_eq!(take(&node, &mut client, 0, false), 2);
+    assert_eq!(take(&node, &mut client, 1, true), 0);
+    for _ in 0..60 {
+        node.pass(1000);
+    }
+    node
+}
+
+#[test]
+fn what_cannot_go_to_a_dead_letter_topic_is_given_up_with_a_word() {
+    for (name, brokers, sentence) in [
+        ("other", vec![], "does not start with dlq."),
+        ("dlq.t", vec![], "topic dlq.t does not exist"),
+        (
+            "t",
+            vec![("errors.deadletterqueue.topic.name.prefix", "t")],
+            "topic t is not enabled as a dead-letter topic",
+        ),
+    ] {
+        let node = reject(name, &brokers);
+        let troubles = node.broker.health_issues();
+        let told: Vec<_> = troubles.iter().filter(|t| t.cause == Cause::DeadLetters).collect();
+        assert_eq!(told.len(), 1, "{name}: {troubles:?}");
+        assert!(told[0].sentence.contains(sentence), "{}", told[0].sentence);
+        assert_eq!(group_lag(&node), 0, "{name}: nothing is left of them");
+    }
+}
+
+/// How many records group "g" has yet to deal with.
+fn group_lag(node: &Node) -> i64 {
+    use m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Group;
+    let group = Group { group_id: "g".into(), topics: None, ..Default::default() };
+    let request = m::DescribeShareGroupOffsetsRequest { groups: vec![group], ..Default::default() };
+    ask(node, 1, &request).groups[0].topics[0].partitions[0].lag
+}
+
+#[test]
+fn a_dead_letter_topic_is_created_and_large_records_go_there_without_content() {
+    let brokers = [
+        ("errors.deadletterqueue.auto.create.topics.enable", "true"),
+        ("message.max.bytes", "1500"),
+    ];
+    let node = reject("dlq.t", &brokers);
+    assert_eq!(node.broker.health_issues(), []);
+    assert_eq!(group_lag(&node), 0);
+    let topic = m::fetch_request::FetchTopic {
+        topic: "dlq.t".into(),
+        partitions: vec![m::fetch_request::FetchPartition {
+            partition_max_bytes: 1 << 20,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let request = m::FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..Default::default() };
+    let answer = ask(&node, 11, &request);
+    let bytes = answer.responses[0].partitions[0].records.as_ref().unwrap().as_bytes().unwrap();
+    let limits = WalkLimits { inflated_bytes_max: 1 << 20 };
+    let found = batches(bytes).flat_map(|batch| {
+        let batch = batch.unwrap();
+        let found = records(&batch, &limits).unwrap().map(|record| record.unwrap().into_owned());
+        found.collect::<Vec<_>>()
+    });
+    let text = |bytes: Option<std::borrow::Cow<'_, [u8]>>| {
+        bytes.map(|bytes| String::from_utf8(bytes.into_owned()).unwrap())
+    };
+    let found: Vec<_> = found.map(|record| (text(record.key), text(record.value))).collect();
+    assert_eq!(found, [(None, None), (Some("key".to_owned()), Some("small".to_owned()))]);
+}
+
+#[test]
+fn a_group_that_is_moved_back_gets_its_records_again() {
+    let node = reject("", &[]);
+    assert_eq!(take(&node, &mut node.connect(), -1, false), 0, "the session ends");
+    set_offset(&node, 0);
+    assert_eq!(group_lag(&node), 2);
+    join(&node);
+    assert_eq!(take(&node, &mut node.connect(), 0, false), 2);
+}
+
+#[test]
+fn a_share_fetch_is_charged_to_the_consumer_byte_rate() {
+    use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
+    use m::produce_request::{PartitionProduceData, TopicProduceData};
+    use m::share_fetch_request::{FetchPartition, FetchTopic};
+    let (node, topic_id) = start();
+    let entity = EntityData { entity_type: "user".into(), entity_name: None, ..Default::default() };
+    let op = OpData { key: "consumer_byte_rate".into(), value: 100.0, ..Default::default() };
+    let entry = EntryData { entity: vec![entity], ops: vec![op], ..Default::default() };
+    let request = m::AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
+    assert_eq!(ask(&node, 1, &request).entries[0].error_code, 0);
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(node.broker.env().now().wall, None, Some(&[0; 5000])).unwrap();
+    let records = Some(Records::Bytes(batch.build().unwrap().into()));
+    let data = PartitionProduceData { records, ..Default::default() };
+    let topic =
+        TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
+    ask(&node, 9, &m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() });
+    set_offset(&node, 0);
+
+    let partitions = vec![FetchPartition::default()];
+    let request = m::ShareFetchRequest {
+        group_id: Some("g".into()),
+        member_id: Some("m".into()),
+        max_bytes: 1 << 20,
+        max_records: 10,
+        batch_size: 10,
+        topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    let mut client = node.connect();
+    let response = client.call(&node, 1, &request);
+    assert_eq!(response.responses[0].partitions[0].acquired_records.len(), 1);
+    // The burst allowance covers 1,000 bytes; the rest takes 40 s.
+    assert!((39_000..43_000).contains(&response.throttle_time_ms), "{response:?}");
+    client.ask(&node, 0, &m::ApiVersionsRequest::default());
+    assert!(client.response().is_none(), "the connection is throttled");
+}

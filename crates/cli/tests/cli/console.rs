@@ -1,0 +1,284 @@
+//! Who gets what from the admin listener, and names of clients in the output of commands.
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::disallowed_methods,
+    reason = "a test fails by panicking, and has files of its own"
+)]
+
+mod administration;
+mod cluster;
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+
+use crate::support::{Done, run_command, scratch, until};
+use serde_json::{Value, json};
+
+const AUTHORIZER: &str =
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const RECORDS: &str = "/api/v1/topics/orders/messages";
+const SASL: [&str; 4] = [
+    "listeners=PLAINTEXT://127.0.0.1:0,CLIENT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+    "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "sasl.enabled.mechanisms=SCRAM-SHA-512",
+    "listener.name.client.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;",
+];
+
+/// A node in a process of its own, with a record in the topic `orders`.
+struct Node {
+    process: Child,
+    home: PathBuf,
+    broker: String,
+    admin: String,
+}
+
+impl Node {
+    fn start(name: &str, settings: &[&str]) -> Self {
+        let home = scratch(name);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.arg("start").arg("--data-dir").arg(home.join("data"));
+        let always = [
+            "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
+            "ottla.admin.listener=127.0.0.1:0",
+            "offsets.topic.num.partitions=1",
+            "super.users=User:ANONYMOUS;User:root",
+        ];
+        for setting in always.iter().chain(settings) {
+            command.args(["--set", setting]);
+        }
+        let process = command.stdout(File::create(home.join("log")).unwrap()).spawn().unwrap();
+        let mut node = Self { process, home, broker: String::new(), admin: String::new() };
+        until("the node is ready", || node.log().contains("its console is at"));
+        node.broker = node.logged("listens on PLAINTEXT ", ',');
+        node.admin = node.logged("its console is at http://", '/');
+        node.ok(&["topic", "create", "orders"]);
+        node.ok(&["topic", "produce", "orders", "confidential"]);
+        node
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(self.home.join("log")).unwrap()
+    }
+
+    fn logged(&self, after: &str, end: char) -> String {
+        self.log().split_once(after).unwrap().1.split(end).next().unwrap().to_owned()
+    }
+
+    fn run(&self, words: &[&str], input: &str) -> Done {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        command.args(words).env("OTTLA_BROKERS", &self.broker).current_dir(&self.home);
+        run_command(command, input.as_bytes())
+    }
+
+    fn ok(&self, words: &[&str]) -> String {
+        let done = self.run(words, "");
+        assert_eq!(done.code, 0, "{words:?}: {}", done.err);
+        done.out
+    }
+
+    fn set_password(&self, user: &str, password: &str) {
+        assert_eq!(self.run(&["user", "add", user], &format!("{password}\n")).code, 0);
+    }
+
+    /// The whole response. `headers` come first, so that their `Host` counts.
+    fn send(&self, line: &str, headers: &str, body: &str) -> String {
+        let mut stream = TcpStream::connect(&self.admin).unwrap();
+        let more =
+            format!("Host: {}\r\nConnection: close\r\nContent-Length: {}", self.admin, body.len());
+        stream.write_all(format!("{line}\r\n{headers}{more}\r\n\r\n{body}").as_bytes()).unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response
+    }
+
+    fn get(&self, path: &str, headers: &str) -> String {
+        self.send(&format!("GET {path} HTTP/1.1"), headers, "")
+    }
+
+    fn post(&self, path: &str, headers: &str, body: &Value) -> String {
+        self.send(&format!("POST {path} HTTP/1.1"), headers, &body.to_string())
+    }
+
+    /// The header of the new session.
+    fn log_in(&self, credentials: &Value) -> String {
+        let response = self.post("/api/v1/session", "", credentials);
+        assert_eq!(status(&response), 200, "{response}");
+        let cookie = response.split_once("set-cookie: ").unwrap().1.split(';').next().unwrap();
+        format!("Cookie: {cookie}\r\n")
+    }
+
+    fn token(&self) -> Value {
+        json!({"token": self.logged("#token=", '\n')})
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn status(response: &str) -> u16 {
+    response.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_request_through_a_proxy_needs_a_login() {
+    let node = Node::start("proxy", &[]);
+    assert!(node.get(RECORDS, "").contains("confidential"));
+    let as_nginx = format!("GET {RECORDS} HTTP/1.0");
+    assert_eq!(status(&node.send(&as_nginx, "", "")), 401);
+    assert_eq!(status(&node.get(RECORDS, "Via: 1.1 proxy\r\n")), 401);
+    assert!(node.send(&as_nginx, &node.log_in(&node.token()), "").contains("confidential"));
+}
+
+#[test]
+fn a_proxy_has_a_name_and_the_link_a_principal() {
+    let names = "ottla.admin.host.names=proxy.example:8443";
+    let node = Node::start("names", &[names]);
+    assert_eq!(status(&node.get("/api/v1/topics", "")), 401, "a proxy is known to be in front");
+    for (header, want) in [
+        ("Host: proxy.example", 200),
+        ("Origin: https://proxy.example:8443", 200),
+        ("Host: other.example", 403),
+        ("Origin: https://proxy.example", 403),
+    ] {
+        let response = node.post("/api/v1/session", &format!("{header}\r\n"), &node.token());
+        assert_eq!(status(&response), want, "{header}: {response}");
+    }
+    let node = Node::start("principal", &[AUTHORIZER, "ottla.admin.token.principal=User:console"]);
+    let session = node.log_in(&node.token());
+    assert!(node.get("/api/v1/nodes", &session).contains("ottla.admin.token.principal"));
+    node.ok(&["acl", "add", "console", "describe", "cluster"]);
+    assert_eq!(status(&node.get("/api/v1/nodes", &session)), 200);
+}
+
+#[test]
+fn a_session_ends_with_its_credential() {
+    let node = Node::start("credential", &SASL);
+    assert_eq!(status(&node.get("/api/v1/topics", "")), 401, "a listener requires authentication");
+    node.set_password("alice", "first");
+    let session = node.log_in(&json!({"user": "alice", "password": "first"}));
+    assert_eq!(status(&node.get(RECORDS, &session)), 200);
+    node.set_password("alice", "second");
+    assert_eq!(status(&node.get(RECORDS, &session)), 401);
+    let session = node.log_in(&json!({"user": "alice", "password": "second"}));
+    node.ok(&["user", "remove", "alice"]);
+    assert_eq!(status(&node.post(RECORDS, &session, &json!({"value": "x"}))), 401);
+    assert!(node.log().contains("ended: the user's credential was changed or deleted"));
+}
+
+#[test]
+fn a_session_honours_the_reauthentication_time_and_top_logs_in_again() {
+    let node = Node::start("reauth", &[&SASL[..], &["connections.max.reauth.ms=2000"]].concat());
+    node.set_password("alice", "pw");
+    let session = node.log_in(&json!({"user": "alice", "password": "pw"}));
+    let top = ["top", "--once", "--interval", "2.1", "--admin", &node.admin];
+    assert!(node.run(&top, "").err.contains("requires authentication"));
+    let module = "sasl.jaas.config=ScramLoginModule required username=\"alice\" password=\"pw\";";
+    std::fs::write(node.home.join("java"), module).unwrap();
+    assert!(node.ok(&[&top[..], &["-C", "java"]].concat()).contains("1 topics"));
+    assert_eq!(status(&node.get(RECORDS, &session)), 401);
+}
+
+#[test]
+fn a_password_alone_is_rejected_where_the_listener_requires_a_certificate() {
+    let pair = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let pem = scratch("certificate-files").join("node.pem");
+    std::fs::write(&pem, pair.signing_key.serialize_pem() + &pair.cert.pem()).unwrap();
+    let key_store = format!("ssl.keystore.location={}", pem.display());
+    let trusted = format!("ssl.truststore.certificates={}", pair.cert.pem().replace('\n', " "));
+    let tls = [
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_SSL,CONTROLLER:PLAINTEXT",
+        "listener.name.client.ssl.client.auth=required",
+        "ssl.keystore.type=PEM",
+        "ssl.truststore.type=PEM",
+        &key_store,
+        &trusted,
+    ];
+    let node = Node::start("certificate", &[&SASL[..], &tls].concat());
+    node.set_password("alice", "pw");
+    let response = node.post("/api/v1/session", "", &json!({"user": "alice", "password": "pw"}));
+    assert_eq!(status(&response), 401);
+    assert_eq!(status(&node.get(RECORDS, &node.log_in(&node.token()))), 200);
+}
+
+#[test]
+fn denials_are_logged_as_such_and_hidden_names_stay_hidden() {
+    let node = Node::start("acls", &[&SASL[..], &[AUTHORIZER]].concat());
+    node.set_password("alice", "pw");
+    node.set_password("root", "pw");
+    node.ok(&["group", "reset", "readers", "--topic", "orders", "--to", "earliest", "--execute"]);
+    node.ok(&["acl", "add", "alice", "describe", "group", "readers"]);
+    let [alice, root] =
+        ["alice", "root"].map(|user| node.log_in(&json!({"user": user, "password": "pw"})));
+    assert!(node.get("/api/v1/overview", &root).contains("\"orders\":1"));
+    for view in ["overview", "topics", "groups", "groups/readers"] {
+        let response = node.get(&format!("/api/v1/{view}"), &alice);
+        assert!(status(&response) == 200 && !response.contains("orders"), "{response}");
+    }
+
+    assert_eq!(status(&node.post(RECORDS, &alice, &json!({"value": "x"}))), 403);
+    assert_eq!(status(&node.post(RECORDS, &root, &json!({"value": "x"}))), 200);
+    let log = node.log();
+    assert!(log.contains("User:alice at 127.0.0.1 is not allowed to write a record"), "{log}");
+    assert!(log.contains("User:root at 127.0.0.1 wrote a record"), "{log}");
+    assert!(!log.contains("User:alice at 127.0.0.1 wrote"), "{log}");
+
+    for page in ["/readyz", "/troubles"] {
+        for (session, has_details) in [("", false), (&*alice, false), (&*root, true)] {
+            let response = node.get(page, session);
+            assert!(status(&response) == 200 && response.contains("denied"), "{response}");
+            let names = ["alice", "127.0.0.1"].map(|name| response.contains(name));
+            assert_eq!(names, [has_details; 2], "{response}");
+        }
+    }
+    std::fs::write(node.home.join("root"), "sasl.username=root\nsasl.password=pw\n").unwrap();
+    let doctor = ["doctor", "--admin", &node.admin, "--data-dir", "data"];
+    assert!(node.run(&doctor, "").out.contains("the node reports the health issue \"denied\""));
+    assert!(node.run(&[&doctor[..], &["-C", "root"]].concat(), "").out.contains("User:alice"));
+}
+
+#[test]
+fn names_stay_text_except_in_the_piped_output_of_kafkas_tools() {
+    let node = Node::start("text", &[AUTHORIZER]);
+    let (name, escaped) = ("=1+1\u{1b}[2J\n\u{9b}\"b", r#"=1+1\u{1b}[2J\n\u{9b}"b"#);
+    node.ok(&["group", "reset", name, "--topic", "orders", "--to", "earliest", "--execute"]);
+    for words in [
+        &["group", "list"][..],
+        &["group", "lag"],
+        &["group", "describe", name],
+        &["acl", "add", name, "read", "group", name],
+    ] {
+        let printed = node.ok(words);
+        assert!(printed.contains(escaped), "{words:?}: {printed}");
+    }
+    assert!(node.run(&["group", "lag", "--max", "0"], "").err.contains(escaped));
+    let listed = node.ok(&["group", "list", "-o", "json"]);
+    assert!(!listed.contains('\u{9b}'));
+    assert_eq!(serde_json::from_str::<Value>(&listed).unwrap()[0]["group"], name);
+    let why = node.run(&["acl", "why", "CN=A B,O=R&D", "read", "group", "a\nb"], "").out;
+    assert!(why.contains(r"`ottla acl add 'CN=A B,O=R&D' read group $'a\012b'`"), "{why}");
+
+    let tool = |words: &[&str]| {
+        node.ok(&[&["kafka-consumer-groups", "--bootstrap-server", &node.broker], words].concat())
+    };
+    assert_eq!(tool(&["--list"]), format!("{name}\n"));
+    node.ok(&["group", "reset", "other", "--topic", "orders", "--to", "earliest", "--execute"]);
+    let exported = tool(&[
+        "--reset-offsets",
+        "--all-groups",
+        "--all-topics",
+        "--to-latest",
+        "--export",
+        "--dry-run",
+    ]);
+    std::fs::write(node.home.join("offsets.csv"), exported).unwrap();
+    tool(&["--reset-offsets", "--all-groups", "--from-file", "offsets.csv", "--execute"]);
+    node.ok(&["group", "lag", "--max", "0"]);
+}

@@ -1,0 +1,173 @@
+//! The administration API in a cluster: through any node, and with a broker or the controller dead.
+
+use std::fs::File;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use ottla_protocol::messages::AlterPartitionReassignmentsRequest;
+use ottla_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use serde_json::{Value, json};
+
+use super::Node;
+use super::administration::Session;
+use crate::support::trio::free_ports;
+use crate::support::{call_at, run_command, scratch, until};
+
+/// Starts the only voter, node 1, with these roles, and the brokers 2 and 3.
+fn start(name: &str, roles: &str) -> [Node; 3] {
+    let controller = format!("127.0.0.1:{}", free_ports(1)[0]);
+    [1, 2, 3].map(|id| {
+        let home = scratch(&format!("{name}-{id}"));
+        let (roles, voters) =
+            if id == 1 { (roles, "--standalone") } else { ("broker", "--no-initial-controllers") };
+        let broker = format!("127.0.0.1:{}", free_ports(1)[0]);
+        let listeners = roles.split(',').map(|role| match role {
+            "broker" => format!("PLAINTEXT://{broker}"),
+            _ => format!("CONTROLLER://{controller}"),
+        });
+        let config = format!(
+            "process.roles={roles}\nnode.id={id}\nlog.dirs={}/data\nlisteners={}\n\
+             controller.quorum.bootstrap.servers={controller}\ncontroller.listener.names=CONTROLLER\n\
+             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+             ottla.admin.listener=127.0.0.1:0\noffsets.topic.num.partitions=1\n\
+             offsets.topic.replication.factor=2\n",
+            home.display(),
+            listeners.collect::<Vec<_>>().join(",")
+        );
+        std::fs::write(home.join("config"), config).unwrap();
+        let ottla = |words: &[&str]| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+            command.args(words).arg("--config").arg(home.join("config"));
+            command
+        };
+        let format = ottla(&["storage", "format", "--cluster-id", "MkU3OEVBNTcwNTJENDM2Qk", voters]);
+        let formatted = run_command(format, b"");
+        assert_eq!(formatted.code, 0, "{}", formatted.err);
+        let process =
+            ottla(&["start"]).stdout(File::create(home.join("log")).unwrap()).spawn().unwrap();
+        let mut node = Node { process, home, broker, admin: String::new() };
+        until("the node is ready", || node.log().contains("its console is at"));
+        node.admin = node.logged("its console is at http://", '/');
+        node
+    })
+}
+
+fn log_in(node: &Node) -> Session<'_> {
+    Session { node, headers: node.log_in(&node.token()) }
+}
+
+fn create(broker: &Node, topic: &str, assignment: &str) {
+    let tool = ["kafka-topics", "--bootstrap-server", &broker.broker, "--create", "--topic", topic];
+    broker.ok(&[&tool[..], &["--replica-assignment", assignment]].concat());
+}
+
+fn produce(broker: &Node, topic: &str, partition: &str) {
+    broker.ok(&["topic", "produce", topic, "--partition", partition, &"x".repeat(1000)]);
+}
+
+/// Starts to move partition 0. Unlike the tools, the API accepts a target that is down.
+fn reassign(broker: &Node, topic: &str, target: i32) {
+    let partitions =
+        vec![ReassignablePartition { replicas: Some(vec![target]), ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: topic.into(), partitions, ..Default::default() }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    assert_eq!(call_at(&broker.broker, 0, &request).responses[0].partitions[0].error_code, 0);
+}
+
+/// Administers the cluster through each node, then kills broker 3 and does it again.
+fn administer([first, second, third]: [Node; 3]) -> [Node; 2] {
+    const CONFIG: &str = "brokers/3/config";
+    const KEY: &str = "log.retention.ms";
+    create(&second, "split", "2,3,2,3");
+    for (session, value) in
+        [&first, &second, &third].map(log_in).iter().zip(["1000000", "1000001", "1000002"])
+    {
+        session.ok(&format!("POST {CONFIG}"), &json!({"set": {KEY: value}}));
+        until("broker 3 has the value", || session.setting(CONFIG, KEY)["value"] == value);
+        assert_eq!(session.setting(CONFIG, KEY)["source"], "broker");
+        session.ok("POST topics", &json!({"name": "short-lived", "replication_factor": 2}));
+        session.ok("DELETE topics/short-lived", &json!({"confirm": "short-lived"}));
+        ["0", "1"].iter().for_each(|partition| produce(&second, "split", partition));
+        session.ok("POST topics/split/messages", &json!({"value": "v", "partition": 1}));
+        session.ok("POST topics/split/purge", &json!({"confirm": "split"}));
+        assert_eq!(session.get("topics/split/messages")["records"], json!([]));
+        assert_eq!(session.get("quorum")["leader"], 1);
+    }
+    let session = log_in(&first);
+    create(&second, "moving", "2");
+    produce(&second, "moving", "0");
+    produce(&second, "split", "2");
+    drop(third);
+    until("broker 3 is fenced", || {
+        session.call(&format!("GET {CONFIG}"), &Value::Null).1["is_down"] == true
+    });
+    assert_eq!(session.setting(CONFIG, KEY)["value"], "1000002");
+    session.ok(&format!("POST {CONFIG}"), &json!({"reset": [KEY]}));
+    assert_eq!(session.setting(CONFIG, KEY), Value::Null);
+    let partial = "purged 2 of 4 partitions of topic split; not purged: 1, 3 (no leader)";
+    session.fails("POST topics/split/purge", &json!({"confirm": "split"}), 503, partial);
+    let purged = &session.get("topics/split")["partitions"]["rows"][2];
+    assert_eq!((&purged["start"], &purged["end"]), (&json!(1), &json!(1)));
+
+    reassign(&second, "moving", 3);
+    let stuck = session.get("reassignments");
+    let row = &stuck["rows"][0];
+    assert_eq!((&row["unreachable"], &row["copied_bytes"]), (&json!([3]), &Value::Null), "{stuck}");
+    assert!(row["total_bytes"].as_u64().unwrap() > 1000 && stuck["unknown"] == 1, "{stuck}");
+    [first, second]
+}
+
+#[test]
+fn a_cluster_with_a_dedicated_controller_is_administered_through_any_node() {
+    let [controller, broker] = administer(start("admin-dedicated", "controller"));
+    drop(controller);
+    let quorum = log_in(&broker).get("quorum");
+    assert_eq!(
+        (&quorum["leader"], &quorum["voters"][0]["state"]),
+        (&Value::Null, &json!("unknown"))
+    );
+    assert!(quorum["error"].as_str().unwrap().contains("no active controller"), "{quorum}");
+}
+
+#[test]
+fn a_sole_voter_that_is_a_broker_administers_the_other_brokers() {
+    administer(start("admin-combined", "broker,controller"));
+}
+
+#[test]
+fn the_history_adds_up_all_brokers_and_has_a_gap_for_a_lost_one() {
+    let [controller, second, third] = start("admin-history", "controller");
+    create(&second, "orders", "3:2");
+    second.ok(&["group", "reset", "readers", "--topic", "orders", "--to", "earliest", "--execute"]);
+    produce(&second, "orders", "0");
+    let session = log_in(&controller);
+    let points = || session.get("history")["points"].as_array().unwrap().clone();
+    let deadline = Instant::now() + Duration::from_secs(90);
+    // Only broker 3 receives records, and the group never reads them.
+    let is_busy =
+        |point: &Value| point["bytes_in"].as_f64() > Some(0.0) && point["lag"].as_i64() > Some(0);
+    let busy = loop {
+        if let Some(point) = points().into_iter().find(is_busy) {
+            break point;
+        }
+        assert!(Instant::now() < deadline, "{:?}", points().last());
+        produce(&second, "orders", "0");
+        std::thread::sleep(Duration::from_millis(500));
+    };
+    let unknown = json!({"time": points()[1]["time"], "records_in": null, "bytes_in": null, "bytes_out": null, "lag": null});
+    assert_eq!(points().len(), 360);
+    assert!(points().contains(&unknown), "the time before the start has no values");
+
+    let peers = |query: &str| {
+        let clients = session.get(&format!("clients?{query}"));
+        clients["rows"].as_array().unwrap().iter().any(|row| row["peer"] == 2 && row["node"] == 3)
+    };
+    assert!(peers("") && !peers("peers=false"), "broker 2 fetches from broker 3");
+
+    drop(third);
+    let after = points().into_iter().find(|point| point["time"] == busy["time"]).unwrap();
+    assert_eq!((&after["bytes_in"], &after["lag"]), (&Value::Null, &busy["lag"]));
+    assert_eq!(after["at_least"]["bytes_in"], 0.0);
+}

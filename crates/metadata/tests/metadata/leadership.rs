@@ -1,0 +1,111 @@
+//! Handover, periodic elections, reassignment and placement while brokers are down.
+
+use crate::common::{Cluster, incarnation, registration};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::BrokerId;
+use ottla_protocol::messages as m;
+
+/// The leader proposes an ISR. Returns the error code.
+fn propose(cluster: &mut Cluster, isr: &[i32]) -> i16 {
+    use m::alter_partition_request::{PartitionData, TopicData};
+    let old = cluster.partition();
+    let partition = PartitionData {
+        leader_epoch: old.leader_epoch.0,
+        partition_epoch: old.partition_epoch,
+        new_isr: isr.to_vec(),
+        ..Default::default()
+    };
+    let topic_id = cluster.image().topic("t").unwrap().id;
+    let request = m::AlterPartitionRequest {
+        broker_id: old.leader.0,
+        broker_epoch: cluster.heartbeat(old.leader.0).broker_epoch,
+        topics: vec![TopicData { topic_id, partitions: vec![partition], ..Default::default() }],
+        ..Default::default()
+    };
+    cluster.ask::<m::AlterPartitionResponse>(request).topics[0].partitions[0].error_code
+}
+
+#[test]
+fn a_leader_hands_over_only_to_members_of_the_isr() {
+    let mut cluster = Cluster::brokers(&[1, 2, 3]);
+    cluster.create("t", &[&[1, 2, 3]]);
+    assert_eq!(propose(&mut cluster, &[1, 3]), 0);
+    assert_eq!(propose(&mut cluster, &[]), ErrorCode::InvalidRequest.code());
+    assert_eq!(propose(&mut cluster, &[2, 3]), ErrorCode::InvalidRequest.code());
+    assert_eq!(propose(&mut cluster, &[3]), ErrorCode::NewLeaderElected.code());
+    assert_eq!((cluster.partition().leader.0, cluster.partition().isr.len()), (3, 1));
+}
+
+#[test]
+fn a_reassignment_waits_for_a_retained_replica_only_if_the_replication_factor_shrinks() {
+    use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+    for (target, waits) in [(vec![1, 2, 4], false), (vec![2, 4], true)] {
+        let mut cluster = Cluster::brokers(&[1, 2, 3, 4]);
+        cluster.create("t", &[&[1, 2, 3]]);
+        cluster.beat(2, true, false);
+        let partitions =
+            vec![ReassignablePartition { replicas: Some(target), ..Default::default() }];
+        let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
+        cluster.run(m::AlterPartitionReassignmentsRequest { topics, ..Default::default() });
+        assert_eq!(propose(&mut cluster, &[1, 3, 4]), 0);
+        assert_eq!(cluster.partition().is_reassigning(), waits);
+    }
+}
+
+#[test]
+fn a_rack_that_is_down_gets_a_replica_before_another_rack_gets_two() {
+    let mut cluster = Cluster::new();
+    for (id, rack) in [(1, "a"), (2, "a"), (3, "b"), (4, "c")] {
+        let request = registration(id, incarnation(id as u128));
+        cluster.run(m::BrokerRegistrationRequest { rack: Some(rack.into()), ..request });
+        cluster.beat(id, id == 4, false);
+    }
+    let random = &mut ottla_metadata::SplitMix64(1);
+    for factor in [2, 3] {
+        for replicas in
+            ottla_metadata::placement::place(cluster.image(), random, 12, factor).unwrap()
+        {
+            assert!(replicas.contains(&BrokerId(3)) && replicas[0] != BrokerId(4), "{replicas:?}");
+            assert_eq!(replicas.contains(&BrokerId(4)), factor == 3, "{replicas:?}");
+        }
+    }
+}
+
+/// Runs the periodic checks at a time and returns the number of elections.
+fn check_at(cluster: &mut Cluster, millis: u64) -> usize {
+    cluster.millis = millis;
+    let commands = cluster.controller.check_elections(cluster.now());
+    commands.into_iter().map(|command| cluster.records(command).len()).sum()
+}
+
+#[test]
+fn leadership_returns_to_the_preferred_replica_once_it_is_in_sync() {
+    for (enabled, leader) in [("true", 1), ("false", 2)] {
+        let settings = [("auto.leader.rebalance.enable", enabled)];
+        let broker = ottla_config::BrokerConfig::load(None, &settings).unwrap().0.into();
+        let mut cluster =
+            Cluster::with(ottla_metadata::ControllerConfig { broker, ..crate::common::config() });
+        cluster.start_broker(1, incarnation(1));
+        cluster.start_broker(2, incarnation(2));
+        cluster.create("t", &[&[1, 2]]);
+        propose(&mut cluster, &[2]);
+        assert_eq!(check_at(&mut cluster, 300_000), 0);
+        propose(&mut cluster, &[2, 1]);
+        assert_eq!(check_at(&mut cluster, 599_999), 0);
+        check_at(&mut cluster, 600_000);
+        assert_eq!(cluster.partition().leader.0, leader);
+    }
+}
+
+#[test]
+fn enabling_unclean_elections_elects_leaders_in_bounded_rounds() {
+    let mut cluster = Cluster::brokers(&[1, 2]);
+    cluster.create("t", &vec![&[1, 2][..]; 1200]);
+    for (id, fenced) in [(2, true), (1, true), (2, false)] {
+        cluster.beat(id, fenced, false);
+    }
+    assert!(cluster.controller.take_notices()[0].starts_with("partition t-0 stays offline"));
+    assert_eq!(check_at(&mut cluster, 300_000), 0);
+    cluster.configure("unclean.leader.election.enable", "TRUE");
+    assert_eq!([600_000, 600_100].map(|ms| check_at(&mut cluster, ms)), [1000, 200]);
+}

@@ -1,0 +1,24 @@
+//! The integration tests of this crate. They share one binary, because each binary takes time to link.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "tests may panic"
+)]
+
+#[path = "../common/mod.rs"]
+mod common;
+
+mod admin;
+mod brokers;
+mod cluster;
+mod configs;
+mod every_record;
+mod fast_failover;
+mod healing;
+mod kafka_log;
+mod leadership;
+mod recovery;
+mod security;
+mod topics;

@@ -1,0 +1,246 @@
+//! Elections after every in-sync replica may have lost records.
+
+use crate::common::{Cluster, dir, incarnation, registration};
+use ottla_metadata::LogReport;
+use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
+use ottla_protocol::messages as m;
+
+/// With ELR and without: three replicas whose brokers are fenced. Broker 3 was the last leader.
+fn crashed() -> [Cluster; 2] {
+    crashed_apart(0)
+}
+
+/// As [`crashed`], with `millis` between the failures.
+fn crashed_apart(millis: u64) -> [Cluster; 2] {
+    [1, 0].map(|level| {
+        let mut cluster = Cluster::brokers(&[1, 2, 3]);
+        let update = m::update_features_request::FeatureUpdateKey {
+            feature: "eligible.leader.replicas.version".into(),
+            max_version_level: level,
+            upgrade_type: if level == 0 { 3 } else { 1 },
+            ..Default::default()
+        };
+        cluster
+            .run(m::UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
+        assert_eq!(cluster.image().elr_enabled(), level == 1);
+        cluster.create("t", &[&[1, 2, 3]]);
+        for id in 1..=3 {
+            cluster.millis += millis;
+            cluster.beat(id, true, false);
+        }
+        cluster
+    })
+}
+
+fn unclean(cluster: &Cluster, id: i32) -> m::BrokerRegistrationRequest {
+    registration(id, incarnation(100 + cluster.next.0 as u128))
+}
+
+fn restart(cluster: &mut Cluster, ids: &[i32]) {
+    for id in ids {
+        cluster.run(unclean(cluster, *id));
+    }
+}
+
+fn log(cluster: &Cluster, last_epoch: i32, log_end: i64) -> LogReport {
+    LogReport {
+        topic_id: cluster.image().topic("t").unwrap().id,
+        partition: PartitionIndex(0),
+        leader_epoch: cluster.partition().leader_epoch,
+        last_epoch: LeaderEpoch(last_epoch),
+        log_end: Offset(log_end),
+    }
+}
+
+/// Sends a heartbeat and returns the leader.
+fn send(cluster: &mut Cluster, id: i32, reports: &[LogReport]) -> i32 {
+    let mut request = cluster.heartbeat(id);
+    LogReport::attach(reports, &mut request);
+    cluster.run(request);
+    cluster.partition().leader.0
+}
+
+fn report(cluster: &mut Cluster, id: i32, log_end: i64) -> i32 {
+    send(cluster, id, &[log(cluster, if log_end == 0 { -1 } else { 0 }, log_end)])
+}
+
+#[test]
+fn the_most_complete_replica_is_elected_once_all_have_reported() {
+    for (what, logs, want) in [
+        ("intact disks", [(0, 100), (0, 100), (0, 100)], 3),
+        ("no records", [(-1, 0), (-1, 0), (-1, 0)], 3),
+        ("wiped, same directory id", [(0, 100), (0, 100), (-1, 0)], 1),
+        ("emptied by retention", [(0, 90), (-1, 100), (0, 95)], 2),
+        ("lost page cache", [(0, 90), (0, 100), (0, 95)], 2),
+        ("restored, with a divergent tail", [(1, 100), (1, 99), (0, 500)], 1),
+    ] {
+        for mut cluster in crashed() {
+            for id in [3, 1, 2] {
+                assert_eq!(cluster.partition().leader(), None, "{what}");
+                restart(&mut cluster, &[id]);
+                let (epoch, end) = logs[id as usize - 1];
+                let report = log(&cluster, epoch, end);
+                send(&mut cluster, id, &[report]);
+            }
+            let partition = cluster.partition();
+            assert_eq!(partition.leader.0, want, "{what}");
+            assert_eq!(partition.isr, [partition.leader], "{what}");
+        }
+    }
+}
+
+#[test]
+fn a_replaced_directory_is_not_trusted_after_clean_restarts() {
+    for mut cluster in crashed() {
+        for _ in 0..2 {
+            cluster.run(m::BrokerRegistrationRequest {
+                log_dirs: vec![dir(30)],
+                previous_broker_epoch: cluster.heartbeat(3).broker_epoch,
+                ..unclean(&cluster, 3)
+            });
+            cluster.assign(3, dir(30));
+            cluster.beat(3, false, false);
+            assert_eq!(cluster.partition().leader(), None);
+            cluster.beat(3, true, false);
+        }
+        report(&mut cluster, 3, 0);
+        report(&mut cluster, 1, 100);
+        assert_eq!(report(&mut cluster, 2, 100), 1);
+    }
+}
+
+#[test]
+fn a_broker_that_was_unregistered_is_not_trusted() {
+    for mut cluster in crashed() {
+        cluster.run(m::UnregisterBrokerRequest { broker_id: 3, ..Default::default() });
+        restart(&mut cluster, &[3]);
+        assert_eq!(report(&mut cluster, 3, 0), -1);
+    }
+}
+
+#[test]
+fn reports_of_an_earlier_process_or_leader_epoch_do_not_count() {
+    for mut cluster in crashed() {
+        restart(&mut cluster, &[1, 2, 3]);
+        report(&mut cluster, 1, 100);
+        cluster.beat(1, true, false);
+        restart(&mut cluster, &[1]);
+        let stale = LogReport { leader_epoch: LeaderEpoch(0), ..log(&cluster, 0, 100) };
+        send(&mut cluster, 1, &[stale]);
+        report(&mut cluster, 2, 90);
+        assert_eq!(report(&mut cluster, 3, 80), -1);
+        assert_eq!(report(&mut cluster, 1, 0), 2);
+    }
+}
+
+#[test]
+fn only_a_replica_that_was_fenced_long_before_the_outage_is_skipped() {
+    for (absent_ms, ends, want) in [
+        (600_000, [100, 100], 3),
+        (600_000, [100, 99], 2),
+        (600_000, [0, 0], 3),
+        (1000, [100, 100], -1),
+    ] {
+        for mut cluster in crashed_apart(absent_ms) {
+            // A new controller has heard from nobody, which says nothing about a broker's absence.
+            let now = cluster.now();
+            cluster.controller.activate(now);
+            restart(&mut cluster, &[2, 3]);
+            report(&mut cluster, 2, ends[0]);
+            assert_eq!(report(&mut cluster, 3, ends[1]), -1);
+            cluster.millis += 300_000;
+            assert_eq!(report(&mut cluster, 3, ends[1]), want, "{absent_ms} {ends:?}");
+        }
+    }
+}
+
+#[test]
+fn a_live_replica_whose_directory_failed_long_before_the_outage_is_skipped() {
+    for (failed_ms, want) in [(600_000, 1), (1000, -1)] {
+        let mut cluster = Cluster::brokers(&[1]);
+        let log_dirs = vec![dir(3), dir(30)];
+        cluster.run(m::BrokerRegistrationRequest { log_dirs, ..unclean(&cluster, 3) });
+        cluster.beat(3, false, false);
+        cluster.create("t", &[&[1, 3]]);
+        cluster.assign(3, dir(30));
+        let offline_log_dirs = vec![dir(30)];
+        cluster.run(m::BrokerHeartbeatRequest { offline_log_dirs, ..cluster.heartbeat(3) });
+        cluster.millis += failed_ms;
+        cluster.beat(1, true, false);
+        restart(&mut cluster, &[1]);
+        send(&mut cluster, 3, &[]);
+        assert_eq!(report(&mut cluster, 1, 100), -1);
+        cluster.millis += 300_000;
+        assert_eq!(report(&mut cluster, 1, 100), want, "{failed_ms}");
+    }
+}
+
+#[test]
+fn an_empty_last_leader_alone_does_not_replace_long_absent_replicas() {
+    for mut cluster in crashed_apart(600_000) {
+        restart(&mut cluster, &[3]);
+        report(&mut cluster, 3, 0);
+        cluster.millis += 300_000;
+        assert_eq!(report(&mut cluster, 3, 0), -1);
+    }
+}
+
+#[test]
+fn an_unregistered_broker_leaves_the_elr() {
+    let [mut cluster, _] = crashed();
+    cluster.run(m::UnregisterBrokerRequest { broker_id: 3, ..Default::default() });
+    assert_eq!(cluster.partition().elr, []);
+}
+
+#[test]
+fn a_forced_election_takes_the_most_complete_live_replica() {
+    for mut cluster in crashed() {
+        restart(&mut cluster, &[2, 3]);
+        report(&mut cluster, 2, 100);
+        report(&mut cluster, 3, 0);
+        cluster.run(m::ElectLeadersRequest {
+            election_type: 1,
+            topic_partitions: None,
+            ..Default::default()
+        });
+        assert_eq!(cluster.partition().leader.0, 2);
+    }
+}
+
+#[test]
+fn a_last_leader_that_cannot_report_is_elected_as_in_kafka() {
+    for mut cluster in crashed() {
+        cluster.start_broker(3, incarnation(33));
+        assert_eq!(cluster.partition().leader.0, 3);
+    }
+}
+
+#[test]
+fn a_partition_recovers_after_a_change_of_min_isr_cleared_its_elr() {
+    let [mut cluster, _] = crashed();
+    cluster.configure("min.insync.replicas", "2");
+    report(&mut cluster, 1, 90);
+    report(&mut cluster, 2, 90);
+    assert_eq!(report(&mut cluster, 3, 100), 3);
+}
+
+#[test]
+fn an_unclean_election_clears_the_elr() {
+    let mut cluster = Cluster::brokers(&[1, 2, 3]);
+    cluster.create("t", &[&[1, 2, 3]]);
+    cluster.configure("min.insync.replicas", "2");
+    cluster.configure("unclean.leader.election.enable", "true");
+    for id in 1..=3 {
+        cluster.beat(id, true, false);
+    }
+    assert_eq!(report(&mut cluster, 1, 5), 1);
+    assert_eq!(cluster.partition().elr, []);
+}
+
+#[test]
+fn a_leader_that_is_assigned_to_an_offline_directory_is_replaced() {
+    let mut cluster = Cluster::brokers(&[1, 2]);
+    cluster.create("t", &[&[1, 2]]);
+    cluster.assign(1, ottla_protocol::Uuid::LOST_DIRECTORY);
+    assert_eq!((cluster.partition().leader.0, cluster.partition().isr.len()), (2, 1));
+}

@@ -1,0 +1,120 @@
+//! Access rules and delegation tokens.
+
+use std::sync::Arc;
+
+use crate::common::Cluster;
+use ottla_config::BrokerConfig;
+use ottla_metadata::ControllerConfig;
+use ottla_protocol::messages as m;
+use ottla_protocol::messages::create_acls_request::AclCreation;
+use ottla_protocol::messages::delete_acls_request::DeleteAclsFilter;
+
+/// Read on a topic for `principal`.
+fn rule(principal: &str, topic: &str) -> AclCreation {
+    AclCreation {
+        resource_type: 2,
+        resource_name: topic.into(),
+        resource_pattern_type: 3,
+        principal: principal.into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_rule_is_made_once_and_only_if_it_means_something() {
+    let mut cluster = Cluster::new();
+    let good = rule("User:al", "t");
+    let with = |change: fn(&mut AclCreation)| {
+        let mut creation = good.clone();
+        change(&mut creation);
+        creation
+    };
+    let rows = [
+        (vec![good.clone(), good.clone()], vec![0, 0], 1),
+        (vec![good.clone()], vec![0], 0),
+        (vec![with(|rule| rule.host = "10.0.0.0/8".into())], vec![0], 1),
+        (vec![with(|rule| rule.host = "10.0.0.0/33".into())], vec![42], 0),
+        (vec![with(|rule| rule.host = "".into())], vec![42], 0),
+        (vec![with(|rule| rule.principal = "al".into())], vec![42], 0),
+        (vec![with(|rule| rule.resource_name = "".into())], vec![42], 0),
+        (vec![with(|rule| rule.resource_type = 4)], vec![42], 0),
+        (vec![with(|rule| rule.operation = 1)], vec![42], 0),
+        (vec![with(|rule| rule.resource_pattern_type = 2)], vec![42], 0),
+        (vec![with(|rule| rule.permission_type = 1), rule("User:bo", "t")], vec![42, 0], 1),
+    ];
+    for (creations, codes, made) in rows {
+        let request = m::CreateAclsRequest { creations, ..Default::default() };
+        let (records, response) = cluster.run(request.clone());
+        let answer = m::CreateAclsResponse::try_from(response).unwrap();
+        let told: Vec<_> = answer.results.iter().map(|result| result.error_code).collect();
+        assert_eq!((told, records.len()), (codes, made), "{request:?}");
+    }
+    let of = |principal: Option<&str>| DeleteAclsFilter {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: principal.map(Into::into),
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+        ..Default::default()
+    };
+    let filters = vec![of(Some("User:al")), of(None), of(Some("User:zo"))];
+    let (records, response) = cluster.run(m::DeleteAclsRequest { filters, ..Default::default() });
+    let answer = m::DeleteAclsResponse::try_from(response).unwrap();
+    let found: Vec<_> = answer.filter_results.iter().map(|r| r.matching_acls.len()).collect();
+    assert_eq!((found, records.len()), (vec![2, 3, 0], 3), "a rule is deleted once");
+    assert!(cluster.image().rules().is_empty());
+}
+
+#[test]
+fn a_token_lives_as_long_as_it_is_renewed_and_may() {
+    let secret = [("delegation.token.secret.key", "secret")];
+    let (broker, _) = BrokerConfig::load(None, &secret).unwrap();
+    let config = crate::common::config();
+    let bootstrap = config.bootstrap.clone();
+    let config = ControllerConfig {
+        node_id: config.node_id,
+        ..ControllerConfig::new(Arc::new(broker), crate::common::CLUSTER, 1, bootstrap)
+    };
+    let mut cluster = Cluster::with(config);
+    let hours = |count: i64| count * 3_600_000;
+    let create =
+        m::CreateDelegationTokenRequest { max_lifetime_ms: hours(48), ..Default::default() };
+    let made: m::CreateDelegationTokenResponse = cluster.ask(create);
+    assert_eq!((made.error_code, made.hmac.len()), (0, 64));
+    assert_eq!(made.expiry_timestamp_ms, made.issue_timestamp_ms + hours(24));
+    let renew = |hmac: &[u8], period| m::RenewDelegationTokenRequest {
+        hmac: hmac.to_vec().into(),
+        renew_period_ms: period,
+        ..Default::default()
+    };
+    cluster.millis += 3_600_000;
+    for (request, code, expiry) in [
+        (renew(&made.hmac, hours(2)), 0, made.issue_timestamp_ms + hours(3)),
+        (renew(&made.hmac, -1), 0, made.issue_timestamp_ms + hours(25)),
+        (renew(&made.hmac, hours(100)), 0, made.max_timestamp_ms),
+        (renew(&[1; 64], -1), 62, -1),
+    ] {
+        let answer: m::RenewDelegationTokenResponse = cluster.ask(request);
+        assert_eq!((answer.error_code, answer.expiry_timestamp_ms), (code, expiry));
+    }
+    // The controller forgets it once it is over.
+    cluster.millis += 50 * 3_600_000;
+    let late: m::RenewDelegationTokenResponse = cluster.ask(renew(&made.hmac, -1));
+    assert_eq!(late.error_code, 66);
+    for command in cluster.controller.due(cluster.now()) {
+        cluster.run(command);
+    }
+    assert_eq!(cluster.image().delegation_tokens().count(), 0);
+}
+
+#[test]
+fn without_a_secret_there_are_no_tokens() {
+    let answer: m::CreateDelegationTokenResponse =
+        Cluster::new().ask(m::CreateDelegationTokenRequest::default());
+    assert_eq!(answer.error_code, 61);
+}

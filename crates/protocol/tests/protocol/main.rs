@@ -1,0 +1,20 @@
+//! The integration tests of this crate. They share one binary, because each binary takes time to link.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "tests may panic"
+)]
+
+#[allow(dead_code, reason = "shared with the fuzz targets")]
+#[path = "../support/mod.rs"]
+mod support;
+
+mod codec;
+mod codegen;
+mod frames;
+mod mutations;
+mod second_codec;
+mod second_record_codec;
+mod vectors;

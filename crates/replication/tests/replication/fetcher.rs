@@ -1,0 +1,266 @@
+//! What a follower asks for.
+
+use std::time::Duration;
+
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex};
+use ottla_protocol::{ErrorCode, Uuid};
+use ottla_replication::{FetchFound, FetchPlan, FetchWish, Fetcher, FollowerStep, PartitionKey};
+
+const BACKOFF: Duration = Duration::from_secs(1);
+const FOUND: FetchFound =
+    FetchFound { error: ErrorCode::None, diverging: None, high_watermark: Offset(5) };
+
+fn key(index: i32) -> PartitionKey {
+    PartitionKey { topic_id: Uuid::from_u128(7), index: PartitionIndex(index) }
+}
+
+fn wish(offset: i64) -> FetchWish {
+    let epoch = LeaderEpoch(3);
+    FetchWish {
+        offset: Offset(offset),
+        last_epoch: epoch,
+        leader_epoch: epoch,
+        log_start: Offset(0),
+    }
+}
+
+fn fetcher(partitions: i32) -> Fetcher {
+    let mut fetcher = Fetcher::new(BACKOFF);
+    (0..partitions).for_each(|index| fetcher.follow(key(index), wish(0)));
+    fetcher
+}
+
+/// Partitions and offsets that a request names.
+fn named(plan: &FetchPlan) -> Vec<(i32, i64)> {
+    plan.partitions.iter().map(|(key, wish)| (key.index.0, wish.offset.0)).collect()
+}
+
+fn at(millis: u64) -> Monotonic {
+    Monotonic(millis * 1000)
+}
+
+#[test]
+fn a_request_names_what_changed() {
+    let mut fetcher = fetcher(3);
+    let plan = fetcher.plan(at(0)).unwrap();
+    assert_eq!((plan.session_id, plan.session_epoch), (0, 0));
+    assert_eq!(named(&plan), [(0, 0), (1, 0), (2, 0)]);
+    assert_eq!(fetcher.plan(at(0)), None, "one at a time");
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    assert_eq!(fetcher.step(key(1), &FOUND, at(1)), FollowerStep::Append);
+    fetcher.moved(key(1), Offset(5), LeaderEpoch(3), Offset(0));
+    fetcher.taken_in();
+    let plan = fetcher.plan(at(1)).unwrap();
+    assert_eq!((plan.session_id, plan.session_epoch), (77, 1));
+    assert_eq!(named(&plan), [(1, 5)]);
+    assert!(fetcher.answered(77, ErrorCode::None, at(2)));
+    fetcher.forget(key(0));
+    fetcher.taken_in();
+    let plan = fetcher.plan(at(2)).unwrap();
+    assert_eq!((named(&plan), plan.session_epoch), (vec![], 2));
+    assert_eq!(plan.forgotten, [key(0)]);
+}
+
+#[test]
+fn a_lost_session_begins_anew_with_everything() {
+    for error in [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch] {
+        let mut fetcher = fetcher(2);
+        fetcher.plan(at(0)).unwrap();
+        assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+        fetcher.moved(key(1), Offset(5), LeaderEpoch(3), Offset(0));
+        fetcher.taken_in();
+        fetcher.plan(at(1)).unwrap();
+        assert!(!fetcher.answered(0, error, at(2)));
+        let plan = fetcher.plan(at(2)).unwrap();
+        assert_eq!((plan.session_id, plan.session_epoch), (0, 0));
+        assert_eq!(named(&plan), [(0, 0), (1, 5)]);
+        // Nobody answers: the same after a pause.
+        fetcher.failed(at(3));
+        assert_eq!(fetcher.plan(at(1002)), None);
+        assert_eq!(fetcher.next_deadline(), at(1003));
+        assert_eq!(named(&fetcher.plan(at(1003)).unwrap()), [(0, 0), (1, 5)]);
+    }
+}
+
+#[test]
+fn the_request_after_a_failure_closes_the_old_session() {
+    let mut fetcher = fetcher(2);
+    fetcher.plan(at(0)).unwrap();
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    fetcher.taken_in();
+    fetcher.plan(at(1)).unwrap();
+    fetcher.failed(at(2));
+    let plan = fetcher.plan(at(1002)).unwrap();
+    assert_eq!((plan.session_id, plan.session_epoch), (77, 0));
+    assert_eq!(named(&plan), [(0, 0), (1, 0)]);
+    assert!(fetcher.answered(0, ErrorCode::None, at(1003)));
+    fetcher.taken_in();
+    assert_eq!(fetcher.plan(at(1003)).unwrap().session_id, 0);
+}
+
+#[test]
+fn an_answer_for_an_earlier_state_changes_nothing() {
+    let mut fetcher = fetcher(1);
+    fetcher.plan(at(0)).unwrap();
+    // The leader changed to one of a later epoch, and back to this broker, while the request was away.
+    fetcher.follow(key(0), FetchWish { leader_epoch: LeaderEpoch(5), ..wish(0) });
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    assert_eq!(fetcher.step(key(0), &FOUND, at(1)), FollowerStep::Nothing);
+    assert_eq!(fetcher.step(key(9), &FOUND, at(1)), FollowerStep::Nothing);
+}
+
+#[test]
+fn a_refused_partition_is_left_out_for_a_while() {
+    let mut fetcher = fetcher(2);
+    fetcher.taken_in();
+    fetcher.plan(at(0)).unwrap();
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    let refused = FetchFound {
+        error: ErrorCode::NotLeaderOrFollower,
+        diverging: None,
+        high_watermark: Offset(5),
+    };
+    assert_eq!(fetcher.step(key(0), &refused, at(1)), FollowerStep::Nothing);
+    fetcher.taken_in();
+    let plan = fetcher.plan(at(1)).unwrap();
+    assert_eq!((named(&plan), plan.forgotten), (vec![], vec![key(0)]));
+    assert!(fetcher.answered(77, ErrorCode::None, at(2)));
+    fetcher.taken_in();
+    // The next one is soon, for the leader may not know yet; later ones are rare.
+    let mut now = 1;
+    for wait in [5, 10, 20, 40, 80, 160, 320, 640, 1000, 1000] {
+        now += wait;
+        assert_eq!(named(&fetcher.plan(at(now)).unwrap()), [(0, 0)], "after {wait} ms");
+        assert!(fetcher.answered(77, ErrorCode::None, at(now)));
+        assert_eq!(fetcher.step(key(0), &refused, at(now)), FollowerStep::Nothing);
+        fetcher.taken_in();
+        assert_eq!(named(&fetcher.plan(at(now)).unwrap()), []);
+        assert!(fetcher.answered(77, ErrorCode::None, at(now)));
+        fetcher.taken_in();
+    }
+}
+
+#[test]
+fn a_log_that_differs_is_cut_or_compared() {
+    let mut fetcher = fetcher(1);
+    fetcher.plan(at(0)).unwrap();
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    let diverging = FetchFound { diverging: Some((LeaderEpoch(2), Offset(4))), ..FOUND };
+    let step = fetcher.step(key(0), &diverging, at(1));
+    assert_eq!(step, FollowerStep::Truncate(LeaderEpoch(2), Offset(4)));
+    let outside = FetchFound {
+        error: ErrorCode::OffsetOutOfRange,
+        diverging: None,
+        high_watermark: Offset(5),
+    };
+    assert_eq!(fetcher.step(key(0), &outside, at(1)), FollowerStep::AskOffsets);
+}
+
+#[test]
+fn nothing_is_asked_while_nothing_is_followed() {
+    let mut fetcher = fetcher(1);
+    fetcher.delay(key(0), at(50));
+    fetcher.taken_in();
+    assert_eq!(fetcher.plan(at(10)), None);
+    assert_eq!(fetcher.next_deadline(), at(50));
+    assert_eq!(named(&fetcher.plan(at(50)).unwrap()), [(0, 0)]);
+    let mut empty = Fetcher::new(BACKOFF);
+    assert!(empty.is_empty());
+    assert_eq!((empty.plan(at(0)), empty.next_deadline()), (None, Monotonic::NEVER));
+}
+
+#[test]
+fn a_partition_that_comes_back_waits_for_a_leader_that_cannot_be_reached() {
+    let mut fetcher = fetcher(1);
+    fetcher.delay(key(0), at(50));
+    fetcher.failed(at(20));
+    assert_eq!(fetcher.plan(at(50)), None);
+    assert_eq!(fetcher.next_deadline(), at(1020));
+    assert!(fetcher.plan(at(1020)).is_some());
+}
+
+#[test]
+fn nothing_is_asked_for_while_an_answer_is_taken_in() {
+    let mut fetcher = fetcher(2);
+    fetcher.plan(at(0)).unwrap();
+    let mut end = 0;
+    for session in [77, 0] {
+        assert!(fetcher.answered(session, ErrorCode::None, at(1)));
+        assert_eq!(fetcher.step(key(0), &FOUND, at(1)), FollowerStep::Append);
+        assert_eq!(fetcher.plan(at(1)), None, "the log is about to grow");
+        end += 5;
+        fetcher.moved(key(0), Offset(end), LeaderEpoch(3), Offset(0));
+        fetcher.taken_in();
+        assert!(named(&fetcher.plan(at(1)).unwrap()).contains(&(0, end)));
+    }
+}
+
+#[test]
+fn what_is_asked_for_again_is_not_forgotten() {
+    let mut fetcher = fetcher(2);
+    fetcher.plan(at(0)).unwrap();
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    fetcher.delay(key(0), at(5000));
+    fetcher.resume(key(0));
+    fetcher.taken_in();
+    let plan = fetcher.plan(at(1)).unwrap();
+    assert_eq!((named(&plan), plan.forgotten), (vec![(0, 0)], vec![]));
+}
+
+#[test]
+fn what_is_left_out_twice_comes_back_once() {
+    let mut fetcher = fetcher(2);
+    fetcher.plan(at(0)).unwrap();
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    fetcher.delay(key(0), at(50));
+    fetcher.delay(key(0), at(90));
+    fetcher.taken_in();
+    let plan = fetcher.plan(at(60)).unwrap();
+    assert_eq!((named(&plan), plan.forgotten), (vec![], vec![key(0)]));
+    assert!(fetcher.answered(77, ErrorCode::None, at(61)));
+    fetcher.taken_in();
+    assert_eq!(named(&fetcher.plan(at(90)).unwrap()), [(0, 0)]);
+}
+
+#[test]
+fn who_has_all_that_is_committed_does_not_lag() {
+    let mut fetcher = fetcher(2);
+    let lagging = |fetcher: &Fetcher| fetcher.lagging().collect::<Vec<_>>();
+    assert_eq!(lagging(&fetcher), [key(0), key(1)], "nothing is known");
+    fetcher.plan(at(0)).unwrap();
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    for (end, lags) in [(4, true), (5, false)] {
+        assert_eq!(fetcher.step(key(0), &FOUND, at(1)), FollowerStep::Append);
+        fetcher.moved(key(0), Offset(end), LeaderEpoch(3), Offset(0));
+        assert_eq!(lagging(&fetcher).contains(&key(0)), lags, "at {end} of 5");
+        fetcher.taken_in();
+        fetcher.plan(at(1)).unwrap();
+    }
+    fetcher.delay(key(1), at(50));
+    assert_eq!(lagging(&fetcher), []);
+}
+
+#[test]
+fn the_lag_is_that_of_the_partition_furthest_behind() {
+    let mut fetcher = fetcher(3);
+    assert_eq!(fetcher.max_lag(), 0, "no leader has answered yet");
+    fetcher.plan(at(0)).unwrap();
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    let further = FetchFound { high_watermark: Offset(9), ..FOUND };
+    for (index, found, want) in [(1, FOUND, 5), (0, further, 9)] {
+        assert_eq!(fetcher.step(key(index), &found, at(1)), FollowerStep::Append);
+        assert_eq!(fetcher.max_lag(), want);
+    }
+    fetcher.moved(key(0), Offset(9), LeaderEpoch(3), Offset(0));
+    assert_eq!(fetcher.max_lag(), 5);
+}
+
+#[test]
+fn a_partition_that_is_dropped_while_the_session_is_created_leaves_the_session() {
+    let mut fetcher = fetcher(2);
+    fetcher.plan(at(0)).unwrap();
+    fetcher.forget(key(0));
+    assert!(fetcher.answered(77, ErrorCode::None, at(1)));
+    fetcher.taken_in();
+    assert_eq!(fetcher.plan(at(1)).unwrap().forgotten, [key(0)]);
+}

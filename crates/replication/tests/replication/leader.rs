@@ -1,0 +1,170 @@
+//! What a leader commits, and whom it takes for in sync.
+
+use std::time::Duration;
+
+use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
+use ottla_replication::{FollowerFetch, Leader, LeaderState};
+
+const LAG_MAX: Duration = Duration::from_secs(30);
+
+fn at(seconds: u64) -> Monotonic {
+    Monotonic(seconds * 1_000_000)
+}
+
+fn state(isr: &[i32], partition_epoch: i32) -> LeaderState {
+    let ids = |ids: &[i32]| ids.iter().map(|id| BrokerId(*id)).collect::<Vec<_>>();
+    LeaderState {
+        me: BrokerId(1),
+        replicas: ids(&[1, 2, 3]),
+        isr: ids(isr).into_iter().collect(),
+        partition_epoch,
+    }
+}
+
+fn fetch(leader: &mut Leader, from: i32, offset: i64, end: i64, seconds: u64) {
+    let fetch = FollowerFetch {
+        offset: Offset(offset),
+        log_start: Offset(0),
+        broker_epoch: 7,
+        may_join: true,
+    };
+    leader.fetched(BrokerId(from), fetch, Offset(end), at(seconds));
+}
+
+fn wish(leader: &mut Leader, (committed, end): (i64, i64), seconds: u64) -> Option<Vec<i32>> {
+    let wish = leader.wish((Offset(committed), Offset(end)), (LAG_MAX, at(seconds)), |_| true);
+    wish.map(|wish| wish.isr.iter().map(|member| member.id.0).collect())
+}
+
+#[test]
+fn high_watermark_follows_the_slowest_in_sync_replica() {
+    let mut leader = Leader::new(state(&[1, 2, 3], 0), Offset(0), at(0));
+    let mut known = Offset(0);
+    for (from, offset, want) in
+        [(2, 4, 0), (3, 7, 4), (2, 9, 7), (2, 3, 7), (2, 10, 7), (3, 10, 10)]
+    {
+        fetch(&mut leader, from, offset, 10, 1);
+        known = leader.high_watermark((known, Offset(10)), 2, (LAG_MAX, at(1)));
+        assert_eq!(known, Offset(want), "broker {from} fetched {offset}");
+    }
+}
+
+#[test]
+fn nothing_is_committed_while_too_few_are_in_sync() {
+    let mut leader = Leader::new(state(&[1], 0), Offset(0), at(0));
+    let committed = |leader: &Leader, min_isr| {
+        leader.high_watermark((Offset(3), Offset(10)), min_isr, (LAG_MAX, at(1)))
+    };
+    assert_eq!(committed(&leader, 2), Offset(3));
+    assert_eq!(committed(&leader, 1), Offset(10));
+    // More than there are replicas cannot be asked for.
+    leader.replace(state(&[1, 2, 3], 1));
+    fetch(&mut leader, 2, 10, 10, 1);
+    fetch(&mut leader, 3, 10, 10, 1);
+    assert_eq!(committed(&leader, 5), Offset(10));
+}
+
+#[test]
+fn who_is_about_to_join_is_waited_for() {
+    let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
+    fetch(&mut leader, 2, 10, 10, 1);
+    fetch(&mut leader, 3, 5, 5, 1);
+    let committed = |leader: &Leader, seconds| {
+        leader.high_watermark((Offset(5), Offset(10)), 1, (LAG_MAX, at(seconds))).0
+    };
+    assert_eq!(committed(&leader, 1), 5, "caught up a moment ago");
+    assert_eq!(committed(&leader, 32), 10, "not any more");
+}
+
+#[test]
+fn who_left_is_waited_for_only_after_another_fetch() {
+    let mut leader = Leader::new(state(&[1, 2, 3], 0), Offset(0), at(0));
+    for follower in [2, 3] {
+        fetch(&mut leader, follower, 5, 5, 1);
+    }
+    let committed =
+        |leader: &Leader| leader.high_watermark((Offset(5), Offset(10)), 1, (LAG_MAX, at(2))).0;
+    leader.replace(state(&[1], 1));
+    assert_eq!(committed(&leader), 10, "the controller fenced both");
+    let fetch =
+        FollowerFetch { offset: Offset(5), log_start: Offset(0), broker_epoch: 7, may_join: false };
+    leader.fetched(BrokerId(2), fetch, Offset(10), at(2));
+    assert_eq!(committed(&leader), 10, "it is shutting down");
+    leader.fetched(BrokerId(2), FollowerFetch { may_join: true, ..fetch }, Offset(5), at(2));
+    assert_eq!(committed(&leader), 5, "it is back");
+}
+
+#[test]
+fn a_follower_joins_with_all_that_is_committed_and_all_earlier_epochs() {
+    let mut leader = Leader::new(state(&[1, 2], 4), Offset(8), at(0));
+    fetch(&mut leader, 2, 10, 10, 1);
+    for (offset, want) in [(5, None), (7, None), (8, Some(vec![1, 2, 3]))] {
+        fetch(&mut leader, 3, offset, 10, 1);
+        assert_eq!(wish(&mut leader, (6, 10), 1), want, "it fetched {offset}");
+    }
+    assert_eq!(wish(&mut leader, (6, 10), 1), None, "one proposal at a time");
+    // Proposed, it counts: the controller may have taken it in.
+    let committed = leader.high_watermark((Offset(6), Offset(10)), 1, (LAG_MAX, at(100)));
+    assert_eq!(committed, Offset(8));
+    leader.refused();
+    assert_eq!(wish(&mut leader, (6, 10), 1), Some(vec![1, 2, 3]));
+    leader.replace(state(&[1, 2, 3], 5));
+    assert_eq!(wish(&mut leader, (6, 10), 1), None);
+}
+
+#[test]
+fn a_follower_leaves_that_has_not_caught_up_for_long() {
+    let mut leader = Leader::new(state(&[1, 2, 3], 0), Offset(0), at(0));
+    fetch(&mut leader, 2, 10, 10, 20);
+    fetch(&mut leader, 3, 4, 10, 20);
+    assert_eq!(wish(&mut leader, (4, 10), 30), None, "it had 30 s from the beginning");
+    assert_eq!(wish(&mut leader, (4, 10), 31), Some(vec![1, 2]));
+    leader.refused();
+    // Who has everything stays, however long nothing was written.
+    fetch(&mut leader, 2, 10, 10, 32);
+    fetch(&mut leader, 3, 10, 10, 32);
+    assert_eq!(wish(&mut leader, (10, 10), 500), None);
+    // What the leader wrote a moment ago is no lag.
+    assert_eq!(wish(&mut leader, (10, 11), 60), None);
+    assert_eq!(wish(&mut leader, (10, 11), 63), Some(vec![1]));
+}
+
+#[test]
+fn a_follower_that_keeps_up_with_a_busy_leader_stays() {
+    let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
+    for second in 1..100 {
+        // It always has what the leader had at its last fetch.
+        fetch(&mut leader, 2, (second as i64 - 1) * 10, second as i64 * 10, second);
+    }
+    assert_eq!(wish(&mut leader, (980, 990), 99), None);
+}
+
+#[test]
+fn a_consumer_is_sent_to_the_close_follower_that_has_most() {
+    let mut leader = Leader::new(state(&[1, 2, 3], 0), Offset(0), at(0));
+    fetch(&mut leader, 2, 7, 10, 1);
+    fetch(&mut leader, 3, 9, 10, 1);
+    for (offset, close, want) in
+        [(0, [2, 3], Some(3)), (7, [2, 2], Some(2)), (8, [2, 2], None), (10, [2, 3], None)]
+    {
+        let is_close = |id: BrokerId| close.contains(&id.0);
+        let found = leader.closest(Offset(offset), is_close).map(|id| id.0);
+        assert_eq!(found, want, "from {offset}, close are {close:?}");
+    }
+    leader.replace(state(&[1, 2], 1));
+    assert_eq!(leader.closest(Offset(0), |id| id.0 == 3), None, "not in sync");
+}
+
+#[test]
+fn a_follower_rejoins_only_on_a_new_fetch() {
+    let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
+    fetch(&mut leader, 2, 5, 5, 1);
+    leader.replace(state(&[1], 1));
+    assert_eq!(
+        wish(&mut leader, (5, 6), 40),
+        None,
+        "below min ISR it still has all that is committed"
+    );
+    fetch(&mut leader, 2, 5, 6, 41);
+    assert_eq!(wish(&mut leader, (5, 6), 41), Some(vec![1, 2]));
+}

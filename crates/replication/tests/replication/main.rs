@@ -1,0 +1,16 @@
+//! The integration tests of this crate. They share one binary, because each binary takes time to link.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "tests may panic"
+)]
+
+#[path = "../fake/mod.rs"]
+mod fake;
+
+mod fetcher;
+mod follower_fetch;
+mod leader;
+mod manager;

@@ -1,0 +1,176 @@
+//! The replica manager without a broker, on real partitions in memory.
+
+use std::sync::Arc;
+
+use crate::fake::{BROKER_EPOCH, Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
+use ottla_metadata::Command;
+use ottla_protocol::ids::{LeaderEpoch, Offset};
+use ottla_protocol::messages::fetch_request::FetchPartition;
+use ottla_protocol::messages::fetch_response::{
+    EpochEndOffset, FetchableTopicResponse, PartitionData,
+};
+use ottla_protocol::messages::{AlterPartitionRequest, FetchRequest, FetchResponse};
+use ottla_protocol::{ErrorCode, Records};
+use ottla_replication::partition::{Directory, Partition};
+use ottla_replication::{LocalLogs, ReplicaJob, ReplicaManager};
+use ottla_runtime::Runtime;
+
+const LAG_MAX_MS: i64 = 10_000;
+
+/// A log manager that does no I/O.
+struct FakeLogs([Arc<Directory>; 1]);
+
+impl LocalLogs for FakeLogs {
+    fn directories(&self) -> &[Arc<Directory>] {
+        &self.0
+    }
+
+    fn flush(&self, _partition: &Arc<Partition>) {}
+
+    fn checkpoint_recovery_points(&self) {}
+}
+
+/// A replica manager with one partition, which the local broker leads in epoch 0.
+struct Fixture {
+    deps: Deps,
+    partition: Arc<Partition>,
+    manager: ReplicaManager,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let settings = [("replica.lag.time.max.ms", &*LAG_MAX_MS.to_string())];
+        let deps = Deps::new(&settings, image(topic("orders", &[LOCAL, 2, 3], 0)));
+        let partition = deps.create_partition();
+        let manager = ReplicaManager::new(
+            deps.runtime.clone(),
+            deps.cache.clone(),
+            deps.peers(),
+            deps.controller.clone(),
+            Arc::new(FakeLogs([partition.directory()])),
+            deps.partitions.clone(),
+        );
+        Self { deps, partition, manager }
+    }
+
+    /// Appends a record that broker 2 fetches and broker 3 does not.
+    fn with_lagging_follower() -> Self {
+        let fixture = Self::new();
+        fixture.deps.append(&fixture.partition);
+        fixture.deps.follower_fetch(&fixture.partition, 2, Offset(1));
+        fixture.deps.follower_fetch(&fixture.partition, 3, Offset(0));
+        fixture
+    }
+
+    fn check_isr_after(&self, millis: i64) {
+        self.deps.runtime.advance(millis);
+        let now = self.deps.runtime.now();
+        self.manager.maybe_shrink_isr(now);
+        self.manager.tick(now);
+    }
+
+    /// Makes broker 2 the leader in epoch 1.
+    fn become_follower(&self) {
+        let image = image(topic("orders", &[2, LOCAL, 3], 1));
+        self.deps.publish(Arc::clone(&image), &self.partition);
+        self.manager.on_topics_changed(&image, &[TOPIC_ID].into());
+    }
+
+    /// Returns the only request that was sent, a Fetch from broker 2, with its only partition.
+    fn take_fetch(&self) -> (SentRequest, FetchPartition) {
+        let sent = only(self.deps.runtime.take_requests());
+        assert_eq!(sent.to.host, "broker-2.invalid");
+        let request: FetchRequest = sent.decode();
+        let replica = request.replica_state;
+        assert_eq!((replica.replica_id, replica.replica_epoch), (LOCAL, BROKER_EPOCH));
+        (sent, only(only(request.topics).partitions))
+    }
+
+    /// Responds to a Fetch, and runs the jobs that apply the response.
+    fn respond(&self, fetch: SentRequest, data: PartitionData) {
+        let partitions = vec![data];
+        let topic = FetchableTopicResponse { topic_id: TOPIC_ID, partitions, ..Default::default() };
+        let response =
+            FetchResponse { session_id: 7, responses: vec![topic], ..Default::default() };
+        fetch.respond::<FetchRequest, _>(&self.manager, &response);
+        let ReplicaJob::Replicate(fetched) = only(self.deps.runtime.take_jobs()) else {
+            panic!("expected a job that applies the response");
+        };
+        self.manager.replicate(fetched);
+        // A truncation runs in a job of its own.
+        for job in self.deps.runtime.take_jobs() {
+            let ReplicaJob::Replicate(fetched) = job else { panic!("expected a truncation") };
+            self.manager.replicate(fetched);
+        }
+    }
+}
+
+fn alter_partition(command: Command) -> AlterPartitionRequest {
+    let Command::AlterPartition(request) = command else { panic!("expected AlterPartition") };
+    request
+}
+
+#[test]
+fn a_lagging_follower_leads_to_an_alter_partition_that_shrinks_the_isr() {
+    let fixture = Fixture::with_lagging_follower();
+    fixture.check_isr_after(LAG_MAX_MS);
+    assert!(fixture.deps.controller.take_commands().is_empty(), "the lag is within the limit");
+
+    fixture.check_isr_after(1);
+    let request = alter_partition(only(fixture.deps.controller.take_commands()).0);
+    assert_eq!((request.broker_id, request.broker_epoch), (LOCAL, BROKER_EPOCH));
+    let proposal = only(only(request.topics).partitions);
+    let isr: Vec<_> = proposal.new_isr_with_epochs.iter().map(|member| member.broker_id).collect();
+    assert_eq!(isr, [LOCAL, 2]);
+    assert_eq!(fixture.partition.high_watermark(), Offset(0), "the proposal is not committed yet");
+}
+
+#[test]
+fn an_unknown_outcome_resends_the_same_proposal() {
+    let fixture = Fixture::with_lagging_follower();
+    fixture.check_isr_after(LAG_MAX_MS + 1);
+    let (first, response) = only(fixture.deps.controller.take_commands());
+
+    // The follower catches up, so a new evaluation would propose nothing.
+    fixture.deps.follower_fetch(&fixture.partition, 3, Offset(1));
+    response.complete(Err(ErrorCode::RequestTimedOut));
+    fixture.check_isr_after(0);
+    assert!(fixture.deps.controller.take_commands().is_empty(), "the retry has a backoff");
+
+    fixture.check_isr_after(1000);
+    let (second, _) = only(fixture.deps.controller.take_commands());
+    assert_eq!(alter_partition(second), alter_partition(first));
+}
+
+#[test]
+fn a_follower_appends_the_fetch_response_and_fetches_from_the_new_offset() {
+    let fixture = Fixture::new();
+    fixture.become_follower();
+    let (fetch, first) = fixture.take_fetch();
+    assert_eq!((first.fetch_offset, first.current_leader_epoch), (0, 1));
+
+    let batches = [0, 1].map(|offset| fixture.deps.batch(Offset(offset), LeaderEpoch(1)));
+    let records = Some(Records::Bytes(batches.concat().into()));
+    fixture.respond(fetch, PartitionData { records, high_watermark: 1, ..Default::default() });
+    assert_eq!(fixture.partition.log_end_offset(), Offset(2));
+    assert_eq!(fixture.partition.high_watermark(), Offset(1));
+    let (_, next) = fixture.take_fetch();
+    assert_eq!((next.fetch_offset, next.last_fetched_epoch), (2, 1));
+}
+
+#[test]
+fn a_diverging_epoch_truncates_the_follower() {
+    let fixture = Fixture::new();
+    for _ in 0..3 {
+        fixture.deps.append(&fixture.partition);
+    }
+    fixture.become_follower();
+    let (fetch, first) = fixture.take_fetch();
+    assert_eq!((first.fetch_offset, first.last_fetched_epoch), (3, 0));
+
+    let diverging_epoch = EpochEndOffset { epoch: 0, end_offset: 1, ..Default::default() };
+    fixture.respond(fetch, PartitionData { diverging_epoch, ..Default::default() });
+    assert_eq!(fixture.partition.log_end_offset(), Offset(1));
+    let (_, next) = fixture.take_fetch();
+    assert_eq!((next.fetch_offset, next.last_fetched_epoch), (1, 0));
+}

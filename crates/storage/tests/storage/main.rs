@@ -1,0 +1,24 @@
+//! The integration tests of this crate. They share one binary, because each binary takes time to link.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "tests may panic"
+)]
+
+#[path = "../common/mod.rs"]
+mod common;
+#[path = "../compaction/mod.rs"]
+mod compaction;
+
+mod compact;
+mod compact_crash;
+mod compact_rules;
+mod compact_swap;
+mod crash;
+mod dirs;
+mod lives;
+mod log;
+mod model;
+mod rules;
