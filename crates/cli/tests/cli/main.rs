@@ -15,7 +15,6 @@ mod backup;
 mod cluster;
 mod commands;
 mod console;
-mod document;
 mod founding;
 mod groups;
 mod lag;

@@ -7,11 +7,13 @@
     reason = "a test fails by panicking, and reads the documentation"
 )]
 
+mod support;
+
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::support::{node, run_command, scratch};
 use regex::Regex;
+use support::{node, run_command, scratch};
 
 const BEGIN: &str = "```console\n";
 const END: &str = "```\n";
