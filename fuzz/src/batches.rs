@@ -22,7 +22,14 @@ pub fn batches(data: &[u8]) {
     }
     if let Ok(message) = LegacyMessage::parse(&bytes) {
         let _ = message.verify_crc();
+        // Correct the checksum, so that the conversion reaches the payload.
+        let crc = records::crc32_append(0, &message.bytes[16..]).to_be_bytes();
+        let entry = [&message.bytes[..12], &crc, &message.bytes[16..]].concat();
+        if let Ok(converted) = records::upconvert(&entry, Offset::ZERO, &LIMITS) {
+            check(&BatchView::parse(&converted).expect("a converted message is a batch"));
+        }
     }
+    assert_eq!(records::correct_empty_batches(&bytes).len(), bytes.len());
     for batch in records::batches(&bytes) {
         let Ok(batch) = batch else { break };
         check(&batch);

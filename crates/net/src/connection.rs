@@ -45,8 +45,14 @@ pub trait FileSource: Send + Sync + 'static {
         false
     }
 
-    /// Reads up to `buf.len()` bytes at `position`; 0 at the end of the file. With a descriptor
-    /// this may block on the disk (it is called from a blocking thread); without it must not.
+    /// Whether a source without a descriptor would wait for the disk to read the range.
+    #[doc(hidden)]
+    fn would_block(&self, _position: u64, _len: u64) -> bool {
+        false
+    }
+
+    /// Reads up to `buf.len()` bytes at `position`; 0 at the end of the file. This may block on the disk
+    /// only if the source has a descriptor or `would_block` is true; a blocking thread then calls it.
     ///
     /// # Errors
     /// Those of the disk.

@@ -200,7 +200,14 @@ impl Outbox {
     ) -> Poll<Result<(), CloseReason>> {
         ready!(self.poll_warming(cx))?;
         let Some(Part::File(slice)) = self.parts.front_mut() else { return Poll::Ready(Ok(())) };
-        let Some(fd) = slice.file.fd() else { return Poll::Ready(self.copy_file()) };
+        let Some(fd) = slice.file.fd() else {
+            let is_warm = slice.position < self.resident_end;
+            if is_warm || !slice.file.would_block(slice.position, slice.len.min(READ_STEP)) {
+                return Poll::Ready(self.copy_file());
+            }
+            self.warm(written);
+            return Poll::Ready(Ok(()));
+        };
         if slice.position >= self.resident_end {
             let step = slice.len.min(FILE_STEP);
             if !is_resident(&slice.file, fd, slice.position, step) {
@@ -456,8 +463,10 @@ fn read_small(slice: &FileSlice) -> Option<Bytes> {
 /// Reads the start of a slice; `None` if the disk would have to be waited for.
 fn read_now(slice: &FileSlice, buf: &mut [u8]) -> Option<io::Result<usize>> {
     let (file, position) = (&slice.file, slice.position);
-    // Without a descriptor a read does not wait.
-    let Some(fd) = file.fd() else { return Some(file.read_at(buf, position)) };
+    let Some(fd) = file.fd() else {
+        return (!file.would_block(position, buf.len() as u64))
+            .then(|| file.read_at(buf, position));
+    };
     match ottla_platform::read_nowait(fd, buf, position) {
         Err(Errno::AGAIN) => None,
         Err(error) if is_unsupported(error) => {

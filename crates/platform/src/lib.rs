@@ -21,6 +21,8 @@ pub use linux::*;
 pub use lock::FileLock;
 #[cfg(any(feature = "portable", not(target_os = "linux")))]
 pub use portable::*;
+#[doc(hidden)]
+pub use posix::data_end;
 pub use posix::{
     SIGXFSZ, block_signal, block_sigpipe, is_signal_ignored, is_unsupported, open_files_limit,
     page_size, user_id,

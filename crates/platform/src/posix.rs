@@ -1,7 +1,9 @@
 //! Calls that need only one implementation.
 
+use std::fs::File;
 use std::mem::MaybeUninit;
 
+use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
@@ -14,6 +16,22 @@ pub const SIGXFSZ: i32 = libc::SIGXFSZ;
 pub fn is_unsupported(error: Errno) -> bool {
     // The last two are the same number on Linux, but not on macOS.
     [Errno::INVAL, Errno::NOSYS, Errno::OPNOTSUPP, Errno::NOTSUP].contains(&error)
+}
+
+/// Returns the start of the hole at the end of a sparse file, or its length. Moves the file's cursor.
+///
+/// # Errors
+/// The file system does not report holes, or an I/O error occurs.
+#[doc(hidden)]
+pub fn data_end(file: &File) -> Result<u64, Errno> {
+    let mut end = 0;
+    loop {
+        match seek(file, SeekFrom::Data(end)) {
+            Ok(data) => end = seek(file, SeekFrom::Hole(data))?.max(end + 1),
+            Err(Errno::NXIO) => return Ok(end),
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// The effective user id of this process.

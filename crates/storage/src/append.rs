@@ -1,16 +1,18 @@
 //! Appends: by the leader, of batches the leader made itself, and by a follower.
 
+mod follower;
+
 use std::io::IoSlice;
 
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 use ottla_protocol::records::{
-    BATCH_HEADER_LEN, BatchHeader, BatchView, TimestampType, batches, patch_header,
+    BATCH_HEADER_LEN, BatchHeader, BatchView, TimestampType, patch_header, patch_log_append_time,
 };
 
 use crate::error::{AppendError, Context, StorageError};
 use crate::location::ext;
 use crate::log::{Active, Log, PendingAbortEntry};
-use crate::marker::{build_marker, marker_of};
+use crate::marker::build_marker;
 use crate::producers::{CompletedTxn, Sequenced, TxnEnd, TxnMarker, Unverified, VerificationGuard};
 use crate::scan::Entry;
 use crate::segment::{Indexing, Segment};
@@ -35,23 +37,24 @@ pub struct Appended {
 }
 
 impl Log {
-    /// Says what the first batch of a transaction needs to be appended, if the log is told to verify:
-    /// the caller asks the transaction's coordinator and comes back with the guard. `None`: no guard
-    /// is needed.
+    /// Returns the guard that the first batch of a transaction presents once its coordinator has responded;
+    /// `None` if the batch needs no request to the coordinator. With `transaction.version` 2 that request adds
+    /// the partition to the transaction, so it is needed even if verification is disabled.
     pub fn begin_verification(
         &mut self,
         batch: &Unverified,
         wall: Timestamp,
     ) -> Option<VerificationGuard> {
         let config = &self.config;
-        if !config.verify_transactions {
+        if !config.verify_transactions && !batch.implicit {
             return None;
         }
         self.producers.verify(batch, wall, config.producers_max)
     }
 
     fn is_verified(&self, header: &BatchHeader, guard: Option<VerificationGuard>) -> bool {
-        !self.config.verify_transactions || self.producers.is_verified(header.producer_id, guard)
+        let is_exempt = guard.is_none() && !self.config.verify_transactions;
+        is_exempt || self.producers.is_verified(header.producer_id, guard)
     }
 
     /// Appends a client's batch: idempotence and transaction rules are checked, then offsets and
@@ -107,7 +110,7 @@ impl Log {
         let mut offset = self.next_offset;
         for batch in batches {
             let (placed, parsed) = place(batch.header_bytes(), offset, leader_epoch)?;
-            (offset, run) = (parsed.next_offset(), Some(Run::with(run, &parsed)));
+            (offset, run) = (parsed.next_offset(), Some(Run::with(run, &Entry::from(&parsed))));
             headers.push((placed, parsed));
         }
         let Some(run) = run else { return Ok(Vec::new()) };
@@ -123,7 +126,7 @@ impl Log {
             written => written?,
         };
         for ((_, parsed), batch) in all {
-            self.settle(position, parsed, batch.payload(), now)?;
+            self.settle(position, &Entry::from(parsed), batch.payload(), now)?;
             position += u32::try_from(batch.size()).unwrap_or(0); // Bounded by the segment size.
         }
         Ok(headers.iter().map(|(_, parsed)| self.appended(parsed, false)).collect())
@@ -163,89 +166,31 @@ impl Log {
         leader_epoch: LeaderEpoch,
         now: Now,
     ) -> Result<Appended, AppendError> {
+        self.append_timed_marker(marker, bumped, TimestampType::CreateTime, leader_epoch, now)
+    }
+
+    /// Like [`Log::append_marker`], for a topic with this `message.timestamp.type`.
+    ///
+    /// # Errors
+    /// See [`AppendError`]; nothing changes then.
+    #[doc(hidden)]
+    pub fn append_timed_marker(
+        &mut self,
+        marker: &TxnMarker,
+        bumped: bool,
+        timestamp_type: TimestampType,
+        leader_epoch: LeaderEpoch,
+        now: Now,
+    ) -> Result<Appended, AppendError> {
         self.begin_change()?;
         self.producers.check_marker(marker, bumped)?;
         let batch = build_marker(marker).map_err(|e| AppendError::Corrupt(e.to_string()))?;
         let view = BatchView::parse(&batch).map_err(|e| AppendError::Corrupt(e.to_string()))?;
-        self.append_placed(view.header_bytes(), view.records_payload(), leader_epoch, now)
-    }
-
-    /// Appends batches as the leader has them: offsets and epochs stay. What follows the last whole
-    /// batch is ignored. Returns `None` if there is no whole batch.
-    ///
-    /// # Errors
-    /// [`AppendError::Corrupt`], [`AppendError::UnexpectedOffset`] when the offsets do not go on
-    /// from the log end (gaps are fine: the leader's log may be compacted), or what the disk says: what
-    /// is before the abort that it has no room for was appended then.
-    pub fn append_as_follower(
-        &mut self,
-        records: &[u8],
-        now: Now,
-    ) -> Result<Option<Appended>, AppendError> {
-        self.begin_change()?;
-        let log_start = self.log_start;
-        self.rewind_to_first_batch(records, now)?;
-        let Some(run) = self.check_run(records)? else { return Ok(None) };
-        let records = records.get(..run.len).unwrap_or_default();
-        // No size check: the leader may have accepted these batches under a larger `segment.bytes`.
-        let rolled = self.roll_for(&run, now)?;
-        let mut rest = records;
-        while let Some((part, after)) = rest.split_at_checked(len_until_abort(rest))
-            && !part.is_empty()
-        {
-            self.append_followed(part, now)?;
-            self.increase_log_start_offset(log_start);
-            rest = after;
-        }
-        Ok(Some(Appended {
-            base_offset: run.base_offset,
-            last_offset: run.last_offset,
-            log_append_time: None,
-            log_start_offset: self.log_start,
-            duplicate: false,
-            rolled,
-        }))
-    }
-
-    /// Whether [`Log::append_as_follower`] may sync to append `records`: it completes a truncation, restarts
-    /// the log, or rolls a segment before the names of the previous one are durable.
-    #[must_use]
-    pub fn may_sync_as_follower(&self, records: &[u8], now: Now) -> bool {
-        let headers = || batches(records).map_while(Result::ok).map(|batch| *batch.header());
-        let rewinds = self.log_start == self.next_offset
-            && headers().next().is_some_and(|first| first.base_offset < self.next_offset);
-        let rolls = || {
-            let run = headers().fold(None, |run, header| Some(Run::with(run, &header)));
-            run.is_some_and(|run| self.must_roll(&run, 1, now).unwrap_or(true))
+        let header = match timestamp_type {
+            TimestampType::CreateTime => *view.header_bytes(),
+            TimestampType::LogAppendTime => patch_log_append_time(view.header_bytes(), now.wall),
         };
-        self.cut.is_some() || rewinds || (self.unsynced.names.pending() && rolls())
-    }
-
-    /// Restarts an empty log at the base offset of the first batch, if the log starts inside that batch.
-    /// DeleteRecords can leave the leader's log start offset there (KAFKA-6975).
-    fn rewind_to_first_batch(&mut self, records: &[u8], now: Now) -> Result<(), StorageError> {
-        if self.log_start == self.next_offset
-            && let Some(Ok(first)) = batches(records).next()
-            && (Offset::ZERO..self.next_offset).contains(&first.header().base_offset)
-            && first.header().last_offset() >= self.next_offset
-            && first.verify_crc().is_ok()
-        {
-            self.truncate_fully_and_start_at(first.header().base_offset, now.wall)?;
-        }
-        Ok(())
-    }
-
-    /// Appends batches of which only the first may be an abort.
-    fn append_followed(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
-        if let Some(Ok(first)) = batches(records).next() {
-            self.prewrite_abort_entry(first.header(), first.records_payload())?;
-        }
-        let mut position = self.write(&[IoSlice::new(records)], records.len())?;
-        for batch in batches(records).flatten() {
-            self.settle(position, batch.header(), batch.records_payload(), now)?;
-            position += u32::try_from(batch.size()).unwrap_or(0); // Bounded by the segment size.
-        }
-        Ok(())
+        self.append_placed(&header, view.records_payload(), leader_epoch, now)
     }
 
     fn append_placed(
@@ -256,11 +201,12 @@ impl Log {
         now: Now,
     ) -> Result<Appended, AppendError> {
         let (placed, parsed) = place(header, self.next_offset, leader_epoch)?;
-        let run = Run::of(&parsed);
+        let entry = Entry::from(&parsed);
+        let run = Run::of(&entry);
         let rolled = self.make_room(&run, now)?;
         self.prewrite_abort_entry(&parsed, payload)?;
         let position = self.write(&[IoSlice::new(&placed), IoSlice::new(payload)], run.len)?;
-        self.settle(position, &parsed, payload, now)?;
+        self.settle(position, &entry, payload, now)?;
         Ok(self.appended(&parsed, rolled))
     }
 
@@ -274,28 +220,6 @@ impl Log {
             duplicate: false,
             rolled,
         }
-    }
-
-    /// Checks a follower's records as a whole.
-    fn check_run(&self, records: &[u8]) -> Result<Option<Run>, AppendError> {
-        let mut run: Option<Run> = None;
-        for batch in batches(records) {
-            let batch = batch.map_err(|e| AppendError::Corrupt(e.to_string()))?;
-            batch.verify_crc().map_err(|e| AppendError::Corrupt(e.to_string()))?;
-            let header = batch.header();
-            let expected = run.as_ref().map_or(self.next_offset, |run| run.last_offset.plus(1));
-            if header.base_offset < expected {
-                return Err(AppendError::UnexpectedOffset { got: header.base_offset, expected });
-            }
-            if header.last_offset_delta < 0 || header.next_offset() <= header.base_offset {
-                return Err(AppendError::Corrupt(format!(
-                    "last offset delta {} at offset {}",
-                    header.last_offset_delta, header.base_offset
-                )));
-            }
-            run = Some(Run::with(run, header));
-        }
-        Ok(run)
     }
 
     /// As [`Log::roll_for`], but rejects a run that is larger than a segment.
@@ -315,8 +239,10 @@ impl Log {
         if !self.watch(must)? {
             return Ok(false);
         }
-        // A follower's first batch may lie beyond the log end; the segment starts where it starts.
-        let base = run.base_offset.max(self.next_offset);
+        // A follower's first batch may lie beyond the log end. Start the segment at the log end all the same, if
+        // its indexes can span the distance: a gap between segments looks like a lost tail to recovery.
+        let is_too_far = run.last_offset.0.saturating_sub(self.next_offset.0) > i64::from(i32::MAX);
+        let base = if is_too_far { run.base_offset } else { self.next_offset };
         self.roll_at(base, now)?;
         Ok(true)
     }
@@ -423,42 +349,41 @@ impl Log {
     fn settle(
         &mut self,
         position: u32,
-        header: &BatchHeader,
+        entry: &Entry,
         payload: &[u8],
         now: Now,
     ) -> Result<(), StorageError> {
-        let entry = Entry::from(header);
         let indexing =
             Indexing { since: self.active.since_index, interval: self.config.index_interval_bytes };
-        self.next_offset = header.next_offset();
+        self.next_offset = entry.next_offset();
         self.active.since_snapshot = self.active.since_snapshot.saturating_add(entry.size);
-        self.active.tail.push(header.base_offset, header.last_offset(), position);
-        if self.epochs.latest().is_none_or(|latest| header.partition_leader_epoch > latest)
-            && self.epochs.assign(header.partition_leader_epoch, header.base_offset)
+        self.active.tail.push(entry.base_offset, entry.last_offset, position);
+        if self.epochs.latest().is_none_or(|latest| entry.leader_epoch > latest)
+            && self.epochs.assign(entry.leader_epoch, entry.base_offset)
         {
             self.unsynced.epochs.change();
         }
         let mut settled = Ok(());
         if let Some(segment) = self.segments.last_mut() {
-            match segment.on_entry(&self.loc, position, &entry, indexing) {
+            match segment.on_entry(&self.loc, position, entry, indexing) {
                 Ok(since) => self.active.since_index = since,
                 Err(error) => settled = Err(error),
             }
         }
         let settled = settled.and_then(|()| self.write_indexes());
-        let settled = settled.and_then(|()| self.settle_producer(header, payload, now));
+        let settled = settled.and_then(|()| self.settle_producer(entry, payload, now));
         self.watch(settled)
     }
 
     fn settle_producer(
         &mut self,
-        header: &BatchHeader,
+        entry: &Entry,
         payload: &[u8],
         now: Now,
     ) -> Result<(), StorageError> {
-        if !header.has_producer_id() {
+        let Some(header) = entry.header.as_ref().filter(|header| header.has_producer_id()) else {
             return Ok(());
-        }
+        };
         if !header.is_control() {
             self.producers.on_batch(header);
             let config = &self.config;
@@ -551,18 +476,14 @@ struct Run {
 }
 
 impl Run {
-    fn of(header: &BatchHeader) -> Self {
-        Self {
-            base_offset: header.base_offset,
-            last_offset: header.last_offset(),
-            len: header.size_in_bytes(),
-            max_timestamp: header.max_timestamp,
-        }
+    const fn of(entry: &Entry) -> Self {
+        let Entry { base_offset, last_offset, size, max_timestamp, .. } = *entry;
+        Self { base_offset, last_offset, len: size as usize, max_timestamp }
     }
 
     /// The batches `before`, and one more.
-    fn with(before: Option<Self>, header: &BatchHeader) -> Self {
-        let next = Self::of(header);
+    fn with(before: Option<Self>, entry: &Entry) -> Self {
+        let next = Self::of(entry);
         let Some(before) = before else { return next };
         let max_timestamp = before.max_timestamp.max(next.max_timestamp);
         Self { base_offset: before.base_offset, len: before.len + next.len, max_timestamp, ..next }
@@ -581,17 +502,4 @@ fn place(
         return Err(AppendError::OffsetsExhausted(offset));
     }
     Ok((placed, parsed))
-}
-
-/// Bytes of the batches before the next abort; one at the very start is among them.
-fn len_until_abort(records: &[u8]) -> usize {
-    let mut len = 0;
-    for batch in batches(records).flatten() {
-        let is_abort = marker_of(&batch).is_some_and(|marker| marker.end == TxnEnd::Abort);
-        if is_abort && len > 0 {
-            break;
-        }
-        len += batch.size();
-    }
-    len
 }

@@ -82,6 +82,11 @@ pub trait DiskFile: Send + Sync + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
+    /// The start of the hole at the end of a sparse file; the length if there is none or it is unknown.
+    #[doc(hidden)]
+    fn data_end(&self) -> io::Result<u64> {
+        self.len()
+    }
     /// Reads up to `buf.len()` bytes at `position`; fewer only at the end of the file.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
     /// As [`DiskFile::read_at`], but fails with `WouldBlock` where the disk would have to be waited for.

@@ -28,6 +28,7 @@ mod open_files;
 mod producers;
 mod read;
 mod recovery;
+mod repair;
 mod scan;
 mod scrub;
 mod search;
@@ -42,6 +43,8 @@ mod unsynced_files;
 mod validate;
 
 pub use append::Appended;
+#[doc(hidden)]
+pub use clean::{CleanBacklog, CleanStats};
 pub use clean::{
     CleanError, CleanProgress, CleanRules, CleanWork, Cleanable, Cleaning, Installing,
 };
@@ -63,6 +66,8 @@ pub use producers::{
 };
 pub use read::{LogReader, LogSlice};
 pub use recovery::{Cut, RecoveryReport};
+#[doc(hidden)]
+pub use repair::{RepairStatus, SegmentRepair};
 pub use scrub::{BatchLocation, CorruptBatch, Recheck, ScrubStart, SegmentScrub};
 pub use search::FoundTimestamp;
 pub use tiered::{RemoteState, RetentionWait, SegmentCopy, SegmentIndexes, SegmentSummary};

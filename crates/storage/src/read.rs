@@ -10,6 +10,7 @@ use crate::disk::DiskFile;
 use crate::error::{ReadError, StorageError};
 use crate::location::LogLocation;
 use crate::log::Log;
+use crate::repair::CorrectedFile;
 use crate::search::FoundTimestamp;
 use crate::segment::Segment;
 use crate::tail_cache::TailBytes;
@@ -259,8 +260,12 @@ impl LogReader<'_> {
         len: u32,
         base_offset: Offset,
     ) -> Result<LogSlice, StorageError> {
+        let mut file = segment.file(&self.log.loc)?;
+        if position < segment.unrepaired_bytes {
+            file = Arc::new(CorrectedFile::new(file, position..segment.unrepaired_bytes));
+        }
         Ok(LogSlice {
-            file: segment.file(&self.log.loc)?,
+            file,
             position: u64::from(position),
             len,
             base_offset,
@@ -312,6 +317,8 @@ impl LogReader<'_> {
         if self.log.segments.iter().skip(first).all(|segment| segment.txn_len == 0) {
             return Ok(Vec::new());
         }
+        let next_segment = self.log.segments.get(first + 1);
+        let upper_bound = next_segment.map_or(upper_bound, |next| next.base.min(upper_bound));
         let bound = match self.log.segments.get(first) {
             Some(segment) => {
                 self.end_of(slice, segment)?.map_or(upper_bound, |end| end.min(upper_bound))

@@ -1,12 +1,17 @@
 //! Opening a log: after a clean stop, after a crash, or for the first time.
 
+mod gaps;
+mod invalid_tail;
+
 use std::collections::BTreeMap;
-use std::io::{self, IoSlice};
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 
+use self::gaps::Gaps;
+use self::invalid_tail::InvalidTail;
 use crate::config::{LogConfig, OpenLog};
 use crate::disk::{DirEntry, OpenMode};
 use crate::epochs::EpochCache;
@@ -267,13 +272,9 @@ impl Log {
         let mut from = self.segments.get(first).map_or(recovery_point, |segment| segment.base);
         let interval = self.config.index_interval_bytes;
         let indexed_to = self.indexes_synced_to(first, recovery_point);
-        let mut at = first;
+        let (mut at, mut gaps) = (first, Gaps::new(self, first, recovery_point));
         while at < self.segments.len() {
-            if let Some(why) = self.gap_before(at).filter(|_| at > first) {
-                let end = self.segments.get(at - 1).map_or(0, |segment| segment.size);
-                self.cut_at(at - 1, end, why, report)?;
-                break;
-            }
+            let last_indexed = self.last_indexed_offset(at)?;
             let active = at + 1 == self.segments.len();
             let Some(segment) = self.segments.get_mut(at) else { break };
             segment.durable = false;
@@ -299,6 +300,11 @@ impl Log {
             self.active.since_index = seen.since_index;
             self.next_offset = seen.next.max(segment.base);
             self.take_epochs(&seen);
+            let bad = match bad {
+                Some(_) if self.trim_preallocated(at, file_size, recovery_point)? => None,
+                Some(why) => Some(why),
+                None => gaps.lost_tail(self, at, last_indexed)?,
+            };
             if let Some(why) = bad {
                 self.cut_at(at, file_size, why, report)?;
             } else if !active {
@@ -324,16 +330,24 @@ impl Log {
         self.snapshots.iter().rfind(inside).copied()
     }
 
-    /// Why segment `at` does not continue what was recovered before it: the end of the one before was
-    /// lost, though this one's bytes reached the disk. In a compacted log such gaps are normal.
-    fn gap_before(&self, at: usize) -> Option<String> {
-        let base = self.segments.get(at)?.base;
-        (base != self.next_offset && !self.config.cleanup_compact).then(|| {
-            format!(
-                "the records from offset {} up to the next segment at offset {base} are lost",
-                self.next_offset
-            )
-        })
+    /// Truncates the bytes after the valid batches of segment `at` if they are only preallocated space, and
+    /// returns whether they were. Zeroes in the place of known offsets are lost records.
+    fn trim_preallocated(
+        &self,
+        at: usize,
+        file_size: u32,
+        recovery_point: Offset,
+    ) -> Result<bool, StorageError> {
+        let known_end = self.segments.get(at + 1).map_or(recovery_point, |next| next.base);
+        let may_be_unused = self.config.preallocate && self.next_offset >= known_end;
+        let Some(segment) = self.segments.get(at).filter(|_| may_be_unused) else {
+            return Ok(false);
+        };
+        let is_unused = InvalidTail::of(&self.loc, segment, file_size)?.is_zero()?;
+        if is_unused {
+            segment.cut_log(&self.loc)?;
+        }
+        Ok(is_unused)
     }
 
     /// The records say which epochs there are from the first one on; what the checkpoint says of
@@ -365,10 +379,8 @@ impl Log {
         let path = self.loc.path(segment.base, ext::LOG);
         let position = segment.size;
         let file = segment.file(&self.loc)?;
-        let mut tail = vec![0; (file_size - position) as usize];
-        let read = file.read_at(&mut tail, u64::from(position)).context("read", &path)?;
-        tail.truncate(read);
-        let mut valuable = holds_batch(&tail);
+        let tail = InvalidTail::of(&self.loc, segment, file_size)?;
+        let mut valuable = tail.has_valid_batch()?;
         for segment in &later {
             let file = segment.file(&self.loc)?;
             let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, WALK_CHUNK);
@@ -381,8 +393,7 @@ impl Log {
         if valuable {
             let keep = suffixed(&path, &format!(".{position}.corrupt"));
             let copy = self.loc.open(&keep, OpenMode::Create)?;
-            copy.write_at(&[IoSlice::new(&tail)], 0).context("write", &keep)?;
-            copy.set_len(tail.len() as u64).context("write", &keep)?;
+            tail.copy_to(&*copy, &keep)?;
             copy.sync().context("sync", &keep)?;
             kept.push(keep);
         }
@@ -629,26 +640,6 @@ impl Walk<'_> {
         segment.set_largest(None);
         Ok(())
     }
-}
-
-/// Whether a valid batch starts anywhere in `bytes`.
-fn holds_batch(bytes: &[u8]) -> bool {
-    use ottla_protocol::records::{BatchView, MAGIC_END};
-    let mut start = 0;
-    while let Some(window) = bytes.get(start + MAGIC_END - 1..) {
-        // The magic byte is rare in what is not a batch, so most positions cost one comparison.
-        let Some(skip) = window.iter().position(|&byte| byte == 2) else { return false };
-        start += skip;
-        let valid =
-            bytes.get(start..).and_then(|rest| BatchView::parse(rest).ok()).is_some_and(|batch| {
-                batch.header().base_offset >= Offset::ZERO && batch.verify_crc().is_ok()
-            });
-        if valid {
-            return true;
-        }
-        start += 1;
-    }
-    false
 }
 
 fn suffixed(path: &std::path::Path, suffix: &str) -> PathBuf {

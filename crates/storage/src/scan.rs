@@ -4,7 +4,8 @@ use std::io;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
 use ottla_protocol::records::{
-    BATCH_HEADER_LEN, BatchHeader, BatchView, LegacyMessage, entry_bounds,
+    BATCH_HEADER_LEN, BatchError, BatchHeader, BatchView, CRC_START, LegacyMessage, crc32c_append,
+    entry_bounds,
 };
 
 use crate::disk::DiskFile;
@@ -17,6 +18,8 @@ pub(crate) const WALK_CHUNK: usize = 256 << 10;
 const HEADERS_ONLY: u32 = 8 << 10;
 /// Read at once when they are skipped.
 const SEEK_HEADER: usize = 512;
+/// A larger batch is verified in chunks, because its length may be corrupt.
+const VERIFY_WHOLE_BYTES_MAX: u32 = 2 << 20;
 
 /// What storage needs to know of an entry of any record format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +64,32 @@ impl Entry {
         let distance = self.last_offset.0.saturating_sub(base.0);
         (distance > i64::from(i32::MAX))
             .then(|| format!("offset {} is too far from base offset {base}", self.last_offset))
+    }
+
+    /// Whether compaction has removed all records of the batch.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.header.is_some_and(|header| header.records_count == 0)
+    }
+
+    /// Whether compaction has left only the batch's offsets.
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.is_empty() && self.max_timestamp == Timestamp::NONE
+    }
+
+    /// Whether compaction has rewritten the batch. Producers send a record for every offset.
+    pub(crate) fn is_compacted(&self) -> bool {
+        self.header.is_some_and(|header| {
+            header.records_count <= header.last_offset_delta || header.has_delete_horizon()
+        })
+    }
+
+    /// Verifies the checksum of this entry, with which `bytes` begin.
+    pub(crate) fn verify(&self, bytes: &[u8]) -> Result<(), String> {
+        let checked = match self.header {
+            Some(_) => BatchView::parse(bytes).and_then(|batch| batch.verify_crc()),
+            None => LegacyMessage::parse(bytes).and_then(|message| message.verify_crc()),
+        };
+        checked.map_err(|error| error.to_string())
     }
 
     /// Reads the start of an entry; only as many bytes as a batch header has are looked at.
@@ -185,12 +214,17 @@ impl<'f> Scanner<'f> {
         position: u32,
         entry: &Entry,
     ) -> io::Result<Result<(), String>> {
-        let bytes = self.whole(position, entry)?;
-        let checked = match entry.header {
-            Some(_) => BatchView::parse(bytes).and_then(|batch| batch.verify_crc()),
-            None => LegacyMessage::parse(bytes).and_then(|message| message.verify_crc()),
+        let Some(header) = entry.header.filter(|_| entry.size > VERIFY_WHOLE_BYTES_MAX) else {
+            return Ok(entry.verify(self.whole(position, entry)?));
         };
-        Ok(checked.map_err(|error| error.to_string()))
+        let (mut computed, end) = (0, position + entry.size);
+        for at in (position + CRC_START as u32..end).step_by(WALK_CHUNK) {
+            computed =
+                crc32c_append(computed, self.bytes(at, WALK_CHUNK.min((end - at) as usize))?);
+        }
+        let error =
+            BatchError::Crc { base_offset: header.base_offset, stored: header.crc, computed };
+        Ok(if computed == header.crc { Ok(()) } else { Err(error.to_string()) })
     }
 
     fn bytes(&mut self, position: u32, len: usize) -> io::Result<&[u8]> {

@@ -1,7 +1,10 @@
 //! ListOffsets: the first record at or after a timestamp, and the one with the largest.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
-use ottla_protocol::records::{BatchView, TimestampType, WalkLimits, records};
+use ottla_protocol::records::{BatchView, TimestampType, WalkLimits, records, upconvert};
 
 use crate::error::{Context, StorageError};
 use crate::location::ext;
@@ -36,42 +39,47 @@ impl LogReader<'_> {
             if segment.size == 0 || segment.largest(self.loc)?.timestamp < target {
                 continue;
             }
-            if let Some(found) = self.search_segment(segment, target)? {
+            if let Some(found) = self.search_segment(segment, target, self.log.log_start)? {
                 return Ok(Some(found));
             }
         }
         Ok(None)
     }
 
-    /// The record with the largest timestamp, the first of several (KIP-734).
+    /// The record with the largest timestamp, the first of several (KIP-734). As in Kafka, it may lie below
+    /// the log start offset until its segment is deleted.
     ///
     /// # Errors
     /// What the disk says.
     pub fn max_timestamp(&self) -> Result<Option<FoundTimestamp>, StorageError> {
-        let mut best: Option<(Timestamp, &Segment)> = None;
-        for segment in &self.log.segments {
-            let largest = segment.largest(self.loc)?.timestamp;
-            if segment.size > 0 && best.is_none_or(|(timestamp, _)| largest > timestamp) {
-                best = Some((largest, segment));
-            }
+        // Each segment's entry is an upper bound at first: an empty batch keeps its records' timestamp.
+        let mut candidates = BinaryHeap::new();
+        for (at, segment) in self.log.segments.iter().enumerate().filter(|(_, it)| it.size > 0) {
+            candidates.push((segment.largest(self.loc)?.timestamp, Reverse(at)));
         }
-        match best {
-            Some((timestamp, segment)) if timestamp >= Timestamp(0) => {
-                self.search_segment(segment, timestamp)
+        while let Some((bound, Reverse(at))) = candidates.pop()
+            && let Some(segment) = self.log.segments.get(at)
+        {
+            if let Some(found) = self.search_segment(segment, bound, segment.base)? {
+                return Ok(Some(found));
             }
-            _ => Ok(None),
+            let lower = segment.largest_of_records(self.loc)?.filter(|actual| *actual < bound);
+            candidates.extend(lower.map(|actual| (actual, Reverse(at))));
         }
+        Ok(None)
     }
 
+    /// Finds the segment's first record from offset `start` on whose timestamp is at least `target`.
     fn search_segment(
         &self,
         segment: &Segment,
         target: Timestamp,
+        start: Offset,
     ) -> Result<Option<FoundTimestamp>, StorageError> {
         let loc = self.loc;
         // Before this entry's offset no record is later than its timestamp.
         let before = segment.time_index.last_where(loc, |entry| entry.timestamp < target)?;
-        let from = before.map_or(segment.base, |entry| entry.offset).max(self.log.log_start);
+        let from = before.map_or(segment.base, |entry| entry.offset).max(start);
         let Some((position, _)) = segment.find(loc, from)? else { return Ok(None) };
         let path = loc.path(segment.base, ext::LOG);
         let file = segment.file(loc)?;
@@ -81,7 +89,7 @@ impl LogReader<'_> {
                 continue;
             }
             let bytes = scanner.whole(position, &entry).context("read", &path)?;
-            if let Some(found) = search_batch(bytes, &entry, target, self.log.log_start) {
+            if let Some(found) = search_batch(bytes, &entry, target, start) {
                 return Ok(Some(found));
             }
         }
@@ -98,15 +106,14 @@ fn search_batch(
 ) -> Option<FoundTimestamp> {
     let found =
         |offset, timestamp| FoundTimestamp { offset, timestamp, leader_epoch: entry.leader_epoch };
-    let Some(header) = entry.header else {
-        return Some(found(entry.base_offset, entry.max_timestamp));
-    };
+    let bytes = upconvert(bytes, log_start, &LIMITS).ok()?;
+    let batch = BatchView::parse(&bytes).ok()?;
+    let header = batch.header();
     // Compaction may have taken the first record, or all of them.
     let whole = i64::from(header.records_count) == i64::from(header.last_offset_delta) + 1;
     if whole && header.timestamp_type() == TimestampType::LogAppendTime {
         return Some(found(header.base_offset.max(log_start), header.max_timestamp));
     }
-    let batch = BatchView::parse(bytes).ok()?;
     records(&batch, &LIMITS)
         .ok()?
         .map_while(Result::ok)

@@ -29,6 +29,8 @@ pub(crate) struct Segment {
     pub(crate) durable: bool,
     /// The producer snapshot that it begins with, if there is one, is on the disk.
     pub(crate) snapshot_durable: bool,
+    /// The leading bytes that may contain unreadable empty batches; see [`crate::repair`].
+    pub(crate) unrepaired_bytes: u32,
     log: LazyFile,
     largest: OnceLock<TimeEntry>,
     /// The largest behind the last index entry, if opening the log walked there.
@@ -70,6 +72,7 @@ impl Segment {
             created,
             durable: true,
             snapshot_durable: true,
+            unrepaired_bytes: 0,
             log: LazyFile::new(),
             largest: OnceLock::new(),
             tail_largest: None,
@@ -88,9 +91,14 @@ impl Segment {
         self.log.take_closed() | self.index.take_closed() | self.time_index.take_closed()
     }
 
+    /// Closes the log file, so that the next access opens the file that has replaced it.
+    pub(crate) fn release_log(&mut self) {
+        self.log = LazyFile::new();
+    }
+
     /// Closes the files until they are needed again.
     pub(crate) fn release(&mut self) {
-        self.log = LazyFile::new();
+        self.release_log();
         self.index.release();
         self.time_index.release();
     }
@@ -104,10 +112,15 @@ impl Segment {
         let hint = self.index.last_where(loc, |entry| entry.offset <= target)?;
         if let Some(hint) = hint.filter(|hint| hint.position < self.size) {
             // An index entry is a hint: pages of it may be lost or stale after a crash.
-            if let Found::At(position, entry) = self.find_from(loc, hint.position, target)?
-                && (position > hint.position || entry.base_offset <= target)
-            {
-                return Ok(Some((position, entry)));
+            match self.find_from(loc, hint.position, target)? {
+                Found::At(position, entry)
+                    if position > hint.position || entry.base_offset <= target =>
+                {
+                    return Ok(Some((position, entry)));
+                }
+                // Ordered entries lead from the hint to the end, so the target is in a gap after them.
+                Found::End => return Ok(None),
+                Found::At(..) | Found::Bad(_) => {}
             }
         }
         match self.find_from(loc, 0, target)? {
@@ -174,6 +187,22 @@ impl Segment {
         Ok(*self.largest.get_or_init(|| tail.unwrap_or(last)))
     }
 
+    /// Scans for the largest timestamp of a batch that has records.
+    pub(crate) fn largest_of_records(
+        &self,
+        loc: &LogLocation,
+    ) -> Result<Option<Timestamp>, StorageError> {
+        let (file, path) = (self.file(loc)?, loc.path(self.base, ext::LOG));
+        let (mut scanner, mut largest) =
+            (Scanner::new(file.as_ref(), 0, self.size, SEEK_CHUNK), None);
+        while let Step::Entry { entry, .. } = scanner.step_headers().context("read", &path)? {
+            if !entry.is_empty() {
+                largest = largest.max(Some(entry.max_timestamp));
+            }
+        }
+        Ok(largest)
+    }
+
     /// The age of its records counts from here: their largest timestamp, or, where they have none, when
     /// the file was last written.
     pub(crate) fn newest(&self, loc: &LogLocation) -> Result<Timestamp, StorageError> {
@@ -213,14 +242,20 @@ impl Segment {
         Ok(largest.timestamp > indexed.map_or(Timestamp::NONE, |last| last.timestamp))
     }
 
-    /// Largest timestamp of the first batch, from which time-based rolling counts.
+    /// Largest timestamp of the first batch that is not a placeholder. Time-based rolling counts from it.
     pub(crate) fn first_timestamp(&self, loc: &LogLocation) -> Result<Timestamp, StorageError> {
         if let Some(first) = self.first_timestamp.get() {
             return Ok(*first);
         }
-        let first = match self.find(loc, self.base)? {
-            Some((_, entry)) => entry.max_timestamp,
-            None => return Ok(Timestamp::NONE),
+        let mut offset = self.base;
+        let first = loop {
+            match self.find(loc, offset)? {
+                Some((_, entry)) if entry.is_placeholder() && entry.next_offset() > offset => {
+                    offset = entry.next_offset()
+                }
+                Some((_, entry)) => break entry.max_timestamp,
+                None => return Ok(Timestamp::NONE),
+            }
         };
         Ok(*self.first_timestamp.get_or_init(|| first))
     }
@@ -239,7 +274,7 @@ impl Segment {
         entry: &Entry,
         indexing: Indexing,
     ) -> Result<u32, StorageError> {
-        if position == 0 {
+        if position == 0 && !entry.is_placeholder() {
             self.first_timestamp = OnceLock::from(entry.max_timestamp);
         }
         let mut largest = self.largest(loc)?;

@@ -413,6 +413,7 @@ fn truncate_segment(
     let file = segment.file(loc)?;
     file.set_len(u64::from(size)).context("truncate", &path)?;
     segment.size = size;
+    segment.unrepaired_bytes = segment.unrepaired_bytes.min(size);
     segment.durable = false;
     file.sync().context("sync", &path)?;
     segment.index.truncate_to_offset(loc, end)?;

@@ -6,7 +6,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Now, Offset, Timestamp};
 use ottla_protocol::records::{
     BATCH_HEADER_LEN, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchView, BuildError,
-    Compression, RecordError, RecordFacts, TimestampType, WalkLimits, WalkSummary, entry_bounds,
+    Compression, RecordError, TimestampType, WalkLimits, WalkSummary, entry_bounds,
     patch_log_append_time, patch_max_timestamp, recompress, records, walk, walk_each,
 };
 
@@ -250,8 +250,7 @@ pub fn validate<'a>(
     check_header(&batch, rules)?;
     let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
     let summary = walk(&batch, &limits).map_err(ProduceError::Records)?;
-    check_keys(&batch, rules, &summary, &limits)?;
-    check_timestamps(&batch, rules, &summary, now)?;
+    check_records(&batch, rules, &summary, now)?;
     let converted = convert(&batch, rules, &summary, &limits)?;
     let (mut header_bytes, payload) = match converted {
         None => (*batch.header_bytes(), Cow::Borrowed(batch.records_payload())),
@@ -323,75 +322,55 @@ fn check_size(size: usize, rules: &ProduceRules) -> Result<(), ProduceError> {
     Ok(())
 }
 
-fn check_keys(
-    batch: &BatchView<'_>,
-    rules: &ProduceRules,
-    summary: &WalkSummary,
-    limits: &WalkLimits,
-) -> Result<(), ProduceError> {
-    if !rules.compact || summary.first_null_key.is_none() {
-        return Ok(());
-    }
-    let message = "a compacted topic does not accept records without a key";
-    let rejected =
-        reject(batch, limits, |record| record.key_len.is_none().then(|| message.to_owned()));
-    Err(ProduceError::Keys(rejected))
-}
-
-fn check_timestamps(
+/// Checks keys and timestamps. As in Kafka, a missing key is a record's first error, and any record with an
+/// invalid timestamp decides the batch's error code.
+fn check_records(
     batch: &BatchView<'_>,
     rules: &ProduceRules,
     summary: &WalkSummary,
     now: Now,
 ) -> Result<(), ProduceError> {
-    if rules.timestamp_type == TimestampType::LogAppendTime {
-        return Ok(());
-    }
     // The records of a batch with the append's time all have its maximum timestamp.
     let header = batch.header();
     let fixed =
         (header.timestamp_type() == TimestampType::LogAppendTime).then_some(header.max_timestamp);
-    let (least, most) = match fixed {
-        Some(time) => (time, time),
-        None => (summary.min_timestamp, summary.max_timestamp),
-    };
-    if in_range(least, rules, now) && in_range(most, rules, now) && least != Timestamp::NONE {
+    let (least, most) =
+        fixed.map_or((summary.min_timestamp, summary.max_timestamp), |time| (time, time));
+    let are_times_valid = rules.timestamp_type == TimestampType::LogAppendTime
+        || (in_range(least, rules, now) && in_range(most, rules, now) && least != Timestamp::NONE);
+    if are_times_valid && !(rules.compact && summary.first_null_key.is_some()) {
         return Ok(());
     }
+    let (mut rejected, mut has_invalid_time) = (Vec::new(), false);
     let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
-    let rejected = reject(batch, &limits, |record| {
+    let walked = walk_each(batch, &limits, |record| {
         let timestamp = fixed.unwrap_or(record.timestamp);
-        (!in_range(timestamp, rules, now)).then(|| {
-            format!(
-                "timestamp {timestamp} is out of range: at most {} ms before and {} ms after {}",
-                rules.timestamp_before_max_ms, rules.timestamp_after_max_ms, now.wall
-            )
-        })
+        let lacks_key = rules.compact && record.key_len.is_none();
+        let is_time_invalid = !lacks_key && !are_times_valid && !in_range(timestamp, rules, now);
+        has_invalid_time |= is_time_invalid;
+        if (lacks_key || is_time_invalid) && rejected.len() < RECORD_ERRORS_MAX {
+            let message = match lacks_key {
+                true => "a compacted topic does not accept records without a key".to_owned(),
+                false => format!(
+                    "timestamp {timestamp} is out of range: at most {} ms before and {} ms after {}",
+                    rules.timestamp_before_max_ms, rules.timestamp_after_max_ms, now.wall
+                ),
+            };
+            rejected.push(RejectedRecord { index: record.index, message });
+        }
     });
-    if rejected.is_empty() { Ok(()) } else { Err(ProduceError::Timestamps(rejected)) }
+    walked.map_err(ProduceError::Records)?;
+    match has_invalid_time {
+        true => Err(ProduceError::Timestamps(rejected)),
+        false if rejected.is_empty() => Ok(()),
+        false => Err(ProduceError::Keys(rejected)),
+    }
 }
 
 fn in_range(timestamp: Timestamp, rules: &ProduceRules, now: Now) -> bool {
     timestamp == Timestamp::NONE
         || (now.wall.0.saturating_sub(timestamp.0) <= rules.timestamp_before_max_ms
             && timestamp.0.saturating_sub(now.wall.0) <= rules.timestamp_after_max_ms)
-}
-
-fn reject(
-    batch: &BatchView<'_>,
-    limits: &WalkLimits,
-    mut why: impl FnMut(&RecordFacts) -> Option<String>,
-) -> Vec<RejectedRecord> {
-    let mut rejected = Vec::new();
-    // The walk succeeded before.
-    let _ = walk_each(batch, limits, |record| {
-        if rejected.len() < RECORD_ERRORS_MAX
-            && let Some(message) = why(record)
-        {
-            rejected.push(RejectedRecord { index: record.index, message });
-        }
-    });
-    rejected
 }
 
 /// The batch in another encoding, if the topic wants one. As Kafka does, offset deltas with gaps

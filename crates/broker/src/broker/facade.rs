@@ -22,7 +22,7 @@ use crate::Broker;
 use crate::broker::env::Env;
 use crate::coordinator::lag::LagLookups;
 use crate::lifecycle::{Stage, StartupWait};
-use crate::log::{DiskUsage, ScrubStatus};
+use crate::log::{CleanerStatus, DiskUsage, ScrubStatus};
 use crate::observability::health::{Cause, HealthIssue};
 
 impl Broker {
@@ -84,6 +84,13 @@ impl Broker {
     #[must_use]
     pub fn disk_usage(&self) -> Vec<DiskUsage> {
         self.logs.disk_usage()
+    }
+
+    /// Returns the metrics of the log cleaner.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cleaner_status(&self) -> CleanerStatus {
+        self.logs.cleaner_status()
     }
 
     /// Returns the progress of the background scrub.

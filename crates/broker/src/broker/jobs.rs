@@ -371,6 +371,7 @@ impl Broker {
             Job::Watch => {
                 self.logs.submit_all(DirectoryWork::DiskUsage);
                 self.logs.submit_all(DirectoryWork::Scrub);
+                self.logs.submit_all(DirectoryWork::Repair);
                 let now = self.env().now();
                 self.check_health(now);
                 self.observability.audit_log.log_suppressed(now);

@@ -7,7 +7,7 @@ use ottla_coordinator::{LogPosition, LogRecord, Machine, Output};
 use ottla_protocol::ids::{Now, Offset, ProducerId};
 use ottla_protocol::records::{
     BatchBuilder, BatchOptions, BatchView, BuildError, Compression, EndTxnMarker, WalkLimits,
-    batches, records,
+    batches, records, upconvert_all,
 };
 use ottla_replication::partition::{AppendOutcome, Isolation, Partition, PartitionError, Read};
 use ottla_storage::VerificationGuard;
@@ -99,7 +99,9 @@ pub(super) fn replay<M: Machine>(
         let Some(slice) = partition.read(&read)?.slice else { break };
         let bytes = Bytes::from(slice.read()?);
         let before = offset;
-        for batch in batches(&bytes) {
+        let converted = upconvert_all(&bytes, &LIMITS)
+            .map_err(|error| LoadError::Corrupt { offset, reason: error.to_string() })?;
+        for batch in batches(&converted) {
             // The read may end inside a batch; the next read starts at that batch.
             let Ok(batch) = batch else { break };
             if batch.header().last_offset() >= offset {

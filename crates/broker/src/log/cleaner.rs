@@ -1,24 +1,31 @@
 //! The log cleaner. Each of `log.cleaner.threads` workers compacts one log at a time, the dirtiest first, in
-//! small steps, so that retention can run in between. The workers share the buffer and the I/O limit.
+//! small steps. The workers share the buffer and the I/O limit.
+//!
+//! As in Kafka, retention waits for a log's compaction: deleting a source segment would discard its progress.
 
+mod monitor;
 mod offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, TopicConfig, keys};
-use ottla_protocol::ids::Now;
-use ottla_replication::partition::{Partition, PartitionError, PartitionId};
+use ottla_protocol::ids::{Monotonic, Now};
+use ottla_replication::partition::{Partition, PartitionError};
 use ottla_storage::{
-    CleanError, CleanRules, CleanWork, Cleanable, Cleaning, DeleteWork, Installing, StorageError,
+    CleanBacklog, CleanError, CleanRules, CleanWork, Cleanable, Cleaning, DeleteWork, Installing,
+    StorageError,
 };
 use parking_lot::Mutex;
 
+pub use self::monitor::{CleanerStatus, UncleanableLogs};
+use self::monitor::{Failure, Monitor};
 pub(super) use self::offsets::CleanerOffsets;
 use super::claims::{Claim, LogName, log_name};
 use super::tasks::Task;
 use super::throttle::Throttle;
 use super::{LogManager, STEPS_PER_SECOND, id};
+use crate::observability::health::HealthIssues;
 
 /// The maximum number of bytes read in one step.
 const STEP_BYTES_MAX: f64 = 4_194_304.0;
@@ -26,10 +33,10 @@ const STEP_BYTES_MAX: f64 = 4_194_304.0;
 const STEP_BYTES_MIN: f64 = 65_536.0;
 
 /// The workers and their compactions.
-#[derive(Default)]
 pub(super) struct Cleaner {
     state: Mutex<State>,
     throttle: Throttle,
+    monitor: Monitor,
 }
 
 #[derive(Default)]
@@ -41,8 +48,8 @@ struct State {
     reserved: BTreeMap<usize, LogName>,
     /// The compactions between their steps. Only the holder of a log's claim takes one out.
     paused: BTreeMap<LogName, Compaction>,
-    /// Logs with batches that cannot be compacted; they are retried after a restart.
-    uncleanable: BTreeSet<PartitionId>,
+    /// The logs whose retention pass runs when their compaction ends.
+    deferred_retention: BTreeMap<LogName, Arc<Partition>>,
 }
 
 struct Compaction {
@@ -50,26 +57,41 @@ struct Compaction {
     work: CleanWork,
     /// The worker's share of `log.cleaner.dedupe.buffer.size` when the compaction began.
     buffer_bytes: u64,
+    worker: usize,
+    began: Monotonic,
 }
 
 impl Cleaner {
+    pub(super) fn new(health: Arc<HealthIssues>, now: Monotonic) -> Self {
+        Self {
+            state: Mutex::default(),
+            throttle: Throttle::default(),
+            monitor: Monitor::new(health, now),
+        }
+    }
+
     /// Aborts the compactions. No step may be running.
     pub(super) fn stop(&self) {
         let paused = std::mem::take(&mut self.state.lock().paused);
         paused.into_values().for_each(|compaction| compaction.work.abandon());
     }
 
-    fn mark_uncleanable(&self, partition: &Partition, error: &str) {
-        tracing::warn!(partition = %partition.name, "failed to compact the log: {error}; it is uncleanable until the broker restarts");
-        self.state.lock().uncleanable.insert(id(partition));
+    /// Returns true if a worker has the log. That worker then applies retention before its next compaction.
+    pub(super) fn defer_retention(&self, partition: &Arc<Partition>) -> bool {
+        let (name, mut state) = (log_name(partition), self.state.lock());
+        let is_reserved = state.is_reserved(&name);
+        if is_reserved {
+            state.deferred_retention.insert(name, Arc::clone(partition));
+        }
+        is_reserved
     }
 
-    fn handle_storage_error(&self, partition: &Partition, error: &StorageError) {
-        if matches!(error, StorageError::Corrupt { .. }) {
-            self.mark_uncleanable(partition, &error.to_string());
-        } else {
-            partition.storage_failed(error);
-        }
+    fn on_storage_error(&self, partition: &Partition, error: &StorageError, now: Now) {
+        let failure = match error {
+            StorageError::Corrupt { .. } => Failure::Corrupt(error.to_string()),
+            _ => Failure::Retriable(partition.storage_failed(error).to_string()),
+        };
+        self.monitor.on_failed(partition, failure, now);
     }
 }
 
@@ -80,6 +102,10 @@ impl State {
 }
 
 impl LogManager {
+    pub(crate) fn cleaner_status(&self) -> CleanerStatus {
+        self.cleaner.monitor.status(&self.directories, self.runtime.monotonic())
+    }
+
     /// Starts the workers that `log.cleaner.threads` calls for. One always runs, to notice changed settings.
     pub(crate) fn start_cleaners(&self) {
         let wanted = 0..threads(&self.cache.config()).max(1);
@@ -96,6 +122,7 @@ impl LogManager {
             compaction.work.abandon();
         }
         self.set_cleaner_offset(partition, None);
+        self.cleaner.monitor.resolve(self.runtime.now(), |log, _| log == id(partition));
     }
 
     /// Runs one step of a worker, and schedules the next.
@@ -119,7 +146,7 @@ impl LogManager {
     /// if the worker should back off.
     fn continue_compaction(&self, worker: usize, config: &BrokerConfig) -> Option<i64> {
         let name = self.cleaner.state.lock().reserved.get(&worker)?.clone();
-        let _claim = self.claims.claim(name.clone());
+        let claim = self.claims.claim(name.clone());
         let paused = self.cleaner.state.lock().paused.remove(&name);
         let wait_ms = match paused {
             // Start again if the settings leave less memory for this worker, or none. Give way to a move, which
@@ -127,6 +154,7 @@ impl LogManager {
             Some(current)
                 if worker >= threads(config)
                     || current.buffer_bytes > self.buffer_share(config)
+                    || !current.partition.topic_config().compact
                     || self.moves.has(id(&current.partition)) =>
             {
                 current.work.abandon();
@@ -135,11 +163,25 @@ impl LogManager {
             Some(current) => self.clean_next_chunk(current, config),
             None => None,
         };
-        let mut state = self.cleaner.state.lock();
-        if !state.paused.contains_key(&name) {
-            state.reserved.remove(&worker);
+        let has_ended = !self.cleaner.state.lock().paused.contains_key(&name);
+        drop(claim);
+        if has_ended {
+            self.release_log(worker, &name);
         }
         wait_ms
+    }
+
+    /// Applies the log's deferred retention, and then ends the worker's reservation.
+    fn release_log(&self, worker: usize, name: &LogName) {
+        loop {
+            let mut state = self.cleaner.state.lock();
+            let Some(partition) = state.deferred_retention.remove(name) else {
+                state.reserved.remove(&worker);
+                return;
+            };
+            drop(state);
+            self.run_retention_now(&partition);
+        }
     }
 
     /// Runs one step, and pauses the compaction if more remain.
@@ -159,11 +201,15 @@ impl LogManager {
                 let (partition, progress) = (&current.partition, current.work.progress());
                 tracing::debug!(partition = %partition.name, "compacted the log up to offset {}", progress.first_dirty);
                 self.set_cleaner_offset(partition, Some(progress));
+                let (monitor, took) =
+                    (&self.cleaner.monitor, self.runtime.monotonic().since(current.began));
+                monitor.on_finished(current.worker, current.work.stats(), took);
+                monitor.resolve(now, |log, _| log == id(partition));
             }
             Err(reason) => {
                 current.work.abandon();
-                if let AbortReason::Uncleanable(error) = reason {
-                    self.cleaner.mark_uncleanable(&current.partition, &error);
+                if let AbortReason::Failed(failure) = reason {
+                    self.cleaner.monitor.on_failed(&current.partition, failure, now);
                 }
                 return None;
             }
@@ -181,17 +227,19 @@ impl LogManager {
         // A compaction is stale, and is aborted, once its log has changed or been deleted.
         let is_stale =
             |work: &CleanWork| work.is_stale() || partition.with_replica(|_, _| ()).is_err();
-        let failed = |error: PartitionError| {
-            tracing::warn!(partition = %partition.name, "failed to compact the log: {error}");
-            AbortReason::Interrupted
-        };
+        let failed =
+            |error: PartitionError| AbortReason::Failed(Failure::Retriable(error.to_string()));
         if is_stale(work) {
             return Err(AbortReason::Interrupted);
         }
         let status = work.step(budget).map_err(|error| match error {
             _ if is_stale(work) => AbortReason::Interrupted,
-            CleanError::Changed => AbortReason::Interrupted,
-            CleanError::Unreadable { .. } => AbortReason::Uncleanable(error.to_string()),
+            CleanError::Changed => {
+                AbortReason::Failed(Failure::Retriable("a segment file is missing".to_owned()))
+            }
+            CleanError::Unreadable { .. } => {
+                AbortReason::Failed(Failure::Corrupt(error.to_string()))
+            }
             CleanError::Storage(error) => failed(partition.storage_failed(&error)),
         })?;
         if status == Cleaning::Ready {
@@ -210,11 +258,7 @@ impl LogManager {
     fn start_compaction(&self, worker: usize, config: &BrokerConfig) {
         let buffer_bytes = self.buffer_share(config);
         let rules = |partition: &Partition| rules(&partition.topic_config(), config, buffer_bytes);
-        let mut candidates: Vec<_> = (self.compacted_logs().into_iter())
-            .filter_map(|log| Some((self.cleanable(&log, &rules(&log))?, log)))
-            .collect();
-        candidates.sort_by(|(a, _), (b, _)| filthier(b, a));
-        for (_, partition) in candidates {
+        for partition in self.due_logs(rules, threads(config)) {
             let name = log_name(&partition);
             let mut state = self.cleaner.state.lock();
             if state.is_reserved(&name) {
@@ -223,43 +267,93 @@ impl LogManager {
             state.reserved.insert(worker, name.clone());
             drop(state);
             // Plan again under the claim: another worker, retention or a move may have changed the log.
-            let _claim = self.claims.claim(name.clone());
-            let work = self.plan_compaction(&partition, &rules(&partition));
-            let mut state = self.cleaner.state.lock();
-            if let Some(work) = work {
-                state.paused.insert(name, Compaction { partition, work, buffer_bytes });
-                return;
+            let claim = self.claims.claim(name.clone());
+            let now = self.runtime.now();
+            match self.plan_compaction(&partition, &rules(&partition), now) {
+                Ok(Some(work)) => {
+                    let compaction =
+                        Compaction { partition, work, buffer_bytes, worker, began: now.monotonic };
+                    self.cleaner.state.lock().paused.insert(name, compaction);
+                    return;
+                }
+                Ok(None) => {}
+                Err(error) => self.cleaner.on_storage_error(&partition, &error, now),
             }
-            state.reserved.remove(&worker);
+            drop(claim);
+            self.release_log(worker, &name);
         }
     }
 
-    /// Returns the logs of compacted topics that no worker has and that are not uncleanable.
-    fn compacted_logs(&self) -> Vec<Arc<Partition>> {
-        let mut all = self.partitions.all();
-        all.retain(|partition| partition.topic_config().compact);
-        let mut state = self.cleaner.state.lock();
-        state.uncleanable.retain(|(topic, index)| self.partitions.get(*topic, index.0).is_some());
-        all.retain(|p| !state.uncleanable.contains(&id(p)) && !state.is_reserved(&log_name(p)));
-        all
+    /// Measures the logs of compacted topics, and returns those to compact in the order of their priority.
+    fn due_logs(
+        &self,
+        rules: impl Fn(&Partition) -> CleanRules,
+        workers: usize,
+    ) -> Vec<Arc<Partition>> {
+        let (monitor, now) = (&self.cleaner.monitor, self.runtime.now());
+        let (mut due, mut backlogs, mut has_work) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        for partition in self.partitions.all().into_iter().filter(|it| it.topic_config().compact) {
+            let log = id(&partition);
+            if self.cleaner.state.lock().is_reserved(&log_name(&partition)) {
+                has_work.insert(log, true);
+                continue;
+            }
+            let found = self.backlog(&partition, &rules(&partition));
+            has_work
+                .insert(log, !matches!(found, Ok(None | Some(CleanBacklog { is_due: false, .. }))));
+            match found {
+                Ok(Some(backlog)) => {
+                    backlogs.insert(log, backlog);
+                    if backlog.is_due && !monitor.is_corrupt(log) {
+                        due.push((
+                            monitor.is_demoted(log, now.monotonic),
+                            backlog.range,
+                            partition,
+                        ));
+                    }
+                }
+                Ok(None) => {}
+                Err(error) => self.cleaner.on_storage_error(&partition, &error, now),
+            }
+        }
+        monitor.on_search(backlogs, workers, now.monotonic);
+        monitor.resolve(now, |log, failure| match failure {
+            Failure::Corrupt(_) => !has_work.contains_key(&log),
+            Failure::Retriable(_) => has_work.get(&log) != Some(&true),
+        });
+        due.sort_by(|a, b| a.0.cmp(&b.0).then(filthier(&b.1, &a.1)));
+        due.into_iter().map(|(_, _, partition)| partition).collect()
     }
 
-    fn cleanable(&self, partition: &Partition, rules: &CleanRules) -> Option<Cleanable> {
-        let state = self.state_of(&partition.directory())?;
+    fn backlog(
+        &self,
+        partition: &Partition,
+        rules: &CleanRules,
+    ) -> Result<Option<CleanBacklog>, StorageError> {
+        let Some(state) = self.state_of(&partition.directory()) else { return Ok(None) };
         if self.moves.has(id(partition)) || !self.ensure_cleaner_offsets(state) {
-            return None;
+            return Ok(None);
         }
         let (progress, now) = (Self::cleaner_offset(state, partition), self.runtime.now());
         let found = partition.with_replica(|log, offsets| {
-            log.cleanable(rules, progress, offsets.high_watermark, now)
+            log.clean_backlog(rules, progress, offsets.high_watermark, now)
         });
-        found.ok()?.inspect_err(|error| self.cleaner.handle_storage_error(partition, error)).ok()?
+        found.unwrap_or(Ok(None))
     }
 
-    fn plan_compaction(&self, partition: &Partition, rules: &CleanRules) -> Option<CleanWork> {
-        let (cleanable, now) = (self.cleanable(partition, rules)?, self.runtime.now());
-        let work = partition.replace_segments(|log| Ok(log.start_cleaning(rules, &cleanable, now)));
-        work.ok()?.inspect_err(|error| self.cleaner.handle_storage_error(partition, error)).ok()
+    fn plan_compaction(
+        &self,
+        partition: &Partition,
+        rules: &CleanRules,
+        now: Now,
+    ) -> Result<Option<CleanWork>, StorageError> {
+        let Some(backlog) = self.backlog(partition, rules)?.filter(|backlog| backlog.is_due) else {
+            return Ok(None);
+        };
+        partition
+            .replace_segments(|log| Ok(log.start_cleaning(rules, &backlog.range, now)))
+            .ok()
+            .transpose()
     }
 
     /// Returns one worker's share of the deduplication buffer, in bytes.
@@ -273,10 +367,9 @@ impl LogManager {
 }
 
 enum AbortReason {
-    /// The log changed, or a storage error occurred that has already been reported.
+    /// The log was truncated or deleted.
     Interrupted,
-    /// The log cannot be compacted, for this reason.
-    Uncleanable(String),
+    Failed(Failure),
 }
 
 /// Swaps a compacted segment into the log, and returns the replaced files; `None` if the log changed. The

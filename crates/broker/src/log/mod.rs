@@ -10,7 +10,7 @@
 //! - One cleaner at a time has a log name, and one mover at a time a future log.
 //! - Every task holds `is_closed` for reading, so shutdown waits for running tasks and later ones do nothing.
 //!
-//! Lock order: `is_closed`, a claim or a scrubber, one checkpoint lock, replica moves, partition.
+//! Lock order: `is_closed`, a claim, scrubber or repair pass, one checkpoint lock, replica moves, partition.
 //! The other locks of this module are held neither during I/O nor while one of those is taken.
 
 pub(crate) mod append;
@@ -26,6 +26,7 @@ mod moves;
 mod open;
 mod record_times;
 mod recovery;
+mod repair;
 mod retention;
 mod scrub;
 mod startup;
@@ -40,6 +41,8 @@ pub mod topic_config;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+#[doc(hidden)]
+pub use cleaner::{CleanerStatus, UncleanableLogs};
 pub use disk_usage::DiskUsage;
 pub use flusher::FLUSH_CHECK_MS;
 pub(crate) use known_topics::KnownTopics;
@@ -148,6 +151,7 @@ impl LogManager {
         known_topics: KnownTopics,
     ) -> Result<Self, DirsError> {
         Ok(Self {
+            cleaner: Cleaner::new(Arc::clone(&deps.health), deps.runtime.monotonic()),
             runtime: deps.runtime,
             cache: deps.cache,
             controller: deps.controller,
@@ -157,8 +161,11 @@ impl LogManager {
             metrics: deps.metrics,
             recovery: recovery::read_all(&*disk, &dirs, &directories)?,
             log_disk: LogDisk::new(Arc::clone(&disk), open_files),
+            states: (0..)
+                .zip(&directories)
+                .map(|(at, dir)| DirectoryState::new(at, dir, &*disk))
+                .collect(),
             disk,
-            states: (0..).zip(&directories).map(|(at, dir)| DirectoryState::new(at, dir)).collect(),
             claims: Claims::default(),
             is_closed: RwLock::new(false),
             scrub_summaries: ScrubSummaries::new(directories.len()),
@@ -170,7 +177,6 @@ impl LogManager {
             is_serving: AtomicBool::new(false),
             postponed: Postponed::default(),
             assignment_retry: Arc::default(),
-            cleaner: Cleaner::default(),
             moves: Moves::default(),
             storage_report: Mutex::default(),
         })
@@ -252,6 +258,7 @@ impl LogManager {
         self.states.iter().for_each(|state| state.scrubber.stop());
         self.moves.stop(self.runtime.now());
         self.close_partitions(now);
+        self.states.iter().for_each(|state| state.repairer.stop(self));
     }
 }
 

@@ -402,6 +402,8 @@ impl LogManager {
         if let Some(end) = future.end_max {
             log.truncate_to(end)?;
         }
+        // An earlier release may have begun the copy.
+        log.require_repair();
         PartitionMetadata { topic_id: partition.name.topic_id }
             .write_unsynced(self.disk(), &path)?;
         future.log = Some(log);
@@ -540,6 +542,7 @@ impl LogManager {
             partition = %name, from = %old.path.display(), to = %target.path.display(),
             "moved the replica"
         );
+        self.request_repair(partition);
         Ok(true)
     }
 

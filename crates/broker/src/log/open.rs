@@ -150,7 +150,8 @@ impl LogManager {
                 if must_sync {
                     self.recovered.lock().push(Arc::clone(&opened));
                 }
-                self.partitions.insert(opened);
+                self.partitions.insert(Arc::clone(&opened));
+                self.request_repair(&opened);
                 // Set the flags last, or a concurrent checkpoint could clear them and omit the new log.
                 directory.changed.everything();
             }
@@ -225,6 +226,10 @@ impl LogManager {
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         recovery.forget(&topic.name, index);
         report_recovery(&topic.name, index, &report);
+        let repairer = self.state_of(replica.directory).map(|state| &state.repairer);
+        if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
+            log.require_repair();
+        }
         if report.must_sync && self.is_serving() {
             log.sync(now)?;
             report.must_sync = false;

@@ -52,6 +52,13 @@ impl LogManager {
     }
 
     fn run_retention_of(&self, partition: &Arc<Partition>) {
+        // A full disk cannot wait for a compaction.
+        if partition.directory().is_stalled() || !self.cleaner.defer_retention(partition) {
+            self.run_retention_now(partition);
+        }
+    }
+
+    pub(super) fn run_retention_now(&self, partition: &Arc<Partition>) {
         let applied = self.apply_retention(partition);
         if let Err(error) = applied.and_then(|()| self.unblock_local_retention(partition)) {
             tracing::warn!(partition = %partition.name, "failed to apply retention: {error}");

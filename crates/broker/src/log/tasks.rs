@@ -11,13 +11,14 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use ottla_protocol::ids::BrokerId;
 use ottla_replication::partition::{Directory, Partition, PartitionId};
-use ottla_storage::DeleteWork;
+use ottla_storage::{DeleteWork, Disk};
 use parking_lot::Mutex;
 
 use super::checkpoints::ReplacedLog;
 use super::claims::LogName;
 use super::cleaner::CleanerOffsets;
 use super::flusher::FlushTimes;
+use super::repair::Repairer;
 use super::scrub::Scrubber;
 use super::{DiskUsage, LogJob, LogManager};
 
@@ -42,7 +43,7 @@ pub enum JobSequence {
     Checkpoints(usize),
     /// The background flushes of a log directory.
     Flushes(usize),
-    /// Retention, deletion and scrubbing in a log directory.
+    /// Retention, deletion, scrubbing and repair in a log directory.
     Cleanup(usize),
     /// The steps of one of the `log.cleaner.threads`.
     Cleaner(usize),
@@ -74,6 +75,7 @@ pub(crate) enum DirectoryWork {
     RecoveryPoints,
     DiskUsage,
     Scrub,
+    Repair,
 }
 
 /// The state of one log directory's background work.
@@ -90,6 +92,7 @@ pub(super) struct DirectoryState {
     /// The logs that are moving out of the directory, from their switch until it is durable.
     pub(super) replaced: Mutex<BTreeMap<LogName, ReplacedLog>>,
     pub(super) scrubber: Scrubber,
+    pub(super) repairer: Repairer,
     /// The result of the last disk usage check; `None` if it failed.
     pub(super) usage: Mutex<Option<DiskUsage>>,
 }
@@ -115,7 +118,10 @@ impl LogTask {
                 Work::HighWatermarks | Work::RecoveryPoints | Work::DiskUsage,
             ) => JobSequence::Checkpoints(state.number),
             Task::Directory(state, Work::FlushAged) => JobSequence::Flushes(state.number),
-            Task::Directory(state, Work::Retention | Work::ExpireProducers | Work::Scrub)
+            Task::Directory(
+                state,
+                Work::Retention | Work::ExpireProducers | Work::Scrub | Work::Repair,
+            )
             | Task::Retention(state, _)
             | Task::Delete(state, _)
             | Task::RemoveDirectory(state, _) => JobSequence::Cleanup(state.number),
@@ -162,7 +168,7 @@ impl DirectoryWork {
 }
 
 impl DirectoryState {
-    pub(super) fn new(number: usize, directory: &Arc<Directory>) -> Arc<Self> {
+    pub(super) fn new(number: usize, directory: &Arc<Directory>, disk: &dyn Disk) -> Arc<Self> {
         Arc::new(Self {
             number,
             directory: Arc::clone(directory),
@@ -172,6 +178,7 @@ impl DirectoryState {
             cleaner_offsets: Mutex::default(),
             replaced: Mutex::default(),
             scrubber: Scrubber::new(directory),
+            repairer: Repairer::load(disk, directory),
             usage: Mutex::default(),
         })
     }
@@ -185,6 +192,7 @@ impl LogManager {
                 DirectoryWork::FlushAged => self.is_flush_check_due(state),
                 DirectoryWork::HighWatermarks => state.directory.changed.has_high_watermarks(),
                 DirectoryWork::Scrub => self.resume_scrub(state),
+                DirectoryWork::Repair => state.repairer.is_due(self.runtime.monotonic()),
                 DirectoryWork::Retention
                 | DirectoryWork::ExpireProducers
                 | DirectoryWork::RecoveryPoints
@@ -238,6 +246,11 @@ impl LogManager {
             DirectoryWork::RecoveryPoints => self.checkpoint_logs(state),
             DirectoryWork::DiskUsage => self.check_disk_usage(state),
             DirectoryWork::Scrub => self.run_scrub(state),
+            DirectoryWork::Repair => {
+                if let Some(wait_ms) = state.repairer.step(self) {
+                    self.submit_step(wait_ms, Task::Directory(Arc::clone(state), work));
+                }
+            }
         }
     }
 

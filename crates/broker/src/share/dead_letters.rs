@@ -17,7 +17,7 @@ use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::messages::{CreateTopicsRequest, ProduceRequest, ProduceResponse};
 use ottla_protocol::records::{
-    BatchBuilder, BatchOptions, Record, RecordHeader, WalkLimits, batches, records,
+    BatchBuilder, BatchOptions, Record, RecordHeader, WalkLimits, batches, records, upconvert_all,
 };
 use ottla_protocol::{ErrorCode, Records};
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
@@ -510,7 +510,8 @@ impl Sources {
     fn parse(bytes: &[u8], first: i64, last: i64) -> Self {
         let mut sources = Self::empty(if bytes.is_empty() { last } else { first });
         // Ignore an incomplete last batch: the read may end inside one.
-        for batch in batches(bytes).map_while(Result::ok) {
+        let converted = upconvert_all(bytes, &LIMITS).unwrap_or_default();
+        for batch in batches(&converted).map_while(Result::ok) {
             if batch.header().base_offset.0 > last {
                 sources.until = last;
                 break;

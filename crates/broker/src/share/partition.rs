@@ -1,6 +1,7 @@
 //! One share partition on its leader: loading its state, and acquiring and acknowledging its records.
 
 use std::cell::Cell;
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use ottla_coordinator::{
 };
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
-use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader};
+use ottla_protocol::records::{BATCH_HEADER_LEN, BatchHeader, WalkLimits, entry_bounds, upconvert};
 use ottla_replication::partition::{Isolation, Partition, PartitionError, Read};
 use ottla_runtime::wait::{WaitList, Waiter, update_and_wake};
 use ottla_storage::{AbortedTxn, LogSlice};
@@ -31,6 +32,9 @@ const BATCHES_MAX: usize = 1_000;
 /// The maximum bytes that one fetch reads from a partition in remote storage. The remote fetch quota is charged
 /// for all of them, even if other members hold some of the records.
 const REMOTE_BYTES_MAX: u32 = 1 << 20;
+
+/// Bounds the decompression of a message set of format 0 or 1.
+const LEGACY_LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 128 << 20 };
 
 /// The delivery state of one partition for one share group, valid for one leader epoch.
 pub(crate) struct SharedPartition {
@@ -88,18 +92,34 @@ impl Batches {
         }
     }
 
-    /// Parses the header of the batch at position `at`.
-    fn header_at(&self, at: u32) -> std::io::Result<BatchHeader> {
-        let mut buffer = [0; BATCH_HEADER_LEN];
+    /// Returns the header and the end position of the batch at position `at`; `None` if it is incomplete.
+    fn header_at(&self, at: u32) -> io::Result<Option<(BatchHeader, u32)>> {
+        let (mut buffer, left) = ([0; BATCH_HEADER_LEN], (self.bytes() - at) as usize);
+        let start =
+            self.read(buffer.get_mut(..left.min(BATCH_HEADER_LEN)).unwrap_or_default(), at)?;
+        let bounds = entry_bounds(start).map_err(io::Error::other)?;
+        let Some(bounds) = bounds.filter(|bounds| bounds.size <= left) else { return Ok(None) };
+        let header = if bounds.magic == 2 {
+            BatchHeader::parse(start)
+        } else {
+            // A compressed message set has its first offset in its payload.
+            let mut buffer = vec![0; bounds.size];
+            let batch = upconvert(self.read(&mut buffer, at)?, Offset::ZERO, &LEGACY_LIMITS);
+            BatchHeader::parse(&batch.map_err(io::Error::other)?)
+        };
+        Ok(Some((header.map_err(io::Error::other)?, at + bounds.size as u32)))
+    }
+
+    /// Returns as many bytes from position `at` as `buffer` holds.
+    fn read<'a>(&'a self, buffer: &'a mut [u8], at: u32) -> io::Result<&'a [u8]> {
         let bytes = match self {
             Self::Local(slice) => {
-                let read = slice.file.read_at(&mut buffer, slice.position + u64::from(at))?;
-                buffer.get(..read)
+                let read = slice.file.read_at(buffer, slice.position + u64::from(at))?;
+                (read == buffer.len()).then_some(&*buffer)
             }
-            Self::Remote(bytes) => bytes.get(at as usize..),
+            Self::Remote(bytes) => bytes.get(at as usize..at as usize + buffer.len()),
         };
-        BatchHeader::parse(bytes.unwrap_or_default())
-            .map_err(|error| std::io::Error::other(error.to_string()))
+        bytes.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 }
 
@@ -432,17 +452,14 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTxn]) -> bool {
 }
 
 /// Returns the header and end position of each whole batch.
-fn headers(batches: &Batches) -> std::io::Result<Vec<(BatchHeader, u32)>> {
-    let mut found = Vec::new();
-    let (mut at, len) = (0, batches.bytes());
-    while found.len() < BATCHES_MAX && (len - at) as usize >= BATCH_HEADER_LEN {
-        let header = batches.header_at(at)?;
-        let size = u32::try_from(header.size_in_bytes()).unwrap_or(u32::MAX);
-        at = at.saturating_add(size);
-        if at > len {
-            break;
-        }
-        found.push((header, at));
+fn headers(batches: &Batches) -> io::Result<Vec<(BatchHeader, u32)>> {
+    let (mut found, mut at) = (Vec::new(), 0);
+    while found.len() < BATCHES_MAX
+        && at < batches.bytes()
+        && let Some((header, end)) = batches.header_at(at)?
+    {
+        found.push((header, end));
+        at = end;
     }
     Ok(found)
 }

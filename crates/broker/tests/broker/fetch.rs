@@ -22,7 +22,7 @@ use ottla_testkit::OpKind;
 
 const PARTITIONS: i32 = 20;
 
-fn create() -> CreateTopicsRequest {
+pub(super) fn create() -> CreateTopicsRequest {
     let topic = CreatableTopic {
         name: "t".into(),
         num_partitions: PARTITIONS,
@@ -33,7 +33,7 @@ fn create() -> CreateTopicsRequest {
 }
 
 /// One record for every partition.
-fn produce() -> ProduceRequest {
+pub(super) fn produce() -> ProduceRequest {
     let data = |index| {
         let mut batch = BatchBuilder::new(BatchOptions::default());
         batch.append(Timestamp(1_700_000_000_000), Some(b"k"), Some(b"v")).unwrap();
@@ -49,7 +49,7 @@ fn produce() -> ProduceRequest {
 }
 
 /// Fetches these offsets of all partitions, and waits up to a second for a megabyte.
-fn fetch(offsets: &[i64]) -> FetchRequest {
+pub(super) fn fetch(offsets: &[i64]) -> FetchRequest {
     let partition = |(index, &fetch_offset): (usize, &i64)| FetchPartition {
         partition: index as i32,
         fetch_offset,
@@ -294,4 +294,28 @@ fn a_consumer_with_a_session_is_woken_from_a_deferred_read_by_any_partition() {
     assert!(consumer.client.connection.defers_read() && !consumer.client.flag.take());
     produce_to(&node, 7);
     assert!(consumer.client.flag.take());
+}
+
+#[test]
+fn a_batch_that_exceeds_a_limit_is_withheld_until_its_partition_comes_first() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut client = node.connect();
+    client.call(&node, 7, &create());
+    for _ in 0..5 {
+        client.call(&node, 9, &produce());
+    }
+    // A batch has 70 bytes. The withheld one counts towards `min_bytes`, so no request waits.
+    for (max_bytes, partition_max_bytes) in [(1000, 40), (100, 70)] {
+        let limited = |offsets: &[i64]| {
+            let mut request = FetchRequest { max_bytes, min_bytes: 100, ..fetch(offsets) };
+            for partition in &mut request.topics[0].partitions {
+                partition.partition_max_bytes = partition_max_bytes;
+            }
+            request
+        };
+        let first = client.call(&node, 11, &FetchRequest { session_epoch: 0, ..limited(&[0, 0]) });
+        assert_eq!(found(&first), [0]);
+        let next = FetchRequest { session_id: first.session_id, session_epoch: 1, ..limited(&[1]) };
+        assert_eq!(found(&client.call(&node, 11, &next)), [1]);
+    }
 }

@@ -14,6 +14,7 @@ mod support;
 mod admin;
 mod burst;
 mod cluster;
+mod compaction;
 mod concurrency;
 mod controller;
 mod coordinators;

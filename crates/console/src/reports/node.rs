@@ -57,7 +57,7 @@ pub struct Process {
 
 pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {
     let issues = broker.health_issues().into_iter().map(|issue| HealthIssue {
-        cause: issue.cause.name().to_owned(),
+        cause: issue.cause_name().to_owned(),
         critical: issue.is_critical(),
         since: issue.since.0,
         count: issue.count,

@@ -214,7 +214,8 @@ impl BatchBuilder {
             None => TimestampType::CreateTime,
         };
         let attributes = Attributes {
-            compression: o.compression,
+            // Zero bytes are not a valid stream in any codec.
+            compression: if self.count == 0 { Compression::None } else { o.compression },
             timestamp_type,
             transactional: o.transactional,
             control: o.control,
@@ -288,6 +289,7 @@ pub fn recompress(
     let mut out = Vec::with_capacity(BATCH_HEADER_LEN + payload.len());
     out.resize(BATCH_HEADER_LEN, 0);
     if payload.is_empty() {
+        header.attributes = with_compression(header.attributes, Compression::None);
         return seal(header, out);
     }
     let codec_error = codec_error(compression);

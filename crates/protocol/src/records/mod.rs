@@ -13,6 +13,7 @@ mod builder;
 mod control;
 mod crc;
 mod deflate;
+mod empty;
 mod header;
 mod inflate;
 mod legacy;
@@ -20,6 +21,7 @@ mod record;
 mod source;
 #[cfg(test)]
 mod tests;
+mod upconvert;
 mod varint;
 mod view;
 mod walk;
@@ -27,6 +29,8 @@ mod walk;
 pub use builder::{BatchBuilder, BatchOptions, BuildError, recompress};
 pub use control::{ControlType, EndTxnMarker};
 pub use crc::{crc32_append, crc32c, crc32c_append, crc32c_combine};
+#[doc(hidden)]
+pub use empty::{correct_empty_batch, correct_empty_batches, placeholder};
 pub use header::{
     BATCH_HEADER_LEN, BATCH_OVERHEAD, BatchError, BatchHeader, CRC_START, Compression, MAGIC_END,
     TimestampType, patch_header, patch_log_append_time, patch_max_timestamp, sequence_plus,
@@ -34,5 +38,9 @@ pub use header::{
 pub use inflate::inflate;
 pub use legacy::LegacyMessage;
 pub use record::{Record, RecordHeader, RecordIter, records};
+#[doc(hidden)]
+pub use upconvert::{upconvert, upconvert_all};
+#[doc(hidden)]
+pub use view::entries;
 pub use view::{BatchView, Batches, EntryBounds, batches, entry_bounds, magic_of};
 pub use walk::{RecordError, RecordFacts, WalkLimits, WalkSummary, walk, walk_each};

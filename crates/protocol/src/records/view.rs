@@ -166,6 +166,22 @@ pub fn entry_bounds(bytes: &[u8]) -> Result<Option<EntryBounds>, BatchError> {
     }
 }
 
+/// Splits `bytes` into entries of any format. Ends before an incomplete entry, and after an error.
+#[doc(hidden)]
+pub fn entries(mut bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], BatchError>> + Clone {
+    std::iter::from_fn(move || {
+        let all = std::mem::take(&mut bytes);
+        match entry_bounds(all) {
+            Ok(bounds) => {
+                let (entry, rest) = all.split_at_checked(bounds?.size)?;
+                bytes = rest;
+                Some(Ok(entry))
+            }
+            Err(error) => Some(Err(error)),
+        }
+    })
+}
+
 /// The magic byte of the entry at the start of `bytes`, whatever it is. It has the same place in
 /// every format.
 #[must_use]

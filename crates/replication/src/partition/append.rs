@@ -60,7 +60,10 @@ impl Partition {
         bumped: bool,
         now: Now,
     ) -> Result<AppendOutcome, PartitionError> {
-        self.append_with(now, |log, epoch| log.append_marker(marker, bumped, epoch, now))
+        let timestamp_type = self.produce_rules(0).timestamp_type;
+        self.append_with(now, |log, epoch| {
+            log.append_timed_marker(marker, bumped, timestamp_type, epoch, now)
+        })
     }
 
     /// Starts verifying a transaction's first batch (KIP-890). Returns a guard, or `None` if none is needed.

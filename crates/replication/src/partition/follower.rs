@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
-use ottla_protocol::records::batches;
+use ottla_protocol::records::{BatchHeader, entries};
 use ottla_runtime::wait::update_and_wake;
 use ottla_storage::{EpochCache, Log, RemoteState, StorageError};
 
@@ -37,7 +37,7 @@ impl Partition {
         self.state.lock().log.may_sync_as_follower(records, now)
     }
 
-    /// Appends the leader's batches unchanged and adopts its high watermark and log start offset. Returns the
+    /// Appends the leader's batches and adopts its high watermark and log start offset. Returns the
     /// new position, and whether the caller must submit a flush job.
     ///
     /// # Errors
@@ -52,8 +52,8 @@ impl Partition {
         update_and_wake(&self.state, |state, wakes| {
             state.check_following(leader.leader_epoch)?;
             // Reject batches from a later leader epoch. They are fetched again once this broker knows it.
-            let mut epochs = batches(records).flatten().map(|b| b.header().partition_leader_epoch);
-            if epochs.any(|epoch| epoch > leader.leader_epoch) {
+            let mut headers = entries(records).flatten().flat_map(BatchHeader::parse);
+            if headers.any(|header| header.partition_leader_epoch > leader.leader_epoch) {
                 return Err(PartitionError::NotLeader);
             }
             let mut flush = false;

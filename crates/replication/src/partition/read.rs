@@ -19,6 +19,19 @@ pub enum Isolation {
     Replica,
 }
 
+impl Isolation {
+    /// Returns the first offset that a reader must not see.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn upper_bound(self, offsets: &Offsets) -> Offset {
+        match self {
+            Self::Uncommitted => offsets.high_watermark,
+            Self::Committed => offsets.last_stable,
+            Self::Replica => offsets.log_end,
+        }
+    }
+}
+
 /// The parameters of a read from one partition.
 #[derive(Debug, Clone, Copy)]
 pub struct Read {
@@ -59,7 +72,7 @@ impl Read {
 pub struct ReadOutcome {
     /// The offsets at the time of the read.
     pub offsets: Offsets,
-    /// The batches; `None` if there are none at the offset yet.
+    /// The batches; `None` if there are none at the offset yet, or if the first exceeds the limit.
     pub slice: Option<LogSlice>,
     /// The aborted transactions that overlap the slice, for READ_COMMITTED.
     pub aborted: Vec<AbortedTxn>,
@@ -94,11 +107,7 @@ impl Partition {
         if read.offset < state.log.local_log_start_offset() {
             return Err(PartitionError::MovedToTieredStorage(offsets));
         }
-        let upper_bound = match read.isolation {
-            Isolation::Uncommitted => offsets.high_watermark,
-            Isolation::Committed => offsets.last_stable,
-            Isolation::Replica => offsets.log_end,
-        };
+        let upper_bound = read.isolation.upper_bound(&offsets);
         let is_empty_read = read.bytes_max == 0 && !read.at_least_one_batch;
         if read.offset >= upper_bound || is_empty_read {
             return Ok(ReadOutcome::nothing(offsets));
@@ -107,13 +116,15 @@ impl Partition {
         let result = reader
             .read(read.offset, read.bytes_max, upper_bound, read.at_least_one_batch)
             .and_then(|slice| {
+                // The Java consumer fails on records that lack a whole first batch (KIP-74).
+                if slice.len == 0 || slice.first_batch_incomplete {
+                    return Ok((None, Vec::new()));
+                }
                 let aborted = match read.isolation {
-                    Isolation::Committed if slice.len > 0 => {
-                        reader.aborted_in(&slice, upper_bound)?
-                    }
+                    Isolation::Committed => reader.aborted_in(&slice, upper_bound)?,
                     _ => Vec::new(),
                 };
-                Ok((Some(slice).filter(|slice| slice.len > 0), aborted))
+                Ok((Some(slice), aborted))
             });
         match result {
             Ok((slice, aborted)) => Ok(ReadOutcome { offsets, slice, aborted, cold: None }),

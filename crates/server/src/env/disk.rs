@@ -296,6 +296,10 @@ impl DiskFile for RealFile {
         Ok(self.file.metadata()?.len())
     }
 
+    fn data_end(&self) -> io::Result<u64> {
+        ottla_platform::data_end(&self.file).or_else(|_| self.len())
+    }
+
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let _operation = self.monitor.begin();
         read_all(buf, position, |buf, position| self.file.read_at(buf, position))

@@ -1,4 +1,4 @@
-//! Gauges for the build, health issues, disk space, partition logs, the scrub and groups.
+//! Gauges for the build, health issues, disk space, partition logs, the cleaner, the scrub and groups.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
     health_issues(page, broker);
     disks(page, broker);
     logs(page, broker);
+    cleaner(page, broker);
     scrub(page, broker);
     groups(page, broker);
 }
@@ -19,7 +20,7 @@ pub(super) fn render(page: &mut Page, broker: &Broker) {
 fn health_issues(page: &mut Page, broker: &Broker) {
     let mut causes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
     for issue in broker.health_issues() {
-        let (subjects, cases) = causes.entry(issue.cause.name()).or_default();
+        let (subjects, cases) = causes.entry(issue.cause_name()).or_default();
         *subjects += 1;
         *cases += issue.count;
     }
@@ -77,6 +78,48 @@ fn groups(page: &mut Page, broker: &Broker) {
         "state",
         states,
     );
+}
+
+fn cleaner(page: &mut Page, broker: &Broker) {
+    let status = broker.cleaner_status();
+    let percent = |ratio: f64| (100.0 * ratio) as u64;
+    let help = "Dirty ratio of the dirtiest log that awaits compaction, in percent.";
+    page.gauge(
+        "kafka_log_logcleanermanager_max_dirty_percent",
+        help,
+        percent(status.max_dirty_ratio),
+    );
+    let help = "Time since the cleaner last searched for a log to compact, in milliseconds.";
+    page.gauge(
+        "kafka_log_logcleanermanager_time_since_last_run_ms",
+        help,
+        status.since_last_run.as_millis(),
+    );
+    let uncleanable =
+        || status.uncleanable.iter().map(|(path, logs)| (path.display().to_string(), logs));
+    let help = "Logs whose last compaction failed.";
+    let counts = uncleanable().map(|(path, logs)| (path, logs.count));
+    page.gauge_by(
+        "kafka_log_logcleanermanager_uncleanable_partitions_count",
+        help,
+        "logDirectory",
+        counts,
+    );
+    let help = "Dirty bytes of the logs whose last compaction failed.";
+    let bytes = uncleanable().map(|(path, logs)| (path, logs.bytes));
+    page.gauge_by("kafka_log_logcleanermanager_uncleanable_bytes", help, "logDirectory", bytes);
+    let help = "Fullest deduplication buffer in the cleaners' last compactions, in percent.";
+    page.gauge(
+        "kafka_log_logcleaner_max_buffer_utilization_percent",
+        help,
+        percent(status.max_buffer_utilization),
+    );
+    let help = "Bytes that the cleaners' last compactions retained, in percent.";
+    page.gauge("kafka_log_logcleaner_cleaner_recopy_percent", help, percent(status.recopy_ratio));
+    let help = "Longest of the cleaners' last compactions, in seconds.";
+    page.gauge("kafka_log_logcleaner_max_clean_time_secs", help, status.max_clean_time.as_secs());
+    let help = "Largest time by which a dirty log exceeds max.compaction.lag.ms, in seconds.";
+    page.gauge("kafka_log_logcleaner_max_compaction_delay_secs", help, status.max_delay_ms / 1000);
 }
 
 fn scrub(page: &mut Page, broker: &Broker) {

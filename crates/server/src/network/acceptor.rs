@@ -237,6 +237,10 @@ impl FileSource for SliceSource {
         self.0.recent || (is_cached(position) && is_cached(last))
     }
 
+    fn would_block(&self, position: u64, len: u64) -> bool {
+        !self.is_in_memory(position, len)
+    }
+
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let read = self.0.file.read_at(buf, position)?;
         if self.0.is_intact() {

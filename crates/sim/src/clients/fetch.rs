@@ -76,6 +76,9 @@ pub(crate) fn read(data: &PartitionData, next: i64, isolation: i8) -> Result<Vec
         Some(Records::Bytes(bytes)) => bytes.clone(),
         _ => Bytes::new(),
     };
+    if !bytes.is_empty() && batches(&bytes).next().is_none() {
+        return Err(format!("a fetch from offset {next} returned only a part of a batch"));
+    }
     let mut aborted = Aborted::new(data);
     let mut found = Vec::new();
     let mut expected = None;

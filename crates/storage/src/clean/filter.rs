@@ -3,12 +3,11 @@
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{
     BatchBuilder, BatchHeader, BatchOptions, BatchView, BuildError, Record, RecordError,
-    TimestampType, WalkLimits, records,
+    TimestampType, WalkLimits, correct_empty_batch, placeholder, records,
 };
 
 use super::offset_map::OffsetMap;
 use super::transactions::{Control, Transactions};
-use super::work::LastRecord;
 use crate::txn_index::AbortedTxn;
 
 /// Most bytes a batch may inflate to. It was accepted once, so this only bounds what damage can do.
@@ -21,8 +20,8 @@ pub(crate) struct Filter<'a> {
     pub(crate) latest: Offset,
     /// When the cleaning began.
     pub(crate) now: Timestamp,
-    /// Until when a tombstone or needless marker stays that is seen for the first time.
-    pub(crate) horizon: Timestamp,
+    /// Until when a tombstone or needless marker stays that is seen for the first time; `None` is forever.
+    pub(crate) horizon: Option<Timestamp>,
 }
 
 /// The part of a batch that compaction retains.
@@ -43,14 +42,16 @@ pub(crate) struct Filtered {
 }
 
 impl Filter<'_> {
-    /// Decides on the next batch of the walk. `keep_empty` keeps its header though no record is
-    /// left; `last_record` is what is known of its producer.
+    /// Filters the next batch of the walk. `producer_end` is the last offset that its producer has written.
+    ///
+    /// The batch that ends a segment always leaves its offsets. After a crash they tell which segments a swap
+    /// replaces, and that no tail was lost.
     pub(crate) fn batch(
         &self,
         batch: &BatchView<'_>,
         transactions: &mut Transactions,
-        last_record: Option<&LastRecord>,
-        keep_empty: bool,
+        producer_end: Option<Offset>,
+        ends_segment: bool,
     ) -> Result<Filtered, BuildError> {
         let header = batch.header();
         let mut aborted = None;
@@ -68,21 +69,20 @@ impl Filter<'_> {
         } else {
             (transactions.on_data(header), false)
         };
-        let keep_empty = keep_empty || last_record.is_some_and(|last| last.is_in(header));
-        let left = if discard {
-            emptied(header, keep_empty)?
-        } else {
-            self.retain(batch, needless_marker, keep_empty)?
+        let left = if discard { Retained::Nothing } else { self.retain(batch, needless_marker)? };
+        let left = match left {
+            // A new replica learns the producer's last sequence number from this header.
+            Retained::Nothing if producer_end == Some(header.last_offset()) => emptied(header)?,
+            Retained::Nothing if ends_segment => match placeholder(header) {
+                same if same == batch.bytes() => Retained::Same,
+                changed => Retained::Changed(changed.to_vec()),
+            },
+            left => left,
         };
         Ok(Filtered { left, aborted })
     }
 
-    fn retain(
-        &self,
-        batch: &BatchView<'_>,
-        needless_marker: bool,
-        keep_empty: bool,
-    ) -> Result<Retained, BuildError> {
+    fn retain(&self, batch: &BatchView<'_>, needless_marker: bool) -> Result<Retained, BuildError> {
         let header = batch.header();
         let (mut all, mut tombstone, mut any) = (true, false, false);
         for record in records(batch, &LIMITS)? {
@@ -95,13 +95,13 @@ impl Filter<'_> {
             }
         }
         if !any {
-            return emptied(header, keep_empty);
+            return Ok(Retained::Nothing);
         }
-        let first_time = (tombstone || needless_marker) && !header.has_delete_horizon();
-        if all && !first_time {
+        let horizon =
+            header.delete_horizon().or(self.horizon.filter(|_| tombstone || needless_marker));
+        if all && horizon == header.delete_horizon() {
             return Ok(Retained::Same);
         }
-        let horizon = if first_time { Some(self.horizon) } else { header.delete_horizon() };
         self.rebuild(batch, horizon).map(Retained::Changed)
     }
 
@@ -135,23 +135,10 @@ impl Filter<'_> {
     }
 }
 
-impl LastRecord {
-    /// Whether what must be known of the producer is in this batch: its last sequence number, or,
-    /// when its last act was a marker, its epoch.
-    fn is_in(&self, header: &BatchHeader) -> bool {
-        match self.offset {
-            Some(offset) => header.last_offset() == offset,
-            None => header.is_control() && header.producer_epoch == self.epoch,
-        }
-    }
-}
-
-fn emptied(header: &BatchHeader, keep_empty: bool) -> Result<Retained, BuildError> {
-    if !keep_empty {
-        return Ok(Retained::Nothing);
-    }
+fn emptied(header: &BatchHeader) -> Result<Retained, BuildError> {
     if header.records_count == 0 {
-        return Ok(Retained::Same);
+        let corrected = correct_empty_batch(header);
+        return Ok(corrected.map_or(Retained::Same, |batch| Retained::Changed(batch.to_vec())));
     }
     let mut builder = BatchBuilder::new(options(header, None)?);
     builder.set_last_offset(header.last_offset())?;

@@ -23,8 +23,8 @@ mod work;
 
 pub use install::Installing;
 pub(crate) use install::Swap;
-pub use plan::{CleanProgress, CleanRules, Cleanable};
-pub use work::{CleanError, CleanWork, Cleaning};
+pub use plan::{CleanBacklog, CleanProgress, CleanRules, Cleanable};
+pub use work::{CleanError, CleanStats, CleanWork, Cleaning};
 
 #[cfg(doc)]
 use crate::Log;

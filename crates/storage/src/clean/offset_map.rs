@@ -31,6 +31,10 @@ impl OffsetMap {
         self.most().saturating_sub(self.used)
     }
 
+    pub(crate) const fn used_bytes(&self) -> u64 {
+        self.used as u64 * SLOT_BYTES
+    }
+
     /// Whether no key is there yet.
     pub(crate) const fn is_empty(&self) -> bool {
         self.used == 0

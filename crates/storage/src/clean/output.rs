@@ -136,7 +136,9 @@ impl Output {
             self.largest =
                 Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });
         }
-        let room = self.index.len() + 8 <= u64::from(self.index_bytes);
+        // The time index needs one more entry at the end.
+        let room =
+            (self.index.len() + 8).max(self.time_index.len() + 24) <= u64::from(self.index_bytes);
         if self.since_index > self.interval && position > 0 && room {
             let position = u32::try_from(position).unwrap_or(u32::MAX);
             let indexed = OffsetEntry { offset: entry.last_offset, position };

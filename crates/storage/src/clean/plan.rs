@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use ottla_protocol::ids::{Now, Offset, Timestamp};
 
-use super::work::{CleanWork, LastRecord, Settings, Snapshot, Source};
+use super::work::{CleanWork, Settings, Snapshot, Source};
 use crate::error::StorageError;
 use crate::log::Log;
 
@@ -70,6 +70,21 @@ pub struct Cleanable {
     pub overdue: bool,
 }
 
+/// The part of a log that awaits compaction.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq)]
+#[non_exhaustive]
+pub struct CleanBacklog {
+    /// The dirty range.
+    pub range: Cleanable,
+    /// The size of that range.
+    pub dirty_bytes: u64,
+    /// The time by which the oldest dirty segment exceeds `max.compaction.lag.ms`.
+    pub delay_ms: i64,
+    /// Whether the delay or the dirty ratio calls for a compaction.
+    pub is_due: bool,
+}
+
 impl Log {
     /// Whether the log is to be compacted now. Only sealed segments count, and of them only those
     /// wholly below the last stable offset, the recovery point, and the first record that is younger
@@ -84,6 +99,22 @@ impl Log {
         high_watermark: Offset,
         now: Now,
     ) -> Result<Option<Cleanable>, StorageError> {
+        let backlog = self.clean_backlog(rules, progress, high_watermark, now)?;
+        Ok(backlog.filter(|backlog| backlog.is_due).map(|backlog| backlog.range))
+    }
+
+    /// Like [`Log::cleanable`], but also measures a log that is not dirty enough yet.
+    ///
+    /// # Errors
+    /// An I/O error, or a corrupt batch header.
+    #[doc(hidden)]
+    pub fn clean_backlog(
+        &self,
+        rules: &CleanRules,
+        progress: Option<CleanProgress>,
+        high_watermark: Offset,
+        now: Now,
+    ) -> Result<Option<CleanBacklog>, StorageError> {
         if self.offline || self.segments.len() < 2 {
             return Ok(None);
         }
@@ -100,17 +131,18 @@ impl Log {
         };
         let bytes = |from: usize, to: usize| {
             let segments = self.segments.get(from..to).unwrap_or_default();
-            segments.iter().map(|segment| u64::from(segment.size)).sum::<u64>() as f64
+            segments.iter().map(|segment| u64::from(segment.size)).sum::<u64>()
         };
-        let dirty = bytes(start, end);
-        if upper_bound <= first_dirty || dirty == 0.0 {
+        let dirty_bytes = bytes(start, end);
+        if upper_bound <= first_dirty || dirty_bytes == 0 {
             return Ok(None);
         }
         let clean = bytes(0, self.segments.partition_point(|segment| segment.base < first_dirty));
-        let dirty_ratio = dirty / (clean + dirty);
-        let overdue = self.is_overdue(rules, start, now)?;
-        let cleanable = Cleanable { first_dirty, upper_bound, dirty_ratio, overdue };
-        Ok((overdue || dirty_ratio > rules.min_dirty_ratio).then_some(cleanable))
+        let dirty_ratio = dirty_bytes as f64 / (clean + dirty_bytes) as f64;
+        let delay_ms = self.compaction_delay_ms(rules, start, now)?;
+        let range = Cleanable { first_dirty, upper_bound, dirty_ratio, overdue: delay_ms > 0 };
+        let is_due = range.overdue || dirty_ratio > rules.min_dirty_ratio;
+        Ok(Some(CleanBacklog { range, dirty_bytes, delay_ms, is_due }))
     }
 
     /// Takes the snapshot from which the log is compacted. A swap that nobody went on with is ended
@@ -138,10 +170,10 @@ impl Log {
             });
         }
         let first = sources.first().map_or(upper, |source| source.base);
-        let last_records = self.producers.iter().map(|state| {
-            let last = state.last_batch().map(|batch| batch.last_offset);
-            (state.producer_id, LastRecord { offset: last, epoch: state.epoch })
-        });
+        let producer_ends = self
+            .producers
+            .iter()
+            .filter_map(|state| Some((state.producer_id, state.last_batch()?.last_offset)));
         let config = &self.config;
         Ok(CleanWork::new(
             self.loc.clone(),
@@ -150,7 +182,7 @@ impl Log {
                 index_bytes: config.segment_index_bytes,
                 index_interval: config.index_interval_bytes,
                 now: now.wall,
-                horizon: Timestamp(now.wall.0.saturating_add(rules.delete_retention_ms.max(0))),
+                horizon: now.wall.0.checked_add(rules.delete_retention_ms.max(0)).map(Timestamp),
                 buffer_bytes: rules.buffer_bytes,
                 load_factor: rules.load_factor,
             },
@@ -159,7 +191,7 @@ impl Log {
                 first_dirty: cleanable.first_dirty,
                 upper_bound: upper,
                 aborted: self.aborted_transactions(first, upper)?,
-                last_records: last_records.collect(),
+                producer_ends: producer_ends.collect(),
                 truncations: Arc::clone(&self.truncations),
                 truncations_seen: self.truncations.load(Ordering::Acquire),
             },
@@ -194,18 +226,23 @@ impl Log {
         Ok(self.next_offset)
     }
 
-    fn is_overdue(&self, rules: &CleanRules, start: usize, now: Now) -> Result<bool, StorageError> {
+    fn compaction_delay_ms(
+        &self,
+        rules: &CleanRules,
+        start: usize,
+        now: Now,
+    ) -> Result<i64, StorageError> {
         if rules.max_lag_ms == i64::MAX {
-            return Ok(false);
+            return Ok(0);
         }
         let until = now.wall.0.saturating_sub(rules.max_lag_ms.max(0));
-        let sealed = self.segments.len().saturating_sub(1);
+        let (sealed, mut delay_ms) = (self.segments.len().saturating_sub(1), 0);
         for segment in self.segments.get(start..sealed).unwrap_or_default() {
             let first = segment.first_timestamp(&self.loc)?;
-            if first > Timestamp(0) && first.0 < until {
-                return Ok(true);
+            if first > Timestamp(0) {
+                delay_ms = delay_ms.max(until.saturating_sub(first.0));
             }
         }
-        Ok(false)
+        Ok(delay_ms)
     }
 }

@@ -1,5 +1,6 @@
 //! The part of a cleaning that needs no lock: reading the dirty part, writing new segments.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
@@ -7,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
-use ottla_protocol::records::{BatchView, records};
+use ottla_protocol::ids::{Offset, ProducerId, Timestamp};
+use ottla_protocol::records::{BatchView, records, upconvert};
 
 use super::filter::{Filter, Filtered, LIMITS, Retained};
 use super::offset_map::OffsetMap;
@@ -77,12 +78,17 @@ pub(super) struct Source {
     pub(super) created: Timestamp,
 }
 
-/// What must stay of a producer that is remembered.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct LastRecord {
-    /// Last offset of its last batch; `None` if a marker came last.
-    pub(super) offset: Option<Offset>,
-    pub(super) epoch: ProducerEpoch,
+/// The measurements of a compaction.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[non_exhaustive]
+pub struct CleanStats {
+    /// The bytes of the segments that were filtered.
+    pub read_bytes: u64,
+    /// The bytes that were retained.
+    pub written_bytes: u64,
+    /// The used part of the deduplication buffer, from 0 to 1.
+    pub buffer_utilization: f64,
 }
 
 pub(super) struct Settings {
@@ -90,7 +96,7 @@ pub(super) struct Settings {
     pub(super) index_bytes: u32,
     pub(super) index_interval: u32,
     pub(super) now: Timestamp,
-    pub(super) horizon: Timestamp,
+    pub(super) horizon: Option<Timestamp>,
     pub(super) buffer_bytes: u64,
     pub(super) load_factor: f64,
 }
@@ -100,7 +106,8 @@ pub(super) struct Snapshot {
     pub(super) first_dirty: Offset,
     pub(super) upper_bound: Offset,
     pub(super) aborted: Vec<AbortedTxn>,
-    pub(super) last_records: BTreeMap<ProducerId, LastRecord>,
+    /// The last offset of each known producer's last data batch.
+    pub(super) producer_ends: BTreeMap<ProducerId, Offset>,
     pub(super) truncations: Arc<AtomicU32>,
     pub(super) truncations_seen: u32,
 }
@@ -135,6 +142,7 @@ pub struct CleanWork {
     phase: Phase,
     groups: VecDeque<Range<usize>>,
     moved_bytes: u64,
+    stats: CleanStats,
     file: Option<(usize, Arc<dyn DiskFile>)>,
 }
 
@@ -151,6 +159,7 @@ impl CleanWork {
             phase: Phase::Map(Cursor { source, position: 0 }),
             groups: VecDeque::new(),
             moved_bytes: 0,
+            stats: CleanStats::default(),
             file: None,
             loc,
             settings,
@@ -188,6 +197,14 @@ impl CleanWork {
     /// Bytes read and written since the last call, for the limit on I/O.
     pub fn take_moved_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.moved_bytes)
+    }
+
+    /// Returns the measurements so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stats(&self) -> CleanStats {
+        let used = self.map.used_bytes() as f64 / self.settings.buffer_bytes.max(1) as f64;
+        CleanStats { buffer_utilization: used.min(1.0), ..self.stats }
     }
 
     /// How far the log is compacted once the cleaning has finished.
@@ -249,8 +266,9 @@ impl CleanWork {
                 continue;
             }
             let bytes = scanner.whole(position, &entry).at("read", || self.path(&source))?;
-            let full =
-                self.map_batch(bytes).map_err(|what| self.unreadable(&source, position, what))?;
+            let full = self
+                .map_batch(bytes, &source)
+                .map_err(|what| self.unreadable(&source, position, what))?;
             if full {
                 self.plan_groups();
                 return Ok(());
@@ -262,8 +280,9 @@ impl CleanWork {
     }
 
     /// Puts the keys of a batch into the map. Returns whether there is no room for them.
-    fn map_batch(&mut self, bytes: &[u8]) -> Result<bool, String> {
-        let batch = checked(bytes)?;
+    fn map_batch(&mut self, bytes: &[u8], source: &Source) -> Result<bool, String> {
+        let bytes = as_batch(bytes, source)?;
+        let batch = checked(&bytes)?;
         let header = batch.header();
         if header.is_control() {
             self.transactions.on_control(&batch);
@@ -289,21 +308,19 @@ impl CleanWork {
     fn plan_groups(&mut self) {
         let sources = &self.snapshot.sources;
         let end = sources.partition_point(|source| source.base <= self.latest);
-        let interval = u64::from(self.settings.index_interval.max(1));
-        let mut group = 0..0;
-        let mut size = 0;
+        let Settings { segment_bytes, index_bytes, .. } = self.settings;
+        let (mut group, mut size, mut index_size) = (0..0, 0, 0);
         for (at, source) in sources.iter().take(end).enumerate() {
             let first = sources.get(group.start).map_or(source.base, |first| first.base);
-            let larger = size + u64::from(source.size);
-            let fits = larger <= u64::from(self.settings.segment_bytes)
-                && (larger / interval + 1) * 12 <= u64::from(self.settings.index_bytes)
+            let own = (u64::from(source.size), self.index_bytes(source));
+            (size, index_size) = (size + own.0, index_size + own.1);
+            let fits = size <= u64::from(segment_bytes)
+                && index_size <= u64::from(index_bytes)
                 && source.next_base.0 - first.0 <= i64::from(i32::MAX);
-            if group.is_empty() || fits {
-                size = larger;
-            } else {
+            if !group.is_empty() && !fits {
                 self.groups.push_back(group.clone());
                 group.start = at;
-                size = u64::from(source.size);
+                (size, index_size) = own;
             }
             group.end = at + 1;
         }
@@ -313,6 +330,13 @@ impl CleanWork {
         let first = sources.first().map_or(Offset::ZERO, |source| source.base);
         self.transactions = Transactions::new(&self.snapshot.aborted, first);
         self.phase = Phase::Next;
+    }
+
+    /// Returns the size of a source's larger index. An estimate is enough: [`Output`] bounds its own indexes.
+    fn index_bytes(&self, source: &Source) -> u64 {
+        let size =
+            |ext| self.loc.open(&self.loc.path(source.base, ext), OpenMode::Read).ok()?.len().ok();
+        size(ext::INDEX).max(size(ext::TIME_INDEX)).unwrap_or(0)
     }
 
     fn begin_group(&mut self, group: Range<usize>) -> Result<(), CleanError> {
@@ -365,10 +389,11 @@ impl CleanWork {
             };
             self.moved_bytes += u64::from(entry.size);
             at.position = position + entry.size;
-            let keep_empty = last && at.position == source.size;
+            self.stats.read_bytes += u64::from(entry.size);
+            let ends_segment = last && at.position == source.size;
             let bytes = scanner.whole(position, &entry).at("read", || self.path(&source))?;
             let Filtered { left, aborted } = self
-                .filter_batch(bytes, keep_empty)
+                .filter_batch(bytes, &source, ends_segment)
                 .map_err(|what| self.unreadable(&source, position, what))?;
             match left {
                 Retained::Nothing => output.changed = true,
@@ -394,6 +419,7 @@ impl CleanWork {
         bytes: &[u8],
     ) -> Result<(), CleanError> {
         self.moved_bytes += bytes.len() as u64;
+        self.stats.written_bytes += bytes.len() as u64;
         Ok(output.push(entry, bytes)?)
     }
 
@@ -410,18 +436,27 @@ impl CleanWork {
         Ok(Copied::Changed)
     }
 
-    fn filter_batch(&mut self, bytes: &[u8], keep_empty: bool) -> Result<Filtered, String> {
-        let batch = checked(bytes)?;
-        let last_record = self.snapshot.last_records.get(&batch.header().producer_id);
+    fn filter_batch(
+        &mut self,
+        bytes: &[u8],
+        source: &Source,
+        ends_segment: bool,
+    ) -> Result<Filtered, String> {
+        let bytes = as_batch(bytes, source)?;
+        let batch = checked(&bytes)?;
+        let producer_end = self.snapshot.producer_ends.get(&batch.header().producer_id).copied();
         let filter = Filter {
             map: &self.map,
             latest: self.latest,
             now: self.settings.now,
             horizon: self.settings.horizon,
         };
-        filter
-            .batch(&batch, &mut self.transactions, last_record, keep_empty)
-            .map_err(|error| error.to_string())
+        let filtered = filter.batch(&batch, &mut self.transactions, producer_end, ends_segment);
+        let mut filtered = filtered.map_err(|error| error.to_string())?;
+        if let (Retained::Same, Cow::Owned(converted)) = (&filtered.left, bytes) {
+            filtered.left = Retained::Changed(converted);
+        }
+        Ok(filtered)
     }
 
     fn next_entry(
@@ -467,8 +502,12 @@ enum Copied {
     Same,
 }
 
-/// A batch that is what its producer sent. Old formats are not compacted: a deleted key's old
-/// values might stay in them.
+/// Converts a message of format 0 or 1, as Kafka's cleaner does (KIP-724).
+fn as_batch<'a>(bytes: &'a [u8], source: &Source) -> Result<Cow<'a, [u8]>, String> {
+    upconvert(bytes, source.base, &LIMITS).map_err(|error| error.to_string())
+}
+
+/// Parses a batch and verifies its checksum.
 fn checked(bytes: &[u8]) -> Result<BatchView<'_>, String> {
     let batch = BatchView::parse(bytes).map_err(|error| error.to_string())?;
     batch.verify_crc().map_err(|error| error.to_string())?;

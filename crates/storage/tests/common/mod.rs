@@ -8,6 +8,8 @@
 )]
 #![allow(dead_code, reason = "each test binary uses its own part")]
 
+pub(crate) mod raw;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -124,4 +126,18 @@ pub(crate) fn flush(log: &mut Log) {
     let work = log.flush_work().unwrap();
     work.run().unwrap();
     log.flushed(work.covers, at(0));
+}
+
+/// A leader's batch with one record at `offset`.
+pub(crate) fn placed(offset: i64, value: &str) -> Vec<u8> {
+    let options = BatchOptions {
+        base_offset: Offset(offset),
+        leader_epoch: EPOCH,
+        ..BatchOptions::default()
+    };
+    build(options, offset, &[value])
+}
+
+pub(crate) fn segment_path(base: i64) -> String {
+    format!("{DIR}/{base:020}.log")
 }

@@ -294,6 +294,11 @@ pub(crate) fn raw_from(log: &Log, from: Offset) -> Vec<Vec<u8>> {
         }
         let batch = batches(&bytes).next().unwrap().unwrap();
         batch.verify_crc().unwrap();
+        if batch.header().records_count == 0 {
+            // Ottla's reader accepts both, but Kafka's clients do not.
+            assert_eq!(batch.header().compression(), Ok(Compression::None), "empty batch");
+            assert!(!batch.header().is_control(), "control batch without a record");
+        }
         next = batch.header().next_offset();
         found.push(bytes);
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::common::*;
 use crate::compaction::*;
 use ottla_protocol::ids::{Offset, Timestamp};
-use ottla_protocol::records::{BatchHeader, BatchOptions, ControlType, batches};
+use ottla_protocol::records::{BatchHeader, BatchOptions, Compression, ControlType, batches};
 use ottla_storage::{CleanProgress, CleanRules, Cleaning, Disk, Installing, Log, LogConfig};
 use ottla_testkit::MemDisk;
 
@@ -330,4 +330,104 @@ fn a_damaged_batch_stops_the_cleaning_and_nothing_is_lost() {
     assert!(error.contains("CRC") && error.contains("failed to compact"), "{error}");
     work.abandon();
     assert_eq!(disk.get(&path).unwrap(), bytes);
+}
+
+#[test]
+fn an_emptied_batch_has_no_codec() {
+    for compression in Compression::ALL {
+        let (_disk, mut log) = new_log();
+        append_at(
+            &mut log,
+            &build(BatchOptions { compression, ..idempotent(7, 0, 0) }, 0, &["old"]),
+            0,
+        );
+        put(&mut log, "k", Some("new"), 0);
+        seal(&mut log, 0);
+        clean(&mut log, 0);
+        let first = headers(&log)[0];
+        assert_eq!((first.records_count, first.attributes, first.producer_id.0), (0, 0, 7));
+    }
+}
+
+#[test]
+fn an_expired_marker_at_a_segments_end_leaves_a_plain_batch() {
+    let (_disk, mut log) = new_log();
+    append_marker(&mut log, 1, true, 0);
+    seal(&mut log, 0);
+    clean(&mut log, 0);
+    clean(&mut log, HOUR);
+    let left: Vec<_> =
+        headers(&log).iter().map(|h| (h.records_count, h.attributes, h.producer_id.0)).collect();
+    assert_eq!(left, [(0, 0, -1)]);
+}
+
+#[test]
+fn the_largest_timestamp_is_that_of_a_remaining_record() {
+    for options in [BatchOptions::default(), idempotent(7, 0, 0)] {
+        let (_disk, mut log) = new_log();
+        put(&mut log, "a", Some("1"), 50);
+        append_at(&mut log, &build(options, 1000, &["removed"]), 0);
+        seal(&mut log, 0);
+        put(&mut log, "k", Some("2"), 10);
+        seal(&mut log, 0);
+        log.update_config(LogConfig { segment_bytes: 150, ..small_compacted() });
+        clean(&mut log, 0);
+        let found = log.reader().max_timestamp().unwrap().unwrap();
+        assert_eq!((found.offset, found.timestamp), (Offset(0), Timestamp(T0 + 50)));
+    }
+}
+
+#[test]
+fn an_unlimited_delete_retention_sets_no_delete_horizon() {
+    let (_disk, mut log) = new_log();
+    put(&mut log, "a", None, 0);
+    seal(&mut log, 0);
+    let before = headers(&log);
+    let rules = CleanRules { delete_retention_ms: i64::MAX, ..ALWAYS };
+    let work = start(&mut log, &rules, None, 0).unwrap();
+    finish(&mut log, work, 0);
+    assert_eq!(headers(&log), before);
+}
+
+#[test]
+fn segments_are_merged_if_their_indexes_fit() {
+    let (_disk, mut log) = new_log();
+    log.update_config(LogConfig { index_interval_bytes: 0, ..small_compacted() });
+    for key in ["a", "b", "c"] {
+        put(&mut log, key, Some("v"), 0);
+        seal(&mut log, 0);
+    }
+    clean(&mut log, 0);
+    assert_eq!(log.segment_count(), 2);
+}
+
+#[test]
+fn messages_of_old_formats_are_replicated_unchanged_and_compacted() {
+    let (disk, mut log) = new_log();
+    let records = [
+        raw::legacy_message(0, 0, b"a", b"old"),
+        raw::legacy_message(0, 1, b"b", b"kept"),
+        raw::legacy_message(1, 2, b"a", b"new"),
+        placed(3, "batch"),
+    ]
+    .concat();
+    let mut corrupt = records.clone();
+    corrupt[28] ^= 1;
+    assert!(log.append_as_follower(&corrupt, at(0)).is_err());
+    log.append_as_follower(&records, at(0)).unwrap();
+    assert_eq!(disk.get(segment_path(0)).unwrap(), records);
+    seal(&mut log, 0);
+    clean(&mut log, 0);
+    let expected = [(1, "kept".into()), (2, "new".into()), (3, "batch".into())];
+    assert_eq!(read_all(&log, Offset(0)), expected);
+}
+
+#[test]
+fn a_follower_corrects_the_empty_batches_of_a_leader_that_is_not_upgraded() {
+    let (_disk, mut log) = new_log();
+    let records = [raw::empty_batch(0, 3), placed(1, "v"), raw::empty_batch(2, raw::MARKER)];
+    log.append_as_follower(&records.concat(), at(0)).unwrap();
+    let stored = raw_from(&log, Offset(0));
+    assert_eq!(stored[..2], [raw::empty_batch(0, 0), placed(1, "v")]);
+    assert_eq!((headers(&log)[2].attributes, log.log_end_offset()), (0, Offset(3)));
 }

@@ -639,3 +639,60 @@ fn segment_files_are_those_of_kafka() {
     assert_eq!(snapshot[..2], [0, 1]);
     assert_eq!(snapshot[6..], [0; 4]);
 }
+
+#[test]
+fn a_version_2_transaction_reaches_its_coordinator_without_verification() {
+    let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
+    let mut guard =
+        |implicit| log.begin_verification(&Unverified { implicit, ..FIRST }, Timestamp(T0));
+    assert_eq!(guard(false), None);
+    let stale = guard(true);
+    assert!(stale.is_some());
+    log.append_marker(&marker(7, false), false, EPOCH, at(0)).unwrap();
+    assert_eq!(append_guarded(&mut log, (0, 0), stale), Err(ErrorCode::InvalidTxnState));
+}
+
+#[test]
+fn a_fetch_at_a_segments_end_lists_no_aborted_transactions_of_later_segments() {
+    let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
+    for sequence in 0..20 {
+        append(&mut log, &build(transactional(1, sequence), 0, &["v"])).unwrap();
+        log.append_marker(&marker(1, false), false, EPOCH, at(0)).unwrap();
+        log.roll(at(0)).unwrap();
+    }
+    let end = log.log_end_offset();
+    let slice = log.read(Offset(2), 1 << 20, end, true).unwrap();
+    let aborted = log.reader().aborted_in(&slice, end).unwrap();
+    assert_eq!(aborted.iter().map(|txn| txn.first_offset.0).collect::<Vec<_>>(), [2]);
+}
+
+#[test]
+fn an_invalid_timestamp_takes_precedence_over_another_records_missing_key() {
+    let (future, key) = (T0 + 7_200_000, Some(&b"k"[..]));
+    for (records, code, indexes) in [
+        ([(T0, None), (future, key)], ErrorCode::InvalidTimestamp, &[0, 1][..]),
+        ([(future, None), (T0, key)], ErrorCode::InvalidRecord, &[0]),
+    ] {
+        let mut builder = ottla_protocol::records::BatchBuilder::new(BatchOptions::default());
+        for (timestamp, key) in records {
+            builder.append(Timestamp(timestamp), key, None).unwrap();
+        }
+        let rules = ProduceRules { compact: true, ..ProduceRules::default() };
+        let error = validate(&builder.build().unwrap(), &rules, at(0)).unwrap_err();
+        let rejected: Vec<_> = error.record_errors().iter().map(|record| record.index).collect();
+        assert_eq!((error.code(), &rejected[..]), (code, indexes));
+    }
+}
+
+#[test]
+fn the_largest_timestamp_may_be_absent_or_below_the_log_start_offset() {
+    let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
+    let largest = |log: &Log| log.reader().max_timestamp().unwrap().map(|found| found.offset.0);
+    assert_eq!(largest(&log), None);
+    append(&mut log, &batch(-1 - T0, &["no timestamp"])).unwrap();
+    assert_eq!(largest(&log), Some(0));
+    append(&mut log, &batch(9, &["deleted"])).unwrap();
+    append(&mut log, &batch(5, &["retained"])).unwrap();
+    log.increase_log_start_offset(Offset(2));
+    assert_eq!(largest(&log), Some(1));
+}

@@ -1,12 +1,15 @@
 //! Walks the batches of a remote segment and verifies each one.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
-use ottla_protocol::records::{BATCH_HEADER_LEN, BatchView, LegacyMessage, entry_bounds};
+use ottla_protocol::records::{
+    BATCH_HEADER_LEN, BatchView, LegacyMessage, correct_empty_batches, entry_bounds,
+};
 
 use super::downloads::Window;
 use super::error::{RemoteReadError, Stop};
@@ -166,6 +169,11 @@ impl<'a> Scanner<'a> {
         }
         let skip = (start - self.window.start) as usize;
         let records = self.window.bytes.slice(skip..skip + (next.position - start) as usize);
+        // A topic may have been compacted before it was tiered, and remote objects are never modified.
+        let records = match correct_empty_batches(&records) {
+            Cow::Owned(corrected) => Bytes::from(corrected),
+            Cow::Borrowed(_) => records.clone(),
+        };
         let positions = start..next.position;
         Run { records, positions, next_offset: next.offset_min, next, is_transactional }
     }

@@ -219,7 +219,7 @@ impl Search {
     }
 }
 
-/// Returns a batch's records from `log_start` on. As in the local log, a message of format 0 or 1 counts as
+/// Returns a batch's records from `log_start` on. A message of format 0 or 1 counts as
 /// one record, and a batch that cannot be decoded has none.
 fn records_from<'a>(
     batch: &Batch,

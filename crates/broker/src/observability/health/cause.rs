@@ -55,6 +55,37 @@ pub enum Cause {
     RemoteObject,
 }
 
+/// The cause of any health issue. [`Cause`] is released and exhaustive, so further causes go here.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    Released(Cause),
+    /// The cleaner fails to compact a log.
+    UncleanableLog,
+}
+
+impl From<Cause> for Kind {
+    fn from(cause: Cause) -> Self {
+        Self::Released(cause)
+    }
+}
+
+impl Kind {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Released(cause) => cause.name(),
+            Self::UncleanableLog => "uncleanable-log",
+        }
+    }
+
+    /// The closest released cause, whose severity and timeout apply.
+    pub(super) const fn category(self) -> Cause {
+        match self {
+            Self::Released(cause) => cause,
+            Self::UncleanableLog => Cause::DiskLow,
+        }
+    }
+}
+
 impl Cause {
     /// The cause's name in the log, the metrics and `ottla doctor`.
     #[must_use]

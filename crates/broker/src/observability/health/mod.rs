@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 pub use cause::Cause;
+pub(crate) use cause::Kind;
 use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use parking_lot::Mutex;
 
@@ -35,7 +36,7 @@ const TEXT_CHARS_MAX: usize = 80;
 /// An unresolved problem that affects clients, or soon will.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthIssue {
-    /// The category of the issue.
+    /// The category of the issue. [`HealthIssue::cause_name`] may be more specific.
     pub cause: Cause,
     /// The affected topic, directory, client or other resource.
     pub subject: String,
@@ -45,10 +46,17 @@ pub struct HealthIssue {
     pub since: Timestamp,
     /// The number of times that clients were affected.
     pub count: u64,
+    kind: Kind,
     last_seen: Monotonic,
 }
 
 impl HealthIssue {
+    /// The cause's name in the log, the metrics and `ottla doctor`.
+    #[must_use]
+    pub const fn cause_name(&self) -> &'static str {
+        self.kind.name()
+    }
+
     /// Whether the issue blocks clients, which makes `ottla doctor` fail. A missing coordinator topic is only
     /// a warning until a client needs it, and a certificate until it expires.
     #[must_use]
@@ -83,7 +91,7 @@ impl HealthIssues {
         now: Now,
         message: impl FnOnce() -> String,
     ) {
-        self.upsert(cause, subject, 1, now, message);
+        self.upsert(cause.into(), subject, 1, now, message);
     }
 
     /// Raises an issue found by a health check, without counting an affected client.
@@ -94,31 +102,44 @@ impl HealthIssues {
         now: Now,
         message: impl FnOnce() -> String,
     ) {
-        self.upsert(cause, subject, 0, now, message);
+        self.upsert(cause.into(), subject, 0, now, message);
     }
 
     /// Like [`Self::raise`], but replaces and logs the issue again if its message has changed.
-    pub(crate) fn raise_or_replace(&self, cause: Cause, subject: &str, now: Now, message: String) {
-        if self.message(cause, subject).is_some_and(|known| known != message) {
-            self.current.lock().0.remove(&(cause, subject.to_owned()));
+    pub(crate) fn raise_or_replace(
+        &self,
+        cause: impl Into<Kind>,
+        subject: &str,
+        now: Now,
+        message: String,
+    ) {
+        let kind = cause.into();
+        if self.message(kind, subject).is_some_and(|known| known != message) {
+            self.current.lock().0.remove(&(kind, subject.to_owned()));
         }
-        self.raise(cause, subject, now, || message);
+        self.upsert(kind, subject, 0, now, || message);
     }
 
     /// Makes `messages`, by subject, the only issues with this cause.
-    pub(crate) fn replace_all(&self, cause: Cause, messages: BTreeMap<String, String>, now: Now) {
+    pub(crate) fn replace_all(
+        &self,
+        cause: impl Into<Kind>,
+        messages: BTreeMap<String, String>,
+        now: Now,
+    ) {
+        let kind = cause.into();
         let remains = |subject: &str| {
             messages.contains_key(subject) || (subject == OTHERS && messages.len() > SUBJECTS_MAX)
         };
-        self.resolve(now, |issue| issue.cause == cause && !remains(&issue.subject));
+        self.resolve(now, |issue| issue.kind == kind && !remains(&issue.subject));
         for (subject, message) in messages {
-            self.raise_or_replace(cause, &subject, now, message);
+            self.raise_or_replace(kind, &subject, now, message);
         }
     }
 
     fn upsert(
         &self,
-        cause: Cause,
+        cause: Kind,
         subject: &str,
         count: u64,
         now: Now,
@@ -129,7 +150,7 @@ impl HealthIssues {
         self.update_causes(&current);
         drop(current);
         // Do not log an offline directory here: `Directory::take_offline` has already logged it.
-        if let Some(message) = new_message.filter(|_| cause != Cause::DirectoryOffline) {
+        if let Some(message) = new_message.filter(|_| cause != Cause::DirectoryOffline.into()) {
             tracing::warn!(trouble = cause.name(), "{message}");
         }
     }
@@ -140,8 +161,9 @@ impl HealthIssues {
     }
 
     /// Returns the message of a current issue.
-    pub(crate) fn message(&self, cause: Cause, subject: &str) -> Option<String> {
-        if !self.has(cause) {
+    pub(crate) fn message(&self, cause: impl Into<Kind>, subject: &str) -> Option<String> {
+        let cause = cause.into();
+        if !self.has(cause.category()) {
             return None;
         }
         let current = self.current.lock();
@@ -159,7 +181,7 @@ impl HealthIssues {
         drop(current);
         for issue in resolved {
             let minutes = now.wall.0.saturating_sub(issue.since.0) / 60_000;
-            let (cause, count) = (issue.cause.name(), issue.count);
+            let (cause, count) = (issue.cause_name(), issue.count);
             let subject = printable(&issue.subject);
             tracing::info!(trouble = cause, count, minutes, "health issue resolved: {subject}");
         }
@@ -172,25 +194,26 @@ impl HealthIssues {
     }
 
     fn update_causes(&self, current: &Registry) {
-        let bits = current.0.keys().fold(0, |bits, (cause, _)| bits | cause.bit());
+        let bits = current.0.keys().fold(0, |bits, (cause, _)| bits | cause.category().bit());
         self.causes.store(bits, Ordering::Relaxed);
     }
 }
 
 /// The current issues by cause and subject, without locking or logging.
 #[derive(Debug, Default)]
-struct Registry(BTreeMap<(Cause, String), HealthIssue>);
+struct Registry(BTreeMap<(Kind, String), HealthIssue>);
 
 impl Registry {
     /// Adds `count` occurrences to an issue. Returns its message if it is new.
     fn upsert(
         &mut self,
-        cause: Cause,
+        cause: impl Into<Kind>,
         subject: &str,
         count: u64,
         now: Now,
         message: impl FnOnce() -> String,
     ) -> Option<String> {
+        let cause = cause.into();
         let mut key = (cause, subject.to_owned());
         let is_known = self.0.contains_key(&key);
         let subjects = self.0.keys().filter(|(other, _)| *other == cause).count();
@@ -211,7 +234,8 @@ impl Registry {
             false => message(),
         };
         let issue = HealthIssue {
-            cause,
+            cause: cause.category(),
+            kind: cause,
             subject: key.1.clone(),
             sentence: message.clone(),
             since: now.wall,
@@ -292,7 +316,7 @@ mod tests {
             registry.upsert(subject.0, subject.1, 1, at(0), || "TLS".into()).is_some()
         });
         assert_eq!(logged.count(), SUBJECTS_MAX + 1);
-        let others = &registry.0[&(Cause::Protocol, OTHERS.to_owned())];
+        let others = &registry.0[&(Cause::Protocol.into(), OTHERS.to_owned())];
         assert_eq!((registry.0.len(), others.count), (SUBJECTS_MAX + 1, 990));
         assert!(
             registry.upsert(Cause::Version, "x", 1, at(0), String::new).is_some(),

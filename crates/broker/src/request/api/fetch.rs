@@ -212,6 +212,8 @@ impl Target {
 struct ReadPass {
     results: Vec<Result<Fetched, ErrorCode>>,
     bytes: i64,
+    /// The limits of the partitions whose next batch did not fit. As in Kafka, they count towards `min_bytes`.
+    withheld_bytes: i64,
     /// Whether to respond immediately, for example with an error or a diverging epoch.
     urgent: bool,
     /// The number of partitions whose records are not in the page cache.
@@ -231,7 +233,7 @@ enum Fetched {
 
 impl ReadPass {
     fn is_enough(&self, bytes_min: i64) -> bool {
-        self.urgent || (self.bytes >= bytes_min && !self.is_loading())
+        self.urgent || (self.bytes + self.withheld_bytes >= bytes_min && !self.is_loading())
     }
 
     fn is_empty(&self) -> bool {
@@ -419,7 +421,14 @@ impl FetchWait {
         let results = Vec::with_capacity(self.targets.len());
         let has_no_partitions = self.targets.is_empty() && self.session.cached().is_none();
         let remote = RemotePass::EMPTY;
-        let mut pass = ReadPass { results, bytes: 0, urgent: has_no_partitions, cold: 0, remote };
+        let mut pass = ReadPass {
+            results,
+            bytes: 0,
+            withheld_bytes: 0,
+            urgent: has_no_partitions,
+            cold: 0,
+            remote,
+        };
         let mut left = self.bytes_max;
         // A response keeps its segment files open until it is sent.
         let mut files = (ctx.logs.open_files_max() / OPEN_FILES_DIVISOR).max(1);
@@ -443,6 +452,9 @@ impl FetchWait {
                     pass.urgent |= self.follower.is_some()
                         && (0..outcome.offsets.log_start.0).contains(&target.reported.log_start);
                     let len = outcome.slice.as_ref().map_or(0, |slice| slice.len);
+                    if pass.bytes > 0 && self.is_withheld(target, outcome) {
+                        pass.withheld_bytes += i64::from(bytes_max);
+                    }
                     left = left.saturating_sub(len);
                     pass.bytes += i64::from(len);
                     files -= usize::from(len > 0);
@@ -462,6 +474,12 @@ impl FetchWait {
         self.is_cold = pass.is_cold();
         self.remote.update(ctx, &pass.remote, pass.is_empty());
         pass
+    }
+
+    /// Whether the partition has records, but its next batch exceeds a size limit.
+    fn is_withheld(&self, target: &Target, outcome: &ReadOutcome) -> bool {
+        let has_records = target.want.offset < self.isolation.upper_bound(&outcome.offsets).0;
+        has_records && outcome.slice.is_none() && outcome.cold.is_none() && !self.throttles
     }
 
     fn read_one(

@@ -450,6 +450,7 @@ impl Failure {
                 let code = ErrorCode::from(error);
                 let mut response = partition_error(index, code);
                 match error {
+                    _ if code == ErrorCode::RecordListTooLarge => {}
                     PartitionError::Append(_) | PartitionError::NotEnoughReplicas { .. } => {
                         response.log_start_offset = log_start();
                     }

@@ -1,3 +1,5 @@
+#[path = "../../../../storage/tests/common/raw.rs"]
+mod raw;
 mod rig;
 
 use std::sync::Arc;
@@ -332,4 +334,10 @@ fn a_follower_gets_the_state_or_an_error() {
         let state = result.map(|state| (state.next_offset, state.epochs.latest())).ok();
         assert_eq!(state, failure.is_none().then_some((Offset(10), Some(LeaderEpoch(0)))));
     }
+}
+
+#[test]
+fn an_unreadable_empty_batch_is_corrected_on_read() {
+    let rig = Rig::new(LIMITS, None, vec![Files::of_log(raw::empty_batch(0, 1))]);
+    assert_eq!(rig.read(&uncommitted(0, 1000)).unwrap().records, raw::empty_batch(0, 0));
 }

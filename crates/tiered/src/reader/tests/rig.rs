@@ -98,6 +98,16 @@ impl Files {
         Self::with(offsets, 1000, |offset| Some(offset * 10))
     }
 
+    /// A segment for offset 0 with this log file.
+    pub(super) fn of_log(log: Vec<u8>) -> Self {
+        let files = Self::new(0..1);
+        Self {
+            segment: RemoteSegment { size_bytes: log.len() as u32, ..files.segment },
+            log,
+            ..files
+        }
+    }
+
     /// `timestamp` returns `None` for the offsets that compaction has removed.
     pub(super) fn with(
         offsets: Range<i64>,

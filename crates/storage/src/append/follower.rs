@@ -1,0 +1,137 @@
+//! Appends a leader's entries, which may have any record format.
+
+use std::io::IoSlice;
+
+use ottla_protocol::ids::{Now, Offset};
+use ottla_protocol::records::{BATCH_HEADER_LEN, correct_empty_batches, entries};
+
+use super::{Appended, Run};
+use crate::error::{AppendError, StorageError};
+use crate::log::Log;
+use crate::marker::parse_marker;
+use crate::producers::TxnEnd;
+use crate::scan::Entry;
+
+impl Log {
+    /// Appends a leader's batches with their offsets and epochs, and corrects unreadable empty ones. Ignores
+    /// an incomplete last batch. Returns `None` if there is no whole batch.
+    ///
+    /// # Errors
+    /// [`AppendError::Corrupt`]; [`AppendError::UnexpectedOffset`] for an offset below the log end (compaction
+    /// may leave gaps); or an I/O error. If the disk is too full for an abort marker, the batches before it
+    /// remain appended.
+    pub fn append_as_follower(
+        &mut self,
+        records: &[u8],
+        now: Now,
+    ) -> Result<Option<Appended>, AppendError> {
+        self.begin_change()?;
+        let log_start = self.log_start;
+        self.rewind_to_first_batch(records, now)?;
+        let Some(run) = self.check_run(records)? else { return Ok(None) };
+        let records = correct_empty_batches(records.get(..run.len).unwrap_or_default());
+        // No size check: the leader may have accepted these batches under a larger `segment.bytes`.
+        let rolled = self.roll_for(&run, now)?;
+        let mut rest = &*records;
+        while let Some((part, after)) = rest.split_at_checked(len_until_abort(rest))
+            && !part.is_empty()
+        {
+            self.append_followed(part, now)?;
+            self.increase_log_start_offset(log_start);
+            rest = after;
+        }
+        Ok(Some(Appended {
+            base_offset: run.base_offset,
+            last_offset: run.last_offset,
+            log_append_time: None,
+            log_start_offset: self.log_start,
+            duplicate: false,
+            rolled,
+        }))
+    }
+
+    /// Whether [`Log::append_as_follower`] may sync to append `records`: it completes a truncation, restarts
+    /// the log, or rolls a segment before the names of the previous one are durable.
+    #[must_use]
+    pub fn may_sync_as_follower(&self, records: &[u8], now: Now) -> bool {
+        let rewinds = self.log_start == self.next_offset
+            && parsed(records)
+                .next()
+                .is_some_and(|(first, _)| first.base_offset < self.next_offset);
+        let rolls = || {
+            let run = parsed(records).fold(None, |run, (entry, _)| Some(Run::with(run, &entry)));
+            run.is_some_and(|run| self.must_roll(&run, 1, now).unwrap_or(true))
+        };
+        self.cut.is_some() || rewinds || (self.unsynced.names.pending() && rolls())
+    }
+
+    /// Restarts an empty log at the base offset of the first batch, if the log starts inside that batch.
+    /// DeleteRecords can leave the leader's log start offset there (KAFKA-6975).
+    fn rewind_to_first_batch(&mut self, records: &[u8], now: Now) -> Result<(), StorageError> {
+        if self.log_start == self.next_offset
+            && let Some((first, _)) = parsed(records).next()
+            && (Offset::ZERO..self.next_offset).contains(&first.base_offset)
+            && first.last_offset >= self.next_offset
+            && first.verify(records).is_ok()
+        {
+            self.truncate_fully_and_start_at(first.base_offset, now.wall)?;
+        }
+        Ok(())
+    }
+
+    /// Verifies the checksums and the order of the whole entries in `records`.
+    fn check_run(&self, records: &[u8]) -> Result<Option<Run>, AppendError> {
+        let mut run: Option<Run> = None;
+        for bytes in entries(records) {
+            let bytes = bytes.map_err(|error| AppendError::Corrupt(error.to_string()))?;
+            let entry = Entry::parse(bytes).map_err(AppendError::Corrupt)?;
+            entry.verify(bytes).map_err(AppendError::Corrupt)?;
+            let got = entry.base_offset;
+            let expected = run.as_ref().map_or(self.next_offset, |run| run.last_offset.plus(1));
+            if got < expected {
+                return Err(AppendError::UnexpectedOffset { got, expected });
+            }
+            if entry.next_offset() <= got {
+                return Err(AppendError::Corrupt(format!(
+                    "the offsets of the batch at {got} overflow"
+                )));
+            }
+            run = Some(Run::with(run, &entry));
+        }
+        Ok(run)
+    }
+
+    /// Appends entries of which only the first may be an abort marker.
+    fn append_followed(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
+        if let Some((Entry { header: Some(header), .. }, payload)) = parsed(records).next() {
+            self.prewrite_abort_entry(&header, payload)?;
+        }
+        let mut position = self.write(&[IoSlice::new(records)], records.len())?;
+        for (entry, payload) in parsed(records) {
+            self.settle(position, &entry, payload, now)?;
+            position += entry.size;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the leading valid entries, each with the bytes that follow a batch's header.
+fn parsed(records: &[u8]) -> impl Iterator<Item = (Entry, &[u8])> {
+    entries(records).map_while(|bytes| {
+        let bytes = bytes.ok()?;
+        Some((Entry::parse(bytes).ok()?, bytes.get(BATCH_HEADER_LEN..).unwrap_or_default()))
+    })
+}
+
+/// Returns the size of the entries before the next abort marker, not counting a marker at the very start.
+fn len_until_abort(records: &[u8]) -> usize {
+    let mut len = 0;
+    for (entry, payload) in parsed(records) {
+        let marker = entry.header.and_then(|header| parse_marker(&header, payload));
+        if len > 0 && marker.is_some_and(|marker| marker.end == TxnEnd::Abort) {
+            break;
+        }
+        len += entry.size as usize;
+    }
+    len
+}

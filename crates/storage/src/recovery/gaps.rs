@@ -1,0 +1,87 @@
+//! Decides whether a gap between two unflushed segments is a tail that a power failure lost.
+//!
+//! Ottla's followers and its cleaner keep segments adjacent, but Kafka and earlier releases leave gaps in
+//! compacted logs. `cleanup.policy` may have changed since, so the files decide:
+//!
+//! 1. If the segment's indexes name an offset in the gap, records were lost.
+//! 2. Otherwise they were lost only if nothing shows that the log was ever compacted.
+
+use ottla_protocol::ids::Offset;
+
+use crate::error::{Context, StorageError};
+use crate::location::ext;
+use crate::log::Log;
+use crate::scan::{Scanner, Step, WALK_CHUNK};
+
+/// The evidence that one recovery has gathered.
+pub(super) struct Gaps {
+    /// The first segment that is recovered.
+    first: usize,
+    recovery_point: Offset,
+    was_compacted: bool,
+}
+
+impl Gaps {
+    pub(super) fn new(log: &Log, first: usize, recovery_point: Offset) -> Self {
+        Self { first, recovery_point, was_compacted: log.config.cleanup_compact }
+    }
+
+    /// Describes the records that segment `at` has lost, if any. The log is recovered up to that segment's end.
+    /// `last_indexed` is from before its indexes were rebuilt.
+    pub(super) fn lost_tail(
+        &mut self,
+        log: &Log,
+        at: usize,
+        last_indexed: Offset,
+    ) -> Result<Option<String>, StorageError> {
+        let Some([segment, next]) = log.segments.get(at..at + 2) else { return Ok(None) };
+        let gap = log.next_offset..next.base;
+        let may_be_loss = gap.start != gap.end
+            && gap.end > self.recovery_point
+            // No segment can hold more offsets.
+            && gap.end.0 - segment.base.0 - 1 <= i64::from(i32::MAX);
+        let is_loss = may_be_loss && (gap.contains(&last_indexed) || !self.was_compacted(log)?);
+        Ok(is_loss.then(|| {
+            format!(
+                "the records from offset {} up to the next segment at offset {} are lost",
+                gap.start, gap.end
+            )
+        }))
+    }
+
+    /// Searches the recovered range for a rewritten batch, or for a gap inside a segment. It scans at most
+    /// once: without a result, recovery ends at this gap.
+    fn was_compacted(&mut self, log: &Log) -> Result<bool, StorageError> {
+        let mut segments = log.segments.iter().skip(self.first);
+        while !self.was_compacted
+            && let Some(segment) = segments.next()
+        {
+            let (file, path) = (segment.file(&log.loc)?, log.loc.path(segment.base, ext::LOG));
+            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, WALK_CHUNK);
+            let mut next = segment.base;
+            while let Step::Entry { position, entry } =
+                scanner.step_headers().context("read", &path)?
+                && entry.misplaced(segment.base, next).is_none()
+            {
+                if entry.base_offset > next || entry.is_compacted() {
+                    // A torn header proves nothing.
+                    self.was_compacted =
+                        scanner.verify(position, &entry).context("read", &path)?.is_ok();
+                    break;
+                }
+                next = entry.next_offset();
+            }
+        }
+        Ok(self.was_compacted)
+    }
+}
+
+impl Log {
+    /// Returns the largest offset in the indexes of segment `at`; -1 if there is none or the segment is active.
+    pub(super) fn last_indexed_offset(&self, at: usize) -> Result<Offset, StorageError> {
+        let Some([segment, _]) = self.segments.get(at..at + 2) else { return Ok(Offset::NONE) };
+        let by_position = segment.index.last(&self.loc)?.map(|entry| entry.offset);
+        let by_time = segment.time_index.last(&self.loc)?.map(|entry| entry.offset);
+        Ok(by_position.max(by_time).unwrap_or(Offset::NONE))
+    }
+}

@@ -1,0 +1,92 @@
+//! Examines the bytes after a segment's last valid batch, in bounded memory.
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_protocol::records::{BATCH_HEADER_LEN, magic_of};
+
+use crate::disk::DiskFile;
+use crate::error::{Context, StorageError};
+use crate::location::{LogLocation, ext};
+use crate::scan::{Entry, SEEK_CHUNK, Scanner, WALK_CHUNK};
+use crate::segment::Segment;
+
+pub(super) struct InvalidTail {
+    file: Arc<dyn DiskFile>,
+    path: PathBuf,
+    start: u32,
+    /// The start of the hole that preallocation leaves at the end of the file; it is never read.
+    data_end: u32,
+    file_size: u32,
+}
+
+impl InvalidTail {
+    pub(super) fn of(
+        loc: &LogLocation,
+        segment: &Segment,
+        file_size: u32,
+    ) -> Result<Self, StorageError> {
+        let (file, path) = (segment.file(loc)?, loc.path(segment.base, ext::LOG));
+        let data_end = file.data_end().context("stat", &path)?.min(file_size.into()) as u32;
+        Ok(Self { file, path, start: segment.size, data_end, file_size })
+    }
+
+    pub(super) fn is_zero(&self) -> Result<bool, StorageError> {
+        for position in self.chunks() {
+            if !is_zero(&self.read(position, WALK_CHUNK)?) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether a batch with a correct checksum starts at any position.
+    pub(super) fn has_valid_batch(&self) -> Result<bool, StorageError> {
+        let mut scanner = Scanner::new(&*self.file, self.start, self.file_size, SEEK_CHUNK);
+        for start in self.chunks() {
+            let chunk = self.read(start, WALK_CHUNK + BATCH_HEADER_LEN - 1)?;
+            if is_zero(&chunk) {
+                continue;
+            }
+            for (header, position) in chunk.windows(BATCH_HEADER_LEN).zip(start..) {
+                if magic_of(header) == Some(2)
+                    && let Ok(entry) = Entry::parse(header)
+                    && entry.size <= self.file_size - position
+                    // The high byte of the attributes is unused. This rules out most random bytes cheaply.
+                    && entry.header.is_some_and(|header| header.attributes >> 8 == 0)
+                    && scanner.verify(position, &entry).context("read", &self.path)?.is_ok()
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes the tail the content of `copy`, which has the path `path`.
+    pub(super) fn copy_to(&self, copy: &dyn DiskFile, path: &Path) -> Result<(), StorageError> {
+        for position in self.chunks() {
+            let chunk = self.read(position, WALK_CHUNK)?;
+            copy.write_at(&[IoSlice::new(&chunk)], (position - self.start).into())
+                .context("write", path)?;
+        }
+        copy.set_len((self.file_size - self.start).into()).context("write", path)
+    }
+
+    fn chunks(&self) -> impl Iterator<Item = u32> {
+        (self.start..self.data_end).step_by(WALK_CHUNK)
+    }
+
+    fn read(&self, position: u32, len: usize) -> Result<Vec<u8>, StorageError> {
+        let mut bytes = vec![0; len.min((self.file_size - position) as usize)];
+        let read = self.file.read_at(&mut bytes, position.into()).context("read", &self.path)?;
+        bytes.truncate(read);
+        Ok(bytes)
+    }
+}
+
+/// A fold vectorizes, unlike `all`.
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.iter().fold(0, |bits, byte| bits | byte) == 0
+}
