@@ -78,6 +78,7 @@ NEEDS = {
     "readme": ["venv", "kcat"],
     "manual": ["venv"],
     "first-use": ["venv", "java", "node"],
+    "reads": ["venv", "java"],
     "cross": ["venv", "kcat", "java", "go", "node"],
     "restart": ["venv", "kcat", "java", "go", "node"],
     "supervisor": ["venv"],

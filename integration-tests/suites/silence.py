@@ -171,6 +171,24 @@ def a_corrupt_batch_is_named_with_its_remedy():
 
 
 @scenario
+def an_uncleanable_log_is_named_and_counted():
+    broker = Broker(settings={"log.cleanup.policy": "compact", "log.roll.ms": 1, "log.cleaner.backoff.ms": 100})
+    broker.start()
+    try:
+        expect(ottla(broker, "topic", "create", "users", "-p", 1)[0], 0, "exit code of topic create")
+        expect(ottla(broker, "topic", "produce", "users", "--key", "k", "one")[0], 0, "exit code of topic produce")
+        segment = broker.data / "users-0" / f"{0:020}.log"
+        segment.write_bytes(segment.read_bytes().replace(b"one", b"Xne"))
+        expect(ottla(broker, "topic", "produce", "users", "--key", "k", "two")[0], 0, "exit code of topic produce")
+        until("the cleaner finds the batch", lambda: "uncleanable-log: " in get(broker)[1], 60)
+        told(broker, "the log of users-0 is uncleanable", str(segment))
+        count = f'kafka_log_logcleanermanager_uncleanable_partitions_count{{logDirectory="{broker.data}"}} 1\n'
+        expect_in(count, get(broker, "/metrics")[1])
+    finally:
+        broker.remove()
+
+
+@scenario
 def an_old_client_is_named_with_its_version():
     for _ in range(3):
         closed(COPIED.port, frame(PRODUCE, 0, struct.pack(">hii", 1, 1000, 0)))

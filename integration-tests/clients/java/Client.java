@@ -156,6 +156,7 @@ public final class Client {
         if (group != null) properties.put("group.id", group);
         properties.put("auto.offset.reset", "earliest");
         properties.put("enable.auto.commit", false);
+        properties.put("isolation.level", System.getenv().getOrDefault("CLIENT_ISOLATION", "read_uncommitted"));
         properties.put("reconnect.backoff.max.ms", 500);
         return new KafkaConsumer<>(properties, new ByteArrayDeserializer(), new ByteArrayDeserializer());
     }
