@@ -506,7 +506,9 @@ impl Heartbeat<'_> {
         });
         let is_resized = group.transient.standbys.is_some_and(|known| known != settings.standbys);
         let mut epoch = group.epoch;
-        if is_changed || is_resized || (!self.is_seen && hash != group.metadata_hash) {
+        let is_outdated =
+            !self.is_seen && (hash, validated) != (group.metadata_hash, group.validated);
+        if is_changed || is_resized || is_outdated {
             epoch = epoch.saturating_add(1);
             to.push(records::group(group_id, epoch, hash, validated));
         }

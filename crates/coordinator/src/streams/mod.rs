@@ -7,6 +7,7 @@
 mod assignor;
 mod describe;
 mod heartbeat;
+mod partition_counts;
 mod records;
 mod topology;
 

@@ -12,8 +12,7 @@ use ottla_protocol::messages::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
 };
 
-/// Rounds in which partition counts follow from each other, at most.
-const ROUNDS_MAX: usize = 1_000;
+use super::partition_counts;
 
 /// A topology resolved against the cluster's topics: task counts, partition counts and missing topics.
 #[derive(Debug, Default)]
@@ -116,7 +115,7 @@ fn canonical(topology: &StreamsGroupTopologyValue) -> Canonical {
 }
 
 /// The topics of a copartition group, by their names.
-fn together(sub: &Subtopology, group: &CopartitionGroup) -> BTreeSet<ByteString> {
+pub(super) fn together(sub: &Subtopology, group: &CopartitionGroup) -> BTreeSet<ByteString> {
     let at = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
     let sources = group.source_topics.iter().filter_map(|i| sub.source_topics.get(at(i)).cloned());
     let repartitioned = group.repartition_source_topics.iter();
@@ -155,13 +154,19 @@ pub(crate) fn fit(image: &Image, topology: &StreamsGroupTopologyValue) -> Config
     if !fitted.missing.is_empty() {
         return fitted;
     }
-    fitted.count_repartitioned(topology);
+    let counts = match partition_counts::decide(&topology.subtopologies, &fitted.partitions, count)
+    {
+        Ok(counts) => counts,
+        Err(detail) => return ConfiguredTopology { mismatch: Some(detail), ..fitted },
+    };
+    fitted.partitions.clone_from(&counts);
     for sub in &topology.subtopologies {
-        let tasks = inputs(sub).filter_map(|name| fitted.partitions.get(name)).max().copied();
+        let tasks = inputs(sub).filter_map(|name| counts.get(name)).max().copied();
         let tasks = tasks.unwrap_or(0);
         fitted.tasks.insert(sub.subtopology_id.clone(), tasks);
         for topic in &sub.state_changelog_topics {
-            fitted.partitions.insert(topic.name.clone(), tasks);
+            let partitions = fitted.partitions.entry(topic.name.clone()).or_default();
+            *partitions = tasks.max(*partitions);
         }
     }
     let mut seen = BTreeSet::new();
@@ -184,6 +189,9 @@ pub(crate) fn fit(image: &Image, topology: &StreamsGroupTopologyValue) -> Config
             }
         }
     }
+    if fitted.mismatch.is_some() {
+        fitted.to_create.clear();
+    }
     fitted
 }
 
@@ -200,62 +208,5 @@ fn creatable(topic: &TopicInfo, partitions: i32) -> CreatableTopic {
         replication_factor: if factor == 0 { -1 } else { factor },
         configs: configs.collect(),
         ..Default::default()
-    }
-}
-
-impl ConfiguredTopology {
-    /// A repartition topic has as many partitions as the largest input of who writes it, unless the client
-    /// says otherwise; topics that are joined have equally many.
-    fn count_repartitioned(&mut self, topology: &StreamsGroupTopologyValue) {
-        let all = topology.subtopologies.iter().flat_map(|sub| &sub.repartition_source_topics);
-        let fixed: BTreeMap<&ByteString, i32> =
-            all.filter(|topic| topic.partitions > 0).map(|t| (&t.name, t.partitions)).collect();
-        self.partitions.extend(fixed.iter().map(|(name, count)| ((*name).clone(), *count)));
-        for _ in 0..ROUNDS_MAX {
-            let before = self.partitions.clone();
-            for sub in &topology.subtopologies {
-                let largest = inputs(sub).filter_map(|name| self.partitions.get(name)).max();
-                let Some(largest) = largest.copied() else { continue };
-                for name in sub.repartition_sink_topics.iter().filter(|n| !fixed.contains_key(n)) {
-                    let count = self.partitions.entry(name.clone()).or_insert(largest);
-                    *count = (*count).max(largest);
-                }
-                for group in &sub.copartition_groups {
-                    self.even_out(sub, &together(sub, group), &fixed);
-                }
-            }
-            if self.partitions == before {
-                return;
-            }
-        }
-    }
-
-    fn even_out(
-        &mut self,
-        sub: &Subtopology,
-        names: &BTreeSet<ByteString>,
-        fixed: &BTreeMap<&ByteString, i32>,
-    ) {
-        let is_given =
-            |name: &ByteString| sub.source_topics.contains(name) || fixed.contains_key(name);
-        let given: BTreeSet<i32> = names
-            .iter()
-            .filter(|name| is_given(name))
-            .filter_map(|name| self.partitions.get(name).copied())
-            .collect();
-        if given.len() > 1 {
-            let names: Vec<&str> = names.iter().map(|name| &**name).collect();
-            let sentence = format!(
-                "Following topics do not have the same number of partitions: {}.",
-                names.join(", ")
-            );
-            self.mismatch.get_or_insert(sentence);
-            return;
-        }
-        let largest = names.iter().filter_map(|name| self.partitions.get(name).copied()).max();
-        let Some(count) = given.first().copied().or(largest) else { return };
-        for name in names.iter().filter(|name| !is_given(name)) {
-            self.partitions.insert(name.clone(), count);
-        }
     }
 }

@@ -184,6 +184,10 @@ impl<M: Machine> Node<M> {
         self.shard.replay_end_marker(producer, commit);
     }
 
+    pub(crate) fn fail_next_append(&mut self) {
+        self.failures.push(ErrorCode::NotEnoughReplicas);
+    }
+
     pub(crate) fn is_open(&self, ticket: Ticket) -> bool {
         self.open.contains(&ticket)
     }

@@ -307,9 +307,15 @@ fn a_group_survives_its_coordinator() {
 }
 
 /// A consumer of the classic protocol, cooperative: it says what it owns.
+#[derive(Default)]
 struct Classic {
     id: ByteString,
     generation: i32,
+    instance: Option<ByteString>,
+}
+
+fn with_instance(request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatRequest {
+    ConsumerGroupHeartbeatRequest { instance_id: Some("i".into()), ..request }
 }
 
 fn blob(version: i16, message: &impl codec::Message) -> bytes::Bytes {
@@ -317,8 +323,12 @@ fn blob(version: i16, message: &impl codec::Message) -> bytes::Bytes {
     [&version.to_be_bytes(), &*body].concat().into()
 }
 
-impl Group {
-    fn classic_join(&mut self, member: &mut Classic, owned: &[i32]) -> Option<JoinGroupResponse> {
+impl Classic {
+    fn of_instance(instance: &str) -> Self {
+        Self { instance: Some(instance.into()), ..Self::default() }
+    }
+
+    fn join(&self, owned: &[i32]) -> JoinGroupRequest {
         use ottla_protocol::messages::consumer_protocol_subscription::TopicPartition;
         let owned = TopicPartition { topic: "t1".into(), partitions: owned.to_vec() };
         let subscription = ConsumerProtocolSubscription {
@@ -327,11 +337,12 @@ impl Group {
             ..Default::default()
         };
         let metadata = blob(1, &subscription);
-        let request = JoinGroupRequest {
+        JoinGroupRequest {
             group_id: "g".into(),
             session_timeout_ms: 10_000,
             rebalance_timeout_ms: 20_000,
-            member_id: member.id.clone(),
+            member_id: self.id.clone(),
+            group_instance_id: self.instance.clone(),
             protocol_type: "consumer".into(),
             protocols: vec![JoinGroupRequestProtocol {
                 name: "cooperative-sticky".into(),
@@ -339,8 +350,30 @@ impl Group {
                 ..Default::default()
             }],
             ..Default::default()
-        };
-        let answer = self.ask(Command::JoinGroup(request), 9);
+        }
+    }
+}
+
+impl Group {
+    /// The type of each group that ListGroups returns.
+    fn types(&mut self) -> Vec<String> {
+        let command = Command::ListGroups { states: Vec::new(), types: Vec::new() };
+        let Response::ListGroups(response) = self.node.look(command) else { panic!() };
+        response.groups.iter().map(|group| group.group_type.to_string()).collect()
+    }
+
+    /// Makes a static member the only member of a classic group, with four partitions.
+    fn start_classic(&mut self, instance: &str) -> Classic {
+        let mut member = Classic::of_instance(instance);
+        assert!(self.classic_join(&mut member, &[]).is_none());
+        let Response::JoinGroup(joined) = self.node.advance(0).remove(0).1 else { panic!() };
+        (member.id, member.generation) = (joined.member_id, joined.generation_id);
+        assert_eq!(self.classic_sync(&member, &[0, 1, 2, 3]), "[0, 1, 2, 3]");
+        member
+    }
+
+    fn classic_join(&mut self, member: &mut Classic, owned: &[i32]) -> Option<JoinGroupResponse> {
+        let answer = self.ask(Command::JoinGroup(member.join(owned)), 9);
         let Some(Response::JoinGroup(answer)) = answer else { return None };
         member.id = answer.member_id.clone();
         member.generation = answer.generation_id;
@@ -395,7 +428,7 @@ impl Group {
 /// A live group of the classic protocol with one member.
 fn classic_group() -> (Group, Classic) {
     let mut group = Group::new(&[(1, 4)], 0);
-    let mut x = Classic { id: "".into(), generation: -1 };
+    let mut x = Classic::default();
     let answer = group.classic_join(&mut x, &[]);
     assert_eq!(answer.map(|answer| answer.error_code), Some(79));
     assert!(group.classic_join(&mut x, &[]).is_none(), "the group waits for more members");
@@ -451,7 +484,7 @@ fn a_guest_has_to_follow_and_may_leave() {
     group.node.advance(10);
     assert_eq!(group.classic_beat(&x), 25);
     assert_eq!(group.beat(beat("y", 2, None)), "3 [1-0 1-1 1-2 1-3]");
-    let mut z = Classic { id: "".into(), generation: -1 };
+    let mut z = Classic::default();
     assert_eq!(group.classic_join(&mut z, &[]).unwrap().error_code, 79);
     assert_eq!(group.classic_join(&mut z, &[]).unwrap().error_code, 0);
     assert_eq!(group.classic_sync(&z, &[]), "[]");
@@ -472,7 +505,7 @@ fn a_group_without_members_is_of_whom_comes_next() {
     assert_eq!(group.commit("a", 2, 0), 0);
     group.beat(beat("a", -1, None));
     group.records();
-    let mut x = Classic { id: "".into(), generation: -1 };
+    let mut x = Classic::default();
     assert_eq!(group.classic_join(&mut x, &[]).unwrap().error_code, 79);
     assert_eq!(group.records(), "6T 3T 2");
     group.node.reload(false);

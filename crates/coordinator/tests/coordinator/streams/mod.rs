@@ -1,5 +1,7 @@
 //! Streams groups (KIP-1071), step by step as Kafka's.
 
+mod copartitioning;
+
 use ottla_coordinator::{Command, GroupConfig, Response};
 use ottla_metadata::Image;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
@@ -18,7 +20,7 @@ struct Group {
     to_create: Vec<CreatableTopic>,
 }
 
-fn image(topics: &[(&str, i32)]) -> Image {
+pub(crate) fn image(topics: &[(&str, i32)]) -> Image {
     let mut image = Image::default();
     for (id, (name, partitions)) in (1..).zip(topics) {
         let topic_id = Uuid::from_u128(id);
@@ -50,7 +52,7 @@ fn topology() -> Topology {
     Topology { epoch: 0, subtopologies: vec![first, second], ..Default::default() }
 }
 
-fn join(member: &str) -> StreamsGroupHeartbeatRequest {
+pub(crate) fn join(member: &str) -> StreamsGroupHeartbeatRequest {
     StreamsGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: member.into(),
@@ -66,7 +68,7 @@ fn join(member: &str) -> StreamsGroupHeartbeatRequest {
 }
 
 /// `owned` names active tasks as `0_1`.
-fn beat(member: &str, epoch: i32, owned: Option<&str>) -> StreamsGroupHeartbeatRequest {
+pub(crate) fn beat(member: &str, epoch: i32, owned: Option<&str>) -> StreamsGroupHeartbeatRequest {
     let active = owned.map(|owned| {
         let tasks = owned.split_whitespace().map(|task| {
             let (id, partition) = task.split_once('_').unwrap();
