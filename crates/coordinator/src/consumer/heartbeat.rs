@@ -379,7 +379,9 @@ impl ConsumerGroup {
         let instance = request.instance_id.as_ref().and_then(|id| self.instances.get(id));
         if joins && let Some(known) = instance {
             let epoch = self.current.get(known).map_or(AWAY, |current| current.epoch);
-            if known != member_id && epoch != AWAY && heartbeat.classic.is_none() {
+            // The classic protocol has no request that releases an instance id.
+            let needs_release = heartbeat.classic.is_none() && !self.is_classic(known);
+            if known != member_id && epoch != AWAY && needs_release {
                 let message = format!(
                     "Static member {member_id} with instance id {} cannot join the group because the \
                      instance id is owned by member {known}.",
@@ -764,7 +766,7 @@ impl Plan<'_> {
     }
 }
 
-fn partitions(assigned: &Assigned) -> impl Iterator<Item = (&Uuid, &i32)> {
+pub(super) fn partitions(assigned: &Assigned) -> impl Iterator<Item = (&Uuid, &i32)> {
     assigned.iter().flat_map(|(topic, of)| of.keys().map(move |partition| (topic, partition)))
 }
 

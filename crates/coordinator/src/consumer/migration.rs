@@ -4,7 +4,7 @@
 //! A JoinGroup stands for a heartbeat that joins, a SyncGroup tells the member what it has, and a
 //! Heartbeat whether it has to join again to get further.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -24,7 +24,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::heartbeat::Heartbeat;
+use super::heartbeat::{Heartbeat, partitions};
 use super::{
     Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, TopicFilter, records,
 };
@@ -254,7 +254,7 @@ impl GroupShard {
     ) -> Option<ConsumerGroup> {
         if !self.config.consumer.may_upgrade
             || classic.protocol_type.as_ref() != Some(&CONSUMER)
-            || classic.members.len() >= self.config.consumer.size_max
+            || classic.members.len() > self.config.consumer.size_max
         {
             return None;
         }
@@ -262,33 +262,8 @@ impl GroupShard {
         let mut group = ConsumerGroup { epoch, assignment_epoch: epoch, ..Default::default() };
         let mut currents = Vec::new();
         for (member_id, member) in &classic.members {
-            let (_, metadata) = member.protocols.first()?;
-            let subscription = subscription_of(metadata)?;
+            let value = upgraded_member(member)?;
             let assigned = decode_assignment(&image, &member.assignment, epoch)?;
-            let mut names = subscription.topics;
-            names.sort_unstable();
-            names.dedup();
-            let protocols = member.protocols.iter().map(|(name, metadata)| ClassicProtocol {
-                name: name.clone(),
-                metadata: metadata.clone(),
-                ..Default::default()
-            });
-            let value = ConsumerGroupMemberMetadataValue {
-                instance_id: member.instance.clone(),
-                rack_id: subscription.rack_id,
-                client_id: member.client_id.clone(),
-                client_host: member.client_host.clone(),
-                subscribed_topic_names: names,
-                subscribed_topic_regex: None,
-                rebalance_timeout_ms: member.rebalance_ms,
-                server_assignor: None,
-                classic_member_metadata: Some(ClassicMemberMetadata {
-                    session_timeout_ms: member.session_ms,
-                    supported_protocols: protocols.collect(),
-                    ..Default::default()
-                }),
-                ..Default::default()
-            };
             records.push(records::member(id, member_id, &value));
             group.apply_member(member_id.clone(), Some(value));
             let current =
@@ -296,7 +271,15 @@ impl GroupShard {
             currents.push((member_id, current));
         }
         let names = super::subscription::names(group.members.values(), &group.expressions);
-        group.metadata_hash = super::subscription::metadata_hash(&image, &names);
+        let assigned: BTreeSet<_> =
+            currents.iter().flat_map(|(_, current)| partitions(&current.assigned)).collect();
+        let is_complete = classic.is(GroupState::Stable)
+            && names.iter().filter_map(|name| image.topic(name)).all(|topic| {
+                topic.partitions().all(|(index, _)| assigned.contains(&(&topic.id, &index.0)))
+            });
+        // Replacing a static member does not cause a new assignment, but a different hash does.
+        let hash = super::subscription::metadata_hash(&image, &names);
+        group.metadata_hash = if is_complete { hash } else { !hash };
         records.push(records::group(id, epoch, group.metadata_hash));
         for (member_id, current) in &currents {
             let target: Partitions = current
@@ -406,6 +389,36 @@ impl ConsumerGroup {
         group.state = GroupState::Stable;
         Some(group)
     }
+}
+
+/// A classic member as a member of a consumer group; `None` if its subscription is malformed.
+fn upgraded_member(member: &Member) -> Option<ConsumerGroupMemberMetadataValue> {
+    let (_, metadata) = member.protocols.first()?;
+    let subscription = subscription_of(metadata)?;
+    let mut names = subscription.topics;
+    names.sort_unstable();
+    names.dedup();
+    let protocols = member.protocols.iter().map(|(name, metadata)| ClassicProtocol {
+        name: name.clone(),
+        metadata: metadata.clone(),
+        ..Default::default()
+    });
+    Some(ConsumerGroupMemberMetadataValue {
+        instance_id: member.instance.clone(),
+        rack_id: subscription.rack_id,
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        subscribed_topic_names: names,
+        subscribed_topic_regex: None,
+        rebalance_timeout_ms: member.rebalance_ms,
+        server_assignor: None,
+        classic_member_metadata: Some(ClassicMemberMetadata {
+            session_timeout_ms: member.session_ms,
+            supported_protocols: protocols.collect(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    })
 }
 
 fn revocation(group: &ByteString, member: &ByteString) -> Timer {
