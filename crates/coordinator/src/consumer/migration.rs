@@ -87,6 +87,9 @@ impl GroupShard {
         if is_new && is_dynamic && ctx.api_version >= MEMBER_ID_REQUIRED_FROM {
             return Err(ErrorCode::MemberIdRequired);
         }
+        if !is_new {
+            group.check_classic_instance(id, request.group_instance_id.as_ref())?;
+        }
         let image = self.topics.image();
         let owned = subscription.owned_partitions.into_iter().filter_map(|topic| {
             let topic_id = image.topic(&topic.topic)?.id;
@@ -312,11 +315,7 @@ impl GroupShard {
         generation: i32,
     ) -> Result<(&ConsumerGroup, &MemberAssignment, &ClassicMemberMetadata), ErrorCode> {
         let group = self.consumers.get(group_id).ok_or(ErrorCode::UnknownMemberId)?;
-        match instance.map(|instance| group.instances.get(instance)) {
-            Some(None) => return Err(ErrorCode::UnknownMemberId),
-            Some(Some(known)) if known != id => return Err(ErrorCode::FencedInstanceId),
-            _ => {}
-        }
+        group.check_classic_instance(id, instance)?;
         let classic = group.members.get(id).and_then(|m| m.classic_member_metadata.as_ref());
         let (Some(classic), Some(current)) = (classic, group.current.get(id)) else {
             return Err(ErrorCode::UnknownMemberId);
@@ -329,6 +328,19 @@ impl GroupShard {
 }
 
 impl ConsumerGroup {
+    /// Checks that the instance id of a classic request, if any, belongs to the member.
+    fn check_classic_instance(
+        &self,
+        id: &ByteString,
+        instance: Option<&ByteString>,
+    ) -> Result<(), ErrorCode> {
+        match instance.map(|instance| self.instances.get(instance)) {
+            Some(None) => Err(ErrorCode::UnknownMemberId),
+            Some(Some(known)) if known != id => Err(ErrorCode::FencedInstanceId),
+            _ => Ok(()),
+        }
+    }
+
     /// Whether all other members of the classic protocol support one of the protocols.
     fn shares_protocol(&self, request: &JoinGroupRequest, id: &ByteString) -> bool {
         let others = self.members.iter().filter(|(other, _)| *other != id);

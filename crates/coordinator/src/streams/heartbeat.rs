@@ -388,6 +388,13 @@ impl StreamsGroup {
                 let message = format!("The static member was fenced by member {known}.");
                 Err(Rejection(ErrorCode::FencedInstanceId, message))
             }
+            None if request.instance_id.is_some() && request.member_epoch != JOINING => {
+                let instance = request.instance_id.as_deref().unwrap_or_default();
+                Err(Rejection(
+                    ErrorCode::UnknownMemberId,
+                    format!("Instance id {instance} is unknown."),
+                ))
+            }
             _ => Ok(()),
         }
     }
