@@ -310,10 +310,10 @@ impl GroupShard {
         let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
         let mut is_downgraded = false;
         if request.member_epoch == AWAY {
-            let mut away =
-                MemberAssignment { epoch: AWAY, previous: current.epoch, ..current.clone() };
-            let epochs = away.assigned.values_mut().chain(away.revoking.values_mut());
-            epochs.flat_map(BTreeMap::values_mut).for_each(|epoch| *epoch = 0);
+            // The member has stopped consuming, which completes any revocation.
+            let (previous, mut assigned) = (current.epoch, current.assigned.clone());
+            assigned.values_mut().flat_map(BTreeMap::values_mut).for_each(|epoch| *epoch = 0);
+            let away = MemberAssignment { epoch: AWAY, previous, assigned, ..Default::default() };
             records.push(records::current(group_id, member_id, &away));
         } else {
             is_downgraded = self.take_out(group_id, &[member_id], now, records);

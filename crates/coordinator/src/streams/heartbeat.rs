@@ -201,7 +201,9 @@ impl GroupShard {
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
         let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
         if request.member_epoch == AWAY {
-            let away = MemberAssignment { epoch: AWAY, previous: current.epoch, ..current.clone() };
+            // The member has closed its tasks, which completes any revocation.
+            let (previous, assigned) = (current.epoch, current.assigned.clone());
+            let away = MemberAssignment { epoch: AWAY, previous, assigned, ..Default::default() };
             records.push(records::current(group_id, member_id, &away));
         } else {
             group.remove(group_id, member_id, records);

@@ -123,6 +123,7 @@ impl World {
                     self.group.node.lose_half();
                     self.group.node.reload(true);
                 }
+                6 if self.clients[index].instance.is_some() => self.restart_static(index),
                 _ => self.act(index, true),
             }
             self.check();
@@ -151,6 +152,14 @@ impl World {
         self.send(request);
         let is_static = self.clients[index].instance.is_some();
         self.clients[index] = self.client(is_static);
+    }
+
+    fn restart_static(&mut self, index: usize) {
+        let instance = self.clients[index].instance.take();
+        let mut request = beat(&self.clients[index].id, -2, None);
+        request.instance_id = instance.clone().map(Into::into);
+        self.send(request);
+        self.clients[index] = Client { instance, ..self.client(false) };
     }
 
     fn request(&self, index: usize) -> ConsumerGroupHeartbeatRequest {
