@@ -26,7 +26,7 @@ use crate::offsets::{Committed, OffsetKey, Offsets};
 use crate::records::{self, Entry, ReplayError};
 use crate::share::{ShareGroup, ShareGroupChange};
 use crate::streams::{self, StreamsGroup};
-use crate::timers::{Timer, Timers};
+use crate::timers::{RETRY_MS, Timer, Timers};
 use crate::uncommitted::Uncommitted;
 
 /// From this version on SyncGroup must say protocol type and name (KIP-559).
@@ -54,6 +54,8 @@ pub struct GroupShard {
     changed: Uncommitted<ByteString>,
     waiting: usize,
     live: bool,
+    /// The time of the current step, for the timers that its records start.
+    now: Monotonic,
 }
 
 impl Machine for GroupShard {
@@ -77,6 +79,7 @@ impl Machine for GroupShard {
             changed: Uncommitted::default(),
             waiting: 0,
             live: false,
+            now: Monotonic(0),
         }
     }
 
@@ -121,6 +124,7 @@ impl Machine for GroupShard {
     }
 
     fn handle(&mut self, ticket: Ticket, command: Command, ctx: &CommandContext) -> Output {
+        self.now = ctx.now.monotonic;
         let mut out = Output::default();
         let response = match command {
             // These two may complete in a later step.
@@ -193,6 +197,7 @@ impl Machine for GroupShard {
     }
 
     fn tick(&mut self, now: Now) -> Output {
+        self.now = now.monotonic;
         let mut out = Output::default();
         while out.records.is_empty()
             && out.actions.is_empty()
@@ -212,6 +217,11 @@ impl Machine for GroupShard {
                 Timer::Revocation { group, member } => {
                     if !self.put_out(&group, &member, now, &mut out) {
                         self.put_out_of_streams(&group, &member, now, &mut out);
+                    }
+                    if !out.records.is_empty() {
+                        // A stored removal cancels this retry; heartbeats do not postpone it.
+                        let retry_at = now.monotonic.plus_millis(RETRY_MS);
+                        self.timers.set(Timer::Revocation { group, member }, retry_at);
                     }
                 }
                 Timer::FirstTasks(group) => self.hand_out_first_tasks(&group, now, &mut out),
@@ -549,6 +559,11 @@ impl GroupShard {
                 self.ensure_group(&id);
             }
         } else if let Some(group) = self.consumers.get_mut(&id) {
+            if self.live
+                && let Some((member, timeout_ms)) = group.revocation(&change)
+            {
+                self.timers.reset_revocation(&id, member, timeout_ms, self.now);
+            }
             group.apply(change);
         } else if change.is_news() {
             self.remove_classic(&id);
@@ -566,6 +581,11 @@ impl GroupShard {
                 self.ensure_group(&id);
             }
         } else if let Some(group) = self.streams.get_mut(&id) {
+            if self.live
+                && let Some((member, timeout_ms)) = group.revocation(&change)
+            {
+                self.timers.reset_revocation(&id, member, timeout_ms, self.now);
+            }
             group.apply(change);
         } else if change.is_news() {
             self.remove_classic(&id);
@@ -604,15 +624,18 @@ impl GroupShard {
     }
 }
 
-/// Answers all that is parked in a group with `error`.
+/// Fails a group's parked requests, and restarts those members' sessions, whose timers may have lapsed meanwhile.
 pub(crate) fn abandon(group: &mut ClassicGroup, step: &mut Step<'_>, error: ErrorCode) {
     let ids: Vec<ByteString> = group.members.keys().cloned().collect();
     for id in ids {
         if let Some(ticket) = group.unpark_join(&id) {
             step.refuse_join(ticket, error, &id);
+            group.update(&id, |member| member.is_new = false);
+            group.renew_session(step, &id);
         }
         if let Some(ticket) = group.unpark_sync(&id) {
             step.refuse_sync(ticket, error);
+            group.renew_session(step, &id);
         }
     }
 }

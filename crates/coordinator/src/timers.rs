@@ -116,6 +116,21 @@ impl<T: Clone + Ord> Timers<T> {
 pub(crate) const RETRY_MS: i64 = 5_000;
 
 impl Timers<Timer> {
+    /// Restarts a member's rebalance timeout, or stops it for `None`.
+    pub(crate) fn reset_revocation(
+        &mut self,
+        group: &ByteString,
+        id: &ByteString,
+        timeout_ms: Option<i32>,
+        now: Monotonic,
+    ) {
+        let timer = Timer::Revocation { group: group.clone(), member: id.clone() };
+        match timeout_ms {
+            Some(millis) => self.set(timer, now.plus_millis(millis.into())),
+            None => self.cancel(timer),
+        }
+    }
+
     /// Expires a member's session again later, in case the log rejects its removal. If the removal is
     /// stored, the timer finds no member.
     pub(crate) fn retry_removal(&mut self, group: &ByteString, id: &ByteString, now: Monotonic) {

@@ -161,6 +161,7 @@ impl ClassicGroup {
         self.rename(old_id, new_id.clone());
         step.timers.cancel(self.session_timer(old_id));
         self.update_from(request, &new_id);
+        self.update(&new_id, |member| member.is_new = false);
         self.renew_session(step, &new_id);
         if !self.is(GroupState::Stable) || self.protocol != self.select_protocol() {
             self.park(step, ticket, &new_id);

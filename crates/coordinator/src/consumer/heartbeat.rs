@@ -77,10 +77,6 @@ pub(super) struct Step {
     /// After how many milliseconds of silence it is put out. `None`: it leaves; its timer will find nobody,
     /// or a member whose leaving was not stored.
     session_ms: Option<i32>,
-    /// Within how many milliseconds it has to give partitions back.
-    revocation: Option<i32>,
-    /// Whether the member speaks the classic protocol, and now has to send a SyncGroup in that time.
-    is_classic: bool,
     /// Whether the group goes back to the classic protocol.
     is_downgraded: bool,
     /// Whether the group fits the metadata of today.
@@ -122,7 +118,7 @@ impl GroupShard {
         }
     }
 
-    /// The member is alive; it has to give partitions back in time, or need not any more.
+    /// Renews the member's session, and notes which metadata the group was compared with.
     pub(super) fn after_visit(&mut self, group: &ByteString, step: &Step, now: Now) {
         let member = &step.member_id;
         if let Some(millis) = step.session_ms {
@@ -142,15 +138,6 @@ impl GroupShard {
             }
             if step.is_resolved {
                 known.resolved = now.monotonic;
-            }
-        }
-        let revocation = Timer::Revocation { group: group.clone(), member: member.clone() };
-        match step.revocation {
-            None => self.timers.cancel(revocation),
-            Some(_) if !step.is_classic && self.timers.is_set(&revocation) => {}
-            Some(millis) => {
-                let revocation = Timer::Revocation { group: detach(group), member: detach(member) };
-                self.timers.set(revocation, now.monotonic.plus_millis(millis.into()));
             }
         }
     }
@@ -564,15 +551,11 @@ impl Plan<'_> {
             assignment: answers.then(|| assignment(&current.assigned)),
             ..Default::default()
         };
-        let is_classic = heartbeat.classic.is_some();
-        let revokes = is_classic || current.progress == MemberState::Unrevoked;
         Step {
             response,
             member_id: self.member_id.clone(),
             session_ms: Some(session_of(self.member, times)),
-            is_classic,
             is_downgraded: false,
-            revocation: revokes.then_some(self.member.rebalance_timeout_ms),
             // What was to be stored may not be: the next heartbeat looks again.
             is_seen: is_seen && epoch == self.group.epoch,
             is_resolved: is_seen && !self.is_seen,

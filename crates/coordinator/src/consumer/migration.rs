@@ -122,6 +122,8 @@ impl GroupShard {
             Heartbeat { request: &heartbeat, filter: &filter, ctx, classic: Some(classic) };
         let step = self.join_or_update(&heartbeat, records).map_err(|rejection| rejection.0)?;
         self.after_visit(&request.group_id, &step, ctx.now);
+        let sync_by = ctx.now.monotonic.plus_millis(heartbeat.request.rebalance_timeout_ms.into());
+        self.timers.set(revocation(&request.group_id, id), sync_by);
         Ok(JoinGroupResponse {
             generation_id: step.response.member_epoch,
             protocol_type: Some(CONSUMER),

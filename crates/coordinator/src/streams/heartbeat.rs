@@ -48,7 +48,6 @@ struct Step {
     response: StreamsGroupHeartbeatResponse,
     to_create: Vec<CreatableTopic>,
     session_ms: Option<i32>,
-    revocation: Option<i32>,
     /// The first targets are computed after this time.
     delay_ms: Option<i32>,
     is_settled: bool,
@@ -98,11 +97,6 @@ impl GroupShard {
                 let ends = detach_offsets(request.task_end_offsets.as_deref().unwrap_or_default());
                 known.transient.offsets.insert(member.clone(), (detach_offsets(offsets), ends));
             }
-        }
-        let revocation = Timer::Revocation { group, member };
-        match step.revocation {
-            None => self.timers.cancel(revocation),
-            Some(millis) => self.timers.set_if_absent(revocation, at(millis)),
         }
     }
 
@@ -551,12 +545,10 @@ impl Heartbeat<'_> {
         }
         let tells = request.member_epoch == JOINING || current.assigned != from.assigned;
         let response = self.answer(&fitted, &current, tells, epoch > assignment_epoch);
-        let revokes = current.progress == MemberState::Unrevoked;
         Step {
             response,
             to_create: fitted.to_create,
             session_ms: Some(settings.times.session_ms),
-            revocation: revokes.then_some(member.rebalance_timeout_ms),
             delay_ms: is_first.then_some(settings.initial_delay_ms),
             is_settled: epoch == group.epoch,
             standbys: (assignment_epoch == epoch).then_some(settings.standbys),

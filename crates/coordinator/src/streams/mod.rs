@@ -138,6 +138,21 @@ impl StreamsGroup {
         (self.members.len(), self.epoch)
     }
 
+    /// The member whose rebalance timeout a record restarts (with the milliseconds) or stops.
+    pub(crate) fn revocation<'a>(
+        &self,
+        change: &'a Change,
+    ) -> Option<(&'a ByteString, Option<i32>)> {
+        match change {
+            Change::Current(id, None) => Some((id, None)),
+            Change::Current(id, Some(current)) => {
+                let timeout_ms = self.members.get(id)?.rebalance_timeout_ms;
+                Some((id, (current.progress == MemberState::Unrevoked).then_some(timeout_ms)))
+            }
+            _ => None,
+        }
+    }
+
     /// Applies a record.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
