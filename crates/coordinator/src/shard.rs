@@ -229,7 +229,9 @@ impl Machine for GroupShard {
                 Timer::Rebalance(group) => {
                     self.with_group(&group, now, &mut out, |group, step| {
                         group.members.keys().for_each(|id| group.renew_session(step, id));
-                        group.prepare_rebalance(step);
+                        if group.needs_rebalance() {
+                            group.prepare_rebalance(step);
+                        }
                     });
                 }
                 Timer::Join(group) => {
@@ -304,7 +306,7 @@ impl Machine for GroupShard {
                 for member in group.members.keys() {
                     group.renew_session(step, member);
                 }
-                if group.members.len() > size_max {
+                if group.members.len() > size_max || group.needs_rebalance() {
                     group.prepare_rebalance(step);
                 }
             });
@@ -548,6 +550,9 @@ impl GroupShard {
             }
             _ => {
                 let group = restore(detach(id), value);
+                if self.live && group.needs_rebalance() {
+                    self.timers.set(Timer::Rebalance(group.id.clone()), self.now);
+                }
                 self.groups.insert(group.id.clone(), group);
             }
         }

@@ -176,6 +176,11 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(member_id)
     }
 
+    /// Whether the group was downgraded from a consumer group and has yet to start its rebalance.
+    pub(crate) fn needs_rebalance(&self) -> bool {
+        self.is(GroupState::Stable) && self.leader.is_none()
+    }
+
     pub(crate) fn transition(&mut self, state: GroupState, now: Now) {
         self.state = state;
         self.state_since = now.wall;

@@ -13,7 +13,7 @@ use crate::records;
 /// From this version on a new dynamic member is first given an id to come back with (KIP-394).
 pub(crate) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 /// From this version on a returning static leader learns the members and does not assign (KIP-814).
-const SKIP_ASSIGNMENT_FROM: i16 = 9;
+pub(crate) const SKIP_ASSIGNMENT_FROM: i16 = 9;
 /// The longest part of a client or instance id that goes into a member id, so that the id still
 /// fits a string of 32,767 bytes.
 const MEMBER_ID_PREFIX_MAX: usize = 32_000;

@@ -77,8 +77,6 @@ pub(super) struct Step {
     /// After how many milliseconds of silence it is put out. `None`: it leaves; its timer will find nobody,
     /// or a member whose leaving was not stored.
     session_ms: Option<i32>,
-    /// Whether the group goes back to the classic protocol.
-    is_downgraded: bool,
     /// Whether the group fits the metadata of today.
     is_seen: bool,
     /// Whether its expressions were resolved.
@@ -128,9 +126,6 @@ impl GroupShard {
                 let session = Timer::Session { group: detach(group), member: detach(member) };
                 self.timers.set(session, until);
             }
-        }
-        if step.is_downgraded {
-            self.timers.set(Timer::Rebalance(detach(group)), now.monotonic);
         }
         if let Some(known) = self.consumers.get_mut(group) {
             if step.is_seen {
@@ -295,7 +290,6 @@ impl GroupShard {
         let current =
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
         let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
-        let mut is_downgraded = false;
         if request.member_epoch == AWAY {
             // The member has stopped consuming, which completes any revocation.
             let (previous, mut assigned) = (current.epoch, current.assigned.clone());
@@ -303,14 +297,14 @@ impl GroupShard {
             let away = MemberAssignment { epoch: AWAY, previous, assigned, ..Default::default() };
             records.push(records::current(group_id, member_id, &away));
         } else {
-            is_downgraded = self.take_out(group_id, &[member_id], now, records);
+            self.take_out(group_id, &[member_id], now, records);
         }
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.clone()),
             member_epoch: request.member_epoch,
             ..Default::default()
         };
-        Ok(Step { response, member_id: member_id.clone(), is_downgraded, ..Step::default() })
+        Ok(Step { response, member_id: member_id.clone(), ..Step::default() })
     }
 
     /// A member was silent too long, or did not give partitions back in time. Returns whether there is
@@ -324,9 +318,7 @@ impl GroupShard {
     ) -> bool {
         let Some(known) = self.consumers.get(group) else { return false };
         if known.members.contains_key(member) {
-            if self.take_out(group, &[member], now, &mut out.records) {
-                self.timers.set(Timer::Rebalance(group.clone()), now.monotonic);
-            }
+            self.take_out(group, &[member], now, &mut out.records);
             self.timers.retry_removal(group, member, now.monotonic);
         }
         true
@@ -555,7 +547,6 @@ impl Plan<'_> {
             response,
             member_id: self.member_id.clone(),
             session_ms: Some(session_of(self.member, times)),
-            is_downgraded: false,
             // What was to be stored may not be: the next heartbeat looks again.
             is_seen: is_seen && epoch == self.group.epoch,
             is_resolved: is_seen && !self.is_seen,

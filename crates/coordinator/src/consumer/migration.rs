@@ -10,7 +10,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_metadata::Image;
 use ottla_protocol::codec::{decode_prefix, encode_to_bytes};
-use ottla_protocol::ids::{Now, Timestamp};
+use ottla_protocol::ids::Now;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::consumer_group_member_metadata_value::{
     ClassicMemberMetadata, ClassicProtocol,
@@ -36,7 +36,7 @@ use crate::shard::GroupShard;
 use crate::timers::Timer;
 
 /// The protocol type of consumers.
-const CONSUMER: ByteString = ByteString::from_static("consumer");
+pub(super) const CONSUMER: ByteString = ByteString::from_static("consumer");
 
 impl GroupShard {
     /// Whether a group has members of the consumer protocol, so that those of the classic one are guests.
@@ -89,6 +89,10 @@ impl GroupShard {
         }
         if !is_new {
             group.check_classic_instance(id, request.group_instance_id.as_ref())?;
+        }
+        if let Some(response) = self.downgrade_on_join(request, id, ctx, records) {
+            self.expect_guest(&request.group_id, id, request.session_timeout_ms, ctx.now);
+            return Ok(response);
         }
         let image = self.topics.image();
         let owned = subscription.owned_partitions.into_iter().filter_map(|topic| {
@@ -152,9 +156,10 @@ impl GroupShard {
                 {
                     return Err(ErrorCode::RebalanceInProgress);
                 }
-                let assignment = encode_assignment(&self.topics.image(), classic, &member.assigned);
-                let name =
-                    classic.supported_protocols.first().map(|protocol| protocol.name.clone());
+                let protocol = classic.supported_protocols.first();
+                let (name, metadata) = protocol.map(|p| (p.name.clone(), &p.metadata)).unzip();
+                let assignment =
+                    encode_assignment(&self.topics.image(), metadata, &member.assigned);
                 Ok((assignment, name, classic.session_timeout_ms))
             });
         match answer {
@@ -220,34 +225,10 @@ impl GroupShard {
             answers.push(left(member, known.err().unwrap_or(ErrorCode::None)));
             gone.extend(known.ok().filter(|id| !gone.contains(id)));
         }
-        if !gone.is_empty() && self.take_out(group_id, &gone, now, records) {
-            self.timers.set(Timer::Rebalance(group_id.clone()), now.monotonic);
+        if !gone.is_empty() {
+            self.take_out(group_id, &gone, now, records);
         }
         answers
-    }
-
-    /// The records that take members away. If all that stay speak the classic protocol, the group does as
-    /// well from then on: returns whether it does.
-    pub(super) fn take_out(
-        &self,
-        group_id: &ByteString,
-        gone: &[&ByteString],
-        now: Now,
-        records: &mut Vec<LogRecord>,
-    ) -> bool {
-        let Some(group) = self.consumers.get(group_id) else { return false };
-        let image = self.topics.image();
-        let downgraded = || group.downgraded(group_id, gone, &image, now);
-        let Some(classic) = self.config.consumer.may_downgrade.then(downgraded).flatten() else {
-            group.remove(group_id, gone, &image, records);
-            return false;
-        };
-        records.extend(group.members.keys().flat_map(|id| records::member_gone(group_id, id)));
-        let expressions = group.expressions.keys();
-        records.extend(expressions.map(|text| records::expression_gone(group_id, text)));
-        records.extend(records::group_gone(group_id));
-        records.push(crate::records::group_metadata(&classic));
-        true
     }
 
     /// The consumer group that a live classic one becomes, after the records that make it one. `None`: its
@@ -279,6 +260,7 @@ impl GroupShard {
         let assigned: BTreeSet<_> =
             currents.iter().flat_map(|(_, current)| partitions(&current.assigned)).collect();
         let is_complete = classic.is(GroupState::Stable)
+            && !classic.needs_rebalance()
             && names.iter().filter_map(|name| image.topic(name)).all(|topic| {
                 topic.partitions().all(|(index, _)| assigned.contains(&(&topic.id, &index.0)))
             });
@@ -366,43 +348,6 @@ impl ConsumerGroup {
             !has && !self.owners.contains_key(&key)
         })
     }
-
-    /// The classic group of those that stay, if they are all of that protocol.
-    fn downgraded(
-        &self,
-        id: &ByteString,
-        gone: &[&ByteString],
-        image: &Image,
-        now: Now,
-    ) -> Option<ClassicGroup> {
-        let mut group = ClassicGroup::new(id.clone(), Timestamp(now.wall.0));
-        for (member_id, member) in self.members.iter().filter(|(id, _)| !gone.contains(id)) {
-            let classic = member.classic_member_metadata.as_ref()?;
-            let none = Assigned::new();
-            let assigned = self.current.get(member_id).map_or(&none, |current| &current.assigned);
-            let protocols = classic.supported_protocols.iter();
-            let member = Member {
-                instance: member.instance_id.clone(),
-                client_id: member.client_id.clone(),
-                client_host: member.client_host.clone(),
-                session_ms: classic.session_timeout_ms,
-                rebalance_ms: member.rebalance_timeout_ms,
-                protocols: protocols.map(|p| (p.name.clone(), p.metadata.clone())).collect(),
-                assignment: encode_assignment(image, classic, assigned),
-                join: None,
-                sync: None,
-                is_new: false,
-            };
-            group.add(member_id.clone(), member, &CONSUMER);
-        }
-        if group.members.is_empty() {
-            return None;
-        }
-        group.generation = self.epoch;
-        group.protocol = group.select_protocol();
-        group.state = GroupState::Stable;
-        Some(group)
-    }
 }
 
 /// A classic member as a member of a consumer group; `None` if its subscription is malformed.
@@ -439,8 +384,12 @@ fn revocation(group: &ByteString, member: &ByteString) -> Timer {
     Timer::Revocation { group: detach(group), member: detach(member) }
 }
 
-/// What a member has, in the words of the classic protocol and the version that the member speaks.
-fn encode_assignment(image: &Image, classic: &ClassicMemberMetadata, assigned: &Assigned) -> Bytes {
+/// Encodes a classic member's assignment in the version of its subscription `metadata`.
+pub(super) fn encode_assignment(
+    image: &Image,
+    metadata: Option<&Bytes>,
+    assigned: &Assigned,
+) -> Bytes {
     let topics = assigned.iter().filter_map(|(topic, partitions)| {
         Some(TopicPartition {
             topic: ByteString::from(&*image.topic_by_id(*topic)?.name),
@@ -449,7 +398,6 @@ fn encode_assignment(image: &Image, classic: &ClassicMemberMetadata, assigned: &
     });
     let assignment =
         ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };
-    let metadata = classic.supported_protocols.first().map(|protocol| &protocol.metadata);
     let version =
         metadata.and_then(|bytes| bytes.first_chunk()).map_or(0, |b| i16::from_be_bytes(*b));
     let version = version.clamp(0, PROTOCOL_VERSION_MAX);

@@ -6,6 +6,7 @@
 
 mod assignor;
 mod describe;
+mod downgrade;
 mod heartbeat;
 mod migration;
 mod reconcile;
@@ -28,6 +29,7 @@ pub(crate) use subscription::metadata_hash;
 
 use crate::commit::Committer;
 use crate::heartbeat::{AWAY, FIRST_EPOCH};
+use crate::machine::LogRecord;
 
 /// Partitions by topic.
 pub(crate) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
@@ -194,6 +196,13 @@ impl ConsumerGroup {
             }
             self.current.insert(id, current);
         }
+    }
+
+    /// The records that delete the group with its members, but not its offsets.
+    pub(crate) fn tombstones(&self, id: &ByteString) -> Vec<LogRecord> {
+        let members = self.members.keys().flat_map(|member| records::member_gone(id, member));
+        let expressions = self.expressions.keys().map(|text| records::expression_gone(id, text));
+        members.chain(expressions).chain(group_gone(id)).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

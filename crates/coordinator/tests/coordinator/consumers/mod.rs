@@ -1,6 +1,8 @@
 //! Consumer groups (KIP-848): the steps that Kafka takes, and a seeded simulation.
 
 mod simulation;
+mod static_members;
+mod timers;
 
 use std::collections::BTreeMap;
 

@@ -1,0 +1,129 @@
+//! The conversion of a consumer group to a classic group, when its last member of the consumer protocol leaves or
+//! is replaced (KIP-848).
+//!
+//! A classic group that is stored with members but no leader has to rebalance, also after a coordinator change.
+
+use bytestring::ByteString;
+use ottla_metadata::Image;
+use ottla_protocol::ids::Now;
+use ottla_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+
+use super::heartbeat::partitions;
+use super::migration::{CONSUMER, encode_assignment};
+use super::{ConsumerGroup, subscription};
+use crate::classic::{ClassicGroup, GroupState, Member, SKIP_ASSIGNMENT_FROM};
+use crate::machine::{CommandContext, LogRecord};
+use crate::records::{group_metadata, subscription_of};
+use crate::shard::GroupShard;
+
+impl GroupShard {
+    /// Removes members, and downgrades the group if all others use the classic protocol.
+    pub(super) fn take_out(
+        &self,
+        group_id: &ByteString,
+        gone: &[&ByteString],
+        now: Now,
+        records: &mut Vec<LogRecord>,
+    ) {
+        let Some(group) = self.consumers.get(group_id) else { return };
+        let image = self.topics.image();
+        if self.may_downgrade(group.members.len().saturating_sub(gone.len()))
+            && let Some(mut classic) = group.to_classic(group_id, gone, &image, now)
+        {
+            classic.protocol = classic.select_protocol();
+            classic.leader = None;
+            records.extend(group.tombstones(group_id));
+            records.push(group_metadata(&classic));
+        } else {
+            group.remove(group_id, gone, &image, records);
+        }
+    }
+
+    /// Downgrades the group if the JoinGroup is for a known instance and all other members use the classic protocol.
+    ///
+    /// If no rebalance is needed, the member becomes the leader, like a static leader that restarts (KIP-814), so
+    /// that it watches for added partitions.
+    pub(super) fn downgrade_on_join(
+        &self,
+        request: &JoinGroupRequest,
+        id: &ByteString,
+        ctx: &CommandContext,
+        records: &mut Vec<LogRecord>,
+    ) -> Option<JoinGroupResponse> {
+        let (group_id, image) = (&request.group_id, self.topics.image());
+        let group =
+            self.consumers.get(group_id).filter(|group| self.may_downgrade(group.members.len()))?;
+        let replaced = group.instances.get(request.group_instance_id.as_ref()?)?;
+        let mut classic = group.to_classic(group_id, &[replaced], &image, ctx.now)?;
+        let metadata = &request.protocols.first()?.metadata;
+        let assignment =
+            encode_assignment(&image, Some(metadata), &group.current.get(replaced)?.assigned);
+        classic.add(id.clone(), Member { assignment, ..Member::joining(request, ctx) }, &CONSUMER);
+        classic.protocol = classic.select_protocol();
+        let mut topics = subscription_of(metadata)?.topics;
+        topics.sort_unstable();
+        topics.dedup();
+        let keeps_assignment = group.expressions.is_empty()
+            && group.members.get(replaced)?.subscribed_topic_names == topics
+            && group.is_reconciled(replaced, &image);
+        classic.leader = keeps_assignment.then(|| id.clone());
+        records.extend(group.tombstones(group_id));
+        records.push(group_metadata(&classic));
+        let skip_assignment = keeps_assignment && ctx.api_version >= SKIP_ASSIGNMENT_FROM;
+        let leader = if skip_assignment { id.clone() } else { ByteString::new() };
+        Some(JoinGroupResponse { leader, skip_assignment, ..classic.joined(id, skip_assignment) })
+    }
+
+    fn may_downgrade(&self, size: usize) -> bool {
+        self.config.consumer.may_downgrade && (1..=self.config.group_size_max).contains(&size)
+    }
+}
+
+impl ConsumerGroup {
+    /// Whether the target assignment is up to date and every member has reached it. `replaced` may have any epoch.
+    fn is_reconciled(&self, replaced: &ByteString, image: &Image) -> bool {
+        let names = subscription::names(self.members.values(), &self.expressions);
+        self.epoch == self.assignment_epoch
+            && self.metadata_hash == subscription::metadata_hash(image, &names)
+            && self.current.iter().all(|(id, current)| {
+                let target = self.targets.get(id).into_iter().flatten();
+                let target = target.flat_map(|(topic, all)| all.iter().map(move |p| (topic, p)));
+                (id == replaced || current.epoch == self.epoch)
+                    && partitions(&current.assigned).eq(target)
+            })
+    }
+
+    /// The classic group of all members but `gone`; `None` if one of them uses the consumer protocol.
+    fn to_classic(
+        &self,
+        id: &ByteString,
+        gone: &[&ByteString],
+        image: &Image,
+        now: Now,
+    ) -> Option<ClassicGroup> {
+        let mut group = ClassicGroup::new(id.clone(), now.wall);
+        for (member_id, member) in self.members.iter().filter(|(id, _)| !gone.contains(id)) {
+            let classic = member.classic_member_metadata.as_ref()?;
+            let protocols = &classic.supported_protocols;
+            let metadata = protocols.first().map(|protocol| &protocol.metadata);
+            let current = self.current.get(member_id);
+            let assignment = current.map(|c| encode_assignment(image, metadata, &c.assigned));
+            let member = Member {
+                instance: member.instance_id.clone(),
+                client_id: member.client_id.clone(),
+                client_host: member.client_host.clone(),
+                session_ms: classic.session_timeout_ms,
+                rebalance_ms: member.rebalance_timeout_ms,
+                protocols: protocols.iter().map(|p| (p.name.clone(), p.metadata.clone())).collect(),
+                assignment: assignment.unwrap_or_default(),
+                join: None,
+                sync: None,
+                is_new: false,
+            };
+            group.add(member_id.clone(), member, &CONSUMER);
+        }
+        group.generation = self.epoch;
+        group.state = GroupState::Stable;
+        Some(group)
+    }
+}

@@ -1,0 +1,96 @@
+//! Static members (KIP-345) that restart, with the same protocol or the other one.
+
+use super::{Classic, Group, beat, image, join, with_instance};
+
+#[test]
+fn a_consumer_member_replaces_its_classic_predecessor_even_in_a_full_group() {
+    for size_max in [10, 1] {
+        let mut group = Group::new(&[(1, 4)], 0);
+        group.node.config.consumer.size_max = size_max;
+        group.node.reload(false);
+        group.start_classic("i");
+        assert_eq!(group.beat(with_instance(join("a", "t1"))), "1 [1-0 1-1 1-2 1-3]");
+        assert_eq!((group.describe().members.len(), &*group.state()), (1, "Stable 1/1"));
+    }
+}
+
+#[test]
+fn an_upgrade_by_replacement_completes_an_unfinished_assignment() {
+    let mut group = Group::new(&[(1, 2)], 0);
+    assert!(group.classic_join(&mut Classic::of_instance("i"), &[]).is_none());
+    assert_eq!(group.beat(with_instance(join("a", "t1"))), "1 [1-0 1-1]");
+
+    let mut group = Group::new(&[(1, 4)], 0);
+    group.start_classic("i");
+    group.node.delete_topics(image(&[(1, 5)]));
+    assert_eq!(group.beat(with_instance(join("a", "t1"))), "2 [1-0 1-1 1-2 1-3 1-4]");
+}
+
+#[test]
+fn replacing_the_last_consumer_member_downgrades_the_group_without_a_rebalance() {
+    let mut group = Group::new(&[(1, 4)], 0);
+    group.beat(with_instance(join("a", "t1")));
+    group.beat(with_instance(beat("a", -2, None)));
+    group.node.fail_next_append();
+    assert_eq!(group.classic_join(&mut Classic::of_instance("i"), &[]).unwrap().error_code, 15);
+    assert_eq!(group.types(), ["consumer"]);
+    let mut x = Classic::of_instance("i");
+    let joined = group.classic_join(&mut x, &[]).unwrap();
+    assert_eq!(group.types(), ["classic"]);
+    assert_eq!((&joined.leader, joined.skip_assignment, joined.members.len()), (&x.id, true, 1));
+    group.node.advance(0);
+    assert_eq!(group.classic_sync(&x, &[]), "[0, 1, 2, 3]");
+    group.node.reload(false);
+    assert_eq!(group.classic_beat(&x), 0);
+}
+
+#[test]
+fn a_downgrade_by_replacement_rebalances_if_the_assignment_is_outdated() {
+    for (topics, partitions) in [("t1,t2", 4), ("t1", 5)] {
+        let mut group = Group::new(&[(1, 4), (2, 1)], 0);
+        group.beat(with_instance(join("a", topics)));
+        group.node.delete_topics(image(&[(1, partitions), (2, 1)]));
+        let mut x = Classic::of_instance("i");
+        group.classic_join(&mut x, &[]);
+        group.node.advance(0);
+        assert_eq!(group.classic_beat(&x), 27, "{topics}");
+        assert_eq!(group.classic_join(&mut x, &[]).unwrap().leader, x.id);
+    }
+}
+
+#[test]
+fn a_replaced_member_cannot_take_its_instance_id_back() {
+    let mut group = Group::new(&[(1, 4)], 0);
+    group.beat(join("a", "t1"));
+    let (mut old, mut new) = (Classic::of_instance("i"), Classic::of_instance("i"));
+    group.classic_join(&mut old, &[]);
+    group.classic_join(&mut new, &[]);
+    assert_eq!(group.classic_join(&mut old, &[]).unwrap().error_code, 82);
+    old.instance = Some("unknown".into());
+    assert_eq!(group.classic_join(&mut old, &[]).unwrap().error_code, 25);
+    assert_eq!(group.classic_join(&mut new, &[]).unwrap().error_code, 0);
+}
+
+#[test]
+fn a_member_that_closes_during_a_revocation_releases_those_partitions() {
+    let mut group = Group::new(&[(1, 2)], 0);
+    group.beat(with_instance(join("a", "t1")));
+    group.beat(join("b", "t1"));
+    assert_eq!(group.beat(beat("a", 2, None)), "2 [1-0]");
+    group.beat(with_instance(beat("a", -2, None)));
+    assert_eq!(group.beat(beat("b", 3, None)), "3 [1-1]");
+    assert_eq!(group.beat(with_instance(join("c", "t1"))), "3 [1-0]");
+}
+
+#[test]
+fn a_member_that_restarts_in_its_first_rebalance_may_wait_beyond_its_session() {
+    let mut group = Group::new(&[(1, 4)], 0);
+    let slow = group.start_classic("slow");
+    for _ in 0..2 {
+        assert!(group.classic_join(&mut Classic::of_instance("i"), &[]).is_none());
+    }
+    for _ in 0..3 {
+        assert!(group.node.advance(5_000).is_empty(), "the JoinGroup was rejected");
+        assert_eq!(group.classic_beat(&slow), 27);
+    }
+}
