@@ -32,6 +32,7 @@ mod streams;
 mod summary;
 mod timers;
 mod transaction;
+mod type_conflicts;
 mod uncommitted;
 
 pub use command::{Command, GroupAction, GroupUndo, Response};

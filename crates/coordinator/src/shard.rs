@@ -27,6 +27,7 @@ use crate::records::{self, Entry, ReplayError};
 use crate::share::{ShareGroup, ShareGroupChange};
 use crate::streams::{self, StreamsGroup};
 use crate::timers::{RETRY_MS, Timer, Timers};
+use crate::type_conflicts::GroupType;
 use crate::uncommitted::Uncommitted;
 
 /// From this version on SyncGroup must say protocol type and name (KIP-559).
@@ -45,6 +46,8 @@ pub struct GroupShard {
     pub(crate) consumers: BTreeMap<ByteString, ConsumerGroup>,
     pub(crate) shares: BTreeMap<ByteString, ShareGroup>,
     pub(crate) streams: BTreeMap<ByteString, StreamsGroup>,
+    /// While loading: the groups that may be in several maps, each with the type of its last record.
+    pub(crate) type_conflicts: BTreeMap<ByteString, GroupType>,
     pub(crate) offsets: Offsets,
     pub(crate) topics: Topics,
     pub(crate) timers: Timers<Timer>,
@@ -72,6 +75,7 @@ impl Machine for GroupShard {
             consumers: BTreeMap::new(),
             shares: BTreeMap::new(),
             streams: BTreeMap::new(),
+            type_conflicts: BTreeMap::new(),
             offsets: Offsets::default(),
             topics: Topics::default(),
             timers: Timers::default(),
@@ -264,12 +268,18 @@ impl Machine for GroupShard {
         producer: ProducerId,
     ) -> Result<(), ReplayError> {
         let entry = records::parse(record, offset)?;
-        if let Entry::Group(group, _)
-        | Entry::Consumer(group, _)
-        | Entry::Share(group, _)
-        | Entry::Streams(group, _) = &entry
-        {
+        let changed = match &entry {
+            Entry::Group(group, _) => Some((group, GroupType::Classic)),
+            Entry::Consumer(group, _) => Some((group, GroupType::Consumer)),
+            Entry::Share(group, _) => Some((group, GroupType::Share)),
+            Entry::Streams(group, _) => Some((group, GroupType::Streams)),
+            Entry::Offset(..) | Entry::Unknown => None,
+        };
+        if let Some((group, kind)) = changed {
             self.changed.push(group.clone());
+            if !self.live && record.value.is_some() {
+                self.note_type(group, kind);
+            }
         }
         match entry {
             Entry::Offset(key, Some(value)) => {
@@ -298,7 +308,7 @@ impl Machine for GroupShard {
 
     fn loaded(&mut self, _epoch: LeaderEpoch, now: Now) -> Output {
         self.live = true;
-        let mut out = Output::default();
+        let mut out = Output { records: self.resolve_type_conflicts(), ..Output::default() };
         let ids: Vec<ByteString> = self.groups.keys().cloned().collect();
         let size_max = self.config.group_size_max;
         for id in ids {
@@ -422,10 +432,11 @@ impl GroupShard {
                 .then(|| (group.id.clone(), records::new_group(group)))
         });
         if let Some((id, record)) = new_group.flatten() {
-            if self.consumers.remove(&id).is_some() {
+            // An empty group of another type stays until its tombstones are replayed.
+            if self.consumers.contains_key(&id) {
                 out.records.extend(consumer::group_gone(&id));
             }
-            if self.streams.remove(&id).is_some() {
+            if self.streams.contains_key(&id) {
                 out.records.extend(streams::group_gone(&id));
             }
             out.records.push(record);
@@ -581,6 +592,9 @@ impl GroupShard {
     }
 
     fn replay_streams(&mut self, id: ByteString, change: streams::Change) {
+        if self.live {
+            self.on_streams_record(&id, &change);
+        }
         if matches!(change, streams::Change::Group(None)) {
             if self.streams.remove(&id).is_some() && self.offsets.group(&id).is_some() {
                 self.ensure_group(&id);

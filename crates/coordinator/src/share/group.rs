@@ -454,7 +454,8 @@ impl GroupShard {
         if outcome.initializes {
             self.timers.set_if_absent(Timer::ShareStates(group.clone()), ctx.now.monotonic);
         }
-        if outcome.is_settled
+        // If the append fails, the next heartbeat must compare the metadata again.
+        if out.records.is_empty()
             && let Some(known) = self.shares.get_mut(&group)
         {
             known.seen = changes;
@@ -650,8 +651,6 @@ struct Outcome {
     assignment: Option<Assignment>,
     /// Whether states have to be made.
     initializes: bool,
-    /// Whether nothing is left to look at until the metadata changes.
-    is_settled: bool,
 }
 
 impl Step<'_> {
@@ -685,7 +684,7 @@ impl Step<'_> {
         let mut epoch = group.epoch;
         let is_changed = before
             .is_none_or(|before| before.subscribed_topic_names != member.subscribed_topic_names);
-        let (mut initializes, mut is_settled) = (false, true);
+        let mut initializes = false;
         if is_changed || !self.is_seen {
             let members = members();
             let names: BTreeSet<&ByteString> =
@@ -694,7 +693,6 @@ impl Step<'_> {
             if is_changed || hash != group.metadata_hash {
                 epoch = epoch.saturating_add(1);
                 records.group(epoch, hash);
-                is_settled = false;
             }
             initializes = self.begin(records, &names);
         }
@@ -723,7 +721,6 @@ impl Step<'_> {
             epoch: assignment_epoch,
             assignment: tells.then(|| assignment(target)),
             initializes,
-            is_settled,
         }
     }
 

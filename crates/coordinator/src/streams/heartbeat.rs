@@ -20,7 +20,9 @@ use ottla_protocol::messages::{
 
 use super::assignor::{MemberSpec, assign};
 use super::topology::{self, ConfiguredTopology};
-use super::{AWAY, Assignment, MemberAssignment, MemberState, StreamsGroup, Tasks, records};
+use super::{
+    AWAY, Assignment, Change, MemberAssignment, MemberState, StreamsGroup, Tasks, records,
+};
 use crate::classic::GroupState;
 use crate::command::Output;
 use crate::config::StreamsSettings;
@@ -91,7 +93,7 @@ impl GroupShard {
             if step.is_settled {
                 known.transient.seen = self.topics.changes();
             }
-            known.transient.standbys = step.standbys.or(known.transient.standbys);
+            known.transient.standbys = known.transient.standbys.or(step.standbys);
             known.transient.shuts_down |= request.shutdown_application;
             if let Some(offsets) = &request.task_offsets {
                 let ends = detach_offsets(request.task_end_offsets.as_deref().unwrap_or_default());
@@ -212,7 +214,7 @@ impl GroupShard {
     }
 
     /// The initial delay is over: the first members get their tasks.
-    pub(crate) fn hand_out_first_tasks(&mut self, id: &ByteString, now: Now, out: &mut Output) {
+    pub(crate) fn hand_out_first_tasks(&self, id: &ByteString, now: Now, out: &mut Output) {
         let Some(group) = self.streams.get(id) else { return };
         let Some(topology) = &group.topology else { return };
         let image = self.topics.image();
@@ -228,7 +230,13 @@ impl GroupShard {
             }
             out.records.push(records::targets(id, group.epoch, now.wall.0));
         }
-        if let Some(group) = self.streams.get_mut(id) {
+    }
+
+    /// Updates the transient state that depends on a record of the current step, once that is stored.
+    pub(crate) fn on_streams_record(&mut self, id: &ByteString, change: &Change) {
+        let Some(group) = self.streams.get_mut(id) else { return };
+        if let Change::Targets(Some(_)) = change {
+            let settings = self.config.streams.of(&self.topics.image(), id);
             group.transient.standbys = Some(settings.standbys);
         }
     }

@@ -23,6 +23,7 @@ pub(crate) use records::{Change, change, group_gone};
 
 use crate::commit::Committer;
 use crate::heartbeat::{AWAY, FIRST_EPOCH};
+use crate::machine::LogRecord;
 
 /// Tasks by subtopology.
 pub(crate) type Tasks = BTreeMap<ByteString, BTreeSet<i32>>;
@@ -185,6 +186,12 @@ impl StreamsGroup {
                 self.transient.endpoint_epoch += 1;
             }
         }
+    }
+
+    /// The records that delete the group with its members, but not its offsets.
+    pub(crate) fn tombstones(&self, id: &ByteString) -> Vec<LogRecord> {
+        let members = self.members.keys().flat_map(|member| records::member_gone(id, member));
+        members.chain(group_gone(id)).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

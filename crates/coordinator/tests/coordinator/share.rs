@@ -418,3 +418,28 @@ fn states_are_kept_fenced_and_forgotten() {
     assert_eq!(ask(&mut node, "g", read(2)).error, ErrorCode::InvalidRequest);
     assert_eq!(ask(&mut node, "other", read(0)).error, ErrorCode::None);
 }
+
+#[test]
+fn a_deleted_topic_is_dropped_from_the_group_after_a_failed_append() {
+    let mut node = GroupNode::new(GroupConfig::default());
+    node.delete_topics(image(&[(1, 1), (2, 1)]));
+    let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(2), partition: 0 };
+    let (group, begun) = (key.group.clone(), vec![key.clone()]);
+    node.handle(Command::ChangeShareGroup { group, begun, ended: Vec::new() }, 0);
+    let (epoch, _) = beat(&mut node, 0);
+    node.delete_topics(image(&[(1, 1)]));
+    node.fail_next_append();
+    for is_listed in [true, false] {
+        let (group_id, member_id) = ("g".into(), "m".into());
+        let request = ShareGroupHeartbeatRequest {
+            group_id,
+            member_id,
+            member_epoch: epoch,
+            ..Default::default()
+        };
+        node.handle(Command::ShareGroupHeartbeat(Box::new(request)), 1);
+        let response = node.look(Command::LookAtShareGroup(key.group.clone()));
+        let Response::ShareGroup(Ok(state)) = response else { panic!() };
+        assert_eq!(state.partitions.contains(&key), is_listed);
+    }
+}

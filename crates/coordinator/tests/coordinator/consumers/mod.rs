@@ -1,5 +1,7 @@
 //! Consumer groups (KIP-848): the steps that Kafka takes, and a seeded simulation.
 
+mod group_types;
+mod migration;
 mod simulation;
 mod static_members;
 mod timers;

@@ -1,6 +1,7 @@
 //! Streams groups (KIP-1071), step by step as Kafka's.
 
 mod copartitioning;
+mod members;
 
 use ottla_coordinator::{Command, GroupConfig, Response};
 use ottla_metadata::Image;

@@ -1,0 +1,63 @@
+//! A group has one type, also after failed appends.
+
+use ottla_coordinator::Command;
+
+use super::{Classic, Group, beat, join};
+use crate::streams;
+
+/// A group of the given type with either a member or an offset.
+fn group_of(kind: &str, has_member: bool) -> Group {
+    let mut group = Group::new(&[(1, 4)], 0);
+    match kind {
+        "classic" => drop(group.start_classic("i")),
+        "consumer" => drop(group.beat(join("a", "t1"))),
+        _ => drop(group.ask(Command::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1)),
+    }
+    if !has_member {
+        group.node.advance(60_000);
+        assert_eq!(group.commit("", -1, 0), 0);
+    }
+    group
+}
+
+#[test]
+fn a_failed_first_join_leaves_the_group_as_it_was() {
+    for kind in ["consumer", "streams"] {
+        let mut group = group_of(kind, false);
+        group.node.fail_next_append();
+        assert_eq!(group.classic_join(&mut Classic::of_instance("i"), &[]).unwrap().error_code, 15);
+        assert_eq!(group.types(), [kind]);
+        let x = group.start_classic("i");
+        group.records();
+        group.node.reload(false);
+        assert_eq!(group.records(), "", "the log needs no repair");
+        assert_eq!(group.types(), ["classic"]);
+        assert_eq!(group.commit(&x.id, x.generation, 0), 0);
+    }
+}
+
+#[test]
+fn a_log_with_two_types_loads_as_one_group_and_is_repaired() {
+    for (first, second, expected) in [
+        (("consumer", false), ("classic", true), "classic"),
+        (("consumer", false), ("classic", false), "classic"),
+        (("streams", false), ("classic", true), "classic"),
+        (("consumer", true), ("classic", false), "consumer"),
+        (("consumer", false), ("streams", false), "streams"),
+        (("streams", false), ("consumer", false), "consumer"),
+    ] {
+        let mut group = group_of(first.0, first.1);
+        group.node.log.extend(group_of(second.0, second.1).node.log);
+        group.records();
+        group.node.fail_next_append();
+        for is_repaired_now in [false, true, false] {
+            group.node.reload(false);
+            assert_eq!(group.types(), [expected], "{first:?} {second:?}");
+            assert_eq!(!group.records().is_empty(), is_repaired_now, "{first:?} {second:?}");
+            assert_eq!(group.node.shard.committed().count(), 1);
+        }
+        if first.1 {
+            assert_eq!(group.beat(beat("a", 2, None)), "2 null");
+        }
+    }
+}

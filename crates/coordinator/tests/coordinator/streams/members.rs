@@ -1,0 +1,74 @@
+//! Static members, rebalance timeouts and failed appends.
+
+use ottla_coordinator::Machine;
+use ottla_protocol::messages::StreamsGroupHeartbeatRequest;
+
+use super::{Group, beat, join};
+
+fn with_instance(request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatRequest {
+    StreamsGroupHeartbeatRequest { instance_id: Some("i".into()), ..request }
+}
+
+/// The tasks in a response that [`Group::beat`] has formatted.
+fn tasks(response: &str) -> &str {
+    response.split(['[', ']']).nth(1).unwrap_or_default()
+}
+
+/// Static member `a` has 10 s to revoke three of its six tasks. Also returns those that it keeps.
+fn revoking() -> (Group, String) {
+    let mut group = Group::new(&[("in", 3), ("a-repartition", 3), ("a-changelog", 3)], 0);
+    group.beat(StreamsGroupHeartbeatRequest {
+        rebalance_timeout_ms: 10_000,
+        ..with_instance(join("a"))
+    });
+    group.node.advance(3_000);
+    group.beat(beat("a", 1, None));
+    group.beat(join("b"));
+    let kept = tasks(&group.beat(beat("a", 2, None))).to_owned();
+    (group, kept)
+}
+
+#[test]
+fn a_static_member_that_closes_during_a_revocation_releases_those_tasks() {
+    let (mut group, kept) = revoking();
+    group.beat(with_instance(beat("a", -2, None)));
+    assert_eq!(tasks(&group.beat(beat("b", 3, None))).split(' ').count(), 3);
+    group.node.reload(false);
+    group.node.advance(20_000);
+    let successor = StreamsGroupHeartbeatRequest { member_id: "c".into(), ..join("a") };
+    assert_eq!(group.beat(with_instance(successor)), format!("3 [{kept}] ()"));
+}
+
+#[test]
+fn an_unknown_instance_id_is_rejected() {
+    let (mut group, _) = revoking();
+    for epoch in [3, -2] {
+        let mut request = beat("b", epoch, None);
+        request.instance_id = Some("unknown".into());
+        assert_eq!(group.beat(request), "error 25");
+    }
+}
+
+#[test]
+fn each_revocation_has_its_own_rebalance_timeout() {
+    let (mut group, kept) = revoking();
+    group.beat(join("c"));
+    group.node.advance(6_000);
+    group.beat(beat("a", 2, Some(&kept)));
+    group.node.advance(9_999);
+    assert_eq!(group.beat(beat("a", 2, None)), "2 null ()");
+    group.node.advance(1);
+    assert_eq!(group.beat(beat("a", 2, None)), "error 25");
+}
+
+#[test]
+fn a_new_standby_count_survives_a_failed_append() {
+    let (mut group, _) = revoking();
+    group.node.config.streams.standbys.default = 1;
+    group.node.shard.set_config(group.node.config.clone());
+    group.node.fail_next_append();
+    assert_eq!(group.beat(beat("b", 3, None)), "error 15");
+    assert!(group.ask(beat("b", 3, None)).standby_tasks.is_some_and(|tasks| !tasks.is_empty()));
+    group.beat(beat("b", 4, None));
+    assert_eq!(group.state(), "Reconciling 4/4");
+}
