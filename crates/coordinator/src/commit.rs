@@ -24,6 +24,8 @@ use crate::shard::GroupShard;
 
 /// From this version on a commit to a group that does not exist says so (KIP-848).
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
+/// The first version of TxnOffsetCommit with GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
+const TXN_SPECIFIC_ERRORS_FROM: i16 = 6;
 
 /// Who commits, in OffsetCommit and TxnOffsetCommit alike.
 pub(crate) struct Committer<'a> {
@@ -33,6 +35,36 @@ pub(crate) struct Committer<'a> {
     /// The generation, or the epoch of a member of a consumer group.
     pub(crate) generation: i32,
     pub(crate) transactional: bool,
+    pub(crate) api_version: i16,
+}
+
+impl Committer<'_> {
+    /// The error for a wrong epoch of a member that uses the consumer or streams protocol.
+    pub(crate) fn stale_epoch(&self) -> ErrorCode {
+        if self.transactional && self.api_version < TXN_SPECIFIC_ERRORS_FROM {
+            ErrorCode::IllegalGeneration
+        } else {
+            ErrorCode::StaleMemberEpoch
+        }
+    }
+
+    /// Whether this is a producer that names only the group, as all did before KIP-447.
+    pub(crate) fn is_anonymous_producer(&self) -> bool {
+        self.transactional
+            && self.generation == -1
+            && self.member_id.is_empty()
+            && self.instance.is_none()
+    }
+
+    fn no_group(&self) -> ErrorCode {
+        let from =
+            if self.transactional { TXN_SPECIFIC_ERRORS_FROM } else { GROUP_ID_NOT_FOUND_FROM };
+        if self.api_version >= from {
+            ErrorCode::GroupIdNotFound
+        } else {
+            ErrorCode::IllegalGeneration
+        }
+    }
 }
 
 /// The offset and metadata that a request commits for one partition.
@@ -56,8 +88,12 @@ impl GroupShard {
             instance: request.group_instance_id.as_ref(),
             generation: request.generation_id_or_member_epoch,
             transactional: false,
+            api_version: ctx.api_version,
         };
-        if let Err(error) = self.check_commit(&who, ctx.api_version) {
+        let partitions = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|p| (&topic.name, topic.topic_id, p.partition_index))
+        });
+        if let Err(error) = self.check_commit(&who, partitions) {
             return commit_response(request, error.code());
         }
         self.renew_committer(&who, ctx.now);
@@ -72,7 +108,7 @@ impl GroupShard {
                     topic_id: topic.topic_id,
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
-                match self.commit_record(&who, key, &commit, ctx.now, expire) {
+                match self.commit_record(key, &commit, ctx.now, expire) {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
                 }
@@ -93,8 +129,12 @@ impl GroupShard {
             instance: request.group_instance_id.as_ref(),
             generation: request.generation_id_or_member_epoch,
             transactional: true,
+            api_version: ctx.api_version,
         };
-        if let Err(error) = self.check_commit(&who, ctx.api_version) {
+        let partitions = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|p| (&topic.name, topic.topic_id, p.partition_index))
+        });
+        if let Err(error) = self.check_commit(&who, partitions) {
             return txn_commit_response(request, error.code());
         }
         let mut response = txn_commit_response(request, 0);
@@ -107,7 +147,7 @@ impl GroupShard {
                     topic_id: topic.topic_id,
                 };
                 let key = (&request.group_id, &topic.name, partition.partition_index);
-                match self.commit_record(&who, key, &commit, ctx.now, -1) {
+                match self.commit_record(key, &commit, ctx.now, -1) {
                     Ok(record) => out.records.push(record),
                     Err(error) => answer.error_code = error.code(),
                 }
@@ -211,16 +251,32 @@ impl GroupShard {
     /// Whether a member of a consumer or streams group may read offsets in the epoch that it names.
     fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
         let (id, epoch) = (&request.group_id, request.member_epoch);
-        let Some(member) = request.member_id.as_ref().filter(|_| epoch >= 0) else { return Ok(()) };
+        if request.member_id.is_none() && epoch < 0 {
+            return Ok(());
+        }
+        let member = request.member_id.as_deref().unwrap_or_default();
         let current = self.consumers.get(id).map(|group| group.member_epoch(member));
         match current.or_else(|| self.streams.get(id).map(|group| group.member_epoch(member))) {
             Some(None) => Err(ErrorCode::UnknownMemberId),
-            Some(Some(current)) if current != epoch => Err(ErrorCode::StaleMemberEpoch),
+            Some(Some(current)) if current != epoch => {
+                let is_classic =
+                    self.consumers.get(id).is_some_and(|group| group.is_classic(member));
+                Err(if is_classic {
+                    ErrorCode::IllegalGeneration
+                } else {
+                    ErrorCode::StaleMemberEpoch
+                })
+            }
             _ => Ok(()),
         }
     }
 
-    fn check_commit(&self, who: &Committer<'_>, api_version: i16) -> Result<(), ErrorCode> {
+    /// Validates the committer. An epoch that is stale for one of the partitions fails the whole request.
+    fn check_commit<'a>(
+        &self,
+        who: &Committer<'_>,
+        mut partitions: impl Iterator<Item = (&'a ByteString, Uuid, i32)>,
+    ) -> Result<(), ErrorCode> {
         // OffsetCommit, unlike the rest, has always worked for the empty group id.
         if who.transactional && who.group.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
@@ -229,10 +285,12 @@ impl GroupShard {
             return Err(ErrorCode::GroupIdNotFound);
         }
         if let Some(group) = self.consumers.get(who.group) {
-            return group.check_commit(who, api_version);
+            group.check_commit(who)?;
+            return partitions.try_for_each(|(_, id, index)| group.may_commit(who, id, index));
         }
         if let Some(group) = self.streams.get(who.group) {
-            return group.check_commit(who);
+            group.check_commit(who)?;
+            return partitions.try_for_each(|(name, _, index)| group.may_commit(who, name, index));
         }
         match self.groups.get(who.group) {
             Some(group) => check_committer(group, who),
@@ -240,10 +298,7 @@ impl GroupShard {
             // when the record is replayed.
             None if who.generation < 0 && self.groups_count() < self.config.groups_max => Ok(()),
             None if who.generation < 0 => Err(ErrorCode::CoordinatorNotAvailable),
-            None if !who.transactional && api_version >= GROUP_ID_NOT_FOUND_FROM => {
-                Err(ErrorCode::GroupIdNotFound)
-            }
-            None => Err(ErrorCode::IllegalGeneration),
+            None => Err(who.no_group()),
         }
     }
 
@@ -262,18 +317,11 @@ impl GroupShard {
 
     fn commit_record(
         &self,
-        who: &Committer<'_>,
         key: (&ByteString, &ByteString, i32),
         commit: &PartitionCommit<'_>,
         now: Now,
         expire_timestamp: i64,
     ) -> Result<LogRecord, ErrorCode> {
-        let (group, topic, partition) = key;
-        if let Some(group) = self.consumers.get(group) {
-            group.may_commit(who, commit.topic_id, partition)?;
-        } else if let Some(group) = self.streams.get(group) {
-            group.may_commit(who, topic, partition)?;
-        }
         if self.topics.is_deleted(commit.topic_id) {
             return Err(ErrorCode::UnknownTopicOrPartition); // Since the handler looked.
         }

@@ -233,17 +233,13 @@ impl ConsumerGroup {
     }
 
     /// Whether a commit may go on; [`ConsumerGroup::may_commit`] has the last word on each partition.
-    pub(crate) fn check_commit(
-        &self,
-        who: &Committer<'_>,
-        api_version: i16,
-    ) -> Result<(), ErrorCode> {
-        if who.generation < 0 && self.members.is_empty() {
+    pub(crate) fn check_commit(&self, who: &Committer<'_>) -> Result<(), ErrorCode> {
+        if (who.generation < 0 && self.members.is_empty()) || who.is_anonymous_producer() {
             return Ok(());
         }
         let current = self.current.get(who.member_id).ok_or(ErrorCode::UnknownMemberId)?;
         if !who.transactional
-            && api_version < COMMIT_WITH_EPOCH_FROM
+            && who.api_version < COMMIT_WITH_EPOCH_FROM
             && !self.is_classic(who.member_id)
         {
             Err(ErrorCode::UnsupportedVersion)
@@ -276,15 +272,15 @@ impl ConsumerGroup {
     }
 
     /// Whether a member speaks the classic protocol.
-    fn is_classic(&self, member: &str) -> bool {
+    pub(crate) fn is_classic(&self, member: &str) -> bool {
         self.members.get(member).is_some_and(|member| member.classic_member_metadata.is_some())
     }
 
     fn stale(&self, who: &Committer<'_>) -> ErrorCode {
-        if who.transactional || self.is_classic(who.member_id) {
+        if self.is_classic(who.member_id) {
             ErrorCode::IllegalGeneration
         } else {
-            ErrorCode::StaleMemberEpoch
+            who.stale_epoch()
         }
     }
 }

@@ -227,12 +227,12 @@ impl StreamsGroup {
 
     /// Whether a member may commit; [`StreamsGroup::may_commit`] has the last word on each partition.
     pub(crate) fn check_commit(&self, who: &Committer<'_>) -> Result<(), ErrorCode> {
-        if who.generation < 0 && self.members.is_empty() {
+        if (who.generation < 0 && self.members.is_empty()) || who.is_anonymous_producer() {
             return Ok(());
         }
         let current = self.current.get(who.member_id).ok_or(ErrorCode::UnknownMemberId)?;
         if who.generation < 0 || who.generation > current.epoch {
-            return Err(stale(who));
+            return Err(who.stale_epoch());
         }
         Ok(())
     }
@@ -255,15 +255,11 @@ impl StreamsGroup {
         if who.generation == current.epoch || (who.generation >= current.previous && is_its) {
             Ok(())
         } else {
-            Err(stale(who))
+            Err(who.stale_epoch())
         }
     }
 
     pub(crate) fn member_epoch(&self, member: &str) -> Option<i32> {
         self.current.get(member).map(|current| current.epoch)
     }
-}
-
-fn stale(who: &Committer<'_>) -> ErrorCode {
-    if who.transactional { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
 }

@@ -1,5 +1,6 @@
 //! Consumer groups (KIP-848): the steps that Kafka takes, and a seeded simulation.
 
+mod commits;
 mod group_types;
 mod migration;
 mod simulation;

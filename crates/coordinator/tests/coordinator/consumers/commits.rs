@@ -1,0 +1,105 @@
+//! The validation of members in OffsetCommit, TxnOffsetCommit and OffsetFetch.
+
+use ottla_coordinator::{Command, Response};
+use ottla_protocol::Uuid;
+use ottla_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use ottla_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use ottla_protocol::messages::{OffsetCommitRequest, TxnOffsetCommitRequest};
+
+use super::{Group, beat, join};
+use crate::streams;
+
+/// A consumer group and a streams group, each with member `a`.
+fn both_types() -> [Group; 2] {
+    let mut groups = [(); 2].map(|()| Group::new(&[(1, 2)], 0));
+    groups[0].beat(join("a", "t1"));
+    groups[1].ask(Command::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1);
+    groups
+}
+
+/// Commits partitions 0 and 1 in a transaction, and returns their error codes.
+fn txn_commit(group: &mut Group, epoch: i32, member: &str, version: i16) -> Vec<i16> {
+    let partition =
+        |partition_index| TxnOffsetCommitRequestPartition { partition_index, ..Default::default() };
+    let (name, topic_id, partitions) =
+        ("t1".into(), Uuid::from_u128(1), [0, 1].map(partition).into());
+    let request = TxnOffsetCommitRequest {
+        group_id: "g".into(),
+        generation_id_or_member_epoch: epoch,
+        member_id: member.into(),
+        topics: vec![TxnOffsetCommitRequestTopic {
+            name,
+            topic_id,
+            partitions,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = group.ask(Command::TxnOffsetCommit(request), version);
+    let Some(Response::TxnOffsetCommit(response)) = response else { panic!() };
+    response.topics[0].partitions.iter().map(|partition| partition.error_code).collect()
+}
+
+#[test]
+fn txn_offset_commit_has_specific_errors_from_version_6() {
+    for (version, no_group, stale) in [(5, 22, 22), (6, 69, 113)] {
+        assert_eq!(txn_commit(&mut Group::new(&[(1, 2)], 0), 9, "a", version), [no_group; 2]);
+        for mut group in both_types() {
+            assert_eq!(txn_commit(&mut group, 9, "a", version), [stale; 2]);
+        }
+    }
+}
+
+#[test]
+fn a_transaction_may_commit_without_naming_a_member() {
+    for mut group in both_types() {
+        assert_eq!(txn_commit(&mut group, -1, "", 2), [0, 0]);
+        assert_eq!(group.commit("", -1, 0), 25);
+    }
+}
+
+#[test]
+fn one_lost_partition_fails_the_whole_commit_of_an_old_epoch() {
+    let [mut group, _] = both_types();
+    group.beat(join("b", "t1"));
+    assert_eq!(group.beat(beat("a", 2, Some(&[0]))), "3 [1-0]");
+    group.records();
+    let partition =
+        |partition_index| OffsetCommitRequestPartition { partition_index, ..Default::default() };
+    let (name, topic_id, partitions) =
+        ("t1".into(), Uuid::from_u128(1), [0, 1].map(partition).into());
+    let request = OffsetCommitRequest {
+        group_id: "g".into(),
+        generation_id_or_member_epoch: 2,
+        member_id: "a".into(),
+        topics: vec![OffsetCommitRequestTopic { name, topic_id, partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    let response = group.ask(Command::OffsetCommit(request), 9);
+    let Some(Response::OffsetCommit(response)) = response else { panic!() };
+    let errors: Vec<i16> = response.topics[0].partitions.iter().map(|p| p.error_code).collect();
+    assert_eq!(errors, [113, 113]);
+    assert_eq!(txn_commit(&mut group, 2, "a", 5), [22, 22]);
+    assert_eq!(group.records(), "");
+}
+
+#[test]
+fn offset_fetch_validates_any_member_id_or_epoch() {
+    for Group { mut node, .. } in both_types() {
+        for (member, member_epoch, error) in
+            [(None, -1, 0), (Some("a"), -1, 113), (Some("b"), -1, 25), (None, 2, 25)]
+        {
+            let (group_id, member_id) = ("g".into(), member.map(Into::into));
+            let group =
+                OffsetFetchRequestGroup { group_id, member_id, member_epoch, ..Default::default() };
+            let response = node.look(Command::OffsetFetch { group, require_stable: false });
+            let Response::OffsetFetch(response) = response else { panic!() };
+            assert_eq!(response.error_code, error, "{member:?} {member_epoch}");
+        }
+    }
+}
