@@ -49,6 +49,8 @@ pub struct GroupShard {
     /// While loading: the groups that may be in several maps, each with the type of its last record.
     pub(crate) type_conflicts: BTreeMap<ByteString, GroupType>,
     pub(crate) offsets: Offsets,
+    /// The task offsets in the last streams heartbeat, if its member is not stored yet.
+    pub(crate) joining_offsets: Option<streams::TaskOffsets>,
     pub(crate) topics: Topics,
     pub(crate) timers: Timers<Timer>,
     /// The group after which the sweep for expired offsets goes on.
@@ -77,6 +79,7 @@ impl Machine for GroupShard {
             streams: BTreeMap::new(),
             type_conflicts: BTreeMap::new(),
             offsets: Offsets::default(),
+            joining_offsets: None,
             topics: Topics::default(),
             timers: Timers::default(),
             sweep_from: None,

@@ -57,8 +57,8 @@ impl StreamsGroup {
                         ..Default::default()
                     })
                     .collect(),
-                task_offsets: told_offsets(&offsets.0),
-                task_end_offsets: told_offsets(&offsets.1),
+                task_offsets: told_offsets(&offsets.positions),
+                task_end_offsets: told_offsets(&offsets.ends),
                 assignment: assignment(&has),
                 target_assignment: self.targets.get(member_id).map(assignment).unwrap_or_default(),
                 ..Default::default()

@@ -21,7 +21,8 @@ use ottla_protocol::messages::{
 use super::assignor::{MemberSpec, assign};
 use super::topology::{self, ConfiguredTopology};
 use super::{
-    AWAY, Assignment, Change, MemberAssignment, MemberState, StreamsGroup, Tasks, records,
+    AWAY, Assignment, Change, MemberAssignment, MemberState, StreamsGroup, TaskOffsets, Tasks,
+    records,
 };
 use crate::classic::GroupState;
 use crate::command::Output;
@@ -89,15 +90,20 @@ impl GroupShard {
         if let Some(millis) = step.delay_ms {
             self.timers.set_if_absent(Timer::FirstTasks(group.clone()), at(millis));
         }
+        self.joining_offsets = request.task_offsets.as_deref().map(|positions| TaskOffsets {
+            positions: detach_offsets(positions),
+            ends: detach_offsets(request.task_end_offsets.as_deref().unwrap_or_default()),
+        });
         if let Some(known) = self.streams.get_mut(&group) {
             if step.is_settled {
                 known.transient.seen = self.topics.changes();
             }
             known.transient.standbys = known.transient.standbys.or(step.standbys);
             known.transient.shuts_down |= request.shutdown_application;
-            if let Some(offsets) = &request.task_offsets {
-                let ends = detach_offsets(request.task_end_offsets.as_deref().unwrap_or_default());
-                known.transient.offsets.insert(member.clone(), (detach_offsets(offsets), ends));
+            if known.members.contains_key(&member)
+                && let Some(offsets) = self.joining_offsets.take()
+            {
+                known.transient.offsets.insert(member, offsets);
             }
         }
     }
@@ -238,6 +244,10 @@ impl GroupShard {
         if let Change::Targets(Some(_)) = change {
             let settings = self.config.streams.of(&self.topics.image(), id);
             group.transient.standbys = Some(settings.standbys);
+        } else if let Change::Current(member, Some(_)) = change
+            && let Some(offsets) = self.joining_offsets.take()
+        {
+            group.transient.offsets.insert(member.clone(), offsets);
         }
     }
 
@@ -453,31 +463,32 @@ impl StreamsGroup {
         }
     }
 
-    /// What each member is to have. `renamed` is a member with the id under which it was known.
+    /// Computes each member's target assignment. The group does not reflect `heartbeat` yet.
     fn targets_of<'a>(
         &self,
         members: &BTreeMap<&'a ByteString, &Member>,
         topology: &StreamsGroupTopologyValue,
         fitted: &ConfiguredTopology,
         standbys: usize,
-        renamed: Option<(&ByteString, Option<&ByteString>)>,
+        heartbeat: Option<&Heartbeat<'_>>,
     ) -> Vec<(&'a ByteString, Assignment)> {
         let ids: Vec<&ByteString> = members.keys().copied().collect();
         if !fitted.is_ready() {
             return ids.into_iter().map(|id| (id, Assignment::default())).collect();
         }
-        let target_of = |id: &ByteString| match renamed {
-            Some((new, old)) if new == id => old.and_then(|old| self.targets.get(old)),
-            _ => self.targets.get(id),
-        };
-        let workers: Vec<MemberSpec<'_>> = members
-            .iter()
-            .map(|(id, member)| MemberSpec { process: &member.process_id, target: target_of(id) })
-            .collect();
+        let specs = members.iter().map(|(id, member)| {
+            let own = heartbeat.filter(|heartbeat| heartbeat.request.member_id == **id);
+            let known_as = own.and_then(|own| own.known_as).unwrap_or(id);
+            let reported = own.and_then(|own| own.request.task_offsets.as_deref());
+            let offsets = reported.or_else(|| Some(&self.transient.offsets.get(*id)?.positions));
+            let (target, offsets) = (self.targets.get(known_as), offsets.unwrap_or_default());
+            MemberSpec { process: &member.process_id, target, offsets }
+        });
+        let specs: Vec<MemberSpec<'_>> = specs.collect();
         let stateful =
             topology.subtopologies.iter().filter(|s| !s.state_changelog_topics.is_empty());
         let stateful: BTreeSet<ByteString> = stateful.map(|s| s.subtopology_id.clone()).collect();
-        ids.into_iter().zip(assign(&workers, &fitted.tasks, &stateful, standbys)).collect()
+        ids.into_iter().zip(assign(&specs, &fitted.tasks, &stateful, standbys)).collect()
     }
 }
 
@@ -632,9 +643,8 @@ impl Heartbeat<'_> {
             members.remove(known_as);
         }
         members.insert(member_id, self.member);
-        let renamed = Some((member_id, self.known_as));
         let standbys = self.settings.standbys;
-        let targets = self.group.targets_of(&members, self.topology, fitted, standbys, renamed);
+        let targets = self.group.targets_of(&members, self.topology, fitted, standbys, Some(self));
         let mut own = None;
         for (id, target) in targets {
             let is_own = id == member_id;

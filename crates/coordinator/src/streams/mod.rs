@@ -112,8 +112,14 @@ struct TransientState {
     endpoint_epoch: i32,
     /// A member asked for the end of the application.
     shuts_down: bool,
-    /// What members said of their progress, for those who look.
-    offsets: BTreeMap<ByteString, (Vec<heartbeat::TaskOffset>, Vec<heartbeat::TaskOffset>)>,
+    offsets: BTreeMap<ByteString, TaskOffsets>,
+}
+
+/// The local state that a member last reported.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TaskOffsets {
+    positions: Vec<heartbeat::TaskOffset>,
+    ends: Vec<heartbeat::TaskOffset>,
 }
 
 impl Default for StreamsGroup {

@@ -1,5 +1,6 @@
 //! Streams groups (KIP-1071), step by step as Kafka's.
 
+mod assignor;
 mod copartitioning;
 mod members;
 
@@ -153,10 +154,10 @@ fn two_instances_share_the_tasks_of_an_application() {
     assert_eq!(group.beat(beat("a", 1, None)), format!("3 [{all}] ()"));
     assert_eq!(group.beat(beat("a", 3, Some(all))), "3 null ()");
     assert_eq!(group.beat(join("b")), "4 [] ()");
-    assert_eq!(group.beat(beat("a", 3, None)), "3 [0_0 0_1] ()");
+    assert_eq!(group.beat(beat("a", 3, None)), "3 [0_0 1_0] ()");
     assert_eq!(group.beat(beat("b", 4, None)), "4 null ()");
-    assert_eq!(group.beat(beat("a", 3, Some("0_0 0_1"))), "4 null ()");
-    assert_eq!(group.beat(beat("b", 4, None)), "4 [1_0 1_1] ()");
+    assert_eq!(group.beat(beat("a", 3, Some("0_0 1_0"))), "4 null ()");
+    assert_eq!(group.beat(beat("b", 4, None)), "4 [0_1 1_1] ()");
     assert_eq!(group.state(), "Stable 4/4");
     group.node.reload(false);
     assert_eq!(group.state(), "Stable 4/4");

@@ -1,0 +1,228 @@
+//! The `sticky` task assignor of streams groups.
+//!
+//! Members differ by at most one in their active tasks, in their stateful active tasks and, as far as the sizes of
+//! their processes allow, in their standby tasks. Within those bounds a task stays with its member, or else goes to
+//! the process with its newest state. No process has a task twice.
+
+mod active;
+mod standby;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytestring::ByteString;
+
+use super::heartbeat::TaskOffset;
+use super::{Assignment, Tasks};
+
+/// The assignor's input for one member.
+pub(crate) struct MemberSpec<'a> {
+    pub(crate) process: &'a ByteString,
+    /// The previous target assignment.
+    pub(crate) target: Option<&'a Assignment>,
+    /// The local state that the member last reported.
+    pub(crate) offsets: &'a [TaskOffset],
+}
+
+/// A subtopology's index and a partition.
+type TaskId = (usize, i32);
+
+/// A member's index, with the index of its process.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Member {
+    index: usize,
+    process: usize,
+}
+
+/// How recent a process's state of a task is. The role outranks the offset, which is reported only periodically.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Recency {
+    is_active: bool,
+    is_standby: bool,
+    offset: Option<i64>,
+}
+
+/// A task with its previous placement.
+#[derive(Default)]
+struct Task {
+    id: TaskId,
+    is_stateful: bool,
+    owner: Option<Member>,
+    /// Its position, from 0 to 1, among the owner's tasks of the same subtopology.
+    position: f64,
+    standbys: Vec<Member>,
+    /// The processes that have its state.
+    state: BTreeMap<usize, Recency>,
+    /// The members of those processes, newest state first.
+    local: Vec<Member>,
+}
+
+impl Task {
+    fn recency(&self, member: Member) -> Option<Recency> {
+        self.state.get(&member.process).copied()
+    }
+}
+
+/// The tasks that each member has in one role.
+struct Placement<'a>(Vec<Vec<&'a Task>>);
+
+impl<'a> Placement<'a> {
+    fn new(members: &[Member]) -> Self {
+        Self(vec![Vec::new(); members.len()])
+    }
+
+    fn of(&self, member: Member) -> &[&'a Task] {
+        self.0.get(member.index).map_or(&[], Vec::as_slice)
+    }
+
+    fn add(&mut self, member: Member, task: &'a Task) {
+        if let Some(tasks) = self.0.get_mut(member.index) {
+            tasks.push(task);
+        }
+    }
+
+    fn remove(&mut self, member: Member, task: &Task) {
+        if let Some(tasks) = self.0.get_mut(member.index) {
+            tasks.retain(|other| other.id != task.id);
+        }
+    }
+}
+
+/// Returns the members' target assignments, in their order. `counts` has the task count of each subtopology. The
+/// tasks of the `stateful` ones get up to `standbys` standby tasks.
+pub(crate) fn assign(
+    specs: &[MemberSpec<'_>],
+    counts: &BTreeMap<ByteString, i32>,
+    stateful: &BTreeSet<ByteString>,
+    standbys: usize,
+) -> Vec<Assignment> {
+    if specs.is_empty() {
+        return Vec::new();
+    }
+    let mut processes = BTreeMap::new();
+    let members = specs.iter().enumerate().map(|(index, spec)| Member {
+        index,
+        process: *processes.entry(spec.process).or_insert(index),
+    });
+    let members: Vec<Member> = members.collect();
+    let tasks = previous_placement(specs, &members, counts, stateful);
+    let (stateful, stateless): (Vec<_>, Vec<_>) = tasks.iter().partition(|task| task.is_stateful);
+    let mut active = Placement::new(&members);
+    active::place(&members, &stateful, &mut active);
+    active::place(&members, &stateless, &mut active);
+    let standby = standby::place(&members, &stateful, &active, standbys.min(processes.len() - 1));
+    let names: Vec<&ByteString> = counts.keys().collect();
+    let named = |tasks: &[&Task]| {
+        let mut named = Tasks::new();
+        for (name, partition) in tasks.iter().filter_map(|t| Some((*names.get(t.id.0)?, t.id.1))) {
+            named.entry(name.clone()).or_default().insert(partition);
+        }
+        named
+    };
+    let target = |member| Assignment {
+        active: named(active.of(member)),
+        standby: named(standby.of(member)),
+    };
+    members.into_iter().map(target).collect()
+}
+
+/// All tasks, ordered by id.
+fn previous_placement(
+    specs: &[MemberSpec<'_>],
+    members: &[Member],
+    counts: &BTreeMap<ByteString, i32>,
+    stateful: &BTreeSet<ByteString>,
+) -> Vec<Task> {
+    let mut tasks = BTreeMap::new();
+    for (index, (name, count)) in counts.iter().enumerate() {
+        let is_stateful = stateful.contains(name);
+        let task = |partition| Task { id: (index, partition), is_stateful, ..Task::default() };
+        tasks.extend((0..*count).map(|partition| ((name, partition), task(partition))));
+    }
+    let mut processes: BTreeMap<usize, Vec<Member>> = BTreeMap::new();
+    for (spec, member) in specs.iter().zip(members) {
+        processes.entry(member.process).or_default().push(*member);
+        for (name, partitions) in spec.target.iter().flat_map(|target| &target.active) {
+            for (rank, partition) in partitions.iter().enumerate() {
+                let Some(task) = tasks.get_mut(&(name, *partition)) else { continue };
+                task.owner = Some(*member);
+                task.position = (rank as f64 + 0.5) / partitions.len() as f64;
+                task.state.entry(member.process).or_default().is_active = true;
+            }
+        }
+        for (name, partitions) in spec.target.iter().flat_map(|target| &target.standby) {
+            for partition in partitions {
+                let Some(task) = tasks.get_mut(&(name, *partition)) else { continue };
+                task.standbys.push(*member);
+                task.state.entry(member.process).or_default().is_standby = true;
+            }
+        }
+        for reported in spec.offsets {
+            if let Some(task) = tasks.get_mut(&(&reported.subtopology_id, reported.partition)) {
+                let recency = task.state.entry(member.process).or_default();
+                recency.offset = recency.offset.max(Some(reported.offset));
+            }
+        }
+    }
+    for task in tasks.values_mut().filter(|task| task.is_stateful) {
+        let local = task.state.keys().filter_map(|process| processes.get(process));
+        let mut local: Vec<Member> = local.flatten().copied().collect();
+        local
+            .sort_by_key(|member| Reverse((task.recency(*member), task.standbys.contains(member))));
+        task.local = local;
+    }
+    tasks.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tasks_are_spread_stay_and_have_copies_elsewhere() {
+        let tasks = BTreeMap::from([("0".into(), 4), ("1".into(), 3)]);
+        let stateful = BTreeSet::from(["1".into()]);
+        let processes: Vec<ByteString> = vec!["p".into(), "q".into(), "q".into()];
+        let mut targets: Vec<Assignment> = Vec::new();
+        for members in [1, 2, 3, 2, 3] {
+            let workers: Vec<MemberSpec<'_>> = processes
+                .iter()
+                .take(members)
+                .enumerate()
+                .map(|(index, process)| MemberSpec {
+                    process,
+                    target: targets.get(index),
+                    offsets: &[],
+                })
+                .collect();
+            let next = assign(&workers, &tasks, &stateful, 1);
+            let again: Vec<MemberSpec<'_>> = workers
+                .iter()
+                .zip(&next)
+                .map(|(w, t)| MemberSpec { process: w.process, target: Some(t), offsets: &[] })
+                .collect();
+            assert_eq!(
+                assign(&again, &tasks, &stateful, 1),
+                next,
+                "nothing moves without a reason"
+            );
+            let count = |tasks: &Tasks| tasks.values().map(BTreeSet::len).sum::<usize>();
+            let active: Vec<usize> = next.iter().map(|target| count(&target.active)).collect();
+            assert_eq!(active.iter().sum::<usize>(), 7);
+            assert!(active.iter().max().unwrap() - active.iter().min().unwrap() <= 1, "{active:?}");
+            let standby: usize = next.iter().map(|target| count(&target.standby)).sum();
+            assert_eq!(standby, if members == 1 { 0 } else { 3 }, "{next:?}");
+            for (worker, target) in workers.iter().zip(&next) {
+                for (id, partitions) in &target.standby {
+                    for partition in partitions {
+                        let task = (id.clone(), *partition);
+                        let same =
+                            workers.iter().zip(&next).filter(|(w, _)| w.process == worker.process);
+                        assert!(!same.into_iter().any(|(_, t)| t.runs(id, *partition)), "{task:?}");
+                    }
+                }
+            }
+            targets = next;
+        }
+    }
+}
