@@ -25,7 +25,7 @@ use crate::command::Output;
 use crate::config::{ConsumerConfig, Times};
 use crate::heartbeat::{JOINING, Rejection};
 use crate::machine::{CommandContext, LogRecord, detach};
-use crate::pattern::whole_match;
+use crate::pattern::{Alphabet, COMPILED_BYTES_MAX, PATTERN_BYTES_MAX, whole_match};
 use crate::shard::{GroupShard, abandon};
 use crate::timers::Timer;
 
@@ -165,9 +165,13 @@ impl GroupShard {
         let member = described_by(heartbeat, before);
         if let Some(text) = subscription::expression(&member)
             && before.and_then(subscription::expression) != Some(text)
+            && !group.expressions.contains_key(text)
         {
-            whole_match(text).map_err(|error| {
-                let message = format!("SubscribedTopicRegex {text} is not a valid pattern.");
+            whole_match(text, Alphabet::Ascii).map_err(|error| {
+                let message = format!(
+                    "SubscribedTopicRegex {text:.1000} is not a valid pattern. It must have RE2/J's syntax, \
+                     at most {PATTERN_BYTES_MAX} bytes, and compile to at most {COMPILED_BYTES_MAX} bytes."
+);
                 Rejection(error, message)
             })?;
         }

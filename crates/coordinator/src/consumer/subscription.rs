@@ -12,7 +12,7 @@ use ottla_protocol::messages::ConsumerGroupMemberMetadataValue;
 use twox_hash::XxHash3_64;
 
 use super::Expressions;
-use crate::pattern::whole_match;
+use crate::pattern::stored_subscription;
 
 /// Whether a topic, given by name, is visible to the requester.
 type TopicPredicate = dyn Fn(&str) -> bool + Send + Sync;
@@ -53,7 +53,7 @@ pub(crate) fn expression(member: &ConsumerGroupMemberMetadataValue) -> Option<&B
 /// The names of the topics that an expression matches, in order. One that was valid when it came and
 /// is not any more matches nothing.
 pub(crate) fn matching(image: &Image, text: &str, filter: &TopicFilter) -> Vec<ByteString> {
-    let Ok(pattern) = whole_match(text) else { return Vec::new() };
+    let Some(pattern) = stored_subscription(text) else { return Vec::new() };
     let names = image.topics().map(|topic| &*topic.name);
     let mut names: Vec<ByteString> = names
         .filter(|name| pattern.is_match(name) && filter.sees(name))

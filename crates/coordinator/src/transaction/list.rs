@@ -14,7 +14,7 @@ use regex::Regex;
 
 use super::shard::{TransactionEntry, TransactionShard};
 use super::state::TransactionState;
-use crate::pattern::whole_match;
+use crate::pattern::{Alphabet, whole_match};
 
 /// Which transactions a ListTransactions asks for. `Default` lets all through.
 #[derive(Debug, Clone, Default)]
@@ -45,7 +45,7 @@ impl TransactionFilter {
             states: (!request.state_filters.is_empty()).then_some(states),
             producer_ids: request.producer_id_filters.iter().copied().map(ProducerId).collect(),
             duration_ms: Some(request.duration_filter).filter(|millis| *millis >= 0),
-            pattern: pattern.map(whole_match).transpose()?,
+            pattern: pattern.map(|text| whole_match(text, Alphabet::Unicode)).transpose()?,
         };
         Ok((filter, unknown))
     }

@@ -3,6 +3,7 @@
 mod commits;
 mod group_types;
 mod migration;
+mod patterns;
 mod simulation;
 mod static_members;
 mod timers;

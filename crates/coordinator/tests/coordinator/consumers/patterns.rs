@@ -1,0 +1,53 @@
+//! Subscriptions by regular expression have the syntax and the meaning that RE2/J gives them.
+
+use ottla_protocol::messages::ConsumerGroupHeartbeatRequest;
+
+use super::{Group, beat, image, join};
+use crate::node::Entry;
+
+fn subscribe(member: &str, pattern: &str) -> ConsumerGroupHeartbeatRequest {
+    ConsumerGroupHeartbeatRequest {
+        subscribed_topic_regex: Some(pattern.into()),
+        ..join(member, "")
+    }
+}
+
+#[test]
+fn subscriptions_match_the_same_topics_as_re2j() {
+    let table = include_str!("../../../testdata/patterns/re2j.txt");
+    let mut lines = table.lines().filter(|line| !line.starts_with('#'));
+    let topics: Vec<(&str, i32)> = lines.next().unwrap().split(' ').map(|name| (name, 1)).collect();
+    for line in lines {
+        let (pattern, expected) = line.split_once(" => ").unwrap();
+        let mut group = Group::new(&[], 0);
+        group.node.delete_topics(crate::streams::image(&topics));
+        let found = if group.beat(subscribe("a", pattern)) == "error 128" {
+            "invalid".to_owned()
+        } else {
+            let assigned = group.describe().members.remove(0).assignment.topic_partitions;
+            let names: Vec<&str> = assigned.iter().map(|topic| &*topic.topic_name).collect();
+            format!("[{}]", names.join(" "))
+        };
+        assert_eq!(found, expected, "{pattern}");
+    }
+}
+
+#[test]
+fn a_stored_pattern_that_re2j_rejects_keeps_working_in_its_group() {
+    let mut group = Group::new(&[(1, 1)], 0);
+    assert_eq!(group.beat(subscribe("a", r"(?x)t\d")), "error 128");
+    assert_eq!(group.beat(subscribe("a", r"(?i)t\d")), "2 [1-0]");
+    for entry in &mut group.node.log {
+        let Entry::Record(_, record) = entry else { continue };
+        for bytes in record.value.iter_mut().chain([&mut record.key]) {
+            if let Some(at) = bytes.windows(4).position(|window| window == b"(?i)") {
+                *bytes = [&bytes[..at], b"(?x)", &bytes[at + 4..]].concat().into();
+            }
+        }
+    }
+    group.node.reload(false);
+    group.node.delete_topics(image(&[(1, 1), (2, 1)]));
+    group.node.advance(1000);
+    assert_eq!(group.beat(beat("a", 2, None)), "3 [1-0 2-0]");
+    assert_eq!(group.beat(subscribe("b", r"(?x)t\d")), "4 []");
+}
