@@ -27,6 +27,11 @@ exec env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HO
 USE = r"""
 command=$(sed -n 's/^ExecStart=//p' $unit)
 systemd-analyze verify $unit
+# Apply the unit's modes as systemd does, with its defaults.
+setting() { sed -n "s/^$1=//p" $unit | grep . || echo "$2"; }
+chmod "$(setting StateDirectoryMode 0755)" /var/lib/ottla
+umask "$(setting UMask 0022)"
+test "$(setting LogsDirectory) $(setting LogsDirectoryMode 0755)" = "ottla 0750"
 cd /
 setpriv --reuid ottla --regid ottla --init-groups $command > /tmp/log 2>&1 &
 node=$!
@@ -34,6 +39,7 @@ until ottla health; do kill -0 $node || { cat /tmp/log; exit 1; }; sleep 0.1; do
 ottla topic create greetings
 ottla topic produce greetings hello
 ottla topic consume greetings -n 1 -o json
+test -z "$(find /var/lib/ottla /var/lib/ottla/greetings-0/* -maxdepth 0 -perm /o=rwx)"
 man ottla-topic-create | cat
 man ottla | cat
 bash -c "source $completions; complete -p ottla"
@@ -63,7 +69,9 @@ def the_debian_package_is_installed_and_runs():
         completions=/usr/share/bash-completion/completions/ottla
         """ + USE + r"""
         echo '# mine' >> /etc/ottla/server.properties
+        chmod 755 /var/lib/ottla
         dpkg --install --force-confdef /packages/ottla_*.deb
+        test "$(stat -c %a /var/lib/ottla)" = 750
         grep '# mine' /etc/ottla/server.properties
         dpkg --purge ottla
         ! command -v /usr/bin/ottla
@@ -81,7 +89,7 @@ def the_archive_is_installed_and_runs():
         cp -r bin lib share /usr/local/
         useradd --system --user-group ottla
         install -D -m 640 -g ottla server.properties /etc/ottla/server.properties
-        install -d -o ottla /var/lib/ottla
+        install -d -o ottla -g ottla -m 750 /var/lib/ottla
         runuser -u ottla -- ottla storage format --standalone --config /etc/ottla/server.properties
         unit=/usr/local/lib/systemd/system/ottla.service
         completions=/usr/local/share/bash-completion/completions/ottla
