@@ -1,5 +1,6 @@
 //! `ottla doctor`: diagnoses problems with connectivity, disks and operating system limits.
 
+mod bootstrap;
 mod certificate;
 mod cluster;
 mod local;
@@ -25,7 +26,8 @@ write access, free disk space and fsync latency, for which it writes and removes
 With --config, runs the checks of `ottla start`, also beside a running node: settings, key stores,
 login modules, listener addresses, log directories and stored metadata. Run it as the node's user.
 Also reports the cluster's health issues, as `ottla cluster health` does, and the node's own from
-its admin listener (--admin or ottla.admin.listener).
+its admin listener (--admin or ottla.admin.listener). With several bootstrap servers, checks that
+they belong to one cluster.
 
 The exit code is 1 if a check fails. Warnings do not affect it.
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Finding, certificate};
+use super::{Finding, bootstrap, certificate};
 use crate::client::{Address, Cluster, Connection, Target};
 use crate::failure::{Failure, Outcome};
 
@@ -51,6 +51,7 @@ pub(super) async fn check(target: Target) -> Vec<Finding> {
     if let Some(who) = target.access.describe_login() {
         findings.push(Finding::ok("log-in", format!("authenticated to {first} as {who}")));
     }
+    findings.extend(bootstrap::check(&target, &reached).await);
     match advertised(&target, &first).await {
         Ok(more) => findings.extend(more),
         Err(failure) => {
