@@ -29,6 +29,8 @@ mod static_sasl;
 mod tiering;
 mod topic;
 mod value;
+#[doc(hidden)]
+pub mod zookeeper;
 
 pub use alter::{
     BrokerLayer, Change, Delta, Operation, apply, apply_broker, apply_other_broker, for_new_topic,

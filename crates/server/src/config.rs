@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use ottla_client::providers::LocalHost;
 use ottla_config::properties::{self, Decoded};
-use ottla_config::{BrokerConfig, ConfigError, PACKAGED, Warning, refuse_unsafe};
+use ottla_config::{
+    BrokerConfig, ConfigError, PACKAGED, Source, Warning, refuse_unsafe, zookeeper,
+};
 use ottla_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_storage::dirs::META_PROPERTIES;
 
@@ -78,6 +80,11 @@ impl Options {
             BrokerConfig::load_with_providers(text.as_deref(), &pairs, &LocalHost).map_err(fail)?;
         warnings.extend(decoded_paths.into_iter().map(|(_, _, warning)| warning));
         refuse_unsafe(&config).map_err(fail)?;
+        if self.config.is_none()
+            && zookeeper::lacks_quorum(&self.overrides.iter().cloned().collect())
+        {
+            warnings.push(check_without_quorum(&config).map_err(fail)?);
+        }
         let is_named = |name: &str| self.overrides.iter().any(|(key, _)| key == name);
         Ok(Loaded {
             advertises_reached: match self.config {
@@ -93,6 +100,17 @@ impl Options {
             credentials: Vec::new(),
         })
     }
+}
+
+/// Checks ZooKeeper-based settings that got the packaged single-node quorum. A file never gets that default.
+fn check_without_quorum(config: &BrokerConfig) -> Result<Warning, ConfigError> {
+    const REMEDY: &str = "set controller.quorum.voters, a controller listener and the same cluster id \
+                          on each broker; see docs/CLUSTER.md";
+    if !crate::all_dirs(config).iter().any(|dir| dir.join(META_PROPERTIES).exists()) {
+        let replicated = config.layer(Source::StaticBroker).map(zookeeper::replicated_settings);
+        zookeeper::check_new_cluster(&replicated.unwrap_or_default(), REMEDY)?;
+    }
+    Ok(zookeeper::warning(REMEDY))
 }
 
 /// The listeners without a configuration file. They match Kafka's packaged file, except that the controller

@@ -13,6 +13,8 @@ pub(super) struct Environment {
     /// For each setting: (its value, the name of the environment variable that set it).
     pub(super) settings: BTreeMap<String, (String, String)>,
     pub(super) cluster_id: Option<String>,
+    /// The ZooKeeper connection string, which only shows that the configuration predates KRaft.
+    pub(super) zookeeper: Option<String>,
     /// The entries of `KAFKA_CREATE_TOPICS`.
     pub(super) topics: Vec<String>,
     /// The TLS and SASL variables.
@@ -68,6 +70,10 @@ const PROPERTIES: [&str; 3] =
 /// The variables that set a new cluster's ID. Ottla's image has a default for `CLUSTER_ID`.
 const CLUSTER_IDS: [&str; 3] = ["KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID", "CLUSTER_ID"];
 
+/// The names of `zookeeper.connect` in Bitnami's image, in most others, and in Debezium's.
+const ZOOKEEPER: [&str; 3] =
+    ["KAFKA_CFG_ZOOKEEPER_CONNECT", "KAFKA_ZOOKEEPER_CONNECT", "ZOOKEEPER_CONNECT"];
+
 impl Environment {
     /// Classifies the variables. `KAFKA_CFG_` overrides `KAFKA_`, and later variables override earlier ones.
     pub(super) fn read(variables: &[(String, String)]) -> Self {
@@ -107,6 +113,7 @@ impl Environment {
             set.map(|(_, id)| id.trim().to_owned())
         };
         read.cluster_id = CLUSTER_IDS.iter().find_map(find);
+        read.zookeeper = ZOOKEEPER.iter().find_map(find);
         let topics = topics.split(separator).flat_map(str::lines).map(str::trim);
         read.topics = topics.filter(|topic| !topic.is_empty()).map(str::to_owned).collect();
         let note = |(why, names): (&str, BTreeSet<&str>)| {

@@ -11,6 +11,7 @@ mod quorum;
 mod ready;
 mod security;
 mod topics;
+mod zookeeper;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -152,7 +153,9 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     let first = dirs.as_deref().and_then(|dirs| dirs.split(',').next()).unwrap_or(data_dir);
     let node_id = host::node_id(first.trim());
     let host_info = HostInfo { data_dir, node_id, is_local: &host::is_local };
+    let given = settings.clone();
     let (mut settings, notes) = complete(settings, &host_info);
+    let lacks_quorum = zookeeper::check(given, &settings, environment)?;
     check_id(&settings)
         .map_err(|message| Failure::Failed(with_variables(&message, environment)))?;
     let unused = security::complete(&mut settings, &environment.security, &Folders::default())?;
@@ -162,7 +165,9 @@ fn configuration(environment: &Environment) -> Outcome<String> {
     for note in notes {
         println!("ottla: {}", with_variables(&note, environment));
     }
-    Ok(properties::render(settings.iter().map(|(key, value)| (key.as_str(), value.as_str()))))
+    let text =
+        properties::render(settings.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+    Ok(if lacks_quorum { text + zookeeper::MARKER } else { text })
 }
 
 /// Resolves config provider placeholders, but only in the settings that defaults depend on. All other
@@ -211,7 +216,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let is_new = host::node_id(config.metadata_log_dir()).is_none();
     let users = || security::first_users(&config, &environment.security);
     let credentials = if is_new { users()? } else { Vec::new() };
-    let loaded = Loaded {
+    let mut loaded = Loaded {
         config,
         file: None,
         warnings,
@@ -221,6 +226,7 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
         cluster_id: environment.cluster_id.clone(),
         credentials,
     };
+    zookeeper::prepare_launch(text, &mut loaded);
     let voters = quorum::first_voters(&environment.quorum)?;
     if voters != FirstVoters::Configured {
         ottla_server::format_for_start(&loaded, voters)

@@ -39,6 +39,11 @@ pub(super) fn create(topics: &[String], node: &Node) {
     }
 }
 
+/// Whether an entry requests more than one replica.
+pub(super) fn is_replicated(text: &str) -> bool {
+    parse(text).is_ok_and(|wanted| wanted.replicas > Some(1))
+}
+
 fn parse(text: &str) -> Result<Wanted<'_>, String> {
     let mut parts = text.splitn(4, ':').map(str::trim);
     let name = parts.next().filter(|name| !name.is_empty()).ok_or(EXPECTED)?;

@@ -6,6 +6,8 @@
     reason = "a test fails by panicking, and has files of its own"
 )]
 
+mod zookeeper;
+
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command};
@@ -107,12 +109,16 @@ impl Node {
         row.split_whitespace().last().unwrap_or_default().to_owned()
     }
 
-    fn wipe(&mut self) -> &mut Self {
+    fn kill(&mut self) -> &mut Self {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
             let _ = child.wait();
         }
-        let _ = fs::remove_dir_all(self.dir.join("data"));
+        self
+    }
+
+    fn wipe(&mut self) -> &mut Self {
+        let _ = fs::remove_dir_all(self.kill().dir.join("data"));
         self
     }
 }
