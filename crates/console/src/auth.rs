@@ -73,6 +73,13 @@ impl Authenticator {
         port: u16,
     ) -> Self {
         let config = broker.config();
+        // A separate inter-broker listener is often firewalled, and the console must not expose its passwords.
+        let is_for_clients = |listener: &Arc<Listener>| {
+            !listener.name.eq_ignore_ascii_case(config.inter_broker_listener())
+        };
+        if listeners.iter().any(|listener| is_for_clients(listener) && listener.sasl.is_some()) {
+            listeners.retain(is_for_clients);
+        }
         // The console cannot check a client certificate, so it must not accept a password alone for a
         // listener that requires one.
         listeners.retain(|listener| {
@@ -208,8 +215,8 @@ impl Authenticator {
         let reason = match self.has_users() {
             true => "invalid username or password",
             false => {
-                "no listener of this node supports password-only authentication; use the link in \
-                 the node's log"
+                "no client listener of this node supports password-only authentication; use the \
+                 link in the node's log"
             }
         };
         Err(self.reject(&identity(&ottla_security::principal::user(&claimed), address), reason))

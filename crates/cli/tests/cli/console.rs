@@ -209,6 +209,28 @@ fn a_password_alone_is_rejected_where_the_listener_requires_a_certificate() {
 }
 
 #[test]
+fn an_inter_broker_password_is_accepted_only_if_no_other_listener_has_sasl() {
+    for (protocol, want) in [("SASL_PLAINTEXT", 401), ("PLAINTEXT", 200)] {
+        let map = format!(
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:{protocol},\
+             INTERNAL:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"
+        );
+        let internal = [
+            &format!("{},INTERNAL://127.0.0.1:0", SASL[0]),
+            &map,
+            "inter.broker.listener.name=INTERNAL",
+            "sasl.mechanism.inter.broker.protocol=PLAIN",
+            "listener.name.internal.sasl.enabled.mechanisms=PLAIN",
+            "listener.name.internal.plain.sasl.jaas.config=PlainLoginModule required \
+             username=root password=initial user_root=initial;",
+        ];
+        let node = Node::start(&format!("inter-broker-{want}"), &[&SASL[..], &internal].concat());
+        let credentials = json!({"user": "root", "password": "initial"});
+        assert_eq!(status(&node.post("/api/v1/session", "", &credentials)), want, "{protocol}");
+    }
+}
+
+#[test]
 fn denials_are_logged_as_such_and_hidden_names_stay_hidden() {
     let node = Node::start("acls", &[&SASL[..], &[AUTHORIZER]].concat());
     node.set_password("alice", "pw");
