@@ -48,7 +48,7 @@ pub(crate) fn parse_add_scram(text: &str) -> Result<ScramCredentialUpsertion, St
     let list = settings.strip_prefix('[').and_then(|list| list.strip_suffix(']'));
     let list = list.ok_or_else(|| wrong("the settings must stand in [ and ]"))?;
     let mut given = settings_of(list).map_err(|what| wrong(&what))?;
-    let mut take = |name: &str| given.remove(name).filter(|value| !value.is_empty());
+    let mut take = |name: &str| given.remove(name).filter(|value| !value.trim().is_empty());
     let name = take("name").ok_or_else(|| wrong("name= is missing"))?;
     let (password, salted_password) = (take("password"), take("saltedpassword"));
     let (salt, iterations) = (take("salt"), take("iterations"));

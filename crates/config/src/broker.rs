@@ -16,7 +16,7 @@ use crate::network::{Input, Network};
 use crate::providers::{self, Host};
 use crate::remote_storage::{self, PluginNames};
 use crate::secrets::{self, Provided};
-use crate::value::Value;
+use crate::value::{Value, trim};
 
 /// What a node without configuration file runs with: one broker and controller on this machine, as
 /// in the `server.properties` Kafka is packaged with. The data directory is the caller's choice, and the sizes of
@@ -265,16 +265,18 @@ impl BrokerConfig {
     }
 
     /// A setting for one listener, else the general one: `ssl.keystore.location` of listener
-    /// `EXTERNAL` is looked up as `listener.name.external.ssl.keystore.location` first.
+    /// `EXTERNAL` is looked up as `listener.name.external.ssl.keystore.location` first. The value is trimmed.
     pub fn listener_text(&self, listener: &str, key: &str) -> Option<&str> {
         let prefixed = format!("listener.name.{}.{key}", listener.to_ascii_lowercase());
-        self.text(&prefixed).or_else(|| self.text(key))
+        self.text(&prefixed).or_else(|| self.text(key)).map(trim)
     }
 
     /// A setting for one SASL mechanism of a listener, else the listener's, else the general one.
     pub fn mechanism_text(&self, listener: &str, mechanism: &str, key: &str) -> Option<&str> {
         let prefix = format!("listener.name.{listener}.{mechanism}").to_ascii_lowercase();
-        self.text(&format!("{prefix}.{key}")).or_else(|| self.listener_text(listener, key))
+        self.text(&format!("{prefix}.{key}"))
+            .map(trim)
+            .or_else(|| self.listener_text(listener, key))
     }
 
     /// Like [`Self::mechanism_text`] for a whole number, with the key's default if nobody set it.
@@ -296,7 +298,8 @@ impl BrokerConfig {
         }
     }
 
-    /// A setting as written, dynamic layers first; `None` if nobody set it.
+    /// A setting as written, dynamic layers first; `None` if nobody set it. Prefer [`Self::get`], which trims and
+    /// parses a value as Kafka does.
     pub fn text(&self, name: &str) -> Option<&str> {
         let layers = [&self.broker, &self.cluster, &self.file];
         layers.into_iter().find_map(|layer| layer.get(name)).map(String::as_str)
@@ -337,6 +340,12 @@ impl BrokerConfig {
         self.get(keys::OTTLA_FAST_FAILOVER_ENABLE)
             && !self.is_set("broker.session.timeout.ms")
             && !self.is_set("broker.heartbeat.interval.ms")
+    }
+
+    /// The trimmed `delegation.token.secret.key`; `None` if it is unset or empty, which disables tokens.
+    #[doc(hidden)]
+    pub fn delegation_token_key(&self) -> Option<&str> {
+        self.get(keys::DELEGATION_TOKEN_SECRET_KEY).filter(|key| !key.is_empty())
     }
 
     /// Data directories: `log.dirs`, else `log.dir`.
@@ -561,6 +570,8 @@ fn network(settings: &Settings, values: &[Value]) -> Result<Network, ConfigError
             .flatten()
             .unwrap_or_default(),
         inter_broker_name: read(values, keys::INTER_BROKER_LISTENER_NAME).flatten(),
-        inter_broker_protocol: settings.get("security.inter.broker.protocol").map(String::as_str),
+        inter_broker_protocol: settings
+            .get("security.inter.broker.protocol")
+            .map(|text| trim(text)),
     })
 }

@@ -51,7 +51,9 @@ pub struct Security {
 pub fn configured_authorizer(config: &BrokerConfig) -> Result<Option<Authorizer>, SuperUsersError> {
     let has_authorizer = !config.get(keys::AUTHORIZER_CLASS_NAME).trim().is_empty();
     let super_users = config.text("super.users").unwrap_or_default();
-    let allow_all = config.text("allow.everyone.if.no.acl.found").map(str::trim) == Some("true");
+    let allow_all = config
+        .text("allow.everyone.if.no.acl.found")
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
     has_authorizer.then(|| Authorizer::new(super_users, allow_all)).transpose()
 }
 
@@ -63,7 +65,7 @@ impl Security {
             authorizer: authorizer.map(Arc::new),
             has_acls: AtomicBool::new(false),
             decoy: decoy.into(),
-            token_secret: config.text("delegation.token.secret.key").map(Secret::from),
+            token_secret: config.delegation_token_key().map(Secret::from),
             token_keys: Mutex::default(),
         })
     }

@@ -192,6 +192,7 @@ impl Sasl {
             let reauth_ms = settings.number(Some(mechanism), "connections.max.reauth.ms");
             sasl.sessions_ms.insert(mechanism, reauth_ms);
         }
+        sasl.users.retain(|_, password| !password.reveal().trim_ascii().is_empty());
         Ok(sasl)
     }
 

@@ -1,5 +1,7 @@
 //! Who is let in, and who may do what: each guard, by a client that tries to get around it.
 
+mod tokens;
+
 use std::sync::Arc;
 
 use crate::support::{Client, Node, formatted};
@@ -31,10 +33,23 @@ fn connect(node: &Node, user: &str) -> Client {
     node.connect_as(&format!("User:{user}"), listener(ListenerKind::Broker, None))
 }
 
-fn add_acl(node: &Node, (user, topic): (&str, &str), (operation, permission): (i8, i8)) {
+fn add_acl(node: &Node, (user, topic): (&str, &str), rule: (i8, i8)) {
+    create_acl(node, user, rule, (TOPIC, topic));
+}
+
+fn allow(node: &Node, user: &str, operation: i8, resource: (i8, &str)) {
+    create_acl(node, user, (operation, ALLOW), resource);
+}
+
+fn create_acl(
+    node: &Node,
+    user: &str,
+    (operation, permission): (i8, i8),
+    (kind, name): (i8, &str),
+) {
     let creation = m::create_acls_request::AclCreation {
-        resource_type: TOPIC,
-        resource_name: topic.into(),
+        resource_type: kind,
+        resource_name: name.into(),
         resource_pattern_type: 3,
         principal: format!("User:{user}").into(),
         host: "*".into(),
@@ -197,6 +212,16 @@ fn a_node_that_does_not_know_the_rules_yet_lets_in_super_users_only() {
     assert_eq!(describe(&node, "admin", "t"), ErrorCode::UnknownTopicOrPartition);
 }
 
+#[test]
+fn allow_everyone_ignores_case_and_surrounding_whitespace() {
+    for (value, is_allowed) in [("True", true), (" TRUE\n", true), ("yes", false), ("", false)] {
+        let settings = [AUTHORIZER, ("allow.everyone.if.no.acl.found", value)];
+        let node = Node::start_with(&formatted(), &settings).unwrap();
+        let error = create_topic(&node, &mut connect(&node, "alice"), "t");
+        assert_eq!(error == 0, is_allowed, "{value:?}");
+    }
+}
+
 // Logging in.
 
 const USERS: &str = "PlainLoginModule required user_alice=\"pencil\";";
@@ -277,6 +302,32 @@ fn a_rejected_token_is_reported_although_the_client_does_not_acknowledge_it() {
     assert_eq!(&response.unwrap().auth_bytes[..], br#"{"status":"invalid_token"}"#);
     let issues = node.broker.health_issues();
     assert!(issues.iter().any(|issue| issue.cause.name() == "log-in"), "{issues:?}");
+}
+
+#[test]
+fn a_blank_plain_password_does_not_authenticate() {
+    let node = Node::start(&formatted()).unwrap();
+    let module = "PlainLoginModule required user_alice=\" \";";
+    let mut client = stranger(&node, &[("listener.name.client.plain.sasl.jaas.config", module)]);
+    assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(0));
+    assert_eq!(authenticate(&node, &mut client, plain(" ")), None, "only a failure is delayed");
+}
+
+#[test]
+fn a_mechanisms_settings_are_trimmed() {
+    let key = "sasl.kerberos.service.name";
+    for prefix in ["", "listener.name.a.", "listener.name.a.gssapi."] {
+        let (config, _) =
+            BrokerConfig::load(None, &[(&format!("{prefix}{key}"), "kafka \n")]).unwrap();
+        assert_eq!(config.mechanism_text("A", "GSSAPI", key), Some("kafka"), "{prefix}");
+    }
+}
+
+#[test]
+fn the_inter_broker_protocol_is_trimmed() {
+    let file = "process.roles=broker\nnode.id=2\ncontroller.quorum.voters=1@localhost:9093\n\
+                controller.listener.names=CONTROLLER\nsecurity.inter.broker.protocol=PLAINTEXT \n";
+    assert_eq!(BrokerConfig::load(Some(file), &[]).unwrap().0.inter_broker_listener(), "PLAINTEXT");
 }
 
 #[test]

@@ -159,7 +159,7 @@ fn password(add: &AddArgs) -> Outcome<Secret> {
         }
         None => first_line(stdin, Path::new("standard input"))?,
     };
-    match password.reveal() {
+    match password.reveal().trim_ascii() {
         [] => Err(Failure::Failed("the password is empty".to_owned())),
         _ => Ok(password),
     }

@@ -480,3 +480,9 @@ fn a_bundle_has_everything_but_the_token_of_the_page() {
     assert_eq!(code, 1);
     assert!(error.contains("failed to write"), "never over another file: {error}");
 }
+
+#[test]
+fn a_blank_password_is_rejected() {
+    let done = crate::support::run(&["user", "add", "blank"], b" \t\n");
+    assert!(done.code == 1 && done.err.contains("the password is empty"), "{}", done.err);
+}

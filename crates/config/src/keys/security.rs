@@ -33,7 +33,7 @@ pub(super) const KEYS: &[KeyDef] = &[
         "delegation.token.secret.key",
         Null,
         "Secret from which delegation tokens are derived. Must be the same on every node. If it \
-         is not set, delegation tokens are disabled.",
+         is unset or empty, delegation tokens are disabled.",
     )
     .read(),
     KeyDef::long(

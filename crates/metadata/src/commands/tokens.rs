@@ -24,7 +24,7 @@ struct Settings {
 
 fn settings(env: &Env<'_, '_>) -> Result<Settings, ErrorCode> {
     let config = &env.config.broker;
-    let Some(secret) = config.text("delegation.token.secret.key") else {
+    let Some(secret) = config.delegation_token_key() else {
         return Err(ErrorCode::DelegationTokenAuthDisabled);
     };
     if !env.image.metadata_version().has_delegation_tokens() {
@@ -99,9 +99,8 @@ impl Run for CreateDelegationTokenRequest {
     }
 }
 
-/// The token with this HMAC, if the sender may renew it. Only its secret tells a token: each one's HMAC is
-/// computed, a millisecond for a thousand tokens.
-fn own_token(
+/// The token with this HMAC. HMACs are not stored, so each one is computed: a millisecond for a thousand tokens.
+fn find_token(
     env: &Env<'_, '_>,
     settings: &Settings,
     hmac: &[u8],
@@ -109,14 +108,22 @@ fn own_token(
     let is_it = |id: &str| Secret::from(token_hmac(&settings.secret, id)).is(hmac);
     let found = env.image.delegation_tokens().find(|(id, _)| is_it(id));
     let (id, token) = found.ok_or(ErrorCode::DelegationTokenNotFound)?;
+    Ok((id.to_owned(), token.clone()))
+}
+
+fn check_owner_or_renewer(env: &Env<'_, '_>, token: &DelegationToken) -> Result<(), ErrorCode> {
     let sender = env.ctx.principal;
     if token.owner != sender && !token.renewers.iter().any(|renewer| renewer == sender) {
         return Err(ErrorCode::DelegationTokenOwnerMismatch);
     }
+    Ok(())
+}
+
+fn check_not_expired(settings: &Settings, token: &DelegationToken) -> Result<(), ErrorCode> {
     if token.max < settings.now_ms || token.expires < settings.now_ms {
         return Err(ErrorCode::DelegationTokenExpired);
     }
-    Ok((id.to_owned(), token.clone()))
+    Ok(())
 }
 
 impl Run for RenewDelegationTokenRequest {
@@ -124,9 +131,13 @@ impl Run for RenewDelegationTokenRequest {
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, RenewDelegationTokenResponse) {
         let renewed = settings(env).and_then(|settings| {
-            let (id, mut token) = own_token(env, &settings, &self.hmac)?;
-            let period =
-                if self.renew_period_ms < 0 { settings.expiry_ms } else { self.renew_period_ms };
+            let (id, mut token) = find_token(env, &settings, &self.hmac)?;
+            check_not_expired(&settings, &token)?;
+            check_owner_or_renewer(env, &token)?;
+            let period = match self.renew_period_ms {
+                ..=0 => settings.expiry_ms,
+                requested => requested.min(settings.expiry_ms),
+            };
             token.expires = token.max.min(settings.now_ms.saturating_add(period));
             Ok((token.expires, VersionedRecord::v0(token.to_record(&id))))
         });
@@ -142,10 +153,12 @@ impl Run for ExpireDelegationTokenRequest {
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, ExpireDelegationTokenResponse) {
         let expired = settings(env).and_then(|settings| {
-            let (id, mut token) = own_token(env, &settings, &self.hmac)?;
+            let (id, mut token) = find_token(env, &settings, &self.hmac)?;
+            check_owner_or_renewer(env, &token)?;
             if self.expiry_time_period_ms < 0 {
                 return Ok((settings.now_ms, removal(&id)));
             }
+            check_not_expired(&settings, &token)?;
             let at = settings.now_ms.saturating_add(self.expiry_time_period_ms);
             token.expires = token.max.min(at);
             Ok((token.expires, VersionedRecord::v0(token.to_record(&id))))

@@ -96,12 +96,15 @@ fn a_token_lives_as_long_as_it_is_renewed_and_may() {
     for (request, code, expiry) in [
         (renew(&made.hmac, hours(2)), 0, made.issue_timestamp_ms + hours(3)),
         (renew(&made.hmac, -1), 0, made.issue_timestamp_ms + hours(25)),
-        (renew(&made.hmac, hours(100)), 0, made.max_timestamp_ms),
+        (renew(&made.hmac, hours(100)), 0, made.issue_timestamp_ms + hours(25)),
         (renew(&[1; 64], -1), 62, -1),
     ] {
         let answer: m::RenewDelegationTokenResponse = cluster.ask(request);
         assert_eq!((answer.error_code, answer.expiry_timestamp_ms), (code, expiry));
     }
+    cluster.millis += 23 * 3_600_000 + 1;
+    let last: m::RenewDelegationTokenResponse = cluster.ask(renew(&made.hmac, -1));
+    assert_eq!(last.expiry_timestamp_ms, made.max_timestamp_ms);
     // The controller forgets it once it is over.
     cluster.millis += 50 * 3_600_000;
     let late: m::RenewDelegationTokenResponse = cluster.ask(renew(&made.hmac, -1));

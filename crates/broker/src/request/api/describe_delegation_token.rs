@@ -1,4 +1,4 @@
-//! DescribeDelegationToken (KIP-48): lists the tokens that the client owns, renews or may describe.
+//! DescribeDelegationToken (KIP-48): lists the tokens that the client owns, requested, renews or may describe.
 
 use ottla_metadata::{DelegationToken, token_hmac};
 use ottla_protocol::ErrorCode;
@@ -41,7 +41,7 @@ impl Handler for DescribeDelegationToken {
         let is_requested = |token: &DelegationToken| {
             owners
                 .as_ref()
-                .is_none_or(|owners| owners.iter().any(|owner| is_owner_or_renewer(token, owner)))
+                .is_none_or(|owners| owners.iter().any(|owner| names_principal(token, owner)))
         };
         let tokens = ctx.image.delegation_tokens();
         let tokens = tokens.filter(|(id, token)| is_requested(token) && is_visible(ctx, id, token));
@@ -56,16 +56,17 @@ impl Handler for DescribeDelegationToken {
     }
 }
 
-fn is_owner_or_renewer(token: &DelegationToken, principal: &str) -> bool {
-    token.owner == principal || token.renewers.iter().any(|renewer| renewer == principal)
+fn names_principal(token: &DelegationToken, principal: &str) -> bool {
+    token.owner == principal
+        || token.requester == principal
+        || token.renewers.iter().any(|renewer| renewer == principal)
 }
 
 fn is_visible(ctx: &Context<'_>, id: &str, token: &DelegationToken) -> bool {
     let owner = Resource::User(&token.owner);
-    is_owner_or_renewer(token, &ctx.connection.principal)
+    names_principal(token, &ctx.connection.principal)
         || ctx.authorize_quietly(Operation::Describe, Resource::DelegationToken(id))
         || ctx.authorize_quietly(Operation::DescribeTokens, owner)
-        || ctx.authorize_quietly(Operation::CreateTokens, owner)
 }
 
 fn described(id: &str, token: &DelegationToken, version: i16) -> DescribedDelegationToken {
