@@ -46,7 +46,7 @@ pub(crate) struct Dialer {
     pub(crate) identity: ForwardedClient,
     pub(crate) unsupported_peers: Arc<UnsupportedPeers>,
     /// Whether to use this node's own identity for brokers that reject the console's Envelope requests. That
-    /// bypasses the user's ACLs, so the user must have ClusterAction.
+    /// bypasses the user's ACLs, so the user must be a super user.
     pub(crate) may_use_node_identity: bool,
 }
 
@@ -230,8 +230,8 @@ impl PeerConnection {
         }
         if !may_use_node_identity {
             return Err(Failure::Access(format!(
-                "node {node} runs Apache Kafka or another Ottla release: the console cannot check \
-                 its ACLs, so only administrators may query it"
+                "node {node} runs Apache Kafka or another Ottla release, or has another inter-broker \
+                 listener: the console cannot check its ACLs, so only super users may query it"
             )));
         }
         let (sender, response) = oneshot::channel();
@@ -253,8 +253,14 @@ pub(crate) fn open_envelope(response: Bytes) -> Outcome<Bytes> {
     if envelope.error_code != 0 {
         let code =
             ErrorCode::from_code(envelope.error_code).unwrap_or(ErrorCode::UnknownServerError);
+        let advice = match code {
+            ErrorCode::ClusterAuthorizationFailed => {
+                "; add this node's principal to super.users on every broker"
+            }
+            _ => "",
+        };
         return Err(Failure::Failed(format!(
-            "another node rejected the forwarded request: {code}"
+            "another node rejected the forwarded request: {code}{advice}"
         )));
     }
     envelope

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_broker::clients::quotas::IpRates;
 use ottla_broker::jobs::Job;
-use ottla_broker::observability::audit::AuditEvent;
+use ottla_broker::observability::audit::{AuditEvent, Forwarder};
 use ottla_broker::{Broker, Call, Env, MemoryPlan};
 use ottla_config::BrokerConfig;
 use ottla_net::NetServer;
@@ -231,7 +231,11 @@ impl Env for RealEnv {
     }
 
     fn audit(&self, event: &AuditEvent<'_>) {
-        self.audit.record(event);
+        self.audit.record(event, None);
+    }
+
+    fn audit_forwarded(&self, event: &AuditEvent<'_>, forwarder: &Forwarder) {
+        self.audit.record(event, Some(forwarder));
     }
 
     fn disk_stall(&self, log_dir: &Path) -> Duration {

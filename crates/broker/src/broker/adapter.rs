@@ -20,7 +20,7 @@ use crate::broker::env::Env;
 use crate::broker::jobs::{Due, Job};
 use crate::broker::timers::Timers;
 use crate::coordinator::Coordinators;
-use crate::observability::audit::{AuditEvent, AuditSink};
+use crate::observability::audit::{AuditEvent, AuditSink, Forwarder};
 use crate::observability::health::HealthIssues;
 use crate::quorum::{MetadataQuorum, QuorumDeps};
 use crate::share::SharePartitionManager;
@@ -138,8 +138,11 @@ impl<J: Into<Job>> Scheduler<J> for EnvAdapter {
 }
 
 impl AuditSink for EnvAdapter {
-    fn audit(&self, event: &AuditEvent<'_>) {
-        self.env.audit(event);
+    fn audit(&self, event: &AuditEvent<'_>, forwarder: Option<&Forwarder>) {
+        match forwarder {
+            Some(forwarder) => self.env.audit_forwarded(event, forwarder),
+            None => self.env.audit(event),
+        }
     }
 }
 

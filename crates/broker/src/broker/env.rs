@@ -15,7 +15,7 @@ use crate::Broker;
 use crate::broker::Call;
 use crate::broker::jobs::Job;
 use crate::clients::quotas::IpRates;
-use crate::observability::audit::AuditEvent;
+use crate::observability::audit::{AuditEvent, Forwarder};
 
 /// The broker's environment. Only [`Env::run_blocking`] and [`Env::report`] may take long to return.
 pub trait Env: Send + Sync + 'static {
@@ -55,6 +55,12 @@ pub trait Env: Send + Sync + 'static {
 
     /// Writes an event to the audit log, if there is one.
     fn audit(&self, _event: &AuditEvent<'_>) {}
+
+    /// Like [`Self::audit`], for a request that arrived in an Envelope.
+    #[doc(hidden)]
+    fn audit_forwarded(&self, event: &AuditEvent<'_>, _forwarder: &Forwarder) {
+        self.audit(event);
+    }
 
     /// Returns how long the oldest unfinished disk operation in a log directory has been running.
     fn disk_stall(&self, _log_dir: &Path) -> Duration {

@@ -170,6 +170,13 @@ impl Broker {
         self.client_state.security.has_authorizer()
     }
 
+    /// Whether no ACL can restrict a console user: it is a super user, or there is no authorizer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unrestricted(&self, client: &ForwardedClient) -> bool {
+        self.client_state.security.is_unrestricted(&client.principal)
+    }
+
     /// Whether the ACLs allow a console user's operation.
     #[must_use]
     pub fn may(

@@ -7,7 +7,7 @@ use ottla_coordinator::TopicFilter;
 use ottla_protocol::ErrorCode;
 use ottla_security::{Ask, Operation, Reason, Resource, ResourceType};
 
-use crate::observability::audit::{AuditEvent, AuditKind, AuditOutcome};
+use crate::observability::audit::{AuditEvent, AuditKind, AuditOutcome, AuditSink as _};
 use crate::observability::health::{Cause, quoted};
 use crate::request::context::Context;
 
@@ -68,19 +68,25 @@ impl Context<'_> {
         if let Err(reason) = decided
             && log_if_denied
         {
-            self.env.audit(&AuditEvent {
-                kind: AuditKind::Authorization,
-                outcome: AuditOutcome::Denied,
-                actor: self.actor(),
-                action: operation.name(),
-                resource: Some((resource.kind().name(), resource.name())),
-                detail: self.request.row.name(),
-            });
+            self.audit_denial(operation, resource);
             if let Some(reason) = reason {
                 self.report_denied(&query, reason);
             }
         }
         decided.is_ok()
+    }
+
+    /// Writes a denied operation to the audit log.
+    pub(super) fn audit_denial(&self, operation: Operation, resource: Resource<'_>) {
+        let event = AuditEvent {
+            kind: AuditKind::Authorization,
+            outcome: AuditOutcome::Denied,
+            actor: self.actor(),
+            action: operation.name(),
+            resource: Some((resource.kind().name(), resource.name())),
+            detail: self.request.row.name(),
+        };
+        self.runtime.audit(&event, self.forwarder().as_ref());
     }
 
     fn acl_query<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Ask<'a> {

@@ -14,7 +14,7 @@ use ottla_storage::VerificationGuard;
 
 use crate::clients::listener::ListenerKind;
 use crate::coordinator::runtime::{Coordinator, Shards, Submission};
-use crate::observability::audit::{AuditActor, AuditContext, RequestedChanges};
+use crate::observability::audit::{AuditActor, AuditContext, Forwarder, RequestedChanges};
 use crate::request::context::Context;
 
 impl Context<'_> {
@@ -67,6 +67,15 @@ impl Context<'_> {
         }
     }
 
+    /// Returns the sender of the Envelope that carried this request, if any.
+    pub(super) fn forwarder(&self) -> Option<Forwarder> {
+        let sender = self.forwarded_by?;
+        Some(Forwarder {
+            principal: sender.principal.clone(),
+            address: sender.peer.ip().to_canonical(),
+        })
+    }
+
     /// Returns a handle that audits this request's changes, even after the request has ended.
     pub(super) fn audit_context(&self) -> AuditContext {
         let is_own_broker = self.connection.listener.kind == ListenerKind::Controller
@@ -75,6 +84,7 @@ impl Context<'_> {
             self.audit_log.clone(),
             self.runtime.clone(),
             &self.actor(),
+            self.forwarder(),
             self.request.row.name(),
             is_own_broker,
         )

@@ -81,6 +81,8 @@ pub struct Context<'a> {
     components: Components<'a>,
     /// The connection that the request arrived on.
     pub connection: &'a ConnectionInfo,
+    /// The connection of the Envelope that carried the request; `connection` is then its sender's claim.
+    pub(super) forwarded_by: Option<&'a ConnectionInfo>,
     /// The request's header.
     pub request: &'a RequestInfo,
     /// The wall-clock and monotonic time, read once for this call.
@@ -118,6 +120,7 @@ impl<'a> Context<'a> {
             broker,
             components: broker.components(),
             connection,
+            forwarded_by: None,
             request,
             now,
             image,
@@ -132,7 +135,8 @@ impl<'a> Context<'a> {
 
     /// Returns the context for the request that is embedded in this Envelope request.
     pub(super) fn nested(&self, connection: &'a ConnectionInfo, request: &'a RequestInfo) -> Self {
-        Self::new(self.broker, connection, request, self.now, self.waiter)
+        let nested = Self::new(self.broker, connection, request, self.now, self.waiter);
+        Self { forwarded_by: Some(self.connection), ..nested }
     }
 
     /// Returns the microseconds since this call began.

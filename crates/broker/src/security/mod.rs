@@ -79,6 +79,11 @@ impl Security {
         self.authorizer.is_some()
     }
 
+    /// Whether no ACL can restrict the principal: it is a super user, or there is no authorizer.
+    pub(crate) fn is_unrestricted(&self, principal: &str) -> bool {
+        self.authorizer.as_ref().is_none_or(|authorizer| authorizer.is_super(principal))
+    }
+
     /// Returns the authorizer; `None` allows every operation.
     pub(crate) fn authorizer(&self) -> Option<&Arc<Authorizer>> {
         self.authorizer.as_ref()

@@ -28,8 +28,10 @@ const UNSECURED: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 pub struct Sasl {
     /// The enabled mechanisms, sorted by name.
     mechanisms: Vec<Mechanism>,
-    /// The PLAIN passwords by user name.
+    /// The PLAIN passwords by user name, except blank ones.
     pub(crate) users: BTreeMap<String, Secret>,
+    /// The PLAIN or SCRAM principal with which this node authenticates, if this is the inter-broker listener.
+    pub(crate) node_principal: Option<String>,
     /// The validator of OAUTHBEARER tokens.
     validator: Option<Validator>,
     /// The JWKS endpoint that serves the token signing keys.
@@ -144,6 +146,7 @@ impl Sasl {
         let mechanisms = mechanisms(&settings)?;
         let mut sasl = Self {
             users: BTreeMap::new(),
+            node_principal: None,
             validator: None,
             keys_url: None,
             keys: ArcSwap::default(),
@@ -162,6 +165,8 @@ impl Sasl {
             let section =
                 login_modules(config, (listener, mechanism), machine.login_file, properties)?;
             let section = section.ok_or_else(missing)?;
+            sasl.node_principal =
+                sasl.node_principal.or(node_principal(&settings, mechanism, &section));
             let mut modules = section.modules(mechanism);
             match mechanism {
                 Mechanism::Plain => {
@@ -333,6 +338,20 @@ pub fn login_modules(
         let key = "the JAAS file (java.security.auth.login.config)".to_owned();
         SaslError::Module { key, error }
     })
+}
+
+/// This node's principal, if it authenticates to other brokers with a password, this listener and `mechanism`.
+fn node_principal(
+    settings: &Settings<'_>,
+    mechanism: Mechanism,
+    section: &Section,
+) -> Option<String> {
+    let Settings { config, listener, .. } = settings;
+    let is_used = listener.eq_ignore_ascii_case(config.inter_broker_listener())
+        && matches!(mechanism, Mechanism::Plain | Mechanism::Scram(_))
+        && config.text("sasl.mechanism.inter.broker.protocol")?.trim() == mechanism.name();
+    let user = section.for_client(mechanism).filter(|_| is_used)?.option("username")?;
+    Some(ottla_security::principal::user(user))
 }
 
 fn jaas_key(listener: &str, mechanism: Mechanism) -> String {

@@ -128,7 +128,7 @@ impl Context<'_> {
             broker: broker.clone(),
             identity: self.caller.identity.clone(),
             unsupported_peers: self.console.cluster.unsupported_peers.clone(),
-            may_use_node_identity: self.may(Operation::ClusterAction, Resource::Cluster),
+            may_use_node_identity: broker.is_unrestricted(&self.caller.identity),
         };
         let access = Access::with_connector(std::sync::Arc::new(dialer));
         let target = Target {

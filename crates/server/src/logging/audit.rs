@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ottla_broker::observability::audit::{AuditEvent, AuditKind, AuditOutcome};
+use ottla_broker::observability::audit::{AuditEvent, AuditKind, AuditOutcome, Forwarder};
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
@@ -104,10 +104,10 @@ impl AuditLog {
         Ok(())
     }
 
-    pub(crate) fn record(&self, event: &AuditEvent<'_>) {
+    pub(crate) fn record(&self, event: &AuditEvent<'_>, forwarder: Option<&Forwarder>) {
         let Some(shared) = self.shared.get() else { return };
         if shared.queue.lock().admits(event.kind, Instant::now()) {
-            let line = line(event, shared.node_id);
+            let line = line(event, forwarder, shared.node_id);
             let mut queue = shared.queue.lock();
             queue.text.push_str(&line);
             queue.events += 1;
@@ -230,7 +230,7 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }
 
-fn line(event: &AuditEvent<'_>, node_id: i32) -> String {
+fn line(event: &AuditEvent<'_>, forwarder: Option<&Forwarder>, node_id: i32) -> String {
     let field = |text: &str| text.chars().take(FIELD_CHARS_MAX).collect::<String>();
     let kind = match event.kind {
         AuditKind::Authentication => "authentication",
@@ -243,7 +243,7 @@ fn line(event: &AuditEvent<'_>, node_id: i32) -> String {
         AuditOutcome::Denied => "denied",
         _ => "unknown",
     };
-    let object = json!({
+    let mut object = json!({
         "timestamp": wall_time().0,
         "node": node_id,
         "event": kind,
@@ -257,6 +257,11 @@ fn line(event: &AuditEvent<'_>, node_id: i32) -> String {
         "resource_name": event.resource.map(|(_, name)| field(name)),
         "detail": field(event.detail),
     });
+    if let (Some(sender), Some(object)) = (forwarder, object.as_object_mut()) {
+        let sender =
+            json!({"principal": field(&sender.principal), "address": sender.address.to_string()});
+        object.insert("forwarded_by".to_owned(), sender);
+    }
     format!("{object}\n")
 }
 
@@ -306,8 +311,8 @@ mod tests {
         let dir = ottla_testkit::scratch("audit-flood");
         let (path, log) = (dir.join("audit.log"), AuditLog::default());
         log.start(path.to_str().unwrap(), 1).unwrap();
-        (0..30_000).for_each(|_| log.record(&event(AuditKind::Authorization, "t")));
-        log.record(&event(AuditKind::Change, "line\n\"break"));
+        (0..30_000).for_each(|_| log.record(&event(AuditKind::Authorization, "t"), None));
+        log.record(&event(AuditKind::Change, "line\n\"break"), None);
         log.stop();
         let lines = read(&path);
         let denials = lines.iter().filter(|line| line["event"] == "authorization").count() as u64;
@@ -325,14 +330,14 @@ mod tests {
         let (path, log) = (dir.join("audit.log"), AuditLog::default());
         log.start(path.to_str().unwrap(), 1).unwrap();
         std::fs::rename(&path, dir.join("audit.log.1")).unwrap();
-        log.record(&event(AuditKind::Change, "t"));
+        log.record(&event(AuditKind::Change, "t"), None);
         log.stop();
         assert_eq!(read(&path).len(), 1);
         std::fs::remove_dir_all(dir).unwrap();
 
         let full = AuditLog::default();
         full.start("/dev/full", 1).unwrap();
-        full.record(&event(AuditKind::Change, "t"));
+        full.record(&event(AuditKind::Change, "t"), None);
         full.stop();
         assert_eq!(full.dropped(), 1);
     }

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use bytestring::ByteString;
+
 /// The category of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -39,6 +41,17 @@ pub struct AuditActor<'a> {
     pub listener: &'a str,
     /// `client.id`; empty if there is none.
     pub client_id: &'a str,
+}
+
+/// The authenticated sender of an Envelope, which vouches for the [`AuditActor`] of the request inside.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct Forwarder {
+    /// The sender's principal.
+    pub principal: ByteString,
+    /// The sender's address.
+    pub address: IpAddr,
 }
 
 /// One entry of the audit log. It contains no secret.

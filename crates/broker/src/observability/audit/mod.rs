@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome};
+pub use event::{AuditActor, AuditEvent, AuditKind, AuditOutcome, Forwarder};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_runtime::Runtime;
@@ -40,7 +40,7 @@ const COMMITTERS_MAX: usize = 1000;
 /// The destination of audit events.
 pub(crate) trait AuditSink: Runtime {
     /// Writes an event, if the node has an audit log.
-    fn audit(&self, event: &AuditEvent<'_>);
+    fn audit(&self, event: &AuditEvent<'_>, forwarder: Option<&Forwarder>);
 }
 
 /// The rate limits for reporting changes in the process log.
@@ -91,12 +91,13 @@ impl AuditLog {
 pub(crate) struct AuditContext {
     sink: Arc<dyn AuditSink>,
     log: Arc<AuditLog>,
-    /// The suffix of each log line: the principal, address and client id.
+    /// The suffix of each log line: the principal, address, client id and forwarder.
     suffix: String,
     principal: ByteString,
     address: IpAddr,
     listener: String,
     client_id: String,
+    forwarder: Option<Forwarder>,
     api: &'static str,
     /// Whether the client is this node's broker, connected to the controller in the same process.
     is_own_broker: bool,
@@ -107,11 +108,16 @@ impl AuditContext {
         log: Arc<AuditLog>,
         sink: Arc<dyn AuditSink>,
         actor: &AuditActor<'_>,
+        forwarder: Option<Forwarder>,
         api: &'static str,
         is_own_broker: bool,
     ) -> Self {
         let (principal, address) = (actor.principal.unwrap_or_default(), actor.address);
-        let suffix = format!("by {principal} at {address}, client {}", quoted(actor.client_id));
+        let via = forwarder.as_ref().map_or_else(String::new, |sender| {
+            format!(", forwarded by {} at {}", sender.principal, sender.address)
+        });
+        let suffix =
+            format!("by {principal} at {address}, client {}{via}", quoted(actor.client_id));
         Self {
             log,
             sink,
@@ -120,6 +126,7 @@ impl AuditContext {
             address,
             listener: actor.listener.to_owned(),
             client_id: actor.client_id.to_owned(),
+            forwarder,
             api,
             is_own_broker,
         }
@@ -150,7 +157,8 @@ impl AuditContext {
             client_id: &self.client_id,
         };
         let (kind, action, resource) = (AuditKind::Change, self.api, Some(resource));
-        self.sink.audit(&AuditEvent { kind, outcome, actor, action, resource, detail });
+        let event = AuditEvent { kind, outcome, actor, action, resource, detail };
+        self.sink.audit(&event, self.forwarder.as_ref());
     }
 
     /// Reports an offset commit from outside the group. An admin client is reported every time, and a

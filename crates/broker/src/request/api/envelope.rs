@@ -1,26 +1,27 @@
 //! Envelope (KIP-590): a broker forwards a client's request to the controller, with the client's principal
 //! and address.
 //!
-//! Broker listeners also accept an Envelope from a broker that serves the web console. It carries either a
+//! The inter-broker listener also accepts an Envelope from another node's web console. It carries either a
 //! console user's Kafka request or a console query, which starts with [`QUESTION`] instead of an API key.
+//! Clients often share that listener, so ClusterAction is not enough there: see `may_act_for_users`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::{Decoder, Message};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::{DefaultPrincipalData, EnvelopeRequest, EnvelopeResponse};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_runtime::wait::Promise;
 
 use super::{
-    ErasedReply, ErasedWait, Handler, Operation, Reply, Rule, Throttle, Wait, error_response,
-    wait_until,
+    ErasedReply, ErasedWait, Handler, Operation, Reply, Rule, Wait, error_response, wait_until,
 };
 use crate::broker::jobs::Job;
 use crate::clients::ConnectionInfo;
 use crate::clients::listener::ListenerKind;
+use crate::observability::health::{Cause, quoted};
 use crate::request::connection::{Part, Response};
 use crate::request::context::{Context, RequestInfo};
 use crate::request::router;
@@ -32,6 +33,29 @@ pub const QUESTION: [u8; 2] = (-1_i16).to_be_bytes();
 /// The timeout of a console query.
 const QUERY_TIMEOUT_MS: i32 = 30_000;
 
+/// The APIs that a console sends to other brokers. Keep those of the previous release for rolling upgrades.
+const CONSOLE_APIS: &[ApiKey] = &[
+    ApiKey::AlterShareGroupOffsets,
+    ApiKey::ApiVersions,
+    ApiKey::ConsumerGroupDescribe,
+    ApiKey::DeleteGroups,
+    ApiKey::DeleteRecords,
+    ApiKey::DescribeConfigs,
+    ApiKey::DescribeGroups,
+    ApiKey::DescribeLogDirs,
+    ApiKey::DescribeProducers,
+    ApiKey::DescribeShareGroupOffsets,
+    ApiKey::Fetch,
+    ApiKey::InitProducerId,
+    ApiKey::ListOffsets,
+    ApiKey::Metadata,
+    ApiKey::OffsetCommit,
+    ApiKey::OffsetFetch,
+    ApiKey::Produce,
+    ApiKey::ShareGroupDescribe,
+    ApiKey::StreamsGroupDescribe,
+];
+
 pub(super) struct Envelope;
 
 impl Handler for Envelope {
@@ -40,6 +64,16 @@ impl Handler for Envelope {
     const RULE: Rule = Rule::Cluster(Operation::ClusterAction);
 
     fn handle(ctx: &Context<'_>, request: EnvelopeRequest) -> Reply<EnvelopeResponse> {
+        if is_on_client_listener(ctx) {
+            let name = &ctx.connection.listener.name;
+            return Reply::Close(format!(
+                "Envelope is not supported on listener {name}, which is not the inter-broker listener"
+            ));
+        }
+        if is_from_console(ctx) && !may_act_for_users(ctx) {
+            report_untrusted_sender(ctx);
+            return Reply::Now(error_response(ErrorCode::ClusterAuthorizationFailed));
+        }
         let query = request.request_data.strip_prefix(&QUESTION);
         if let Some(query) = query.filter(|_| is_from_console(ctx)) {
             let (promise, deadline) = (Promise::new(), ctx.deadline(QUERY_TIMEOUT_MS));
@@ -64,9 +98,41 @@ impl Handler for Envelope {
             Err(error) => Reply::Now(error_response(error)),
         }
     }
+
+    fn refused(
+        ctx: &Context<'_>,
+        _: &EnvelopeRequest,
+        error: ErrorCode,
+    ) -> Option<EnvelopeResponse> {
+        (!is_on_client_listener(ctx)).then(|| error_response(error))
+    }
 }
 
-/// Whether the Envelope comes from another broker's console. Every Envelope on a broker listener does.
+fn is_on_client_listener(ctx: &Context<'_>) -> bool {
+    let name = &ctx.connection.listener.name;
+    is_from_console(ctx) && !name.eq_ignore_ascii_case(ctx.cache.config().inter_broker_listener())
+}
+
+/// Whether the sender may name any principal: no ACL restricts it anyway, or it has authenticated as the user
+/// with which this node connects to other brokers.
+fn may_act_for_users(ctx: &Context<'_>) -> bool {
+    let ConnectionInfo { principal, listener, is_by_token, .. } = ctx.connection;
+    let node = listener.sasl.as_ref().and_then(|sasl| sasl.node_principal.as_deref());
+    ctx.security.is_unrestricted(principal) || (node == Some(&**principal) && !is_by_token)
+}
+
+fn report_untrusted_sender(ctx: &Context<'_>) {
+    ctx.audit_denial(Operation::All, ottla_security::Resource::Cluster);
+    let (sender, host) = (quoted(&ctx.connection.principal), ctx.actor().address);
+    ctx.health.record(Cause::Denied, &format!("{sender} Envelope"), ctx.now, || {
+        format!(
+            "{sender} at {host} is not authorized to act for other users (Envelope). If this is \
+             the principal of a node, add it to super.users so that its console can query this node"
+        )
+    });
+}
+
+/// Whether the Envelope is handled as a console's, rather than as a request forwarded to the controller.
 fn is_from_console(ctx: &Context<'_>) -> bool {
     ctx.connection.listener.kind == ListenerKind::Broker
 }
@@ -89,10 +155,8 @@ fn unwrap_request(
         tracing::debug!("rejected a forwarded request: {error}");
         ErrorCode::InvalidRequest
     })?;
-    // A controller accepts only forwarded APIs. A broker rejects inter-node APIs and forwarded APIs, which
-    // the console's broker sends directly to the controller.
     let is_allowed = match is_from_console(ctx) {
-        true => !request.row.forwarded && request.row.throttle != Throttle::Exempt,
+        true => CONSOLE_APIS.contains(&request.row.key),
         false => request.row.forwarded,
     };
     let body = body.filter(|_| is_allowed).ok_or(ErrorCode::InvalidRequest)?;

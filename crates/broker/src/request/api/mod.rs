@@ -349,7 +349,7 @@ impl Row {
     /// Whether listeners of this kind serve the API.
     #[must_use]
     pub fn is_served_on(&self, kind: ListenerKind) -> bool {
-        // Broker listeners accept Envelope from other Ottla brokers without advertising it.
+        // Brokers do not advertise Envelope, and its handler restricts it to the inter-broker listener.
         self.is_advertised_on(kind) || (kind, self.key) == (ListenerKind::Broker, ApiKey::Envelope)
     }
 

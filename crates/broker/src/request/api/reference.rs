@@ -53,6 +53,9 @@ pub fn reference_markdown() -> String {
         };
         let broker = row.is_served_on(ListenerKind::Broker);
         let listeners = match (broker, row.is_served_on(ListenerKind::Controller)) {
+            _ if row.key == ottla_protocol::ApiKey::Envelope => {
+                "controller, [inter-broker](../ACLS.md#node-principals)"
+            }
             (true, true) => "both",
             (true, false) => "broker",
             (false, _) => "controller",

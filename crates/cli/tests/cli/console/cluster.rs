@@ -10,13 +10,18 @@ use ottla_protocol::messages::alter_partition_reassignments_request::{
 };
 use serde_json::{Value, json};
 
-use super::Node;
 use super::administration::Session;
+use super::{AUTHORIZER, Node};
 use crate::support::trio::free_ports;
 use crate::support::{call_at, run_command, scratch, until};
 
 /// Starts the only voter, node 1, with these roles, and the brokers 2 and 3.
 fn start(name: &str, roles: &str) -> [Node; 3] {
+    start_with(name, roles, |_, _| String::new())
+}
+
+/// Like [`start`]. `more` returns further properties for a node id and its broker address.
+fn start_with(name: &str, roles: &str, more: impl Fn(i32, &str) -> String) -> [Node; 3] {
     let controller = format!("127.0.0.1:{}", free_ports(1)[0]);
     [1, 2, 3].map(|id| {
         let home = scratch(&format!("{name}-{id}"));
@@ -32,11 +37,11 @@ fn start(name: &str, roles: &str) -> [Node; 3] {
              controller.quorum.bootstrap.servers={controller}\ncontroller.listener.names=CONTROLLER\n\
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
              ottla.admin.listener=127.0.0.1:0\noffsets.topic.num.partitions=1\n\
-             offsets.topic.replication.factor=2\n",
+             offsets.topic.replication.factor=2\nottla.audit.log.file=-\n",
             home.display(),
             listeners.collect::<Vec<_>>().join(",")
         );
-        std::fs::write(home.join("config"), config).unwrap();
+        std::fs::write(home.join("config"), config + &more(id, &broker)).unwrap();
         let ottla = |words: &[&str]| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
             command.args(words).arg("--config").arg(home.join("config"));
@@ -134,6 +139,60 @@ fn a_cluster_with_a_dedicated_controller_is_administered_through_any_node() {
 #[test]
 fn a_sole_voter_that_is_a_broker_administers_the_other_brokers() {
     administer(start("admin-combined", "broker,controller"));
+}
+
+#[test]
+fn the_audit_log_names_the_sender_of_a_forwarded_request() {
+    let [controller, second, third] = start("audit-sender", "controller");
+    create(&second, "t", "3");
+    produce(&second, "t", "0");
+    log_in(&second).ok("POST topics/t/purge", &json!({"confirm": "t"}));
+    for (node, action) in [(&controller, "CreateTopics"), (&third, "DeleteRecords")] {
+        let event = || {
+            let log = node.log();
+            let mut events =
+                log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+            events.find(|event| event["action"] == action)
+        };
+        until("the change is audited", || event().is_some());
+        let sender = json!({"principal": "User:ANONYMOUS", "address": "127.0.0.1"});
+        assert_eq!(event().unwrap()["forwarded_by"], sender, "{action}");
+    }
+}
+
+#[test]
+fn a_group_is_administered_through_a_node_that_does_not_coordinate_it() {
+    let [controller, second, _third] = start("remote-group", "controller");
+    create(&second, "t", "3");
+    produce(&second, "t", "0");
+    second.ok(&["topic", "consume", "t", "--group", "g", "-n", "1"]);
+    let session = log_in(&controller);
+    session.ok("POST groups/g/offsets", &json!({"to": "earliest", "topic": "t", "apply": true}));
+    assert_eq!(session.get("groups/g")["partitions"][0]["lag"], 1);
+    session.ok("DELETE groups/g", &json!({"confirm": "g"}));
+    session.fails("GET groups/g", &Value::Null, 404, "");
+}
+
+#[test]
+fn only_a_super_user_borrows_the_nodes_principal() {
+    let [controller, second, _third] = start_with("node-principal", "controller", |id, broker| {
+        let own = match id {
+            1 => String::new(),
+            2 => "ottla.admin.token.principal=User:alice".to_owned(),
+            // Like Kafka, this broker closes the others' connections when they send an Envelope.
+            _ => format!(
+                "listeners=PLAINTEXT://{broker},OTHER://127.0.0.1:0\ninter.broker.listener.name=OTHER\n\
+                 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OTHER:PLAINTEXT,CONTROLLER:PLAINTEXT"
+            ),
+        };
+        format!(
+            "{AUTHORIZER}\nsuper.users=User:ANONYMOUS\nallow.everyone.if.no.acl.found=true\n{own}\n"
+        )
+    });
+    create(&second, "t", "3");
+    log_in(&controller).get("brokers/3/config");
+    let (_, response) = log_in(&second).call("POST topics/t/purge", &json!({"confirm": "t"}));
+    assert!(response.to_string().contains("only super users"), "{response}");
 }
 
 #[test]
