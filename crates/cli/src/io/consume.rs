@@ -51,20 +51,30 @@ pub(crate) struct ReadOptions {
     pub(crate) group: Option<String>,
 }
 
-/// Consumes until the stop condition or a signal. A group member always commits and leaves afterwards.
+/// Consumes until the stop condition or a signal. A group member then commits the records that `sink` has
+/// flushed, and leaves.
 pub(crate) async fn read_topics(
     cluster: &mut Cluster,
     reading: &ReadOptions,
     sink: &mut impl Sink,
 ) -> Outcome {
     if let Some(group) = &reading.group {
-        let mut reader = GroupReader { group, reading, member: None, fetcher: None, ends: None };
+        let mut reader = GroupReader {
+            group,
+            reading,
+            member: None,
+            fetcher: None,
+            written: Offsets::new(),
+            ends: None,
+        };
         let done = until_signal(reader.read(cluster, sink)).await;
         if matches!(done, Err(Failure::Signal(_))) {
             // Drop the connections: an interrupted request may have left a partly read response on one.
             cluster.disconnect();
         }
-        return done.and(reader.end(cluster).await);
+        // A signal or a formatting error can end a poll with earlier records still in the buffer.
+        let flushed = reader.flush(sink);
+        return done.and(flushed).and(reader.end(cluster).await);
     }
     let partitions = selected_partitions(cluster, reading).await?;
     let starts = starts(cluster, &partitions, reading.start).await?;
@@ -199,6 +209,8 @@ struct GroupReader<'a> {
     reading: &'a ReadOptions,
     member: Option<Member>,
     fetcher: Option<Fetcher>,
+    /// The offsets to commit: the fetcher's positions at the last successful flush.
+    written: Offsets,
     ends: Option<Offsets>,
 }
 
@@ -225,8 +237,8 @@ impl GroupReader<'_> {
                 continue;
             }
             let next = fetcher.poll(cluster, WAIT, sink).await?;
-            sink.flush()?;
             clock.observe(fetcher);
+            self.flush(sink)?;
             if next == Next::Enough {
                 return Ok(());
             }
@@ -244,6 +256,9 @@ impl GroupReader<'_> {
         if let Err(failure) = self.commit(cluster).await {
             crate::failure::print_error(format_args!("ottla: {failure}"));
         }
+        // Forget the old assignment, so that a signal cannot commit its offsets in the new generation.
+        self.fetcher = None;
+        self.written.clear();
         if let Some(member) = &mut self.member {
             member.rejoin(cluster).await?;
         }
@@ -261,16 +276,26 @@ impl GroupReader<'_> {
             }
         }
         self.ends = ends(cluster, self.reading, &assigned).await?;
+        self.written.clone_from(&positions);
         let fetcher = Fetcher::new(positions, self.reading.isolation);
         expect(sink, &fetcher, self.ends.as_ref());
         self.fetcher = Some(fetcher);
         Ok(())
     }
 
+    /// Writes out the buffered records, and only then lets their offsets be committed.
+    fn flush(&mut self, sink: &mut impl Sink) -> Outcome {
+        sink.flush()?;
+        if let Some(fetcher) = &self.fetcher {
+            self.written.clone_from(&fetcher.positions);
+        }
+        Ok(())
+    }
+
     async fn commit(&mut self, cluster: &mut Cluster) -> Outcome {
-        let (Some(member), Some(fetcher)) = (&self.member, &self.fetcher) else { return Ok(()) };
+        let Some(member) = &self.member else { return Ok(()) };
         let (generation, id) = member.identity();
-        cluster.commit_offsets(self.group, generation, id, &fetcher.positions).await
+        cluster.commit_offsets(self.group, generation, id, &self.written).await
     }
 
     async fn end(mut self, cluster: &mut Cluster) -> Outcome {

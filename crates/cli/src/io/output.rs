@@ -32,18 +32,39 @@ pub(crate) enum Format {
 #[derive(Debug)]
 pub(crate) struct Out {
     pub(crate) format: Format,
-    to: BufWriter<Stdout>,
+    to: BufWriter<RawStdout>,
     /// Whether the output is a terminal, so that every line is flushed.
     live: bool,
     /// Whether text is written without escaping.
     is_verbatim: bool,
 }
 
+/// Writes to the descriptor, because [`Stdout`] reports success if that is not open for writing.
+#[derive(Debug)]
+struct RawStdout(Stdout);
+
+impl Write for RawStdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // Keep the order with text from `print!`.
+        self.0.flush()?;
+        Ok(rustix::io::write(&self.0, bytes)?)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 impl Out {
     pub(crate) fn new(format: Format) -> Self {
         let stdout = io::stdout();
         let live = stdout.is_terminal();
-        Self { format, to: BufWriter::with_capacity(64 << 10, stdout), live, is_verbatim: false }
+        Self {
+            format,
+            to: BufWriter::with_capacity(64 << 10, RawStdout(stdout)),
+            live,
+            is_verbatim: false,
+        }
     }
 
     /// Output for Kafka's tools: byte-identical to Kafka's for scripts, but escaped on a terminal.

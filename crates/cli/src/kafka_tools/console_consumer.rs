@@ -211,9 +211,6 @@ impl Sink for Printer<'_> {
         record: &Record<'_>,
         kind: TimestampType,
     ) -> Outcome<Next> {
-        if self.left == Some(0) {
-            return Ok(Next::Enough);
-        }
         self.out.raw(&self.formatter.line(partition, record, kind, None)?)?;
         self.out.end_line()?;
         self.count += 1;

@@ -15,6 +15,7 @@ mod backup;
 mod cluster;
 mod commands;
 mod console;
+mod consumers;
 mod founding;
 mod groups;
 mod lag;

@@ -89,6 +89,10 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
         },
         group: args.group,
     };
+    if args.count == Some(0) {
+        // A sink cannot decline a record, so only check that the topic exists.
+        return cluster.partitions_of(&reading.topics).await.map(drop);
+    }
     let mut printer = Printer {
         out,
         template: args.format,
@@ -161,9 +165,6 @@ impl Sink for Printer<'_> {
         record: &Record<'_>,
         kind: TimestampType,
     ) -> Outcome<Next> {
-        if self.left == Some(0) {
-            return Ok(Next::Enough);
-        }
         match (&self.template, self.out.format) {
             (Some(template), _) => {
                 self.out.raw(&template.render(partition, record, self.out.is_terminal()))?;
