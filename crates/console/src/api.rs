@@ -363,7 +363,7 @@ pub(crate) struct Record {
     pub(crate) value: Option<Payload>,
     pub(crate) headers: Vec<Header>,
     pub(crate) headers_omitted: usize,
-    /// If this row stands in for a batch that is too large to decompress, the last offset of that batch.
+    /// If this row stands in for records that are too large to decompress or export, their last offset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) too_large_until: Option<i64>,
 }

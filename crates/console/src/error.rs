@@ -5,6 +5,9 @@ use axum::response::{IntoResponse, Response};
 use ottla_client::failure::Failure;
 use ottla_protocol::ErrorCode;
 
+/// A longer message is truncated in a response. Messages quote the request, and errors are outside the budget.
+const MESSAGE_BYTES_MAX: usize = 8 << 10;
+
 /// An HTTP status with an error message for the user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ApiError {
@@ -27,6 +30,11 @@ impl ApiError {
 
     pub(crate) fn unauthorized(message: impl Into<String>) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, message)
+    }
+
+    /// Ends the handler of a request whose response nobody will read.
+    pub(crate) fn disconnected() -> Self {
+        Self::new(StatusCode::REQUEST_TIMEOUT, "the client closed the connection")
     }
 
     pub(crate) fn denied(message: impl Into<String>) -> Self {
@@ -56,7 +64,13 @@ impl From<Failure> for ApiError {
 }
 
 impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
+    fn into_response(mut self) -> Response {
+        if self.message.len() > MESSAGE_BYTES_MAX {
+            // Keep both ends: the reason may precede or follow the quoted text.
+            let start = self.message.floor_char_boundary(MESSAGE_BYTES_MAX / 2);
+            let end = self.message.floor_char_boundary(self.message.len() - MESSAGE_BYTES_MAX / 2);
+            self.message.replace_range(start..end, "…");
+        }
         let kind = [(header::CONTENT_TYPE, "application/json")];
         let body =
             serde_json::to_string(&crate::api::Error { error: self.message }).unwrap_or_default();

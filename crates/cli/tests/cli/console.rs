@@ -8,6 +8,8 @@
 
 mod administration;
 mod cluster;
+#[cfg(target_os = "linux")]
+mod limits;
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -38,8 +40,12 @@ struct Node {
 
 impl Node {
     fn start(name: &str, settings: &[&str]) -> Self {
+        Self::start_as(Command::new(env!("CARGO_BIN_EXE_ottla")), name, settings)
+    }
+
+    /// `command` runs the binary with the arguments that are added to it.
+    fn start_as(mut command: Command, name: &str, settings: &[&str]) -> Self {
         let home = scratch(name);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
         command.arg("start").arg("--data-dir").arg(home.join("data"));
         let always = [
             "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",

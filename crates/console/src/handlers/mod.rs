@@ -2,6 +2,7 @@
 
 mod access;
 mod admin;
+mod admission;
 mod clients;
 mod group;
 mod groups;
@@ -17,6 +18,7 @@ mod topics;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -27,6 +29,7 @@ use ottla_security::{Operation, Resource};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
 use crate::Console;
 use crate::api::Page;
@@ -34,6 +37,8 @@ use crate::audit::{self, Action, Outcome};
 use crate::auth::Caller;
 use crate::error::ApiError;
 use crate::transport::{Dialer, LOCAL_HOST};
+use admission::URL_PARTS_MAX;
+pub(crate) use admission::{BODY_BYTES_MAX, admit};
 
 /// The timeout of the handlers' Kafka client.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,13 +48,19 @@ const ROWS: usize = 50;
 const ROWS_MAX: usize = 500;
 
 /// A request to the API.
+#[derive(Clone)]
 pub(crate) struct Request {
     peer: SocketAddr,
     head: Parts,
     /// The percent-decoded path segments after `/api/v1/`.
     path: Vec<String>,
     query: BTreeMap<String, String>,
-    body: Bytes,
+    /// The `search` parameter in lowercase, once a list has needed it.
+    lowercase_search: OnceLock<String>,
+    /// Empty until the request is admitted.
+    pub(crate) body: Bytes,
+    /// Closes when the client disconnects.
+    pub(crate) client: watch::Sender<()>,
 }
 
 /// A successful response, with its body as JSON text.
@@ -89,17 +100,21 @@ impl Drop for AuditGuard<'_> {
 }
 
 impl Request {
-    pub(crate) fn is_login(&self) -> bool {
-        self.head.method == "POST" && self.path == ["session"]
-    }
-
-    pub(crate) fn new(peer: SocketAddr, head: Parts, body: Bytes) -> Self {
-        let path = head.uri.path().trim_start_matches("/api/v1/").split('/');
+    pub(crate) fn new(peer: SocketAddr, head: Parts, client: watch::Sender<()>) -> Self {
+        let path = head.uri.path().trim_start_matches("/api/v1/").splitn(URL_PARTS_MAX, '/');
         let path = path.map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned());
         let query = head.uri.query().unwrap_or_default().as_bytes();
-        let query = form_urlencoded::parse(query).into_owned().collect();
+        let query = form_urlencoded::parse(query).into_owned().take(URL_PARTS_MAX).collect();
         let path = path.collect();
-        Self { peer, head, path, query, body }
+        Self {
+            peer,
+            head,
+            path,
+            query,
+            lowercase_search: OnceLock::new(),
+            body: Bytes::new(),
+            client,
+        }
     }
 
     fn param(&self, name: &str) -> Option<&str> {
@@ -115,6 +130,7 @@ impl Request {
 
     /// Parses the request body.
     fn json<T: DeserializeOwned>(&self) -> Handled<T> {
+        admission::check_items(&self.body)?;
         serde_json::from_slice(&self.body)
             .map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))
     }
@@ -187,8 +203,8 @@ impl Context<'_> {
     /// Whether one of `texts` contains the `search` parameter, ignoring case. True if there is no search.
     fn matches_search(&self, texts: &[&str]) -> bool {
         let Some(needle) = self.request.param("search") else { return true };
-        let needle = needle.to_lowercase();
-        texts.iter().any(|text| text.to_lowercase().contains(&needle))
+        let needle = self.request.lowercase_search.get_or_init(|| needle.to_lowercase());
+        texts.iter().any(|text| text.to_lowercase().contains(needle.as_str()))
     }
 }
 
@@ -199,12 +215,7 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
     if path == ["session"] {
         return session::handle(console, request).await;
     }
-    let caller = console.authenticator.authenticate(request.peer, &request.head);
-    let caller = caller.inspect_err(|error| {
-        if matches!(method, "POST" | "DELETE") {
-            audit::rejected_change(&console.cluster.broker, request.peer, &request.head, error);
-        }
-    })?;
+    let caller = authenticate(console, request)?;
     let ctx = Context { console, caller: &caller, request };
     let response = match (method, &path[..]) {
         ("GET", ["overview"]) => groups::mark(ctx, overview::get(ctx).await).await.map(respond),
@@ -226,6 +237,15 @@ pub(crate) async fn route(console: &Console, request: &Request) -> Handled<Respo
         _ => admin::route(ctx, method, &path).await,
     };
     response.map_err(|error| caller.explain(error))
+}
+
+/// Identifies the sender of a request, and audits a change that is rejected.
+fn authenticate(console: &Console, request: &Request) -> Handled<Caller> {
+    console.authenticator.authenticate(request.peer, &request.head).inspect_err(|error| {
+        if matches!(request.head.method.as_str(), "POST" | "DELETE") {
+            audit::rejected_change(&console.cluster.broker, request.peer, &request.head, error);
+        }
+    })
 }
 
 fn respond(body: impl Serialize) -> Response {

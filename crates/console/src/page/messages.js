@@ -96,7 +96,7 @@ class Download {
     this.heading = "";
     this.records = 0;
     this.bytes = 0;
-    /** The batches that were too large to read, as `PARTITION:OFFSET`. @type {string[]} */
+    /** The records and batches that were too large, as `PARTITION:OFFSET`. @type {string[]} */
     this.skipped = [];
   }
 
@@ -130,7 +130,7 @@ class Download {
     return [notice(`Saved ${count(this.records)} ${this.records === 1 ? "record" : "records"} as ${name}.`),
       scan.left > 0 && notice(`The download reached its limit of ${limit}, with ${count(scan.left)} offsets left. `
         + "Narrow the search, or use ottla topic consume.", true),
-      skipped.length > 0 && notice(`The file lacks ${count(skipped.length)} batch(es) that decompress to more than 32 MiB, `
+      skipped.length > 0 && notice(`The file lacks ${count(skipped.length)} record(s) or batch(es) that are too large for the console, `
         + `at ${skipped.slice(0, 10).join(", ")}. Read them with ottla topic consume.`, true),
       scan.warnings()];
   }

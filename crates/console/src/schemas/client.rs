@@ -111,7 +111,9 @@ impl Server {
 
     fn get(&self, agent: &ureq::Agent, path: &str) -> Result<SchemaResponse, LookupError> {
         let describe = |cause: &dyn std::fmt::Display| {
-            format!("{}/{path}: {cause}", http::without_credentials(&self.url))
+            // A parse error can quote the whole response, and failures are cached.
+            let cause = cause.to_string();
+            format!("{}/{path}: {cause:.1000}", http::without_credentials(&self.url))
         };
         let failed = |error| match error {
             // This error repeats the URL, which may still have a password that is not percent-encoded.

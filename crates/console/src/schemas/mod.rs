@@ -5,6 +5,7 @@
 
 mod avro;
 mod client;
+mod footprint;
 mod json;
 mod numbers;
 mod protobuf;
@@ -30,6 +31,8 @@ pub(crate) use registry::Registry;
 const UNKNOWN_IDS_MAX: usize = 10;
 /// The same for data that has the size of a long, a double or a UUID.
 const UNKNOWN_NUMBERS_MAX: usize = 3;
+/// The size limit of Avro and Protobuf data. The decoders copy a value before the limit on their output applies.
+const DATA_BYTES_MAX: usize = json::TEXT_BYTES_MAX;
 
 pub(crate) type Clock<'a> = &'a dyn Fn() -> Monotonic;
 
@@ -121,6 +124,9 @@ impl<'a> Reader<'a> {
             return Described { schema: None, value: Err(error.to_owned()) };
         };
         let read = |schema: Arc<Schema>| match (&*schema, indexes) {
+            (Schema::Protobuf(_), _) if data.len() + indexes.len() > DATA_BYTES_MAX => {
+                Err(too_large())
+            }
             (Schema::Protobuf(_), []) => schema.read(&[&[0], data].concat()),
             (Schema::Protobuf(_), _) => schema.read(&[indexes, data].concat()),
             _ => schema.read(data),
@@ -150,9 +156,16 @@ impl<'a> Reader<'a> {
 impl Schema {
     fn read(&self, data: &[u8]) -> Result<(&'static str, String), String> {
         Ok(match self {
+            Self::Avro(_) | Self::Protobuf(_) if data.len() > DATA_BYTES_MAX => {
+                return Err(too_large());
+            }
             Self::Avro(schema) => ("avro", schema.read(data)?),
             Self::Protobuf(schema) => ("protobuf", schema.read(data)?),
             Self::Json => ("json-schema", json::read(data)?),
         })
     }
+}
+
+fn too_large() -> String {
+    format!("the record is larger than {} MiB", DATA_BYTES_MAX >> 20)
 }

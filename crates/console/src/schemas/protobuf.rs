@@ -58,7 +58,7 @@ impl Schema {
     /// Reads the message indexes that precede the data: the index of a message in the file, then those of
     /// nested messages. As in Confluent's Java serializer, they count only the messages in the text.
     fn message(&self, record: &mut &[u8]) -> Option<MessageDescriptor> {
-        let count = varint(record)?;
+        let count = varint(record).filter(|count| *count <= super::json::DEPTH_MAX)?;
         let indexes = (0..count).map(|_| varint(record)).collect::<Option<Vec<_>>>()?;
         // An empty list is the short form of `[0]`, the first message.
         let (first, inner) = indexes.split_first().unwrap_or((&0, &[]));

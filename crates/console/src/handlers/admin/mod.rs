@@ -114,6 +114,7 @@ impl Context<'_> {
 
 /// Parses a JSON body; an empty one is an empty object. The error quotes no value, which may be a secret.
 fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Handled<T> {
+    super::admission::check_items(body)?;
     serde_json::from_slice(if body.is_empty() { b"{}" } else { body }).map_err(|error| {
         let text = error.to_string();
         let reason = match error.is_data() && !text.starts_with("unknown field") {

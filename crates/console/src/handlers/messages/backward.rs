@@ -1,8 +1,8 @@
 //! Scans a topic from the newest records to the oldest.
 //!
 //! Kafka reads only forward, so each partition is read in windows of offsets, each below the previous one. A
-//! window counts only if one fetch covers all of it. It doubles while that succeeds, which also crosses
-//! compaction gaps quickly, and shrinks when it fails.
+//! window counts only if one fetch covers all of it and its matches fit in memory. It doubles while that
+//! succeeds, which also crosses compaction gaps quickly, and shrinks when it fails.
 //!
 //! The partitions are merged by timestamp: a match is returned once every other partition has been scanned
 //! back to its time. Within a partition, the order is always by descending offset.
@@ -12,9 +12,10 @@ use std::fmt;
 use std::ops::ControlFlow;
 
 use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::records::Record;
 
 use super::batches::{self, Entry};
-use super::rows::{self, Row};
+use super::rows::{self, Row, RowBuilder};
 use super::scan::{FETCH_PARTITIONS_MAX, Scan};
 use super::source::{Bounds, Fetched, Source};
 use crate::handlers::Handled;
@@ -23,6 +24,10 @@ use crate::handlers::Handled;
 const SEARCH_WINDOW_MIN: usize = 64;
 /// A window with this many records stops growing.
 const WINDOW_RECORDS: usize = 5000;
+/// The windows of up to this many partitions share half the size of a response.
+const WINDOW_SHARES_MAX: usize = 64;
+/// All lanes together hold matches for up to this many responses.
+const BUFFERED_RESPONSES_MAX: usize = 4;
 
 /// The `older` value of a response: `PARTITION:OFFSET:TIMESTAMP[:WINDOW]` for each unfinished partition,
 /// separated by commas.
@@ -177,15 +182,20 @@ async fn read_windows(
         .map(|(head, lane)| (*head, (head.partition, lane.window_start())))
         .unzip();
     let mut results = scan.fetch(leader, &wanted).await?;
+    let window_bytes = scan.limits.bytes.div_ceil(2 * lanes.by_head.len().min(WINDOW_SHARES_MAX));
+    let lanes_bytes_max = BUFFERED_RESPONSES_MAX * scan.limits.bytes;
     let mut has_advanced = false;
     for (index, head) in heads.into_iter().enumerate() {
-        if index > 0 && scan.is_exhausted() {
+        // Read ahead for one response only, except in partitions whose newest timestamp the merge still lacks.
+        let ahead_bytes_max =
+            if head.timestamp == i64::MAX { lanes_bytes_max } else { scan.limits.bytes };
+        if index > 0 && (scan.is_exhausted() || lanes.bytes >= ahead_bytes_max) {
             break;
         }
         let Some(result) = results.remove(&head.partition) else { continue };
         let Some(mut lane) = lanes.remove(&head) else { continue };
         let error = match result {
-            Fetched::Data(data) => lane.read_window(scan, &data).err(),
+            Fetched::Data(data) => lane.read_window(scan, &data, window_bytes).err(),
             Fetched::Failed(error) => Some(error),
             Fetched::Deleted(start) => {
                 lane.bounds.start = start;
@@ -199,7 +209,7 @@ async fn read_windows(
         }
         has_advanced |= lane.head() != head;
         lanes.insert(lane);
-        lanes.shrink_to(scan.limits.bytes);
+        lanes.shrink_to(lanes_bytes_max);
     }
     Ok(has_advanced)
 }
@@ -260,11 +270,36 @@ impl Lane {
         (self.unscanned.offset - self.window).max(self.bounds.start)
     }
 
-    /// Scans the next window, or shrinks it if `data` or the time does not suffice.
+    /// The window to try instead, if `window` has no space for the matches from `next` on.
+    fn smaller_window(
+        &self,
+        builder: &RowBuilder<'_>,
+        next: &Record<'_>,
+        window: &Window,
+        bytes_max: usize,
+    ) -> Option<i64> {
+        let (read, unread) =
+            (next.offset.0 - self.window_start(), self.unscanned.offset - next.offset.0);
+        let is_full = window.bytes >= bytes_max;
+        if self.is_in_gap {
+            // The window must still reach across the gap.
+            return is_full.then_some(unread);
+        }
+        // Without a filter every record is a row, so the first ones show whether the window is far too large.
+        let is_predictable = !builder.has_filter();
+        if is_predictable && unread > 1 && builder.exported_bytes(next) >= bytes_max {
+            return Some(1);
+        }
+        let fitting = read.saturating_mul(bytes_max as i64).checked_div(window.bytes as i64)?;
+        (is_full || is_predictable && fitting < unread / 4).then(|| fitting.clamp(1, unread))
+    }
+
+    /// Scans the next window, or shrinks it if `data`, `bytes_max` or the time does not suffice.
     fn read_window(
         &mut self,
         scan: &mut Scan<'_, impl Source>,
         data: &PartitionData,
+        bytes_max: usize,
     ) -> Result<(), String> {
         let Head { partition, offset: end, .. } = self.unscanned;
         let start = self.window_start();
@@ -273,8 +308,14 @@ impl Lane {
             self.window = (end - reached).min((end - start) / 2);
             return Ok(());
         }
-        let mut window = Window::default();
+        let (mut window, mut smaller) = (Window::default(), None);
         let progress = batches::read(data, start..end, scan.isolation, |entry, batch| {
+            if let Entry::Record(record) = entry {
+                smaller = self.smaller_window(&scan.builder, record, &window, bytes_max);
+                if smaller.is_some() {
+                    return ControlFlow::Break(());
+                }
+            }
             scan.scanned += 1;
             let (offset, timestamp, row) = match entry {
                 Entry::Record(record) => {
@@ -288,16 +329,23 @@ impl Lane {
             window.records += 1;
             window.unscanned.get_or_insert(Head { timestamp, offset, partition });
             if let Some(row) = row {
-                window.push(row, partition, scan.limits.rows - scan.rows.len(), scan.limits.bytes);
+                window.push(row, partition, scan.limits.rows - scan.rows.len());
             }
             if scan.is_overdue() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
+        if let Some(smaller) = smaller {
+            self.window = smaller;
+            return Ok(());
+        }
         if progress.position < end {
             // Shrink after an error, too: the records after a corrupt batch are readable.
             self.window = if progress.error.is_some() { (end - start) / 2 } else { 1 };
             return progress.error.filter(|_| self.window == 0).map_or(Ok(()), Err);
         }
-        if window.records < WINDOW_RECORDS && window.matches.len() < scan.limits.rows {
+        if window.records < WINDOW_RECORDS
+            && window.matches.len() < scan.limits.rows
+            && window.bytes <= bytes_max / 2
+        {
             self.window = self.window.saturating_mul(2);
         }
         self.unscanned = window.unscanned.unwrap_or(Head { offset: start, ..self.unscanned });
@@ -319,11 +367,10 @@ struct Window {
 
 impl Window {
     /// Adds a match. Drops the oldest ones that a response has no space for, and leaves them to a later window.
-    fn push(&mut self, row: Row, partition: i32, rows_max: usize, bytes_max: usize) {
+    fn push(&mut self, row: Row, partition: i32, rows_max: usize) {
         self.bytes += row.bytes;
         self.matches.push_back(row);
-        while self.matches.len() > 1
-            && (self.matches.len() > rows_max || self.bytes > bytes_max)
+        while self.matches.len() > rows_max.max(1)
             && let Some(Row { timestamp, offset, bytes, .. }) = self.matches.pop_front()
         {
             self.bytes -= bytes;

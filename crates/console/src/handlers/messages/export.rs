@@ -1,12 +1,15 @@
 //! Formats records as the lines of a file to download.
 
-use base64::Engine as _;
+use std::io::{self, Write};
+
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::time::show_millis;
-use ottla_protocol::records::Record;
-use serde::Serialize;
+use ottla_protocol::records::{Record, RecordHeader};
+use serde::{Serialize, Serializer};
 
-use super::decoders::Decoded;
+use super::decoders::{Decoded, Shown};
+use crate::json_size::Limited;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -34,9 +37,12 @@ struct Line<'a> {
     timestamp: i64,
     key: Option<Data<'a>>,
     value: Option<Data<'a>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    headers: Vec<Header<'a>>,
+    #[serde(skip_serializing_if = "Headers::is_empty")]
+    headers: Headers<'a>,
 }
+
+/// Serializes headers one at a time, because a record can have half a million.
+struct Headers<'a>(&'a [RecordHeader<'a>]);
 
 #[derive(Serialize)]
 struct Header<'a> {
@@ -48,7 +54,10 @@ struct Header<'a> {
 #[serde(untagged)]
 enum Data<'a> {
     Text(&'a str),
-    Binary { base64: String },
+    Binary {
+        #[serde(serialize_with = "serialize_base64")]
+        base64: &'a [u8],
+    },
 }
 
 impl<'a> Data<'a> {
@@ -57,62 +66,103 @@ impl<'a> Data<'a> {
         let is_printable = |byte: &u8| *byte >= b' ' || b"\t\r\n".contains(byte);
         match std::str::from_utf8(bytes) {
             Ok(text) if bytes.iter().all(is_printable) => Self::Text(text),
-            _ => Self::Binary { base64: STANDARD.encode(bytes) },
+            _ => Self::Binary { base64: bytes },
         }
     }
 }
 
-pub(super) fn json_line(partition: i32, record: &Record<'_>) -> String {
+impl Headers<'_> {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Serialize for Headers<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|header| Header {
+            key: Data::new(&header.key),
+            value: header.value.as_deref().map(Data::new),
+        }))
+    }
+}
+
+fn serialize_base64<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&Base64Display::new(bytes, &STANDARD))
+}
+
+/// `None` if the line exceeds `bytes_max`.
+pub(super) fn json_line(partition: i32, record: &Record<'_>, bytes_max: usize) -> Option<String> {
     let line = Line {
         partition,
         offset: record.offset.0,
         timestamp: record.timestamp.0,
         key: record.key.as_deref().map(Data::new),
         value: record.value.as_deref().map(Data::new),
-        headers: headers(record),
+        headers: Headers(&record.headers),
     };
-    serde_json::to_string(&line).unwrap_or_default()
+    to_json(&line, bytes_max)
 }
 
-/// `fields` are the decoded key and value.
+/// `fields` are the decoded key and value. `None` if the line exceeds `bytes_max`.
 pub(super) fn csv_line(
     partition: i32,
     record: &Record<'_>,
     fields: &[Option<Decoded<'_>>; 2],
-) -> String {
+    bytes_max: usize,
+) -> Option<String> {
     let time = if record.timestamp.0 < 0 { String::new() } else { show_millis(record.timestamp.0) };
-    let mut line = format!("{partition},{},{time}", record.offset.0);
+    let mut line = Limited { inner: Vec::new(), bytes_left: bytes_max };
+    write!(line, "{partition},{},{time}", record.offset.0).ok()?;
     for field in fields {
-        push_cell(&mut line, &field.as_ref().map(Decoded::text).unwrap_or_default());
-        push_cell(&mut line, field.as_ref().map_or("null", Decoded::encoding));
+        // Check the size before `text` encodes the bytes.
+        let encoded_bytes = field.as_ref().map_or(0, |field| match field.shown {
+            Shown::Text(..) => 0,
+            Shown::Base64 => field.data.len() / 3 * 4,
+            Shown::Hex | Shown::Binary => field.data.len() * 2,
+        });
+        if encoded_bytes > line.bytes_left {
+            return None;
+        }
+        push_cell(&mut line, &field.as_ref().map(Decoded::text).unwrap_or_default()).ok()?;
+        push_cell(&mut line, field.as_ref().map_or("null", Decoded::encoding)).ok()?;
     }
-    push_cell(&mut line, &serde_json::to_string(&headers(record)).unwrap_or_default());
-    line
+    let headers = to_json(&Headers(&record.headers), line.bytes_left)?;
+    push_cell(&mut line, &headers).ok()?;
+    into_text(line.inner)
 }
 
-fn headers<'a>(record: &'a Record<'_>) -> Vec<Header<'a>> {
-    let headers = record.headers.iter();
-    headers
-        .map(|h| Header { key: Data::new(&h.key), value: h.value.as_deref().map(Data::new) })
-        .collect()
+fn to_json(value: &impl Serialize, bytes_max: usize) -> Option<String> {
+    let mut text = Limited { inner: Vec::new(), bytes_left: bytes_max };
+    serde_json::to_writer(&mut text, value).ok()?;
+    into_text(text.inner)
+}
+
+/// Frees the spare capacity, which the size of a row does not count.
+fn into_text(mut bytes: Vec<u8>) -> Option<String> {
+    bytes.shrink_to_fit();
+    String::from_utf8(bytes).ok()
 }
 
 /// Appends a quoted cell. An apostrophe precedes text that a spreadsheet could run as a formula.
-fn push_cell(line: &mut String, text: &str) {
+fn push_cell(line: &mut impl Write, text: &str) -> io::Result<()> {
     let start = text.trim_start_matches(|c: char| c.is_whitespace() || c.is_control());
     let is_number = text.strip_prefix('-').is_some_and(|digits| {
         digits.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_ok()
     });
     let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_number;
-    line.push_str(if is_formula { ",\"'" } else { ",\"" });
-    line.push_str(&text.replace('"', "\"\""));
-    line.push('"');
+    line.write_all(if is_formula { b",\"'" } else { b",\"" })?;
+    for part in text.as_bytes().split_inclusive(|byte| *byte == b'"') {
+        line.write_all(part)?;
+        if part.ends_with(b"\"") {
+            line.write_all(b"\"")?;
+        }
+    }
+    line.write_all(b"\"")
 }
 
 #[cfg(test)]
 mod tests {
     use ottla_protocol::ids::{Offset, Timestamp};
-    use ottla_protocol::records::RecordHeader;
 
     use super::*;
 
@@ -126,11 +176,11 @@ mod tests {
             headers: vec![RecordHeader { key: b"h\n"[..].into(), value: None }],
         };
         assert_eq!(
-            json_line(1, &record),
+            json_line(1, &record, 200).unwrap(),
             r#"{"partition":1,"offset":7,"timestamp":1500,"key":null,"value":{"base64":"AAc="},"headers":[{"key":"h\n","value":null}]}"#
         );
         assert_eq!(
-            csv_line(1, &record, &[None, Some(Decoded::guess(b"\0\x07"))]),
+            csv_line(1, &record, &[None, Some(Decoded::guess(b"\0\x07"))], 200).unwrap(),
             r#"1,7,1970-01-01T00:00:01.500Z,"","null","0007","binary","[{""key"":""h\n"",""value"":null}]""#
         );
     }
@@ -147,9 +197,9 @@ mod tests {
             ("-1.5e3", "-1.5e3"),
             ("a\",=1", "a\"\",=1"),
         ] {
-            let mut line = String::new();
-            push_cell(&mut line, text);
-            assert_eq!(line, format!(",\"{want}\""));
+            let mut line = Vec::new();
+            push_cell(&mut line, text).unwrap();
+            assert_eq!(into_text(line).unwrap(), format!(",\"{want}\""));
         }
     }
 }

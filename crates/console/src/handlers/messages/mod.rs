@@ -7,12 +7,13 @@
 //! - `query` parses the parameters, and `source` sends the Kafka requests.
 //! - `forward` and `backward` choose the offsets to read. `scan` holds their limits, and `batches` iterates
 //!   over a fetch response.
-//! - `rows` filters and formats the records, with `decoders` and `export`.
+//! - `rows` selects and formats the records, with `filter`, `decoders` and `export`.
 
 mod backward;
 mod batches;
 mod decoders;
 mod export;
+mod filter;
 mod forward;
 mod query;
 mod rows;
@@ -23,31 +24,39 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use ottla_security::{Operation, Resource};
 use serde_json::Value;
 
-use super::{Context, Handled, Request};
+use super::{Context, Handled};
 use crate::api::{Records, UnavailablePartition};
 use query::{Query, Start};
 use rows::{Content, RowBuilder};
 use scan::{Limits, Scan};
 use source::Topic;
 
-pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
+/// Fails unless the caller may read the topic's records.
+pub(super) fn authorize(ctx: Context<'_>, topic: &str) -> Handled<()> {
     ctx.console.authenticator.check_may_read_records(ctx.caller, ctx.request.peer)?;
     // The brokers check this too, but a scan of an empty range sends them no Fetch.
-    ctx.check(Operation::Read, Resource::Topic(topic))?;
+    ctx.check(Operation::Read, Resource::Topic(topic))
+}
+
+pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
+    authorize(ctx, topic)?;
     let query = Query::parse(ctx.request)?;
     let is_tiered = super::topics::is_tiered(&ctx.console.cluster.broker.image(), topic);
     let mut source = Topic::open(ctx.kafka().await?, topic, &query, is_tiered).await?;
     let mut positions = source.resolve(&query.start).await;
     let (bounds, unavailable) = (source.bounds.clone(), source.unavailable());
     let clock = || ctx.console.cluster.broker.env().monotonic();
-    let builder = RowBuilder::new(&query, ctx.console.registry.as_ref(), &clock);
-    let limits = Limits::new(query.limit);
+    let budget = &ctx.console.budget;
+    let builder =
+        RowBuilder::new(&query, ctx.console.registry.as_ref(), &clock, budget.row_bytes_max);
+    let limits = Limits { bytes: budget.page_bytes(), ..Limits::new(query.limit) };
+    let is_cancelled = || ctx.request.client.is_closed();
     let mut scan = Scan::new(source, builder, query.isolation, limits, &clock);
     scan.unavailable = unavailable;
+    scan.is_cancelled = &is_cancelled;
     let mut response = Records::default();
     if let Start::Newest | Start::Before(_) = &query.start {
         let cursor = match &query.start {
@@ -79,16 +88,13 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
 /// `POST topics/{topic}/messages/search`: [`read`] with the parameters in a JSON object, because the cursor of
 /// a topic with thousands of partitions does not fit in a URL.
 pub(super) async fn search(ctx: Context<'_>, topic: &str) -> Handled<Records> {
-    let Request { peer, head, path, query, .. } = ctx.request;
-    let mut query = query.clone();
+    let mut request = ctx.request.clone();
     for (name, value) in ctx.request.json::<BTreeMap<String, Value>>()? {
         match value {
             Value::Null => None,
-            Value::String(text) => query.insert(name, text),
-            other => query.insert(name, other.to_string()),
+            Value::String(text) => request.query.insert(name, text),
+            other => request.query.insert(name, other.to_string()),
         };
     }
-    let request =
-        Request { peer: *peer, head: head.clone(), path: path.clone(), query, body: Bytes::new() };
     read(Context { request: &request, ..ctx }, topic).await
 }

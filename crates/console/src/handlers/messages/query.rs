@@ -13,6 +13,7 @@ use crate::handlers::{Handled, Request};
 /// The default number of records in a response.
 const RECORDS: usize = 50;
 const RECORDS_MAX: usize = 1000;
+const SEARCH_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct Query {
@@ -54,7 +55,7 @@ impl Query {
             partition: request.number("partition")?,
             isolation,
             limit: request.number("limit")?.unwrap_or(RECORDS).min(RECORDS_MAX),
-            search: request.param("search").map(str::to_owned),
+            search: search(request)?,
             within: request.param("in").unwrap_or_default().to_owned(),
             key_decoder: choice(request, "key_decoder", &Decoder::NAMES)?.unwrap_or_default(),
             value_decoder: choice(request, "value_decoder", &Decoder::NAMES)?.unwrap_or_default(),
@@ -66,6 +67,16 @@ impl Query {
 
 fn invalid(name: &str, value: &str, expected: &str) -> ApiError {
     ApiError::bad_request(format!("invalid {name}={value:.100}: expected {expected}"))
+}
+
+fn search(request: &Request) -> Handled<Option<String>> {
+    match request.param("search") {
+        Some(text) if text.len() > SEARCH_BYTES_MAX => Err(ApiError::bad_request(format!(
+            "the filter has {} bytes; the limit is {SEARCH_BYTES_MAX}",
+            text.len()
+        ))),
+        text => Ok(text.map(str::to_owned)),
+    }
 }
 
 fn choice<T: Copy>(request: &Request, name: &str, options: &[(&str, T)]) -> Handled<Option<T>> {

@@ -1,19 +1,20 @@
 //! Filters records, and formats those that match for a response.
 
-use memchr::memmem;
-use ottla_protocol::records::{BatchHeader, Record, RecordHeader, TimestampType};
+use ottla_protocol::records::{BatchHeader, Record, TimestampType};
 
-use super::decoders::{Decoded, FieldDecoder, Shown};
+use super::decoders::{Decoded, FieldDecoder};
 use super::export::{self, Format};
+use super::filter::Filter;
 use super::query::Query;
-use crate::api::{self, Header, Payload};
+use crate::api::{self, Header};
+use crate::json_size::encoded_len;
 use crate::schemas::{Clock, Registry};
 
 /// The bytes shown of each key, value and header, unless the request has `whole=true`.
 const PREVIEW_BYTES: usize = 4 << 10;
 const WHOLE_BYTES_MAX: usize = 4 << 20;
-/// The overhead in a row's estimated size, for the row and for each key, value, header key and header value.
-const PART_BYTES: usize = 1200;
+/// The memory of a row or a header, apart from its text.
+const PART_BYTES: usize = 256;
 /// The maximum number of headers shown per record.
 const HEADERS_MAX: usize = 1000;
 /// JavaScript may round an integer of this magnitude or more.
@@ -23,7 +24,7 @@ const INEXACT_INTEGER_MIN: u64 = 1 << 53;
 pub(super) struct Row {
     pub(super) offset: i64,
     pub(super) timestamp: i64,
-    /// The estimated size in the response.
+    /// The size as JSON, plus [`PART_BYTES`] for the row and each header.
     pub(super) bytes: usize,
     pub(super) content: Content,
 }
@@ -39,37 +40,38 @@ pub(super) struct RowBuilder<'a> {
     keys: FieldDecoder<'a>,
     values: FieldDecoder<'a>,
     export: Option<Format>,
-    bytes_max: usize,
+    field_bytes_max: usize,
+    /// The size limit of a row as JSON.
+    row_bytes_max: usize,
     /// The number of records that did not match, but had a key or value that failed to decode.
     pub(super) undecoded: usize,
 }
 
-/// A substring search in the decoded text, ignoring ASCII case.
-struct Filter {
-    text: Vec<u8>,
-    /// `text` without the space that the page adds after a JSON key; `None` if it has no such space.
-    compact_json: Option<Vec<u8>>,
-    /// The bytes that `text` spells in hexadecimal, if it does.
-    bytes: Option<Vec<u8>>,
-    in_key: bool,
-    in_value: bool,
-    in_headers: bool,
-}
-
 impl<'a> RowBuilder<'a> {
-    pub(super) fn new(query: &Query, registry: Option<&'a Registry>, clock: Clock<'a>) -> Self {
+    pub(super) fn new(
+        query: &Query,
+        registry: Option<&'a Registry>,
+        clock: Clock<'a>,
+        row_bytes_max: usize,
+    ) -> Self {
         Self {
             filter: query.search.as_deref().map(|text| Filter::new(text, &query.within)),
             keys: FieldDecoder::new(query.key_decoder, registry, clock),
             values: FieldDecoder::new(query.value_decoder, registry, clock),
             export: query.export,
-            bytes_max: if query.is_whole { WHOLE_BYTES_MAX } else { PREVIEW_BYTES },
+            row_bytes_max,
+            field_bytes_max: if query.is_whole { WHOLE_BYTES_MAX } else { PREVIEW_BYTES },
             undecoded: 0,
         }
     }
 
     pub(super) fn has_filter(&self) -> bool {
         self.filter.is_some()
+    }
+
+    /// A low estimate of a record's size in an export, without formatting it; 0 if this is not an export.
+    pub(super) fn exported_bytes(&self, record: &Record<'_>) -> usize {
+        self.export.and(record.value.as_deref()).map_or(0, <[u8]>::len)
     }
 
     /// The row of a record; `None` if it does not match the filter.
@@ -95,35 +97,51 @@ impl<'a> RowBuilder<'a> {
                 return None;
             }
         }
-        let content = if self.export == Some(Format::JsonLines) {
-            Content::Line(export::json_line(partition, record))
-        } else {
-            let fields = [searched_key.or_else(key), searched_value.or_else(value)];
-            match self.export {
-                Some(_) => Content::Line(export::csv_line(partition, record, &fields)),
-                None => {
-                    let mut row =
-                        empty_record(partition, record.offset.0, record.timestamp.0, batch);
-                    [row.key, row.value] = fields.map(|field| Some(field?.payload(self.bytes_max)));
-                    let headers = record.headers.iter().take(HEADERS_MAX);
-                    row.headers =
-                        headers.map(|header| show_header(header, self.bytes_max)).collect();
+        let (offset, timestamp) = (record.offset.0, record.timestamp.0);
+        let empty = || Box::new(empty_record(partition, offset, timestamp, batch));
+        let bytes_max = self.row_bytes_max;
+        let measure = |content: Content| {
+            Some(Row { offset, timestamp, bytes: content.bytes(bytes_max)?, content })
+        };
+        let fields = || [searched_key.or_else(key), searched_value.or_else(value)];
+        let row = match self.export {
+            Some(format) => {
+                let line = match format {
+                    Format::JsonLines => export::json_line(partition, record, bytes_max),
+                    Format::Csv => export::csv_line(partition, record, &fields(), bytes_max),
+                };
+                line.map(Content::Line).and_then(measure)
+            }
+            None => {
+                // JSON takes six bytes for a control character, so a row may fit only with shorter fields.
+                let fields = fields();
+                [1, 4, 16].into_iter().find_map(|divisor| {
+                    let (mut row, shown) = (empty(), self.field_bytes_max / divisor);
+                    [row.key, row.value] =
+                        fields.each_ref().map(|field| Some(field.as_ref()?.payload(shown)));
+                    row.headers = show_headers(record, shown, WHOLE_BYTES_MAX / divisor);
                     row.headers_omitted = record.headers.len().saturating_sub(HEADERS_MAX);
-                    Content::Record(Box::new(row))
-                }
+                    measure(Content::Record(row))
+                })
             }
         };
-        let bytes = content.bytes();
-        Some(Row { offset: record.offset.0, timestamp: record.timestamp.0, bytes, content })
+        Some(row.unwrap_or_else(|| placeholder(*empty(), offset)))
     }
 }
 
 /// The placeholder for the rest of a batch that is too large to decompress. A search also returns it, because
 /// the skipped records might have matched.
 pub(super) fn too_large(partition: i32, offset: i64, batch: &BatchHeader) -> Row {
-    let timestamp = batch.max_timestamp.0;
-    let mut record = empty_record(partition, offset, timestamp, batch);
-    record.too_large_until = Some(batch.last_offset().0);
+    placeholder(
+        empty_record(partition, offset, batch.max_timestamp.0, batch),
+        batch.last_offset().0,
+    )
+}
+
+/// The row that stands in for the records from `record` to `last_offset`.
+fn placeholder(mut record: api::Record, last_offset: i64) -> Row {
+    record.too_large_until = Some(last_offset);
+    let (offset, timestamp) = (record.offset, record.timestamp);
     Row { offset, timestamp, bytes: PART_BYTES, content: Content::Record(Box::new(record)) }
 }
 
@@ -144,102 +162,42 @@ fn header<'r>(record: &'r Record<'_>, name: &str) -> Option<&'r [u8]> {
     record.headers.iter().rfind(|header| *header.key == *name.as_bytes())?.value.as_deref()
 }
 
-fn show_header(header: &RecordHeader<'_>, bytes_max: usize) -> Header {
-    let show = |data: &[u8]| Decoded::guess(data).payload(bytes_max);
-    Header { key: show(&header.key), value: header.value.as_deref().map(show) }
+/// The first headers, with up to `bytes_max` of each key and value. After `bytes_left` in total, the remaining
+/// ones are truncated to [`PART_BYTES`].
+fn show_headers(record: &Record<'_>, bytes_max: usize, mut bytes_left: usize) -> Vec<Header> {
+    let mut show = |data: &[u8]| {
+        let shown = bytes_max.min(bytes_left.max(PART_BYTES));
+        bytes_left = bytes_left.saturating_sub(shown.min(data.len()));
+        Decoded::guess(data).payload(shown)
+    };
+    let headers = record.headers.iter().take(HEADERS_MAX);
+    headers
+        .map(|h| Header { key: show(&h.key), value: h.value.as_deref().map(&mut show) })
+        .collect()
 }
 
 impl Content {
-    fn bytes(&self) -> usize {
-        let record = match self {
-            Self::Line(line) => return line.len() + PART_BYTES,
-            Self::Record(record) => record,
-        };
-        let headers = record.headers.iter().flat_map(|h| h.value.iter().chain([&h.key]));
-        let size = |part: &Payload| {
-            let texts = [&part.text, &part.base64, &part.decode_error];
-            texts.into_iter().flatten().map(String::len).sum::<usize>() + PART_BYTES
-        };
-        record.key.iter().chain(&record.value).chain(headers).map(size).sum::<usize>() + PART_BYTES
-    }
-}
-
-impl Filter {
-    fn new(text: &str, within: &str) -> Self {
-        let text = text.to_ascii_lowercase();
-        let digits = text.chars().filter(|c| *c != ' ').map(|c| c.to_digit(16));
-        let digits = digits.collect::<Option<Vec<_>>>().unwrap_or_default();
-        let bytes = match digits.as_chunks() {
-            (pairs @ [_, ..], []) => {
-                Some(pairs.iter().map(|[high, low]| (high << 4 | low) as u8).collect())
+    /// The value for [`Row::bytes`]; `None` if the JSON exceeds `bytes_max`.
+    fn bytes(&self, bytes_max: usize) -> Option<usize> {
+        Some(match self {
+            Self::Line(line) => encoded_len(line, bytes_max)? + PART_BYTES,
+            Self::Record(record) => {
+                encoded_len(record, bytes_max)? + (1 + record.headers.len()) * PART_BYTES
             }
-            _ => None,
-        };
-        let is_everywhere = !["key", "value", "headers"].contains(&within);
-        Self {
-            compact_json: text.contains("\": ").then(|| text.replace("\": ", "\":").into_bytes()),
-            text: text.into_bytes(),
-            bytes,
-            in_key: is_everywhere || within == "key",
-            in_value: is_everywhere || within == "value",
-            in_headers: is_everywhere || within == "headers",
-        }
-    }
-
-    fn matches(&self, field: &Decoded<'_>) -> bool {
-        let has = |haystack: &[u8], needle: &[u8]| memmem::find(haystack, needle).is_some();
-        let has_bytes = || self.bytes.as_ref().is_some_and(|bytes| has(field.data, bytes));
-        match field.shown {
-            Shown::Hex => has_bytes(),
-            Shown::Binary => has_bytes() || has(&field.data.to_ascii_lowercase(), &self.text),
-            Shown::Text(..) | Shown::Base64 => {
-                let text = field.text().as_bytes().to_ascii_lowercase();
-                let compact = self.compact_json.as_ref();
-                let compact = compact.filter(|_| matches!(text.first(), Some(b'{' | b'[')));
-                has(&text, &self.text) || compact.is_some_and(|compact| has(&text, compact))
-            }
-        }
-    }
-
-    fn matches_headers(&self, record: &Record<'_>) -> bool {
-        let mut parts = record.headers.iter().flat_map(|h| h.value.iter().chain([&h.key]));
-        self.in_headers && parts.any(|part| self.matches(&Decoded::guess(part)))
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::ids::Monotonic;
-
     use super::*;
-    use crate::handlers::messages::decoders::Decoder;
 
     #[test]
-    fn the_filter_matches_what_is_shown() {
-        let long = 49_000_i64.to_be_bytes();
-        for (decoder, data, text, want) in [
-            (Decoder::Auto, &b"Hello"[..], "ELL", true),
-            (Decoder::Auto, b"Hello", "48", false),
-            (Decoder::Auto, br#"{"id":7}"#, r#""id": 7"#, true),
-            (Decoder::Auto, b"\xffword", "WORD", true),
-            (Decoder::Auto, &long, "BF 68", true),
-            (Decoder::Auto, &long, "49000", false),
-            (Decoder::Long, &long, "49000", true),
-            (Decoder::Long, &long, "h", false),
-            (Decoder::Long, b"text", "text", true),
-            (Decoder::Hex, b"abc", "6263", true),
-            (Decoder::Hex, b"abc", "abc", false),
-            (Decoder::Base64, b"abc", "YWJj", true),
-        ] {
-            let field = FieldDecoder::new(decoder, None, &|| Monotonic::NEVER).decode(data, None);
-            assert_eq!(Filter::new(text, "").matches(&field), want, "{decoder:?} {text}");
-        }
-    }
-
-    #[test]
-    fn decoded_text_counts_towards_the_size_of_a_response() {
-        let value = Payload { text: Some("x".repeat(5000)), size: 4, ..Default::default() };
+    fn decoded_text_counts_towards_the_size_of_a_response_with_its_escapes() {
+        let value = api::Payload { text: Some("\0".repeat(5000)), size: 4, ..Default::default() };
         let record = api::Record { value: Some(value), ..Default::default() };
-        assert_eq!(Content::Record(Box::new(record)).bytes(), 5000 + 2 * PART_BYTES);
+        let size = serde_json::to_string(&record).unwrap().len();
+        let content = Content::Record(Box::new(record));
+        assert_eq!((content.bytes(size), content.bytes(size - 1)), (Some(size + PART_BYTES), None));
     }
 }

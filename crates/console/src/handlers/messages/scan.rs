@@ -8,6 +8,8 @@ use ottla_protocol::ids::Monotonic;
 use super::batches;
 use super::rows::{Row, RowBuilder};
 use super::source::{Fetched, Source};
+use crate::budget::PAGE_BYTES_MAX;
+use crate::error::ApiError;
 use crate::handlers::Handled;
 use crate::schemas::Clock;
 
@@ -33,6 +35,8 @@ pub(super) struct Scan<'a, S> {
     pub(super) limits: Limits,
     clock: Clock<'a>,
     started: Monotonic,
+    /// Whether the client has disconnected. A scan of local partitions may never yield, so it has to check.
+    pub(super) is_cancelled: &'a dyn Fn() -> bool,
     pub(super) rows: Vec<Row>,
     row_bytes: usize,
     pub(super) scanned: usize,
@@ -42,7 +46,7 @@ pub(super) struct Scan<'a, S> {
 
 impl Limits {
     pub(super) const fn new(rows: usize) -> Self {
-        Self { rows, bytes: 32 << 20, scanned: 100_000, time_ms: 2000 }
+        Self { rows, bytes: PAGE_BYTES_MAX, scanned: 100_000, time_ms: 2000 }
     }
 }
 
@@ -62,6 +66,7 @@ impl<'a, S: Source> Scan<'a, S> {
             limits,
             clock,
             started,
+            is_cancelled: &|| false,
             rows,
             row_bytes: 0,
             scanned: 0,
@@ -81,16 +86,16 @@ impl<'a, S: Source> Scan<'a, S> {
 
     /// Whether the request has used up its work or time.
     pub(super) fn is_exhausted(&self) -> bool {
-        self.scanned >= self.limits.scanned || self.has_run_for(self.limits.time_ms)
+        self.scanned >= self.limits.scanned || self.must_stop_after(self.limits.time_ms)
     }
 
     /// Whether the request is so late that it must also abandon work in progress.
     pub(super) fn is_overdue(&self) -> bool {
-        self.has_run_for(3 * self.limits.time_ms)
+        self.must_stop_after(3 * self.limits.time_ms)
     }
 
-    fn has_run_for(&self, millis: i64) -> bool {
-        (self.clock)() >= self.started.plus_millis(millis)
+    fn must_stop_after(&self, millis: i64) -> bool {
+        (self.is_cancelled)() || (self.clock)() >= self.started.plus_millis(millis)
     }
 
     /// Fetches partitions of one leader. The first always has a result, and if that has no batch, its log has
@@ -100,6 +105,9 @@ impl<'a, S: Source> Scan<'a, S> {
         leader: i32,
         wanted: &[(i32, i64)],
     ) -> Handled<BTreeMap<i32, Fetched>> {
+        if (self.is_cancelled)() {
+            return Err(ApiError::disconnected());
+        }
         let mut results = self.source.fetch(leader, wanted).await?;
         let Some(&(first, offset)) = wanted.first() else { return Ok(results) };
         if wanted.len() > 1 {

@@ -183,7 +183,7 @@ fn request(
     let now = Cell::new(Monotonic::default());
     let clock = || now.replace(now.get().plus_millis(1));
     let query = Query { search: Some("needle".to_owned()), ..Default::default() };
-    let builder = RowBuilder::new(&query, None, &clock);
+    let builder = RowBuilder::new(&query, None, &clock, 1 << 20);
     let mut scan = Scan::new(cluster, builder, IsolationLevel::ReadCommitted, limits, &clock);
     run(&mut scan);
     assert!(scan.rows.len() <= limits.rows);
@@ -197,7 +197,7 @@ fn request(
 fn random_limits(rng: &mut Rng) -> Limits {
     Limits {
         rows: *rng.pick(&[1, 3, 50]),
-        bytes: *rng.pick(&[1, 9000, 1 << 20]),
+        bytes: *rng.pick(&[1, 1500, 1 << 20]),
         scanned: *rng.pick(&[1, 30, 100_000]),
         time_ms: *rng.pick(&[0, 10, 100_000, 100_000]),
     }
@@ -269,6 +269,29 @@ fn a_backward_search_is_the_reverse_of_a_forward_search() {
 }
 
 #[test]
+fn a_backward_scan_without_a_filter_returns_the_same_rows_at_any_response_size() {
+    for seed in 0..10 {
+        let cluster = Cluster::random(&mut Rng::new(seed), true);
+        let (bounds, clock) = (cluster.bounds(), Monotonic::default);
+        let export = (seed % 2 == 0).then_some(super::export::Format::JsonLines);
+        let query = Query { export, ..Default::default() };
+        let [small, medium, large] = [1, 9000, 1 << 30].map(|bytes| {
+            let (mut cursor, mut found) = (Cursor::newest(bounds.keys()), Vec::new());
+            while !cursor.is_finished() {
+                let builder = RowBuilder::new(&query, None, &clock, 1 << 20);
+                let limits = Limits { bytes, ..Limits::new(1000) };
+                let mut scan =
+                    Scan::new(&cluster, builder, IsolationLevel::ReadCommitted, limits, &clock);
+                cursor = complete(backward::run(&mut scan, &bounds, cursor));
+                found.extend(scan.rows.iter().map(|row| (row.timestamp, row.offset)));
+            }
+            found
+        });
+        assert!(small == large && medium == large, "seed {seed}");
+    }
+}
+
+#[test]
 fn an_unavailable_partition_is_named_and_searched_when_it_returns() {
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
@@ -304,6 +327,25 @@ fn a_corrupt_batch_is_reported_after_the_records_that_follow_it() {
     want.retain(|(_, offset, _)| *offset > corrupt);
     assert_eq!((found, unavailable), (want, vec![0]));
     assert!(cluster.fetches.get() < 3000, "{} fetches", cluster.fetches.get());
+}
+
+#[test]
+fn a_scan_stops_within_a_fetch_when_its_client_disconnects() {
+    let (mut rng, mut log, mut time) = (Rng::new(1), Log::default(), 0);
+    (0..30).for_each(|_| log.append(&mut rng, 0, &mut time, true));
+    let cluster = Cluster {
+        logs: vec![log],
+        fetch_bytes: 1 << 20,
+        failing: Cell::new(None),
+        fetches: Cell::new(0),
+    };
+    let (clock, is_cancelled) = (Monotonic::default, || cluster.fetches.get() > 0);
+    let builder = RowBuilder::new(&Query::default(), None, &clock, 1 << 20);
+    let mut scan =
+        Scan::new(&cluster, builder, IsolationLevel::ReadCommitted, Limits::new(50), &clock);
+    scan.is_cancelled = &is_cancelled;
+    complete(forward::run(&mut scan, &cluster.bounds(), &mut Positions::parse("0:0").unwrap()));
+    assert_eq!((scan.scanned, cluster.fetches.get()), (1, 1));
 }
 
 #[test]

@@ -1,0 +1,101 @@
+//! What is decided before a request's body is read or parsed: its limits, its queue, and whether its sender may
+//! make it at all.
+
+use axum::http::StatusCode;
+use ottla_security::{Operation, Resource};
+
+use super::{Context, Handled, Request, authenticate, messages};
+use crate::audit::{self, Action, Outcome};
+use crate::budget::{Queue, SMALL_BYTES};
+use crate::error::ApiError;
+use crate::{Console, json_size};
+
+/// The size limit of a body with a record to produce or the cursor of a search.
+pub(crate) const BODY_BYTES_MAX: usize = 2 << 20;
+/// The size limit of other bodies, whose names are copied into messages and audit events.
+const CHANGE_BYTES_MAX: usize = 512 << 10;
+/// The limit on a body's array elements and object members. Parsing can take 100 times the size of each.
+const BODY_ITEMS_MAX: usize = 50_000;
+/// The limit on a URL's path segments, and on its parameters.
+pub(super) const URL_PARTS_MAX: usize = 100;
+
+enum Kind<'a> {
+    Session,
+    Scan { topic: &'a str },
+    Produce { topic: &'a str },
+    Other,
+}
+
+impl Request {
+    fn kind(&self) -> Kind<'_> {
+        let path: Vec<&str> = self.path.iter().map(String::as_str).collect();
+        match (self.head.method.as_str(), &path[..]) {
+            (_, ["session"]) => Kind::Session,
+            ("GET", &["topics", topic, "messages"])
+            | ("POST", &["topics", topic, "messages", "search"]) => Kind::Scan { topic },
+            ("POST", &["topics", topic, "messages"]) => Kind::Produce { topic },
+            _ => Kind::Other,
+        }
+    }
+
+    /// Whether the request changes nothing.
+    pub(crate) fn is_read(&self) -> bool {
+        self.head.method == "GET" || matches!(self.kind(), Kind::Scan { .. })
+    }
+
+    pub(crate) fn body_bytes_max(&self) -> usize {
+        match self.kind() {
+            // Unauthenticated clients must not hold any of the budget.
+            Kind::Session => SMALL_BYTES,
+            _ if self.head.method == "GET" => SMALL_BYTES,
+            Kind::Scan { .. } | Kind::Produce { .. } => BODY_BYTES_MAX,
+            Kind::Other => CHANGE_BYTES_MAX,
+        }
+    }
+
+    pub(crate) fn queue(&self) -> Queue {
+        match self.kind() {
+            Kind::Session if self.head.method == "POST" => Queue::Login,
+            Kind::Scan { .. } => Queue::Heavy,
+            _ if self.body.len() > SMALL_BYTES => Queue::Heavy,
+            _ => Queue::Light,
+        }
+    }
+}
+
+/// Rejects a request before it takes any of the budget. Its handler and the brokers check it again.
+pub(crate) fn admit(console: &Console, request: &Request, body_bytes: usize) -> Handled<()> {
+    if request.head.uri.query().is_some_and(|query| query.split('&').count() > URL_PARTS_MAX) {
+        let message = format!("the URL has more than {URL_PARTS_MAX} parameters");
+        return Err(ApiError::bad_request(message));
+    }
+    let kind = request.kind();
+    if matches!(kind, Kind::Session) {
+        return Ok(());
+    }
+    let caller = authenticate(console, request)?;
+    let ctx = Context { console, caller: &caller, request };
+    let authorized = match kind {
+        Kind::Scan { topic } => messages::authorize(ctx, topic),
+        // A small record is left to the broker, which also reports a denial as a health issue.
+        Kind::Produce { topic } if body_bytes > SMALL_BYTES => {
+            ctx.check(Operation::Write, Resource::Topic(topic)).inspect_err(|error| {
+                let (action, outcome) =
+                    (Action::Produce { topic }, Outcome::Denied(&error.message));
+                audit::action(&console.cluster.broker, &caller.identity, action, outcome);
+            })
+        }
+        _ => Ok(()),
+    };
+    authorized.map_err(|error| caller.explain(error))
+}
+
+/// Rejects a JSON body that would take too much memory to parse.
+pub(super) fn check_items(body: &[u8]) -> Handled<()> {
+    let mut items = json_size::structure(body).filter(|byte| json_size::starts_item(*byte));
+    if items.nth(BODY_ITEMS_MAX).is_none() {
+        return Ok(());
+    }
+    let message = format!("the request body has more than {BODY_ITEMS_MAX} JSON values");
+    Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message))
+}
