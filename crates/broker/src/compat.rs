@@ -6,15 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
 use ottla_metadata::{Command, CommandContext};
-use ottla_protocol::ids::{BrokerId, Monotonic, Now};
-use ottla_rpc::{BrokerLiveness, CallError, CommandResult, ForwardedClient};
+use ottla_protocol::ids::{BrokerId, Now};
+use ottla_rpc::{CallError, CommandResult, ForwardedClient};
 use ottla_runtime::wait::{Promise, Waiter};
-use ottla_runtime::{Identity, MetadataCache};
 
 use crate::Broker;
 use crate::broker::Call;
-use crate::broker::adapter::EnvAdapter;
-use crate::broker::env::Env;
 use crate::broker::jobs::{Job, JobQueue};
 use crate::log::DiskUsage;
 use crate::observability::health::HealthIssue;
@@ -72,13 +69,7 @@ impl MetadataQuorum {
         config: &Arc<BrokerConfig>,
         now: Now,
     ) -> Result<Self, QuorumError> {
-        let identity = Identity { node_id: open.node_id, cluster_id: open.cluster_id.clone() };
-        let cache = Arc::new(MetadataCache::new(identity, Arc::clone(config)));
-        let runtime = Arc::new(EnvAdapter::new(Arc::new(Detached(now))));
-        let liveness =
-            Arc::new(BrokerLiveness::new(runtime.clone(), runtime.clone(), cache.clone()));
-        let deps = runtime.quorum_deps(&cache, &liveness, &Arc::default());
-        Self::recover(open, deps, config, now).map(|(quorum, _)| quorum)
+        Self::open_standalone(open, config, now)
     }
 
     #[doc(hidden)]
@@ -109,23 +100,6 @@ impl MetadataQuorum {
     pub fn resign(&self, _broker: &Broker) {
         self.step_down();
     }
-}
-
-/// The environment of a quorum that no broker drives: its jobs have nowhere to run.
-struct Detached(Now);
-
-impl Env for Detached {
-    fn now(&self) -> Now {
-        self.0
-    }
-
-    fn random(&self) -> u64 {
-        self.0.monotonic.0
-    }
-
-    fn submit(&self, _: Job) {}
-
-    fn schedule(&self, _: Monotonic) {}
 }
 
 #[doc(hidden)]

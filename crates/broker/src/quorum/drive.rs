@@ -399,11 +399,12 @@ impl MetadataQuorum {
 
     /// Stops leading and voting, and makes the other voters elect a leader immediately.
     pub fn step_down(&self) {
-        let mut todo = Todo::default();
-        if let Err(error) = self.step(Input::Shutdown, self.runtime.now(), &mut todo) {
+        let (mut todo, now) = (Todo::default(), self.runtime.now());
+        if let Err(error) = self.step(Input::Shutdown, now, &mut todo) {
             tracing::warn!("failed to resign from the metadata quorum: {error}");
         }
         self.finish(todo);
+        self.run_jobs_if_standalone(now);
     }
 
     /// Stops leading and closes the log.

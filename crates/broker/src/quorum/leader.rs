@@ -121,6 +121,7 @@ impl MetadataQuorum {
         if todo.has_work() {
             self.finish(todo);
         }
+        self.run_jobs_if_standalone(now);
         read
     }
 

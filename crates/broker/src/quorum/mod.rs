@@ -25,6 +25,7 @@ mod requests;
 mod retention;
 mod session_clock;
 mod snapshot;
+mod standalone;
 mod state_file;
 mod stats;
 mod status;
@@ -172,6 +173,8 @@ pub struct MetadataQuorum {
     /// The earliest time to log another retriable replication error, which recurs with every fetch.
     follow_error_at: Mutex<Monotonic>,
     in_flight: Mutex<requests::InFlight>,
+    /// The runtime, if no broker runs this quorum's jobs.
+    standalone: Option<Arc<standalone::Standalone>>,
 }
 
 /// The quorum's jobs, which may block on the disk.
@@ -189,6 +192,17 @@ impl MetadataQuorum {
     /// Submits a command to the controller. The promise completes once the records are committed and, for a
     /// client's command, the image is published.
     pub fn handle_command(
+        &self,
+        command: Command,
+        context: &mut CommandContext<'_>,
+    ) -> Arc<Promise<CommandResult>> {
+        self.activate_if_standalone(&command, context.now);
+        let promise = self.decide_and_append(command, context);
+        self.run_jobs_if_standalone(context.now);
+        promise
+    }
+
+    fn decide_and_append(
         &self,
         command: Command,
         context: &mut CommandContext<'_>,

@@ -125,6 +125,7 @@ impl MetadataQuorum {
             divergence,
             follow_error_at: Mutex::default(),
             in_flight: Mutex::default(),
+            standalone: None,
         };
         quorum.start(now)?;
         Ok((quorum, known_topics))

@@ -29,5 +29,6 @@ mod quorum_disks;
 mod quotas;
 mod security;
 mod share;
+mod standalone_quorum;
 mod transactions;
 mod troubles;
