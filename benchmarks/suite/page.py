@@ -72,7 +72,7 @@ def missed_targets(results: Results) -> list[str]:
               if section.errors or not all(figure.ratio() for figure in section.figures)]
     rule = ("Under production conditions and sustained load, the targets are at least Kafka's throughput, no higher latency and at most "
             "half of its CPU time. Ten times the clients or partitions should at most double the CPU time per request.")
-    return ["### Where Ottla misses its targets", rule, "\n".join(cases) or "Ottla meets every target in this run."]
+    return ["### Where Ottla misses its targets", rule, "\n".join(cases) or "Ottla meets the targets of these two sections."]
 
 
 def not_ahead(results: Results) -> list[str]:
