@@ -6,7 +6,7 @@ UNIT = $(CARGO) test --workspace --exclude ottla-fuzz --quiet
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 .PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
-	check-macos check-arm64 test-portable test-minimal \
+	check-macos check-arm64 test-portable test-minimal record-interfaces stability-mutations \
 	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster soak-overload upgrade-test sim-mutations sim-coverage txn-chaos \
 	tiered-soak tiered-kafka bench-tiered manual test-helm streams connect docs image dist wheel test-install bench-fixtures
 
@@ -32,8 +32,14 @@ test:           ## lints, unit tests, simulation and client conformance, without
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
 	scripts/test --background unit-slow licenses system
 
-check:          ## formatting, lints, types, crate graph, links
+check:          ## formatting, lints, types, crate graph, links, released interfaces
 	scripts/check
+
+record-interfaces: ## adds new public items, flags, settings, metrics, routes and JSON fields to interfaces/
+	scripts/check-stability --record
+
+stability-mutations: ## plants breaking changes; the check of the released interfaces has to reject each
+	scripts/stability-mutations
 
 unit:           ## unit, property, crash and simulation tests
 	$(UNIT)

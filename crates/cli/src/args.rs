@@ -138,6 +138,9 @@ pub(crate) enum Command {
         #[arg(value_enum)]
         shell: Shell,
     },
+    /// List all commands, flags and settings, for the stability check
+    #[command(hide = true)]
+    Interfaces,
     /// Write man pages for all commands to a directory, for packaging
     #[command(hide = true)]
     Manual {

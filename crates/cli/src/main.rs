@@ -11,6 +11,7 @@ mod args;
 mod commands;
 mod container;
 mod failure;
+mod interfaces;
 mod io;
 mod kafka_tools;
 mod logdump;
@@ -78,6 +79,7 @@ fn run(command: Command, started: Instant) -> Outcome {
         Command::Migrate(args) => commands::migrate::run(&args),
         Command::Debug(args) => commands::debug::run(&args),
         Command::Log(args) => commands::log::run(args),
+        Command::Interfaces => interfaces::print(),
         Command::Manual { folder } => commands::manual::write(&folder),
         Command::Completions { shell } => {
             let mut script = Vec::new();

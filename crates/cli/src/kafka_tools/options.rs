@@ -71,6 +71,18 @@ impl Spec {
         self.words().map(|((name, _), arity)| (name, arity))
     }
 
+    /// Each accepted form of an option, and the subcommands that the usage line lists in braces.
+    pub(crate) fn syntax(&self) -> Vec<String> {
+        let listed = self.about.split(['{', '}']).nth(1).unwrap_or_default();
+        let mut forms: Vec<_> =
+            listed.split_terminator(',').map(|name| format!("command {}", name.trim())).collect();
+        for (name, arity) in self.all() {
+            forms.extend((arity != Arity::Value).then(|| format!("--{name}")));
+            forms.extend((arity != Arity::Flag).then(|| format!("--{name} VALUE")));
+        }
+        forms
+    }
+
     /// Finds an option by its name or an unambiguous prefix.
     fn find(&self, name: &str) -> Result<(&'static str, Arity), String> {
         if let Some(exact) = self.all().find(|(known, _)| *known == name) {
