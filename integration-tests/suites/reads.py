@@ -1,4 +1,4 @@
-"""Java and librdkafka read compacted topics and a large, uneven backlog to the end, with their default fetch limits."""
+"""Java and librdkafka read compacted topics, old message formats and a large, uneven backlog to the end, with default limits."""
 
 import os
 import random
@@ -7,10 +7,10 @@ from zlib import crc32
 
 from confluent_kafka import Producer
 
-from harness import clients, compacted
+from harness import clients, compacted, old_formats
 from harness.admin import create_topic
 from harness.cluster import Cluster
-from harness.report import expect, run_scenarios, scenarios
+from harness.report import expect, run_scenarios, scenario, scenarios
 
 READERS = ("java", "confluent")
 MIB = 1 << 20
@@ -53,6 +53,11 @@ def reads_a_backlog(client):
     topic, written = backlog()
     records = clients.read(client, CLUSTER.address, [topic], 120)
     expect([(record["partition"], crc32(bytes.fromhex(record["value"]))) for record in records], written)
+
+
+@scenario
+def message_formats_0_and_1():
+    old_formats.check(READERS)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::records::{
-    BatchView, Record, RecordError, TimestampType, WalkLimits, batches, records,
+    BatchView, Record, RecordError, TimestampType, WalkLimits, batches, records, upconvert_all,
 };
 
 use crate::aborted::Aborted;
@@ -259,7 +259,9 @@ impl Fetcher {
         let Some(position) = self.positions.get_mut(partition) else { return Ok(Next::More) };
         let mut aborted = Aborted::new(part.aborted_transactions.as_deref());
         let corrupt = |why: &dyn std::fmt::Display| Failure::Failed(format!("{partition}: {why}"));
-        for batch in batches(bytes) {
+        let limits = WalkLimits { inflated_bytes_max: sink.inflated_bytes_max() };
+        let bytes = upconvert_all(bytes, &limits).map_err(|error| corrupt(&error))?;
+        for batch in batches(&bytes) {
             // A partial batch at the end of a response is not an error: the iterator just stops before it.
             let batch = batch.map_err(|error| corrupt(&error))?;
             batch.verify_crc().map_err(|error| corrupt(&error))?;

@@ -3,7 +3,7 @@
 
 use ottla_protocol::messages::share_acknowledge_request::AcknowledgementBatch;
 use ottla_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData};
-use ottla_protocol::records::{batches, records};
+use ottla_protocol::records::{batches, records, upconvert_all};
 
 use super::{Delivery, ShareSink};
 use crate::TopicPartition;
@@ -83,7 +83,8 @@ pub(super) fn deliver(
     let Some(bytes) = bytes else { return Ok(Next::More) };
     let corrupt = |why: &dyn std::fmt::Display| Failure::Failed(format!("{partition}: {why}"));
     let mut acquired = Acquired::new(&part.acquired_records);
-    for batch in batches(bytes) {
+    let bytes = upconvert_all(bytes, &LIMITS).map_err(|error| corrupt(&error))?;
+    for batch in batches(&bytes) {
         let batch = batch.map_err(|error| corrupt(&error))?;
         batch.verify_crc().map_err(|error| corrupt(&error))?;
         let header = batch.header();

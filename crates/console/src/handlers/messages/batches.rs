@@ -1,13 +1,16 @@
 //! Iterates over the records that a fetch response has for one partition.
 
+use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 
 use ottla_client::aborted::Aborted;
 use ottla_client::admin::offsets::IsolationLevel;
 use ottla_protocol::codec::Records;
+use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{
-    BatchHeader, BatchView, Record, RecordError, WalkLimits, batches, records,
+    BatchError, BatchHeader, BatchView, Record, RecordError, WalkLimits, entries, records,
+    upconvert,
 };
 
 /// The size limit of a decompressed batch. It is low because the console shares the broker's memory.
@@ -33,11 +36,18 @@ fn bytes(data: &PartitionData) -> &[u8] {
     data.records.as_ref().and_then(Records::as_bytes).map_or(&[], |bytes| bytes)
 }
 
+/// Returns a log entry of any message format as a record batch.
+fn as_batch(entry: Result<&[u8], BatchError>) -> Result<Cow<'_, [u8]>, String> {
+    let limits = WalkLimits { inflated_bytes_max: INFLATED_BYTES_MAX };
+    let entry = entry.map_err(|error| error.to_string())?;
+    upconvert(entry, Offset::ZERO, &limits).map_err(|error| error.to_string())
+}
+
 /// The offset after the last complete batch; `None` without one. After a malformed batch it is the largest
 /// offset, so that the caller goes on to [`read`], which reports the error.
 pub(super) fn end_offset(data: &PartitionData) -> Option<i64> {
-    let last = batches(bytes(data)).last()?;
-    Some(last.map_or(i64::MAX, |batch| batch.header().next_offset().0))
+    let last = as_batch(entries(bytes(data)).last()?).unwrap_or_default();
+    Some(BatchView::parse(&last).map_or(i64::MAX, |batch| batch.header().next_offset().0))
 }
 
 /// Passes the entries in `range` to `visit` until it breaks. Skips transaction markers and, for
@@ -53,8 +63,9 @@ pub(super) fn read(
     }
     let mut aborted = Aborted::new(data.aborted_transactions.as_deref());
     let mut rest = range.clone();
-    for batch in batches(bytes(data)) {
-        let read = batch.map_err(|error| error.to_string()).and_then(|batch| {
+    for entry in entries(bytes(data)) {
+        let read = as_batch(entry).and_then(|batch| {
+            let batch = BatchView::parse(&batch).map_err(|error| error.to_string())?;
             let header = batch.header();
             rest.start = rest.start.max(header.base_offset.0);
             if rest.is_empty() {
