@@ -309,8 +309,7 @@ fn a_slow_background_flush_does_not_delay_the_high_watermark_checkpoint() {
 
 #[test]
 fn work_on_the_same_log_waits_for_a_compaction_step() {
-    let rows: [(&str, Action); 3] = [
-        ("retention", |fixture| fixture.node.broker.run(Job::Retention)),
+    let rows: [(&str, Action); 2] = [
         ("a topic of the same name", |fixture| {
             fixture.delete("t");
             fixture.create("t", 1, &COMPACTED);
@@ -333,6 +332,19 @@ fn work_on_the_same_log_waits_for_a_compaction_step() {
             "{what}"
         );
     }
+}
+
+#[test]
+fn retention_neither_waits_for_a_compaction_nor_changes_its_files() {
+    let fixture = Fixture::new(&[]).with_dirty_log();
+    fixture.while_hung(
+        || fixture.run_all(is_cleaner),
+        || {
+            let files = fixture.disk.tree();
+            fixture.node.broker.run(Job::Retention);
+            assert_eq!(fixture.disk.tree(), files);
+        },
+    );
 }
 
 #[test]
