@@ -1,10 +1,4 @@
 //! Backups of a running node and of its topics: what they contain, when they fail, and their restore.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 use std::fs;
 use std::path::{Path, PathBuf};

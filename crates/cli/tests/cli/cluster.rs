@@ -1,10 +1,4 @@
 //! What a cluster of three nodes is managed with.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,10 +1,4 @@
 //! Every command of the binary against a node.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 use crate::support::{fails, fresh, json, node, ok, ok_with, run, scratch};
 use serde_json::{Value, json};

@@ -1,10 +1,4 @@
 //! Who gets what from the admin listener, and names of clients in the output of commands.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 mod administration;
 mod cluster;

@@ -1,10 +1,4 @@
 //! A controller on an empty volume never founds a cluster by accident.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 mod zookeeper;
 

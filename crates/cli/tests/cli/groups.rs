@@ -1,10 +1,4 @@
 //! Groups in a cluster that loses a node, and the commands that rpk users expect.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};

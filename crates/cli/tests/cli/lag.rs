@@ -1,10 +1,4 @@
 //! Consumer lag and the dashboards' series in a cluster whose partitions each have one replica.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,10 +1,4 @@
 //! Drain, balance, replication factor changes and node replacement on clusters with racks and failures.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 use crate::support::racks::Racks;
 use crate::support::trio::Trio;

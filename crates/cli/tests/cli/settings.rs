@@ -1,11 +1,5 @@
 //! Every numeric setting of a broker at its lowest, highest and special values: a node with such a file
 //! serves clients, stops when it is told to, and neither panics nor takes all memory.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -1,10 +1,4 @@
 //! Startup checks, waiting nodes, migration and feature upgrades, on real processes.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 mod child;
 

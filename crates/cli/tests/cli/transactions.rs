@@ -1,10 +1,4 @@
 //! Transactions: what is open, who holds a partition back, and the end of what hangs.
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test fails by panicking, and has files of its own"
-)]
 
 use crate::support::txn::{begin, end, producer, write};
 use crate::support::{fails, fresh, json, ok, until};

@@ -1,5 +1,4 @@
 //! Clients that read nothing, send too much or stop halfway, and the memory they may use.
-#![allow(clippy::disallowed_methods, reason = "a test drives real sockets")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! The client: answers, and one sentence for everything that goes wrong.
-#![allow(clippy::disallowed_methods, reason = "a test drives real sockets")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! Frames that nobody is woken for.
-#![allow(clippy::disallowed_methods, reason = "the tests of sockets need the real clock")]
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

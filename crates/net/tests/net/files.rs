@@ -1,5 +1,4 @@
 //! File slices: exactly the bytes asked for, whatever the socket accepts at once.
-#![allow(clippy::disallowed_methods, reason = "a test drives real sockets and files")]
 
 use std::fs::File;
 use std::io::{self, Write};

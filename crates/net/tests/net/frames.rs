@@ -1,5 +1,4 @@
 //! Frames in, answers out: order, every split, every bad size.
-#![allow(clippy::disallowed_methods, reason = "a test drives real sockets")]
 
 use crate::support::*;
 use ottla_net::Settings;

@@ -1,5 +1,4 @@
 //! Wakes, deadlines, idle connections, limits, stopping.
-#![allow(clippy::disallowed_methods, reason = "a test drives real sockets")]
 
 use std::time::{Duration, Instant};
 

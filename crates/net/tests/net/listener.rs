@@ -1,5 +1,4 @@
 //! Binding: which addresses, which options, which words when it fails.
-#![allow(clippy::disallowed_methods, reason = "a test drives real sockets")]
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! Listeners with TLS: the same frames and files, and handshakes that cost nobody else anything.
-#![allow(clippy::disallowed_methods, reason = "a test drives real sockets and files")]
 #![allow(deprecated, reason = "the provider without post-quantum algorithms, as in production")]
 
 use std::collections::VecDeque;

@@ -2,11 +2,11 @@
 
 #[allow(dead_code, reason = "the build script uses the rest")]
 #[path = "../../codegen/mod.rs"]
-mod codegen;
+mod generator;
 
-use codegen::emit;
-use codegen::names::snake;
-use codegen::schema::{self, Kind, Type, Versions};
+use generator::emit;
+use generator::names::snake;
+use generator::schema::{self, Kind, Type, Versions};
 
 const HEAD: &str = "request ARequest | key 0 | valid 0-3 | flexible 2+ | listeners broker\n";
 

@@ -3,11 +3,11 @@
 //! whatever length is claimed.
 
 #[path = "../support/second_codec.rs"]
-mod second_codec;
+mod other_codec;
 
 use std::collections::BTreeSet;
 
-use second_codec::{MISREAD, OTHERS};
+use other_codec::{MISREAD, OTHERS};
 
 #[test]
 fn both_codecs_agree_on_every_version_that_both_have() {

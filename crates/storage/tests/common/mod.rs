@@ -6,7 +6,6 @@
     clippy::indexing_slicing,
     reason = "a test that panics has failed"
 )]
-#![allow(dead_code, reason = "each test binary uses its own part")]
 
 pub(crate) mod raw;
 

@@ -1,5 +1,4 @@
 //! A log with keys and transactions, and what must be true of it after compaction.
-#![allow(dead_code, reason = "each test binary uses its own part")]
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
