@@ -123,6 +123,24 @@ fn unreadable_empty_batches_are_corrected_at_once_and_then_repaired_on_disk() {
 }
 
 #[test]
+fn a_segment_that_is_restored_from_before_its_repair_is_repaired_again() {
+    let settings = [("log.cleanup.policy", "compact"), ("log.cleaner.enable", "false")];
+    let (mut disk, node) = start(&settings);
+    write(&node, 0, 10);
+    let first = read(&node);
+    let with_codec = |codec| [first.clone(), raw::empty_batch(1, codec)].concat();
+    node.broker.shut_down();
+    for round in ["upgraded", "restored"] {
+        disk = disk.crash_drop_all();
+        disk.put(SEGMENT, &with_codec(1));
+        let node = Node::start_with(&disk, &settings).unwrap();
+        pass(&node, 75);
+        assert_eq!(disk.get(SEGMENT).unwrap(), with_codec(0), "{round}");
+        node.broker.shut_down();
+    }
+}
+
+#[test]
 fn a_coordinator_loads_messages_of_format_1() {
     let settings =
         [("offsets.topic.num.partitions", "1"), ("offsets.topic.replication.factor", "1")];

@@ -431,3 +431,16 @@ fn a_follower_corrects_the_empty_batches_of_a_leader_that_is_not_upgraded() {
     assert_eq!(stored[..2], [raw::empty_batch(0, 0), placed(1, "v")]);
     assert_eq!((headers(&log)[2].attributes, log.log_end_offset()), (0, Offset(3)));
 }
+
+#[test]
+fn the_time_of_a_removed_record_is_that_of_the_next_batch() {
+    let (_disk, mut log) = new_log();
+    put(&mut log, "k", Some("1"), 10);
+    seal(&mut log, 0);
+    put(&mut log, "k", Some("2"), 20);
+    seal(&mut log, 0);
+    log.update_config(LogConfig { segment_bytes: 100, ..small_compacted() });
+    clean(&mut log, 0);
+    assert_eq!(headers(&log)[0].records_count, 0);
+    assert_eq!(log.reader().written_at(Offset(0)).unwrap(), Some(Timestamp(T0 + 20)));
+}

@@ -289,6 +289,16 @@ mod tests {
     }
 
     #[test]
+    fn the_recovery_point_covers_the_segments_before_an_empty_active_one() {
+        let dir = scratch("moment-empty-active");
+        append(&dir.join("orders-0/00000000000000000000.log"), b"four");
+        append(&dir.join("orders-0/00000000000000000009.log"), b"");
+        let logs = capture(std::slice::from_ref(&dir)).unwrap();
+        let [log] = logs.as_slice() else { panic!("{logs:?}") };
+        assert_eq!(log.recovery_point(), Some(Offset(9)));
+    }
+
+    #[test]
     fn a_new_segment_and_a_new_log_are_seen() {
         let dir = scratch("moment-roll");
         append(&dir.join("orders-0/00000000000000000000.log"), b"four");
