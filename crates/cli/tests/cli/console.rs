@@ -231,6 +231,26 @@ fn an_inter_broker_password_is_accepted_only_if_no_other_listener_has_sasl() {
 }
 
 #[test]
+fn scram_users_log_in_if_only_the_inter_broker_listener_has_scram() {
+    let listeners = format!("{},INTERNAL://127.0.0.1:0", SASL[0]);
+    let settings = [
+        listeners.as_str(),
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT,\
+         INTERNAL:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "inter.broker.listener.name=INTERNAL",
+        "sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512",
+        "sasl.enabled.mechanisms=SCRAM-SHA-512",
+        "listener.name.internal.scram-sha-512.sasl.jaas.config=ScramLoginModule required \
+         username=root password=pw;",
+        "listener.name.client.sasl.enabled.mechanisms=PLAIN",
+        "listener.name.client.plain.sasl.jaas.config=PlainLoginModule required user_bob=pw;",
+    ];
+    let node = Node::start("inter-broker-scram", &settings);
+    node.set_password("alice", "pw");
+    node.log_in(&json!({"user": "alice", "password": "pw"}));
+}
+
+#[test]
 fn denials_are_logged_as_such_and_hidden_names_stay_hidden() {
     let node = Node::start("acls", &[&SASL[..], &[AUTHORIZER]].concat());
     node.set_password("alice", "pw");

@@ -71,16 +71,25 @@ fn cluster_action_does_not_make_a_user_a_node() {
     allow(&with_acl, "*", CLUSTER_ACTION, (4, "kafka-cluster"));
     for node in [with_acl, start(&[("allow.everyone.if.no.acl.found", "true")])] {
         let purge = frame::<m::DeleteRecordsRequest>();
-        for request in [purge.clone(), [&QUESTION[..], b"\"Clients\""].concat().into()] {
-            for mut client in [log_in(&node, "backup"), connect(&node, "ANONYMOUS")] {
-                assert_eq!(as_admin(&node, &mut client, request.clone()), DENIED);
-            }
+        for mut client in [log_in(&node, "backup"), connect(&node, "ANONYMOUS")] {
+            assert_eq!(as_admin(&node, &mut client, purge.clone()), DENIED);
         }
         for user in ["node", "admin"] {
             let error = as_admin(&node, &mut log_in(&node, user), purge.clone());
             assert_eq!(error, Some(ErrorCode::None), "{user}");
         }
     }
+}
+
+#[test]
+fn a_console_query_needs_only_cluster_action() {
+    let node = start(&[]);
+    let query = Bytes::from([&QUESTION[..], b"\"Node\""].concat());
+    assert_eq!(as_admin(&node, &mut log_in(&node, "backup"), query.clone()), DENIED);
+    allow(&node, "*", CLUSTER_ACTION, (4, "kafka-cluster"));
+    // The query reaches the test's environment, which has no reports.
+    let error = as_admin(&node, &mut log_in(&node, "backup"), query);
+    assert_eq!(error, Some(ErrorCode::UnsupportedVersion));
 }
 
 #[test]
