@@ -51,3 +51,17 @@ fn a_stored_pattern_that_re2j_rejects_keeps_working_in_its_group() {
     assert_eq!(group.beat(beat("a", 2, None)), "3 [1-0 2-0]");
     assert_eq!(group.beat(subscribe("b", r"(?x)t\d")), "4 []");
 }
+
+#[test]
+fn a_pattern_that_takes_too_long_to_case_fold_is_rejected() {
+    let result = |flags: &str, class: &str, count: usize| {
+        let pattern = format!("{flags}t1|{}", class.repeat(count));
+        Group::new(&[(1, 1)], 0).beat(subscribe("a", &pattern))
+    };
+    for class in [r"\p{Any}", r"[\Da]", r"[\PNa]", "[[:^digit:]a]", r"[\x00-\x{10ffff}]"] {
+        assert_eq!(result("(?i)", class, 17), "error 128", "{class}");
+        assert_eq!(result("(?i)", class, 1), "2 [1-0]", "{class}");
+        assert_eq!(result("", class, 17), "2 [1-0]", "{class}");
+    }
+    assert_eq!(result("(?i)", r"\S[^.][\w.-].\pL", 40), "2 [1-0]");
+}

@@ -94,3 +94,27 @@ fn a_member_that_restarts_in_its_first_rebalance_may_wait_beyond_its_session() {
         assert_eq!(group.classic_beat(&slow), 27);
     }
 }
+
+#[test]
+fn a_stored_consumer_group_with_only_classic_members_is_downgraded_after_loading() {
+    let mut group = Group::new(&[(1, 4)], 0);
+    group.node.config.consumer.may_downgrade = false;
+    group.node.reload(false);
+    group.beat(with_instance(join("a", "t1")));
+    let mut x = Classic::of_instance("i");
+    assert_eq!(group.classic_join(&mut x, &[]).unwrap().error_code, 0);
+    group.node.reload(false);
+    group.node.advance(0);
+    assert_eq!(group.types(), ["consumer"], "the policy forbids a downgrade");
+
+    group.node.config.consumer.may_downgrade = true;
+    group.node.reload(false);
+    group.node.fail_next_append();
+    group.node.advance(0);
+    assert_eq!(group.types(), ["consumer"]);
+    group.node.advance(5_000);
+    assert_eq!(group.types(), ["classic"]);
+    group.node.advance(0);
+    assert_eq!(group.classic_beat(&x), 27);
+    assert_eq!(group.classic_join(&mut x, &[]).unwrap().leader, x.id);
+}
