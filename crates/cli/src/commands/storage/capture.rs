@@ -222,13 +222,13 @@ fn measure(logs: &mut [Log]) -> Outcome<bool> {
 }
 
 impl Log {
-    /// The recovery point for the restored log; `None` if the newest segment is empty. It is just past that
-    /// segment's base offset, so recovery skips the older segments: they are complete despite compaction
-    /// gaps.
+    /// The recovery point for the restored log; `None` if it never had a record. It is at the start of the
+    /// newest segment, so recovery accepts the older segments: they are complete despite compaction gaps.
     pub(super) fn recovery_point(&self) -> Option<Offset> {
         let newest = self.files.iter().rfind(|piece| piece.name.ends_with(".log"))?;
         let base = newest.name.strip_suffix(".log")?.parse().ok()?;
-        (newest.len > 0).then_some(Offset(base).plus(1))
+        let point = Offset(base).plus(i64::from(newest.len > 0));
+        (point > Offset::ZERO).then_some(point)
     }
 
     /// Rereads the length of the active segment, the only one that grows. Returns whether it changed.
