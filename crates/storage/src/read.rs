@@ -192,8 +192,8 @@ impl LogReader<'_> {
         }
         let from = self.log.segment_at(served);
         for segment in self.log.segments.iter().skip(from) {
-            if let Some((_, entry)) = segment.find(self.loc, offset)? {
-                return Ok(Some(entry.max_timestamp));
+            if let Some(timestamp) = segment.timestamp_from(self.loc, offset)? {
+                return Ok(Some(timestamp));
             }
         }
         Ok(None)

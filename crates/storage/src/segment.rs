@@ -247,17 +247,23 @@ impl Segment {
         if let Some(first) = self.first_timestamp.get() {
             return Ok(*first);
         }
-        let mut offset = self.base;
-        let first = loop {
-            match self.find(loc, offset)? {
-                Some((_, entry)) if entry.is_placeholder() && entry.next_offset() > offset => {
-                    offset = entry.next_offset()
-                }
-                Some((_, entry)) => break entry.max_timestamp,
-                None => return Ok(Timestamp::NONE),
-            }
-        };
+        let Some(first) = self.timestamp_from(loc, self.base)? else { return Ok(Timestamp::NONE) };
         Ok(*self.first_timestamp.get_or_init(|| first))
+    }
+
+    /// Largest timestamp of the first batch that ends at or after `offset` and is not a placeholder.
+    pub(crate) fn timestamp_from(
+        &self,
+        loc: &LogLocation,
+        mut offset: Offset,
+    ) -> Result<Option<Timestamp>, StorageError> {
+        while let Some((_, entry)) = self.find(loc, offset)? {
+            if !entry.is_placeholder() || entry.next_offset() <= offset {
+                return Ok(Some(entry.max_timestamp));
+            }
+            offset = entry.next_offset();
+        }
+        Ok(None)
     }
 
     /// Forgets the first timestamp, because the start may have changed.
