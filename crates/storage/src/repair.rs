@@ -59,6 +59,8 @@ enum Phase {
 
 impl Log {
     /// Marks the existing segments as possibly containing unreadable empty batches. Does no I/O.
+    ///
+    /// No [`SegmentRepair`] of this log may be in progress: it could replace the output of a compaction.
     #[doc(hidden)]
     pub fn require_repair(&mut self) {
         self.segments.iter_mut().for_each(|segment| segment.unrepaired_bytes = segment.size);

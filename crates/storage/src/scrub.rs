@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use ottla_protocol::crc32c;
 use ottla_protocol::ids::Offset;
-use ottla_protocol::records::BATCH_HEADER_LEN;
+use ottla_protocol::records::{BATCH_HEADER_LEN, correct_empty_batch};
 
 use crate::disk::{DiskFile, OpenMode};
 use crate::location::ext;
@@ -43,6 +43,7 @@ pub struct SegmentScrub {
     position: u32,
     /// The offset after the last valid batch.
     expected: Offset,
+    needs_repair: bool,
     truncations: Arc<AtomicU32>,
     truncations_seen: u32,
 }
@@ -111,6 +112,7 @@ impl Log {
             size: segment.size,
             position: 0,
             expected: base,
+            needs_repair: false,
             truncations: Arc::clone(&self.truncations),
             truncations_seen: self.truncations.load(Ordering::Acquire),
         })
@@ -128,6 +130,13 @@ impl SegmentScrub {
     #[must_use]
     pub const fn base(&self) -> Offset {
         self.base
+    }
+
+    /// Whether the verified part has an empty batch that clients cannot read.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn needs_repair(&self) -> bool {
+        self.needs_repair
     }
 
     /// Whether the segment's end was reached, or a truncation has invalidated the remaining bytes.
@@ -198,6 +207,7 @@ impl SegmentScrub {
         if entry.size > TRUSTED_BYTES_MAX && matches!(scanner.peek()?, Step::Bad(_)) {
             return Ok(Err(format!("no batch follows its {} bytes", entry.size)));
         }
+        self.needs_repair |= entry.header.as_ref().and_then(correct_empty_batch).is_some();
         let checksum = scanner.verify(position, &entry)?;
         let after = match scanner.peek()? {
             Step::Entry { entry, .. } => Some(entry.base_offset),

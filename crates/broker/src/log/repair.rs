@@ -3,8 +3,10 @@
 //! The checkpoint has a fingerprint of each log that is known to have none. A log is scanned again if it
 //! changed while this broker was down, as after a rollback. After a crash the fingerprints are stale, and only
 //! compacted logs are scanned again. Fetches are corrected in memory until a segment's scan has finished.
+//!
+//! A repair keeps the fingerprint, so files that are restored from before it are left to the scrub to report.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_config::keys;
@@ -33,6 +35,8 @@ pub(super) struct Repairer {
     stored: Mutex<Option<checkpoint::Offsets>>,
     /// When the next pass starts.
     due: Mutex<Monotonic>,
+    /// The logs that the scrub has reported. They are marked between passes, when no repair is in progress.
+    reported: Mutex<BTreeSet<PartitionId>>,
     /// Held during a step, and so during I/O.
     pass: Mutex<Option<Pass>>,
 }
@@ -55,6 +59,7 @@ impl Repairer {
             directory: Arc::clone(directory),
             stored: stored.into(),
             due: due.into(),
+            reported: Mutex::default(),
             pass: Mutex::default(),
         }
     }
@@ -122,6 +127,16 @@ impl Repairer {
 
     fn begin_pass(&self, logs: &LogManager) -> Pass {
         *self.due.lock() = Monotonic::NEVER;
+        let reported = std::mem::take(&mut *self.reported.lock());
+        for partition in
+            reported.into_iter().filter_map(|log| logs.replica_in(&self.directory, log))
+        {
+            // A replica that is offline or removed needs no repair.
+            let _ = partition.replace_segments(|log| {
+                log.require_repair();
+                Ok(())
+            });
+        }
         let mut marked = logs.replicas_in(&self.directory);
         marked.retain(|partition| {
             partition.with_replica(|log, _| log.needs_repair()).unwrap_or(false)
@@ -172,6 +187,16 @@ impl Repairer {
 }
 
 impl LogManager {
+    /// Schedules the repair of a log in which the scrub has found an unreadable batch, unless it is marked.
+    pub(super) fn report_unrepaired(&self, partition: &Partition) {
+        if partition.with_replica(|log, _| !log.needs_repair()).unwrap_or(false)
+            && let Some(state) = self.state_of(&partition.directory())
+        {
+            state.repairer.reported.lock().insert(id(partition));
+            state.repairer.request_pass(self.runtime.monotonic());
+        }
+    }
+
     /// Schedules a pass if a log that has just arrived in its directory is marked.
     pub(super) fn request_repair(&self, partition: &Partition) {
         if partition.with_replica(|log, _| log.needs_repair()).unwrap_or(false)

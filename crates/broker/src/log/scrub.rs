@@ -254,7 +254,11 @@ impl LogManager {
         let charged = if let Some(mut segment) = cursor.segment.take() {
             match partition.with_replica(|log, _| log.has_segment(segment.base())) {
                 Ok(true) => {
+                    let was_reported = segment.needs_repair();
                     let (bytes, corrupt) = segment.step(budget);
+                    if segment.needs_repair() && !was_reported {
+                        self.report_unrepaired(&partition);
+                    }
                     state.status.bytes += bytes;
                     if let Some(corrupt) = corrupt {
                         state.findings.confirm(
