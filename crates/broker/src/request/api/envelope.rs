@@ -3,7 +3,7 @@
 //!
 //! The inter-broker listener also accepts an Envelope from another node's web console. It carries either a
 //! console user's Kafka request or a console query, which starts with [`QUESTION`] instead of an API key.
-//! Clients often share that listener, so ClusterAction is not enough there: see `may_act_for_users`.
+//! Clients often share that listener, so ClusterAction is not enough to name a user: see `may_act_for_users`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -70,10 +70,7 @@ impl Handler for Envelope {
                 "Envelope is not supported on listener {name}, which is not the inter-broker listener"
             ));
         }
-        if is_from_console(ctx) && !may_act_for_users(ctx) {
-            report_untrusted_sender(ctx);
-            return Reply::Now(error_response(ErrorCode::ClusterAuthorizationFailed));
-        }
+        // A query names no user and changes nothing, so ClusterAction is enough, as for a follower's Fetch.
         let query = request.request_data.strip_prefix(&QUESTION);
         if let Some(query) = query.filter(|_| is_from_console(ctx)) {
             let (promise, deadline) = (Promise::new(), ctx.deadline(QUERY_TIMEOUT_MS));
@@ -88,6 +85,10 @@ impl Handler for Envelope {
                     None => expired.then(|| error_response(ErrorCode::RequestTimedOut)),
                 }
             }));
+        }
+        if is_from_console(ctx) && !may_act_for_users(ctx) {
+            report_untrusted_sender(ctx);
+            return Reply::Now(error_response(ErrorCode::ClusterAuthorizationFailed));
         }
         match unwrap_request(ctx, request) {
             // Fail the Envelope itself: only then does the forwarding broker look for the active controller.
