@@ -48,8 +48,8 @@ pub(crate) struct Caller {
 pub(crate) struct Authenticator {
     broker: Arc<Broker>,
     host: Arc<dyn Host>,
-    /// The listeners at which a password alone authenticates a client.
-    listeners: Vec<Arc<Listener>>,
+    /// The listeners at which a password alone authenticates a client, each with its mechanisms.
+    listeners: Vec<LoginListener>,
     /// The host names of this node that a Host header may have, besides IP addresses and `localhost`.
     names: Vec<String>,
     /// `ottla.admin.host.names`: the hosts of proxies, with their ports.
@@ -68,24 +68,12 @@ impl Authenticator {
     pub(crate) fn new(
         broker: &Arc<Broker>,
         host: Arc<dyn Host>,
-        mut listeners: Vec<Arc<Listener>>,
+        listeners: Vec<Arc<Listener>>,
         names: Vec<String>,
         port: u16,
     ) -> Self {
         let config = broker.config();
-        // A separate inter-broker listener is often firewalled, and the console must not expose its passwords.
-        let is_for_clients = |listener: &Arc<Listener>| {
-            !listener.name.eq_ignore_ascii_case(config.inter_broker_listener())
-        };
-        if listeners.iter().any(|listener| is_for_clients(listener) && listener.sasl.is_some()) {
-            listeners.retain(is_for_clients);
-        }
-        // The console cannot check a client certificate, so it must not accept a password alone for a
-        // listener that requires one.
-        listeners.retain(|listener| {
-            password_mechanisms(listener).next().is_some()
-                && !requires_certificate(&config, &listener.name)
-        });
+        let listeners = login_listeners(&config, listeners);
         let mut all = config.broker_listeners().iter().chain(config.controller_listeners());
         let authenticates = all.any(|listener| requires_authentication(&config, &listener.name));
         Self {
@@ -199,8 +187,9 @@ impl Authenticator {
         // Read the user's credentials before the SASL exchange, so that a change during it ends the session.
         let checked = Password::of(&self.broker.image(), user);
         let is_complete = !user.is_empty() && !password.is_empty();
-        for listener in self.listeners.iter().filter(|_| is_complete) {
-            for mechanism in password_mechanisms(listener) {
+        for LoginListener { listener, mechanisms } in self.listeners.iter().filter(|_| is_complete)
+        {
+            for &mechanism in mechanisms {
                 if let Some(login) =
                     self.sasl_exchange(listener, mechanism, address, user, password).await
                 {
@@ -339,6 +328,37 @@ fn identity(principal: &str, address: IpAddr) -> ForwardedClient {
 fn password_mechanisms(listener: &Listener) -> impl Iterator<Item = Mechanism> {
     let mechanisms = listener.sasl.iter().flat_map(|sasl| sasl.mechanisms()).copied();
     mechanisms.filter(|mechanism| matches!(mechanism, Mechanism::Plain | Mechanism::Scram(_)))
+}
+
+struct LoginListener {
+    listener: Arc<Listener>,
+    mechanisms: Vec<Mechanism>,
+}
+
+/// Selects the listeners and mechanisms that check the password of a login.
+fn login_listeners(config: &BrokerConfig, listeners: Vec<Arc<Listener>>) -> Vec<LoginListener> {
+    let is_for_clients = |name: &str| !name.eq_ignore_ascii_case(config.inter_broker_listener());
+    let sasl_clients =
+        || listeners.iter().filter(|one| is_for_clients(&one.name) && one.sasl.is_some());
+    // A separate inter-broker listener is often firewalled, so the console must not expose its PLAIN passwords.
+    // SCRAM users belong to the cluster, but must not bypass a client listener's certificate check.
+    let hides_plain = sasl_clients().next().is_some();
+    let hides_scram = sasl_clients().any(|one| requires_certificate(config, &one.name));
+    let is_hidden = |mechanism: Mechanism| {
+        if mechanism == Mechanism::Plain { hides_plain } else { hides_scram }
+    };
+    let mut selected = Vec::new();
+    for listener in listeners {
+        let mechanisms: Vec<_> = password_mechanisms(&listener)
+            .filter(|mechanism| is_for_clients(&listener.name) || !is_hidden(*mechanism))
+            .collect();
+        // The console cannot check a client certificate, so it must not accept a password alone for a
+        // listener that requires one.
+        if !mechanisms.is_empty() && !requires_certificate(config, &listener.name) {
+            selected.push(LoginListener { listener, mechanisms });
+        }
+    }
+    selected
 }
 
 fn requires_authentication(config: &BrokerConfig, listener: &str) -> bool {
