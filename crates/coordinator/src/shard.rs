@@ -233,6 +233,7 @@ impl Machine for GroupShard {
                 }
                 Timer::FirstTasks(group) => self.hand_out_first_tasks(&group, now, &mut out),
                 Timer::ShareStates(group) => self.begin_shares(&group, now, &mut out),
+                Timer::Downgrade(group) => self.downgrade_loaded(group, now, &mut out.records),
                 Timer::Rebalance(group) => {
                     self.with_group(&group, now, &mut out, |group, step| {
                         group.members.keys().for_each(|id| group.renew_session(step, id));

@@ -18,6 +18,8 @@ pub(crate) enum Timer {
     ShareStates(ByteString),
     /// A consumer group has become a classic one, whose members have yet to agree.
     Rebalance(ByteString),
+    /// A consumer group was loaded with only classic members.
+    Downgrade(ByteString),
     /// The join phase of a group ends, or its initial delay may end.
     Join(ByteString),
     /// Members that joined and did not sync are put out of the group.

@@ -15,6 +15,7 @@ use crate::classic::{ClassicGroup, GroupState, Member, SKIP_ASSIGNMENT_FROM};
 use crate::machine::{CommandContext, LogRecord};
 use crate::records::{group_metadata, subscription_of};
 use crate::shard::GroupShard;
+use crate::timers::{RETRY_MS, Timer};
 
 impl GroupShard {
     /// Removes members, and downgrades the group if all others use the classic protocol.
@@ -72,6 +73,26 @@ impl GroupShard {
         let skip_assignment = keeps_assignment && ctx.api_version >= SKIP_ASSIGNMENT_FROM;
         let leader = if skip_assignment { id.clone() } else { ByteString::new() };
         Some(JoinGroupResponse { leader, skip_assignment, ..classic.joined(id, skip_assignment) })
+    }
+
+    /// Downgrades a group that an earlier build or migration policy left with only classic members. None of them
+    /// leads it, so nobody watches for added partitions.
+    pub(crate) fn downgrade_loaded(
+        &mut self,
+        id: ByteString,
+        now: Now,
+        records: &mut Vec<LogRecord>,
+    ) {
+        if self.consumers.get(&id).is_some_and(|group| self.needs_downgrade(group)) {
+            self.take_out(&id, &[], now, records);
+            // If the append succeeds, the retry finds no consumer group.
+            self.timers.set(Timer::Downgrade(id), now.monotonic.plus_millis(RETRY_MS));
+        }
+    }
+
+    pub(super) fn needs_downgrade(&self, group: &ConsumerGroup) -> bool {
+        self.may_downgrade(group.members.len())
+            && group.members.values().all(|member| member.classic_member_metadata.is_some())
     }
 
     fn may_downgrade(&self, size: usize) -> bool {

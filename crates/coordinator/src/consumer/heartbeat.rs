@@ -332,6 +332,9 @@ impl GroupShard {
     pub(crate) fn expect_consumers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.consumers {
+            if self.needs_downgrade(group) {
+                self.timers.set(Timer::Downgrade(id.clone()), now.monotonic);
+            }
             let times = self.config.consumer.of(&image, id);
             for (member_id, member) in &group.members {
                 let current = group.current.get(member_id);
