@@ -10,6 +10,10 @@ use super::Alphabet;
 
 /// The largest count in `{n,m}`.
 const REPEAT_MAX: u32 = 1_000;
+const CODE_POINTS: u32 = 0x11_0000;
+/// The most code points that a pattern's case-insensitive classes may span. The `regex` crate folds them one by one,
+/// which its size limit does not bound.
+const FOLDED_MAX: u32 = 16 * CODE_POINTS;
 const POSIX_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
     "space", "upper", "word", "xdigit",
@@ -17,7 +21,8 @@ const POSIX_CLASSES: [&str; 14] = [
 /// The class without characters. It stands for surrogates, which no name contains.
 const NOTHING: &str = r"\P{Any}";
 
-/// Returns `None` for a malformed pattern. Unknown Unicode classes are left for the `regex` crate to reject.
+/// Returns `None` for a malformed pattern, or one above [`FOLDED_MAX`]. Unknown Unicode classes are left for the
+/// `regex` crate to reject.
 pub(super) fn translate(pattern: &str, alphabet: Alphabet) -> Option<String> {
     let mut parser = Parser {
         rest: pattern,
@@ -28,12 +33,13 @@ pub(super) fn translate(pattern: &str, alphabet: Alphabet) -> Option<String> {
         group_names: BTreeSet::new(),
         has_operand: false,
         follows_repeat: false,
+        folded: 0,
         posix_tail: pattern.rsplit(":]").next().map_or(0, str::len),
     };
     while !parser.rest.is_empty() {
         parser.token()?;
     }
-    parser.outer_flags.is_empty().then_some(parser.output)
+    (parser.outer_flags.is_empty() && parser.folded <= FOLDED_MAX).then_some(parser.output)
 }
 
 #[derive(Clone, Copy, Default)]
@@ -54,6 +60,8 @@ struct Parser<'a> {
     /// Whether the output ends with something that can be repeated.
     has_operand: bool,
     follows_repeat: bool,
+    /// An estimate of the code points to case-fold.
+    folded: u32,
     /// The length of the pattern after its last `:]`. Within it, `[:` is literal.
     posix_tail: usize,
 }
@@ -235,6 +243,9 @@ impl<'a> Parser<'a> {
             }
             _ => unicode_class(self.take(1)?)?,
         };
+        if letter.eq_ignore_ascii_case(&'p') {
+            self.count_folded(if items == r"\p{Any}" { CODE_POINTS } else { CODE_POINTS / 16 });
+        }
         Some(format!("[{}{items}]", if is_negated { "^" } else { "" }))
     }
 
@@ -253,17 +264,21 @@ impl<'a> Parser<'a> {
         if self.rest.len() > self.posix_tail && self.eat("[:") {
             let name = self.take_until(":]")?;
             let is_known = POSIX_CLASSES.contains(&name.strip_prefix('^').unwrap_or(name));
+            self.count_folded(if name.starts_with('^') { CODE_POINTS } else { 0 });
             return is_known.then(|| format!("[:{name}:]"));
         }
         if let Some(rest) = self.rest.strip_prefix('\\')
             && rest.starts_with(is_class_letter)
         {
             self.rest = rest;
-            return self.escaped_class();
+            let class = self.escaped_class()?;
+            self.count_folded(if class.starts_with("[^") { CODE_POINTS } else { 0 });
+            return Some(class);
         }
         let low = self.class_char()?;
         let is_range = !self.rest.starts_with("-]") && self.eat("-");
         let high = if is_range { self.class_char().filter(|high| low <= *high)? } else { low };
+        self.count_folded(high - low);
         // Bounds that are surrogates move inwards.
         let low = u32::from(char::from_u32(low).unwrap_or('\u{e000}'));
         let high = u32::from(char::from_u32(high).unwrap_or('\u{d7ff}'));
@@ -272,6 +287,12 @@ impl<'a> Parser<'a> {
         } else {
             NOTHING.to_owned()
         })
+    }
+
+    fn count_folded(&mut self, code_points: u32) {
+        if self.flags.ignores_case {
+            self.folded = self.folded.saturating_add(code_points);
+        }
     }
 
     fn class_char(&mut self) -> Option<u32> {
