@@ -27,7 +27,7 @@ def compacted_topics():
 
 @cache
 def backlog():
-    """Returns a topic, and the partition and checksum of each record. Every eighth partition has a batch above max.partition.fetch.bytes."""
+    """Returns a topic, and the partition and checksum of each record. Some batches exceed max.partition.fetch.bytes."""
     topic = create_topic(CLUSTER.address, "backlog", PARTITIONS, {"max.message.bytes": str(4 * MIB)})
     producer = Producer({"bootstrap.servers": CLUSTER.address, "message.max.bytes": 4 * MIB, "enable.idempotence": True})
     rng, written, total = random.Random(1), [], 0
