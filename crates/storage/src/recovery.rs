@@ -303,7 +303,7 @@ impl Log {
             let bad = match bad {
                 Some(_) if self.trim_preallocated(at, file_size, recovery_point)? => None,
                 Some(why) => Some(why),
-                None => gaps.lost_tail(self, at, last_indexed)?,
+                None => gaps.discontinuity(self, at, last_indexed)?,
             };
             if let Some(why) = bad {
                 self.cut_at(at, file_size, why, report)?;

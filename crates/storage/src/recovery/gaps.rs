@@ -26,9 +26,9 @@ impl Gaps {
         Self { first, recovery_point, was_compacted: log.config.cleanup_compact }
     }
 
-    /// Describes the records that segment `at` has lost, if any. The log is recovered up to that segment's end.
+    /// Describes why the next segment does not continue segment `at`, up to whose end the log is recovered.
     /// `last_indexed` is from before its indexes were rebuilt.
-    pub(super) fn lost_tail(
+    pub(super) fn discontinuity(
         &mut self,
         log: &Log,
         at: usize,
@@ -36,7 +36,13 @@ impl Gaps {
     ) -> Result<Option<String>, StorageError> {
         let Some([segment, next]) = log.segments.get(at..at + 2) else { return Ok(None) };
         let gap = log.next_offset..next.base;
-        let may_be_loss = gap.start != gap.end
+        if gap.start > gap.end && !log.config.cleanup_compact {
+            return Ok(Some(format!(
+                "the records up to offset {} overlap the next segment at offset {}",
+                gap.start, gap.end
+            )));
+        }
+        let may_be_loss = !gap.is_empty()
             && gap.end > self.recovery_point
             // No segment can hold more offsets.
             && gap.end.0 - segment.base.0 - 1 <= i64::from(i32::MAX);

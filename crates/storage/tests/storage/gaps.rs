@@ -48,6 +48,14 @@ fn recovery_keeps_the_gaps_that_other_writers_left_between_segments() {
 }
 
 #[test]
+fn signs_of_compaction_do_not_explain_overlapping_segments() {
+    let disk = disk_with(&[&[0, 2, 7], &[5, 6]]);
+    let (log, report) = open(&disk, &small(), unclean(Offset(0))).unwrap();
+    assert_eq!(log.log_end_offset(), Offset(8));
+    assert!(!report.cut.unwrap().kept.is_empty());
+}
+
+#[test]
 fn recovery_detects_a_lost_segment_tail() {
     for (name, step, cleanup_compact, keeps_indexes) in [
         ("never compacted", 1, false, false),
