@@ -8,7 +8,7 @@ from pathlib import Path
 from .listing import CheckError, Surface
 
 TOKEN = re.compile(r'''//[^\n]*|/\*.*?\*/|b?r(#*)".*?"\1|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'|(?:r#)?\w+|::|=>|\S''', re.DOTALL)
-JSON_CRATES = ("cli", "console", "health", "server")
+JSON_CRATES = ("console", "health", "server", "tools")
 TEST_ONLY = "# [ cfg ( test ) ]".split()
 METHOD = "GET|POST|PUT|PATCH|DELETE"
 DEPTH = {"(": 1, "[": 1, "{": 1, ")": -1, "]": -1, "}": -1}
@@ -120,7 +120,7 @@ def query_parameters(root: Path) -> Surface:
 
 def add_tool_aliases(root: Path, found: Surface) -> None:
     """Adds the flags that the kafka-* tools replace before they parse their arguments."""
-    texts = {path.stem: " ".join(tokens) for path, tokens in files(root, "cli/src/kafka_tools/*.rs")}
+    texts = {path.stem: " ".join(tokens) for path, tokens in files(root, "tools/src/kafka_tools/*.rs")}
     for tool, module in re.findall(r'"(kafka-[\w-]+)" , & (\w+) :: SPEC', texts["mod"]):
         if module not in texts:
             raise CheckError(f"failed to list the short flags of {tool}: kafka_tools/{module}.rs does not exist")

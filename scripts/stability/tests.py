@@ -113,11 +113,11 @@ class Recording(Case):
 
 class Extraction(Case):
     def test_json_fields_have_their_serialized_names(self) -> None:
-        self.write("crates/cli/src/a.rs", '''
+        self.write("crates/tools/src/a.rs", '''
             #[derive(Serialize)] struct A { #[serde(rename = "x")] pub(crate) a: Map<u8, u8>, #[serde(skip)] b: u8, r#type: u8 }
             #[cfg(test)] mod tests { fn f() { json!({"test": '}'}) } }
             fn f() { let v = json!({"a": {"b": g(1, '"')}, /* "no": 1 */ "c": "//"}); v["d"] = 1; m.insert("e".into(), 1); }''')
-        expected = {"cli/src/a.rs A": {"x", "type"}, "cli/src/a.rs f": {"a", "a.b", "c", "d", "e"}}
+        expected = {"tools/src/a.rs A": {"x", "type"}, "tools/src/a.rs f": {"a", "a.b", "c", "d", "e"}}
         self.assertEqual(source.json_fields(self.root).visible, expected)
 
     def test_routes_have_methods_and_no_variable_names(self) -> None:

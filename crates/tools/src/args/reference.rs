@@ -9,7 +9,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cl
 
 const HEAD: &str = "# CLI reference
 
-Generated from the command definitions in `crates/cli/src`. Do not edit; run `make docs`.
+Generated from the command definitions in `crates/tools/src`. Do not edit; run `make docs`.
 
 Every command accepts `-h` and `--help`. Options that are listed for a command with subcommands also
 apply to those subcommands. See [CLI.md](../CLI.md) for exit codes and the `kafka-*` tools.
