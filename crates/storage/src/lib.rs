@@ -73,4 +73,7 @@ pub use search::FoundTimestamp;
 pub use tiered::{RemoteState, RetentionWait, SegmentCopy, SegmentIndexes, SegmentSummary};
 pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;
-pub use validate::{ProduceError, ProduceRules, RejectedRecord, ValidatedBatch, validate};
+pub use validate::{
+    ProduceError, ProduceRules, RejectedRecord, ValidatedBatch, is_single_batch, validate,
+    validate_with_record_limit,
+};

@@ -33,12 +33,20 @@ pub struct LogSlice {
     pub first_batch_incomplete: bool,
     /// It goes as far as the reader may see.
     pub is_last: bool,
+    continues: bool,
     tail: Option<Arc<TailBytes>>,
     truncations: Arc<AtomicU32>,
     truncations_seen: u32,
 }
 
 impl LogSlice {
+    /// Whether the reader's upper bound is in a later segment, so that waiting cannot add to this range.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn continues(&self) -> bool {
+        self.continues
+    }
+
     /// Whether the log was not truncated since the slice was made. Check it after the bytes were
     /// read: bytes of a slice that is not intact may belong to other batches by now.
     #[must_use]
@@ -224,6 +232,7 @@ impl LogReader<'_> {
         slice.recent = hot.is_some();
         slice.first_batch_incomplete = slice.len < first_len;
         slice.is_last = last && slice.len == end - position;
+        slice.continues = !last && end == segment.size;
         if last {
             slice.tail = self.log.active.tail.bytes(&self.loc.tail_cache, segment.size - position);
         }
@@ -272,6 +281,7 @@ impl LogReader<'_> {
             recent: false,
             first_batch_incomplete: false,
             is_last: false,
+            continues: false,
             tail: None,
             truncations: Arc::clone(&self.log.truncations),
             truncations_seen: self.log.truncations.load(Ordering::Acquire),

@@ -6,8 +6,8 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{Now, Offset, Timestamp};
 use ottla_protocol::records::{
     BATCH_HEADER_LEN, BatchBuilder, BatchError, BatchHeader, BatchOptions, BatchView, BuildError,
-    Compression, RecordError, TimestampType, WalkLimits, WalkSummary, entry_bounds,
-    patch_log_append_time, patch_max_timestamp, recompress, records, walk, walk_each,
+    Compression, RecordError, TimestampType, WalkLimits, WalkSummary, check_record_sizes,
+    entry_bounds, patch_log_append_time, patch_max_timestamp, recompress, records, walk, walk_each,
 };
 
 /// Rejected records that an answer names at most; each takes some hundred bytes there.
@@ -276,6 +276,33 @@ pub fn validate<'a>(
     }
     let header = BatchHeader::parse(&header_bytes).map_err(ProduceError::Malformed)?;
     Ok(ValidatedBatch { header, header_bytes, payload, inflated_bytes: summary.inflated_bytes })
+}
+
+/// Whether the records are exactly one batch that this version of Produce may carry.
+#[doc(hidden)]
+#[must_use]
+pub fn is_single_batch(bytes: &[u8], version: i16) -> bool {
+    only_batch(bytes, &ProduceRules { version, ..ProduceRules::default() }).is_ok()
+}
+
+/// As [`validate`], but also limits the decompressed size of each record of a compressed batch.
+///
+/// # Errors
+/// See [`ProduceError`].
+#[doc(hidden)]
+pub fn validate_with_record_limit<'a>(
+    bytes: &'a [u8],
+    rules: &ProduceRules,
+    record_bytes_max: u64,
+    now: Now,
+) -> Result<ValidatedBatch<'a>, ProduceError> {
+    if record_bytes_max < rules.inflated_bytes_max {
+        let batch = only_batch(bytes, rules)?;
+        check_header(&batch, rules)?;
+        let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
+        check_record_sizes(&batch, &limits, record_bytes_max).map_err(ProduceError::Records)?;
+    }
+    validate(bytes, rules, now)
 }
 
 fn only_batch<'a>(bytes: &'a [u8], rules: &ProduceRules) -> Result<BatchView<'a>, ProduceError> {

@@ -6,7 +6,9 @@ use ottla_protocol::ids::Now;
 use ottla_protocol::records::RecordError;
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::Runtime;
-use ottla_storage::{ProduceError, ProduceRules, ValidatedBatch, VerificationGuard, validate};
+use ottla_storage::{
+    ProduceError, ProduceRules, ValidatedBatch, VerificationGuard, validate_with_record_limit,
+};
 
 use super::{LogJob, LogManager};
 
@@ -35,16 +37,14 @@ pub(crate) struct BatchValidator {
     inflated_bytes: u64,
 }
 
-/// Lowers the decompression limit, if it is at its default, to fit the node's request memory: the cleaner and
-/// ListOffsets must hold a whole record in memory.
+/// Limits the decompressed size of a batch to the node's request memory, since the cleaner and ListOffsets must
+/// hold a whole record. An explicit `max.decompressed.message.bytes`, which limits each record, can raise that.
 fn within_memory(rules: &ProduceRules, runtime: &dyn Runtime) -> ProduceRules {
     /// Kafka's default of `max.decompressed.message.bytes`.
     const DEFAULT: u64 = i32::MAX as u64 - 8;
-    if rules.inflated_bytes_max != DEFAULT {
-        return *rules;
-    }
+    let explicit = if rules.inflated_bytes_max == DEFAULT { 0 } else { rules.inflated_bytes_max };
     let fits = (runtime.memory().request_bytes() as u64).max(rules.max_message_bytes.into());
-    ProduceRules { inflated_bytes_max: fits.min(DEFAULT), ..*rules }
+    ProduceRules { inflated_bytes_max: fits.min(DEFAULT).max(explicit), ..*rules }
 }
 
 impl LogManager {
@@ -55,11 +55,14 @@ impl LogManager {
         rules: &ProduceRules,
         now: Now,
     ) -> Result<ValidatedBatch<'a>, ProduceError> {
+        let record_bytes_max = rules.inflated_bytes_max;
+        let validate =
+            |rules: &ProduceRules| validate_with_record_limit(bytes, rules, record_bytes_max, now);
         let rules = &within_memory(rules, &*self.runtime);
         let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(validator.inflated_bytes);
         if remaining > 0 {
             let inflated_bytes_max = rules.inflated_bytes_max.min(remaining);
-            let result = validate(bytes, &ProduceRules { inflated_bytes_max, ..*rules }, now);
+            let result = validate(&ProduceRules { inflated_bytes_max, ..*rules });
             // The decompressed size of a rejected batch is unknown, so it uses up the remaining budget.
             validator.inflated_bytes +=
                 result.as_ref().map_or(remaining, ValidatedBatch::inflated_bytes);
@@ -68,7 +71,7 @@ impl LogManager {
             }
         }
         let mut result = Err(ProduceError::NoBatch);
-        self.runtime.run_blocking(&mut || result = validate(bytes, rules, now));
+        self.runtime.run_blocking(&mut || result = validate(rules));
         result
     }
 

@@ -156,7 +156,7 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     KeyDef::int(
         "max.decompressed.message.bytes",
         Is("2147483639"),
-        "Maximum decompressed size of a record batch that the broker has to read.",
+        "Maximum decompressed size of each record in a compressed batch.",
     )
     .valid(Between(1, 2_147_483_639))
     .synonyms(&["max.decompressed.message.bytes"])

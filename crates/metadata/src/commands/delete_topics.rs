@@ -25,7 +25,10 @@ impl Run for DeleteTopicsRequest {
         let mut responses = Vec::new();
         let repeated = repeated(&states);
         let mut answered: BTreeSet<(Option<String>, Uuid)> = BTreeSet::new();
-        let mut deleted: BTreeSet<Uuid> = BTreeSet::new();
+        let given: BTreeSet<_> = states.iter().map(key).collect();
+        let is_ambiguous = |name: &str, id| {
+            given.contains(&(Some(name.to_owned()), Uuid::ZERO)) && given.contains(&(None, id))
+        };
         for state in &states {
             if !answered.insert(key(state)) {
                 continue;
@@ -35,14 +38,19 @@ impl Run for DeleteTopicsRequest {
             } else if repeated.contains(&key(state)) {
                 Err(invalid("the request contains the topic more than once"))
             } else {
-                find(env, state).and_then(|topic| {
-                    let counted = !deleted.contains(&topic.id);
-                    if counted { env.mutate(topic.partition_count()) } else { Ok(()) }?;
-                    Ok(topic)
-                })
+                find(env, state)
             };
             match found {
-                Ok(topic) if deleted.insert(topic.id) => {
+                Ok(topic) if is_ambiguous(&topic.name, topic.id) => {
+                    let error = invalid("the request specifies the topic both by name and by ID");
+                    let both = DeleteTopicState { topic_id: topic.id, ..state.clone() };
+                    responses.extend(state.name.is_some().then(|| failure(&both, &error)));
+                }
+                Ok(topic) => {
+                    if let Err(error) = env.mutate(topic.partition_count()) {
+                        responses.push(failure(state, &error));
+                        continue;
+                    }
                     let record = RemoveTopicRecord { topic_id: topic.id, ..Default::default() };
                     records.push(VersionedRecord::v0(record));
                     responses.push(DeletableTopicResult {
@@ -52,10 +60,6 @@ impl Run for DeleteTopicsRequest {
                         ..Default::default()
                     });
                 }
-                Ok(_) => responses.push(failure(
-                    state,
-                    &invalid("the request specifies the topic both by name and by ID"),
-                )),
                 Err(error) => responses.push(failure(state, &error)),
             }
         }

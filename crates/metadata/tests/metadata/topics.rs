@@ -181,8 +181,9 @@ fn delete_topics_answers_as_observed() {
     assert_eq!(codes, [42, 0]);
     let both = vec![by(Some("d4"), Uuid::ZERO), by(None, ids[3])];
     let both = m::DeleteTopicsRequest { topics: both, timeout_ms: 1000, ..Default::default() };
-    let records = cluster.records(both);
-    assert_eq!(records.len(), 1, "the topic is removed once");
+    let both: m::DeleteTopicsResponse = cluster.ask(both);
+    assert_eq!(both.responses.iter().map(|r| r.error_code).collect::<Vec<_>>(), [42]);
+    assert!(cluster.image().topic("d4").is_some(), "an invalid request deletes nothing");
 }
 
 #[test]

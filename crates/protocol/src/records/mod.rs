@@ -43,4 +43,6 @@ pub use upconvert::{upconvert, upconvert_all};
 #[doc(hidden)]
 pub use view::entries;
 pub use view::{BatchView, Batches, EntryBounds, batches, entry_bounds, magic_of};
-pub use walk::{RecordError, RecordFacts, WalkLimits, WalkSummary, walk, walk_each};
+pub use walk::{
+    RecordError, RecordFacts, WalkLimits, WalkSummary, check_record_sizes, walk, walk_each,
+};

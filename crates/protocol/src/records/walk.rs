@@ -134,6 +134,37 @@ pub fn walk_each(
     result.map_err(|(fault, index)| walk.error(fault, index, source.error.take()))
 }
 
+/// Checks that no record of a compressed batch exceeds `bytes_max`, without its length prefix.
+///
+/// # Errors
+/// See [`RecordError`].
+#[doc(hidden)]
+pub fn check_record_sizes(
+    batch: &BatchView<'_>,
+    limits: &WalkLimits,
+    bytes_max: u64,
+) -> Result<(), RecordError> {
+    let walk = Walk::new(batch, limits)?;
+    if walk.compression == Compression::None {
+        return Ok(());
+    }
+    // A zigzag varint has one bit more than its value, and seven bits per byte.
+    let prefix_len = u64::from((u64::BITS - bytes_max.leading_zeros() + 1).div_ceil(7));
+    let inflater =
+        Inflater::new(walk.compression, batch.records_payload(), limits.inflated_bytes_max);
+    let mut source = InflateSource::new(inflater);
+    for index in 0..u32::try_from(walk.claimed).unwrap_or(0) {
+        let start = source.position();
+        walk.next(&mut source, index)
+            .map_err(|fault| walk.error(fault, index, source.error.take()))?;
+        if source.position() - start > bytes_max.saturating_add(prefix_len) {
+            let what = "its size exceeds max.decompressed.message.bytes";
+            return Err(RecordError::Malformed { index, what });
+        }
+    }
+    Ok(())
+}
+
 /// The fields of one record before its key, and where it must end.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecordStart {

@@ -31,6 +31,16 @@ impl Handler for DescribeTopicPartitions {
     ) -> Reply<DescribeTopicPartitionsResponse> {
         let start = request.cursor.as_ref().map(|c| (c.topic_name.clone(), c.partition_index));
         let from = start.as_ref().map_or("", |(name, _)| name);
+        if !has_valid_cursor(&request) {
+            let topics = request
+                .topics
+                .into_iter()
+                .map(|topic| failed(topic.name, ErrorCode::InvalidRequest));
+            return Reply::Now(DescribeTopicPartitionsResponse {
+                topics: topics.collect(),
+                ..Default::default()
+            });
+        }
         let names: BTreeSet<ByteString> = if request.topics.is_empty() {
             let is_visible = |topic: &&TopicImage| {
                 ctx.authorize_quietly(Operation::Describe, Resource::Topic(&topic.name))
@@ -54,6 +64,10 @@ impl Handler for DescribeTopicPartitions {
                 response.topics.push(failed(name, error));
                 continue;
             }
+            if remaining == 0 {
+                response.next_cursor = Some(cursor(name, first));
+                break;
+            }
             let Some(topic) = ctx.image.topic(&name) else {
                 let topic_authorized_operations = operations::of(ctx, Resource::Topic(&name));
                 response.topics.push(DescribeTopicPartitionsResponseTopic {
@@ -62,14 +76,6 @@ impl Handler for DescribeTopicPartitions {
                 });
                 continue;
             };
-            if first < 0 {
-                response.topics.push(failed(name, ErrorCode::InvalidRequest));
-                continue;
-            }
-            if remaining == 0 {
-                response.next_cursor = Some(cursor(name, first));
-                break;
-            }
             let (result, next) = page(ctx, topic, first, remaining);
             remaining = remaining.saturating_sub(result.partitions.len());
             response.topics.push(result);
@@ -82,6 +88,14 @@ impl Handler for DescribeTopicPartitions {
         response.topics.sort_by_key(|topic| topic.error_code == 0);
         Reply::Now(response)
     }
+}
+
+/// Whether the cursor, if any, is at a partition of a requested topic.
+fn has_valid_cursor(request: &DescribeTopicPartitionsRequest) -> bool {
+    request.cursor.as_ref().is_none_or(|cursor| {
+        let is_requested = request.topics.iter().any(|topic| topic.name == cursor.topic_name);
+        cursor.partition_index >= 0 && (is_requested || request.topics.is_empty())
+    })
 }
 
 fn cursor(topic_name: ByteString, partition_index: i32) -> Cursor {

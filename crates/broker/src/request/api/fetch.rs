@@ -21,6 +21,7 @@ use ottla_replication::partition::{
 use ottla_replication::{FollowerFetch, STALLED_FETCH_BYTES, Side};
 use ottla_runtime::wait::Waiter;
 use ottla_security::Resource;
+use ottla_storage::LogSlice;
 
 use self::remote::{RemoteOutcome, RemotePass, RemoteWait};
 use self::response::{endpoints, partition_data, push};
@@ -151,6 +152,8 @@ struct Target {
     rank: (bool, u64),
     has_records: bool,
     is_settled: bool,
+    /// Whether the partition was readable when the request began.
+    was_found: bool,
 }
 
 impl Target {
@@ -161,6 +164,7 @@ impl Target {
     ) -> Self {
         Self {
             key,
+            was_found: found.is_ok(),
             found,
             want: partition.want,
             reported: partition.told,
@@ -170,6 +174,16 @@ impl Target {
             has_records: false,
             is_settled: false,
         }
+    }
+
+    /// Whether the partition does not exist or is denied. Such an error may last, so a consumer's fetch still waits
+    /// for its other partitions.
+    fn is_unreadable(&self) -> bool {
+        use ErrorCode::{TopicAuthorizationFailed, UnknownTopicId, UnknownTopicOrPartition};
+        matches!(
+            self.found,
+            Err(UnknownTopicId | UnknownTopicOrPartition | TopicAuthorizationFailed)
+        )
     }
 
     /// Whether later requests may skip the partition until it wakes its waiter.
@@ -214,6 +228,8 @@ struct ReadPass {
     bytes: i64,
     /// The limits of the partitions whose next batch did not fit. As in Kafka, they count towards `min_bytes`.
     withheld_bytes: i64,
+    /// Whether a read ended in a rolled segment. More records exist, so the request does not wait for `min_bytes`.
+    is_complete: bool,
     /// Whether to respond immediately, for example with an error or a diverging epoch.
     urgent: bool,
     /// The number of partitions whose records are not in the page cache.
@@ -233,7 +249,9 @@ enum Fetched {
 
 impl ReadPass {
     fn is_enough(&self, bytes_min: i64) -> bool {
-        self.urgent || (self.bytes + self.withheld_bytes >= bytes_min && !self.is_loading())
+        self.urgent
+            || self.is_complete
+            || (self.bytes + self.withheld_bytes >= bytes_min && !self.is_loading())
     }
 
     fn is_empty(&self) -> bool {
@@ -419,12 +437,16 @@ impl FetchWait {
         self.throttles =
             self.follower.is_some() && ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
-        let has_no_partitions = self.targets.is_empty() && self.session.cached().is_none();
+        let has_no_partitions = self.targets.iter().all(Target::is_unreadable)
+            && self.session.cached().is_none_or(|session| {
+                !self.targets.is_empty() && session.lock().partitions.len() <= self.targets.len()
+            });
         let remote = RemotePass::EMPTY;
         let mut pass = ReadPass {
             results,
             bytes: 0,
             withheld_bytes: 0,
+            is_complete: false,
             urgent: has_no_partitions,
             cold: 0,
             remote,
@@ -452,6 +474,7 @@ impl FetchWait {
                     pass.urgent |= self.follower.is_some()
                         && (0..outcome.offsets.log_start.0).contains(&target.reported.log_start);
                     let len = outcome.slice.as_ref().map_or(0, |slice| slice.len);
+                    pass.is_complete |= outcome.slice.as_ref().is_some_and(LogSlice::continues);
                     if pass.bytes > 0 && self.is_withheld(target, outcome) {
                         pass.withheld_bytes += i64::from(bytes_max);
                     }
@@ -467,6 +490,8 @@ impl FetchWait {
                     pass.bytes += i64::from(outcome.bytes());
                     pass.urgent |= outcome.is_urgent();
                 }
+                Err(_)
+                    if self.follower.is_none() && target.is_unreadable() && !target.was_found => {}
                 Ok(Fetched::Diverging(..) | Fetched::Redirect(..)) | Err(_) => pass.urgent = true,
             }
             pass.results.push(result);
@@ -498,7 +523,10 @@ impl FetchWait {
             let epoch = LeaderEpoch(want.last_fetched_epoch);
             let ((end_epoch, end_offset), offsets) =
                 partition.end_of_epoch(leader_epoch, epoch).map_err(to_error)?;
-            if end_epoch == LeaderEpoch::NONE || end_offset == Offset::NONE {
+            if end_epoch == LeaderEpoch::NONE
+                || end_offset == Offset::NONE
+                || (self.follower.is_none() && want.offset < offsets.log_start.0)
+            {
                 return Err(ErrorCode::OffsetOutOfRange);
             }
             if end_epoch.0 < want.last_fetched_epoch || end_offset.0 < want.offset {
@@ -513,7 +541,13 @@ impl FetchWait {
         if let Some(follower) = self.follower {
             let may_join = match target.may_join.get() {
                 Some(may_join) => may_join,
-                None => record_follower_fetch(ctx, follower, partition, want).map_err(to_error)?,
+                None => record_follower_fetch(ctx, follower, partition, want).map_err(|error| {
+                    // The follower may know of a reassignment that this leader has yet to see.
+                    let is_ahead = leader_epoch.is_some()
+                        && partition.offsets(leader_epoch).is_ok()
+                        && !is_replica(ctx, partition, follower.0);
+                    if is_ahead { ErrorCode::UnknownLeaderEpoch } else { to_error(error) }
+                })?,
             };
             target.may_join.set(Some(may_join));
             let is_throttled =
@@ -644,6 +678,11 @@ impl FetchWait {
         };
         FetchResponse { session_id, ..FetchResponse::default() }
     }
+}
+
+fn is_replica(ctx: &Context<'_>, partition: &Partition, broker: BrokerId) -> bool {
+    let state = ctx.image.partition(partition.name.topic_id, partition.name.index);
+    state.is_some_and(|state| state.replicas.contains(&broker))
 }
 
 /// Records that a follower has all records before its fetch offset. Returns whether it is outside the ISR.

@@ -149,6 +149,7 @@ impl Lookup {
                 true => Ok(()),
                 false => ctx.check_records(Operation::Describe, topic),
             };
+            let allowed = allowed.and_then(|()| check_timestamp(ctx, requested));
             let found = allowed.and_then(|()| ctx.partition(topic, requested.partition_index));
             match found.and_then(|found| list(ctx, &found, requested, request, may_block)) {
                 Ok(Outcome::Found(found)) => *result = Some(Ok(found)),
@@ -262,13 +263,8 @@ fn not_available(ctx: &Context<'_>) -> ErrorCode {
     if ctx.version() >= 5 { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable }
 }
 
-fn list(
-    ctx: &Context<'_>,
-    partition: &Arc<Partition>,
-    requested: &ListOffsetsPartition,
-    request: &ListOffsetsRequest,
-    may_block: bool,
-) -> Result<Outcome, ErrorCode> {
+/// Rejects a special timestamp that the request's version lacks.
+fn check_timestamp(ctx: &Context<'_>, requested: &ListOffsetsPartition) -> Result<(), ErrorCode> {
     let min_version = match requested.timestamp {
         EARLIEST_PENDING_UPLOAD => 11,
         LATEST_TIERED => 9,
@@ -280,7 +276,17 @@ fn list(
     if ctx.version() < min_version {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let epoch = (requested.current_leader_epoch >= 0)
+    Ok(())
+}
+
+fn list(
+    ctx: &Context<'_>,
+    partition: &Arc<Partition>,
+    requested: &ListOffsetsPartition,
+    request: &ListOffsetsRequest,
+    may_block: bool,
+) -> Result<Outcome, ErrorCode> {
+    let epoch = (requested.current_leader_epoch != -1)
         .then_some(LeaderEpoch(requested.current_leader_epoch));
     let leader_only = request.replica_id != DEBUGGING_REPLICA;
     let visible_end = |offsets: Offsets| match request.replica_id {
@@ -294,11 +300,18 @@ fn list(
         MAX_TIMESTAMP => TimeQuery::Largest,
         timestamp @ 0.. => TimeQuery::AtOrAfter(Timestamp(timestamp)),
         special => {
+            // A log without records may not have stored the leader's epoch yet.
+            let current = partition.leader_epoch();
             let found = partition.with_log_of((epoch, leader_only), |log, offsets| match special {
                 LATEST if is_unknown(offsets) => Err(not_available(ctx)),
                 LATEST => {
-                    let epoch = log.latest_epoch().unwrap_or(LeaderEpoch::NONE);
-                    Ok((visible_end(offsets), Timestamp::NONE, epoch))
+                    let epoch = log
+                        .latest_epoch()
+                        .filter(|_| !leader_only && offsets.log_start < offsets.log_end);
+                    Ok((visible_end(offsets), Timestamp::NONE, epoch.unwrap_or(current)))
+                }
+                EARLIEST | EARLIEST_LOCAL if offsets.log_start == offsets.log_end => {
+                    Ok((offsets.log_start, Timestamp::NONE, current))
                 }
                 _ => Ok(tier_offset(log, special)),
             });

@@ -34,7 +34,7 @@ impl Handler for OffsetForLeaderEpoch {
 
 fn end_offset(ctx: &Context<'_>, topic: &str, query: &OffsetForLeaderPartition) -> EpochEndOffset {
     let current_epoch =
-        (query.current_leader_epoch >= 0).then_some(LeaderEpoch(query.current_leader_epoch));
+        (query.current_leader_epoch != -1).then_some(LeaderEpoch(query.current_leader_epoch));
     let is_broker = ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster);
     let checked =
         if is_broker { Ok(()) } else { ctx.check(Operation::Describe, Resource::Topic(topic)) };

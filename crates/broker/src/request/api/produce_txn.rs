@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
-use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 use ottla_protocol::messages::ProduceRequest;
 use ottla_protocol::messages::produce_request::PartitionProduceData;
 use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::records::{BatchHeader, batches};
-use ottla_storage::VerificationGuard;
+use ottla_protocol::{ErrorCode, Records};
+use ottla_storage::{VerificationGuard, is_single_batch};
 
 use super::produce::{find, partition_error};
 use super::txn_verification::{Support, Verification, VerificationResults, Writer};
@@ -101,6 +101,11 @@ pub(super) fn begin(
             };
             // Skip a partition that is unknown or denied: the append reports that error later.
             let Ok(partition) = find(ctx, topic, data.index) else { continue };
+            // The same goes for malformed records, which must not add the partition to the transaction.
+            let records = data.records.as_ref().and_then(Records::as_bytes);
+            if !records.is_some_and(|bytes| is_single_batch(bytes, ctx.version())) {
+                continue;
+            }
             match writer.guard(ctx, &partition, header.base_sequence) {
                 Ok(None) => {}
                 Ok(Some(guarded)) => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use indexmap::IndexMap;
 use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::FetchRequest;
 use ottla_replication::partition::Partition;
 use ottla_security::Operation;
@@ -118,7 +119,15 @@ pub(super) fn find(
         ctx.image.topic_by_id(key.topic_id).ok_or_else(|| match known {
             None => ErrorCode::UnknownTopicId,
             // The topic was deleted after the session resolved its id.
-            Some(name) if ctx.image.topic(name).is_none() => ErrorCode::UnknownTopicOrPartition,
+            Some(name)
+                if ctx
+                    .image
+                    .topic(name)
+                    .and_then(|topic| topic.partition(PartitionIndex(key.partition)))
+                    .is_none() =>
+            {
+                ErrorCode::UnknownTopicOrPartition
+            }
             Some(_) => ErrorCode::InconsistentTopicId,
         })?
     } else {
