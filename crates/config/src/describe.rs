@@ -70,7 +70,10 @@ pub fn created_topic(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry> 
 
 /// All keys of a group.
 pub fn describe_group(overrides: &Settings, broker: &BrokerConfig) -> Vec<Entry> {
-    let rows = Kind::Group.keys().filter(|row| !row.internal || overrides.contains_key(row.name));
+    let is_set = |row: &KeyDef| {
+        overrides.contains_key(row.name) || row.synonyms.iter().any(|name| broker.is_set(name))
+    };
+    let rows = Kind::Group.keys().filter(|row| !row.internal || is_set(row));
     rows.map(|row| {
         let value = group::effective(row, overrides, broker).text();
         let inherited = match row.synonyms.first() {
@@ -136,7 +139,8 @@ fn broker_entry(name: &str, value: Option<String>, synonyms: Vec<Synonym>) -> En
         name: name.to_owned(),
         value: value.filter(|_| !sensitive),
         source: synonyms.first().map_or(Source::Default, |synonym| synonym.source),
-        read_only: row.is_none_or(|row| row.update == UpdateMode::ReadOnly),
+        read_only: row
+            .map_or_else(|| dynamic_only(name).is_none(), |row| row.update == UpdateMode::ReadOnly),
         sensitive,
         ty: ty.map_or(0, Type::wire),
         doc: doc.unwrap_or_default(),

@@ -198,8 +198,17 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
         row.parse(text)?;
     }
     let others = [DELIVERY_COUNT_LIMIT, PARTITION_MAX_RECORD_LOCKS, RECORD_LOCK_DURATION];
-    for (name, _, min, max) in CONSUMER.into_iter().chain(SHARE).chain(STREAMS).chain(others) {
-        let (min, max) = (broker.get(min), broker.get(max));
+    let bounds = CONSUMER.into_iter().chain(SHARE).chain(STREAMS).chain(others);
+    let bounds =
+        bounds.map(|(name, _, min, max)| (name, broker.get(min), broker.get(max))).chain([
+            ("streams.num.warmup.replicas", 0, broker.get(keys::GROUP_STREAMS_MAX_WARMUP_REPLICAS)),
+            (
+                "streams.task.offset.interval.ms",
+                broker.get(keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS),
+                i32::MAX,
+            ),
+        ]);
+    for (name, min, max) in bounds {
         let outside = |text: &&String| !text.trim().parse().is_ok_and(|v| (min..=max).contains(&v));
         if let Some(text) = overrides.get(name).filter(outside) {
             return Err(ConfigError::Value {
@@ -241,6 +250,33 @@ pub fn validate_group(overrides: &Settings, broker: &BrokerConfig) -> Result<(),
         }
     }
     Ok(())
+}
+
+/// The settings of a streams group that the broker passes on to its members.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct StreamsClientConfig {
+    /// `streams.task.offset.interval.ms`.
+    pub task_offset_interval_ms: i32,
+    /// `streams.acceptable.recovery.lag`.
+    pub acceptable_recovery_lag: i64,
+}
+
+impl StreamsClientConfig {
+    /// Combines a group's overrides with the broker's defaults and bounds.
+    pub fn new(overrides: &Settings, broker: &BrokerConfig) -> Self {
+        let own = |name: &str| overrides.get(name).map(|text| text.trim());
+        let interval = own("streams.task.offset.interval.ms").and_then(|text| text.parse().ok());
+        let interval = interval.unwrap_or(broker.get(keys::GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS));
+        let lag = own("streams.acceptable.recovery.lag").and_then(|text| text.parse().ok());
+        Self {
+            task_offset_interval_ms: interval
+                .max(broker.get(keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS)),
+            acceptable_recovery_lag: lag
+                .unwrap_or(broker.get(keys::GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG)),
+        }
+    }
 }
 
 /// The value of a group key: the override, else what the broker supplies.

@@ -45,7 +45,7 @@ pub use describe::{
     describe_client_metrics, describe_group, describe_topic,
 };
 pub use error::{AlterError, ConfigError, Warning};
-pub use group::{GroupConfig, GroupTimes, OffsetReset, validate_group};
+pub use group::{GroupConfig, GroupTimes, OffsetReset, StreamsClientConfig, validate_group};
 pub use key::{Key, KeyType};
 pub use keys::Kind;
 pub use listener::{Listener, SecurityProtocol, Server, Voter};

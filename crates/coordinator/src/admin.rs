@@ -40,7 +40,8 @@ impl GroupShard {
 
     pub(crate) fn list(&self, states: &[ByteString], types: &[ByteString]) -> Vec<ListedGroup> {
         let listed = |filter: &[ByteString], value: &str| {
-            filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
+            filter.is_empty()
+                || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
         };
         let classic = self.groups.values().map(|group| ListedGroup {
             group_id: group.id.clone(),
@@ -212,11 +213,11 @@ fn described(group: &ClassicGroup) -> DescribedGroup {
             group_instance_id: member.instance.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
+            member_assignment: member.assignment.clone(),
             ..Default::default()
         };
         if let Some(protocol) = &protocol {
             described.member_metadata = member.metadata(protocol);
-            described.member_assignment = member.assignment.clone();
         }
         described
     });

@@ -378,10 +378,6 @@ impl Response {
                     group.error_message = None;
                 }
             }
-            Self::StreamsGroupHeartbeat(r, _) if version == 0 => {
-                let lag = i32::try_from(r.acceptable_recovery_lag).unwrap_or(i32::MAX);
-                r.acceptable_recovery_lag_legacy = lag.max(0);
-            }
             Self::DeleteGroups(results) if version < 3 => {
                 results.iter_mut().for_each(|r| r.error_message = None);
             }

@@ -24,6 +24,8 @@ use crate::shard::GroupShard;
 
 /// From this version on a commit to a group that does not exist says so (KIP-848).
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
+/// The first version of OffsetCommit with a member epoch (KIP-848).
+const MEMBER_EPOCH_FROM: i16 = 9;
 /// The first version of TxnOffsetCommit with GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
 const TXN_SPECIFIC_ERRORS_FROM: i16 = 6;
 
@@ -46,6 +48,12 @@ impl Committer<'_> {
         } else {
             ErrorCode::StaleMemberEpoch
         }
+    }
+
+    /// Rejects a version that members of the consumer and streams protocols cannot use.
+    pub(crate) fn check_epoch_version(&self) -> Result<(), ErrorCode> {
+        let has_epoch = self.transactional || self.api_version >= MEMBER_EPOCH_FROM;
+        has_epoch.then_some(()).ok_or(ErrorCode::UnsupportedVersion)
     }
 
     /// Whether this is a producer that names only the group, as all did before KIP-447.
@@ -344,6 +352,9 @@ impl GroupShard {
     }
 
     fn check_delete_offsets(&self, id: &str) -> Result<(), ErrorCode> {
+        if id.is_empty() {
+            return Err(ErrorCode::InvalidGroupId);
+        }
         if self.consumers.contains_key(id) || self.streams.contains_key(id) {
             return Ok(());
         }

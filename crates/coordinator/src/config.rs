@@ -1,5 +1,6 @@
 //! The configuration keys a group shard obeys, in its own units.
 
+use bytestring::ByteString;
 use ottla_metadata::{ConfigMap, ConfigResource, Image};
 
 use crate::consumer::Assignor;
@@ -151,6 +152,12 @@ pub(crate) struct Times {
 }
 
 impl ConsumerConfig {
+    /// The assignor that a group's members prefer, or else the default.
+    pub(crate) fn assignor(&self, preferred: Option<&ByteString>) -> Assignor {
+        let preferred = preferred.and_then(|name| Assignor::from_name(name));
+        preferred.or_else(|| self.assignors.first().copied()).unwrap_or(Assignor::Uniform)
+    }
+
     /// What applies to a group.
     pub(crate) fn of(&self, image: &Image, group: &str) -> Times {
         let own = Overrides::of(image, group);
@@ -213,7 +220,7 @@ pub struct GroupConfig {
 impl GroupConfig {
     /// The assignor of consumer groups whose members name none.
     pub(crate) fn assignor(&self) -> &'static str {
-        self.consumer.assignors.first().copied().unwrap_or(Assignor::Uniform).name()
+        self.consumer.assignor(None).name()
     }
 }
 

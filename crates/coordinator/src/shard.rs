@@ -13,7 +13,7 @@ use ottla_protocol::messages::{
     LeaveGroupResponse, ListGroupsResponse, SyncGroupRequest, SyncGroupResponse,
 };
 
-use crate::classic::{ClassicGroup, GroupState, Join, Member, Step, join_error, left};
+use crate::classic::{ClassicGroup, GroupState, Join, Member, Protocols, Step, join_error, left};
 use crate::command::{Command, GroupAction, GroupUndo, Output, Response, Undo};
 use crate::config::GroupConfig;
 use crate::consumer::{self, Change, ConsumerGroup};
@@ -51,6 +51,9 @@ pub struct GroupShard {
     pub(crate) offsets: Offsets,
     /// The task offsets in the last streams heartbeat, if its member is not stored yet.
     pub(crate) joining_offsets: Option<streams::TaskOffsets>,
+    /// The protocols of the classic members that the current step moves out of a consumer group. A classic group's
+    /// record has only the selected protocol, but its members may rejoin with any that they all support.
+    pub(crate) downgraded_protocols: BTreeMap<ByteString, Protocols>,
     pub(crate) topics: Topics,
     pub(crate) timers: Timers<Timer>,
     /// The group after which the sweep for expired offsets goes on.
@@ -80,6 +83,7 @@ impl Machine for GroupShard {
             type_conflicts: BTreeMap::new(),
             offsets: Offsets::default(),
             joining_offsets: None,
+            downgraded_protocols: BTreeMap::new(),
             topics: Topics::default(),
             timers: Timers::default(),
             sweep_from: None,
@@ -132,6 +136,7 @@ impl Machine for GroupShard {
 
     fn handle(&mut self, ticket: Ticket, command: Command, ctx: &CommandContext) -> Output {
         self.now = ctx.now.monotonic;
+        self.downgraded_protocols.clear();
         let mut out = Output::default();
         let response = match command {
             // These two may complete in a later step.
@@ -205,6 +210,7 @@ impl Machine for GroupShard {
 
     fn tick(&mut self, now: Now) -> Output {
         self.now = now.monotonic;
+        self.downgraded_protocols.clear();
         let mut out = Output::default();
         while out.records.is_empty()
             && out.actions.is_empty()
@@ -426,7 +432,9 @@ impl GroupShard {
         let created = match self.admit(request, ctx.now) {
             Ok(created) => created,
             Err(error) => {
-                out.complete(ticket, Response::JoinGroup(join_error(error, &request.member_id)));
+                let is_other_type = error == ErrorCode::InconsistentGroupProtocol;
+                let member_id = if is_other_type { &ByteString::new() } else { &request.member_id };
+                out.complete(ticket, Response::JoinGroup(join_error(error, member_id)));
                 return out;
             }
         };
@@ -564,7 +572,10 @@ impl GroupShard {
                 group.apply_assignment(value.generation)
             }
             _ => {
-                let group = restore(detach(id), value);
+                let mut group = restore(detach(id), value);
+                for (member, protocols) in std::mem::take(&mut self.downgraded_protocols) {
+                    group.update(&member, |member| member.protocols = protocols);
+                }
                 if self.live && group.needs_rebalance() {
                     self.timers.set(Timer::Rebalance(group.id.clone()), self.now);
                 }
@@ -579,6 +590,12 @@ impl GroupShard {
                 self.ensure_group(&id);
             }
         } else if let Some(group) = self.consumers.get_mut(&id) {
+            if self.live
+                && let Change::Member(member, None) = &change
+                && let Some(protocols) = group.classic_protocols(member)
+            {
+                self.downgraded_protocols.entry(member.clone()).or_insert(protocols);
+            }
             if self.live
                 && let Some((member, timeout_ms)) = group.revocation(&change)
             {

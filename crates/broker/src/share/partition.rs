@@ -128,6 +128,8 @@ pub(crate) struct AcquireRequest<'a> {
     pub(crate) member: &'a ByteString,
     pub(crate) acquire: Acquire,
     pub(crate) bytes_max: u32,
+    /// How many more bytes the fetch waits for. While this is set, available bytes reduce it and nothing is acquired.
+    pub(crate) missing_bytes: Option<&'a Cell<u32>>,
     /// The configuration of the member's group.
     pub(crate) settings: &'a GroupConfig,
     /// The earliest time at which to repeat a read that remote storage has put off. No waiter fires then.
@@ -331,6 +333,11 @@ impl SharedPartition {
             outcome => outcome?,
         };
         let Some((mut found, transactions)) = outcome else { return Ok((None, None)) };
+        if let Some(missing) = request.missing_bytes {
+            let can_grow = matches!(&found, Batches::Local(slice) if !slice.continues());
+            missing.set(if can_grow { missing.get().saturating_sub(found.bytes()) } else { 0 });
+            return Ok((None, None));
+        }
         let batches = headers(&found).map_err(|error| {
             tracing::warn!("failed to read {} for share groups: {error}", self.partition.name);
             ErrorCode::KafkaStorageError

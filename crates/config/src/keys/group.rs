@@ -299,28 +299,32 @@ pub(super) const KEYS: &[KeyDef] = &[
         "Maximum number of warm-up replicas that a streams group can configure.",
     )
     .valid(AtLeast(0))
-    .internal(),
+    .internal()
+    .read(),
     KeyDef::long(
         "group.streams.acceptable.recovery.lag",
         Is("10000"),
         "Maximum lag, in offsets, at which a replica of a task's state can take over the task.",
     )
     .valid(AtLeast(0))
-    .internal(),
+    .internal()
+    .read(),
     KeyDef::int(
         "group.streams.task.offset.interval.ms",
         Is("60000"),
         "Interval at which members of a streams group report their task offsets.",
     )
     .valid(AtLeast(1))
-    .internal(),
+    .internal()
+    .read(),
     KeyDef::int(
         "group.streams.min.task.offset.interval.ms",
         Is("15000"),
         "Minimum task offset interval that a streams group can configure.",
     )
     .valid(AtLeast(1))
-    .internal(),
+    .internal()
+    .read(),
     KeyDef::list(
         "group.streams.rack.aware.assignment.tags",
         Is(""),

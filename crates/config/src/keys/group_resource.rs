@@ -138,7 +138,8 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     )
     .valid(AtLeast(0))
     .internal()
-    .synonyms(&["group.streams.acceptable.recovery.lag"]),
+    .synonyms(&["group.streams.acceptable.recovery.lag"])
+    .read(),
     KeyDef::int(
         "streams.assignment.interval.ms",
         Is("1000"),
@@ -219,5 +220,6 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     )
     .valid(AtLeast(1))
     .internal()
-    .synonyms(&["group.streams.task.offset.interval.ms"]),
+    .synonyms(&["group.streams.task.offset.interval.ms"])
+    .read(),
 ]);

@@ -155,6 +155,10 @@ handles! {
     GROUP_CONSUMER_ASSIGNORS: Vec<String> = "group.consumer.assignors";
     GROUP_CONSUMER_MIGRATION_POLICY: String = "group.consumer.migration.policy";
     GROUP_CONSUMER_REGEX_REFRESH_INTERVAL_MS: i32 = "group.consumer.regex.refresh.interval.ms";
+    GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS: i32 = "group.streams.task.offset.interval.ms";
+    GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS: i32 = "group.streams.min.task.offset.interval.ms";
+    GROUP_STREAMS_ACCEPTABLE_RECOVERY_LAG: i64 = "group.streams.acceptable.recovery.lag";
+    GROUP_STREAMS_MAX_WARMUP_REPLICAS: i32 = "group.streams.max.warmup.replicas";
     GROUP_STREAMS_SESSION_TIMEOUT_MS: i32 = "group.streams.session.timeout.ms";
     GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS: i32 = "group.streams.min.session.timeout.ms";
     GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS: i32 = "group.streams.max.session.timeout.ms";

@@ -15,6 +15,9 @@ use crate::machine::{CommandContext, Ticket, detach, detach_bytes};
 /// The protocol type of groups whose members are consumers; only their metadata is understood.
 pub(crate) const CONSUMER: &str = "consumer";
 
+/// The names of a member's protocols, each with its metadata.
+pub(crate) type Protocols = Vec<(ByteString, Bytes)>;
+
 /// Where a classic group stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupState {
@@ -50,7 +53,7 @@ pub(crate) struct Member {
     pub(crate) session_ms: i32,
     pub(crate) rebalance_ms: i32,
     /// Protocols and their metadata, the preferred one first; names are unique.
-    pub(crate) protocols: Vec<(ByteString, Bytes)>,
+    pub(crate) protocols: Protocols,
     pub(crate) assignment: Bytes,
     /// A parked JoinGroup.
     pub(crate) join: Option<Ticket>,
@@ -135,7 +138,7 @@ pub(crate) fn rebalance_timeout(request: &JoinGroupRequest) -> i32 {
 }
 
 /// Copies that do not pin the frame; of a name given twice the first counts.
-pub(crate) fn own_protocols(protocols: &[JoinGroupRequestProtocol]) -> Vec<(ByteString, Bytes)> {
+pub(crate) fn own_protocols(protocols: &[JoinGroupRequestProtocol]) -> Protocols {
     let mut seen = BTreeSet::new();
     protocols
         .iter()

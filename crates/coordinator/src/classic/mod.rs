@@ -5,7 +5,9 @@ mod join;
 mod rebalance;
 mod sync;
 
-pub(crate) use group::{ClassicGroup, GroupState, Member, rebalance_timeout};
+pub(crate) use group::{
+    ClassicGroup, GroupState, Member, Protocols, own_protocols, rebalance_timeout,
+};
 pub(crate) use join::{Join, MEMBER_ID_REQUIRED_FROM, SKIP_ASSIGNMENT_FROM};
 pub(crate) use rebalance::{Step, join_error};
 pub(crate) use sync::left;

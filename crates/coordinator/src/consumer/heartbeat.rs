@@ -54,6 +54,8 @@ struct Plan<'a> {
     image: &'a Image,
     /// Whether the group was compared with the metadata of today.
     is_seen: bool,
+    /// Whether the group has no records yet.
+    is_new: bool,
     now: Now,
 }
 
@@ -190,6 +192,7 @@ impl GroupShard {
             member: &member,
             image: &image,
             is_seen: !is_new && group.seen == self.topics.changes(),
+            is_new: is_new && group.is_empty(),
             now: ctx.now,
         };
         Ok(plan.carry_out(heartbeat, &self.config.consumer, records))
@@ -296,7 +299,7 @@ impl GroupShard {
         let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
         if request.member_epoch == AWAY {
             // The member has stopped consuming, which completes any revocation.
-            let (previous, mut assigned) = (current.epoch, current.assigned.clone());
+            let (previous, mut assigned) = (current.previous, current.assigned.clone());
             assigned.values_mut().flat_map(BTreeMap::values_mut).for_each(|epoch| *epoch = 0);
             let away = MemberAssignment { epoch: AWAY, previous, assigned, ..Default::default() };
             records.push(records::current(group_id, member_id, &away));
@@ -377,14 +380,28 @@ impl ConsumerGroup {
             }
             return Ok(Some(known));
         }
+        if !self.has_room_for(member_id, request.instance_id.as_ref(), size_max) {
+            return Err(Rejection::group_full(size_max));
+        }
         self.check_instance(request, member_id)?;
         match self.members.get_key_value(member_id) {
             Some((known, _)) if joins => Ok(Some(known)),
             Some((known, _)) => self.check_epoch(request, known).map(|()| Some(known)),
             None if !joins => Err(Rejection::no_member(&request.group_id, member_id)),
-            None if self.members.len() >= size_max => Err(Rejection::group_full(size_max)),
             None => Ok(None),
         }
+    }
+
+    /// Whether the group is below its size limit, or already has the member or its instance id.
+    pub(super) fn has_room_for(
+        &self,
+        member_id: &str,
+        instance: Option<&ByteString>,
+        size_max: usize,
+    ) -> bool {
+        self.members.len() < size_max
+            || self.members.contains_key(member_id)
+            || instance.is_some_and(|id| self.instances.contains_key(id))
     }
 
     /// Whether the instance id, if there is one, is the member's.
@@ -419,7 +436,9 @@ impl ConsumerGroup {
             })
         };
         let epoch = request.member_epoch;
-        if epoch == current.epoch || (epoch == current.previous && owns_no_more()) {
+        if epoch == current.epoch
+            || (epoch < current.epoch && epoch == current.previous && owns_no_more())
+        {
             return Ok(());
         }
         let message = format!(
@@ -594,22 +613,19 @@ impl Plan<'_> {
         let reads = !self.member.subscribed_topic_names.is_empty()
             || subscription::expression(self.member).is_some();
         let is_changed = match before {
-            None => reads || self.group.members.is_empty(),
+            None => reads || self.is_new,
             Some(_) => !is_same,
         };
-        let assignor = preferred(members.iter().map(|(_, member)| *member));
+        let assignor = config.assignor(preferred(members.iter().map(|(_, member)| *member)));
         if is_changed
             || resolved != self.group.expressions
             || hash != self.group.metadata_hash
-            || assignor != self.group.preferred_assignor()
+            || assignor != config.assignor(self.group.preferred_assignor())
         {
             news.epoch = news.epoch.saturating_add(1);
             records.push(records::group(self.group_id, news.epoch, hash));
         }
         if news.epoch > news.assignment_epoch && is_due {
-            let assignor = assignor.and_then(|name| Assignor::from_name(name));
-            let assignor = assignor.or_else(|| config.assignors.first().copied());
-            let assignor = assignor.unwrap_or(Assignor::Uniform);
             news.new_target = Some(self.assign(assignor, &members, &resolved, records));
             news.assignment_epoch = news.epoch;
             records.push(records::assignment(self.group_id, news.epoch, now));
@@ -713,7 +729,7 @@ impl Plan<'_> {
         let before = self.known_as.and_then(|id| self.group.current.get(id));
         let is_renamed = self.known_as != Some(self.member_id);
         let from = match before {
-            Some(before) if !is_renamed => Cow::Borrowed(before),
+            Some(before) if !is_renamed && before.epoch != AWAY => Cow::Borrowed(before),
             Some(before) => Cow::Owned(MemberAssignment { epoch: 0, ..before.clone() }),
             None => Cow::default(),
         };

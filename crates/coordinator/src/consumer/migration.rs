@@ -28,7 +28,9 @@ use super::heartbeat::{Heartbeat, partitions};
 use super::{
     Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, TopicFilter, records,
 };
-use crate::classic::{ClassicGroup, GroupState, MEMBER_ID_REQUIRED_FROM, Member, join_error, left};
+use crate::classic::{
+    ClassicGroup, GroupState, MEMBER_ID_REQUIRED_FROM, Member, join_error, left, own_protocols,
+};
 use crate::command::{Output, Response};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach};
 use crate::records::{PROTOCOL_VERSION_MAX, subscription_of};
@@ -60,7 +62,7 @@ impl GroupShard {
             Err(error) => {
                 out.records.clear();
                 let told =
-                    if error == ErrorCode::MemberIdRequired { id } else { &request.member_id };
+                    if error == ErrorCode::MemberIdRequired { id } else { &ByteString::new() };
                 join_error(error, told)
             }
         };
@@ -77,11 +79,19 @@ impl GroupShard {
     ) -> Result<JoinGroupResponse, ErrorCode> {
         let group = self.consumers.get(&request.group_id).ok_or(ErrorCode::UnknownMemberId)?;
         let inconsistent = ErrorCode::InconsistentGroupProtocol;
-        let first = request.protocols.first().ok_or(inconsistent)?;
-        if request.protocol_type != CONSUMER || !group.shares_protocol(request, id) {
+        let config = &self.config.consumer;
+        // A member that joined under another migration policy may stay.
+        let is_known = group.is_classic(id);
+        if !(config.may_upgrade || config.may_downgrade || is_known) {
             return Err(inconsistent);
         }
-        let subscription = subscription_of(&first.metadata).ok_or(inconsistent)?;
+        if !group.has_room_for(id, request.group_instance_id.as_ref(), config.size_max) {
+            return Err(ErrorCode::GroupMaxSizeReached);
+        }
+        let first = request.protocols.first().ok_or(inconsistent)?;
+        if request.protocol_type != CONSUMER || !group.shares_protocol(request) {
+            return Err(inconsistent);
+        }
         let is_dynamic = request.group_instance_id.is_none();
         let is_new = request.member_id.is_empty();
         if is_new && is_dynamic && ctx.api_version >= MEMBER_ID_REQUIRED_FROM {
@@ -90,7 +100,9 @@ impl GroupShard {
         if !is_new {
             group.check_classic_instance(id, request.group_instance_id.as_ref())?;
         }
+        let subscription = subscription_of(&first.metadata).ok_or(inconsistent)?;
         if let Some(response) = self.downgrade_on_join(request, id, ctx, records) {
+            self.downgraded_protocols.insert(detach(id), own_protocols(&request.protocols));
             self.expect_guest(&request.group_id, id, request.session_timeout_ms, ctx.now);
             return Ok(response);
         }
@@ -111,16 +123,7 @@ impl GroupShard {
             topic_partitions: Some(owned.collect()),
             ..Default::default()
         };
-        let protocols = request.protocols.iter().map(|protocol| ClassicProtocol {
-            name: protocol.name.clone(),
-            metadata: protocol.metadata.clone(),
-            ..Default::default()
-        });
-        let classic = ClassicMemberMetadata {
-            session_timeout_ms: request.session_timeout_ms,
-            supported_protocols: protocols.collect(),
-            ..Default::default()
-        };
+        let classic = classic_metadata(request);
         let filter = TopicFilter::default();
         let heartbeat =
             Heartbeat { request: &heartbeat, filter: &filter, ctx, classic: Some(classic) };
@@ -147,8 +150,11 @@ impl GroupShard {
         let answer = self
             .classic_member(&request.group_id, id, instance, request.generation_id)
             .and_then(|(group, member, classic)| {
-                let is_other = |kind: &ByteString| *kind != CONSUMER;
-                if request.protocol_type.as_ref().is_some_and(is_other) {
+                let protocol = classic.supported_protocols.first();
+                let (name, metadata) = protocol.map(|p| (p.name.clone(), &p.metadata)).unzip();
+                if request.protocol_type.as_ref().is_some_and(|kind| *kind != CONSUMER)
+                    || (request.protocol_name.is_some() && request.protocol_name != name)
+                {
                     return Err(ErrorCode::InconsistentGroupProtocol);
                 }
                 if member.epoch < group.assignment_epoch
@@ -156,8 +162,6 @@ impl GroupShard {
                 {
                     return Err(ErrorCode::RebalanceInProgress);
                 }
-                let protocol = classic.supported_protocols.first();
-                let (name, metadata) = protocol.map(|p| (p.name.clone(), &p.metadata)).unzip();
                 let assignment =
                     encode_assignment(&self.topics.image(), metadata, &member.assigned);
                 Ok((assignment, name, classic.session_timeout_ms))
@@ -185,7 +189,7 @@ impl GroupShard {
                     || match member.progress {
                         MemberState::Stable => false,
                         MemberState::Unrevoked => true,
-                        MemberState::Unreleased => group.can_take_more(id, member),
+                        MemberState::Unreleased => !group.awaits_release(id, member),
                     };
                 let rebalance_ms = group.members.get(id).map_or(0, |m| m.rebalance_timeout_ms);
                 (classic.session_timeout_ms, rebalance_ms, joins)
@@ -325,11 +329,13 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether all other members of the classic protocol support one of the protocols.
-    fn shares_protocol(&self, request: &JoinGroupRequest, id: &ByteString) -> bool {
-        let others = self.members.iter().filter(|(other, _)| *other != id);
-        let others: Vec<&ClassicMemberMetadata> =
-            others.filter_map(|(_, member)| member.classic_member_metadata.as_ref()).collect();
+    /// Whether all members of the classic protocol support one of the protocols.
+    fn shares_protocol(&self, request: &JoinGroupRequest) -> bool {
+        let others: Vec<&ClassicMemberMetadata> = self
+            .members
+            .values()
+            .filter_map(|member| member.classic_member_metadata.as_ref())
+            .collect();
         request.protocols.iter().any(|protocol| {
             others.iter().all(|other| {
                 other.supported_protocols.iter().any(|known| known.name == protocol.name)
@@ -337,16 +343,29 @@ impl ConsumerGroup {
         })
     }
 
-    /// Whether a partition that a member waits for has been given back.
-    fn can_take_more(&self, id: &ByteString, current: &MemberAssignment) -> bool {
+    /// Whether another member still owns a partition of this member's target assignment.
+    fn awaits_release(&self, id: &ByteString, current: &MemberAssignment) -> bool {
         let target = self.targets.get(id).into_iter().flatten();
         let mut wanted = target.flat_map(|(topic, partitions)| {
             partitions.iter().map(move |partition| (*topic, *partition))
         });
         wanted.any(|key| {
             let has = current.assigned.get(&key.0).is_some_and(|p| p.contains_key(&key.1));
-            !has && !self.owners.contains_key(&key)
+            !has && self.owners.contains_key(&key)
         })
+    }
+}
+
+fn classic_metadata(request: &JoinGroupRequest) -> ClassicMemberMetadata {
+    let protocols = request.protocols.iter().map(|protocol| ClassicProtocol {
+        name: protocol.name.clone(),
+        metadata: protocol.metadata.clone(),
+        ..Default::default()
+    });
+    ClassicMemberMetadata {
+        session_timeout_ms: request.session_timeout_ms,
+        supported_protocols: protocols.collect(),
+        ..Default::default()
     }
 }
 

@@ -27,6 +27,7 @@ pub(crate) use records::{Change, change, group_gone};
 pub use subscription::TopicFilter;
 pub(crate) use subscription::metadata_hash;
 
+use crate::classic::Protocols;
 use crate::commit::Committer;
 use crate::heartbeat::{AWAY, FIRST_EPOCH};
 use crate::machine::LogRecord;
@@ -37,9 +38,6 @@ pub(crate) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 pub(crate) type Assigned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 /// The topics that each regular expression of a group matches.
 pub(crate) type Expressions = BTreeMap<ByteString, Vec<ByteString>>;
-
-/// From this version on OffsetCommit has the epoch of a member (KIP-848).
-const COMMIT_WITH_EPOCH_FROM: i16 = 9;
 
 /// A group of the consumer protocol.
 #[derive(Debug)]
@@ -238,16 +236,10 @@ impl ConsumerGroup {
             return Ok(());
         }
         let current = self.current.get(who.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        if !who.transactional
-            && who.api_version < COMMIT_WITH_EPOCH_FROM
-            && !self.is_classic(who.member_id)
-        {
-            Err(ErrorCode::UnsupportedVersion)
-        } else if who.generation > current.epoch || who.generation < 0 {
-            Err(self.stale(who))
-        } else {
-            Ok(())
+        if !self.is_classic(who.member_id) {
+            who.check_epoch_version()?;
         }
+        if who.generation > current.epoch { Err(self.stale(who)) } else { Ok(()) }
     }
 
     /// A member that has not heard of its new epoch commits what it has had since then.
@@ -269,6 +261,18 @@ impl ConsumerGroup {
 
     pub(crate) fn member_epoch(&self, member: &str) -> Option<i32> {
         self.current.get(member).map(|current| current.epoch)
+    }
+
+    /// The protocols of a classic member.
+    pub(crate) fn classic_protocols(&self, member: &str) -> Option<Protocols> {
+        let classic = self.members.get(member)?.classic_member_metadata.as_ref()?;
+        Some(
+            classic
+                .supported_protocols
+                .iter()
+                .map(|p| (p.name.clone(), p.metadata.clone()))
+                .collect(),
+        )
     }
 
     /// Whether a member speaks the classic protocol.

@@ -274,6 +274,8 @@ fn check(request: &Request) -> Result<(), Rejection> {
         invalid("GroupId can't be empty.")
     } else if request.member_id.is_empty() {
         invalid("")
+    } else if request.rack_id.as_ref().is_some_and(|rack| rack.is_empty()) {
+        invalid("RackId can't be empty.")
     } else if request.member_epoch < LEAVING {
         invalid("MemberEpoch is invalid.")
     } else if joins && request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) {
@@ -308,6 +310,8 @@ impl ShareGroup {
                 };
                 self.initialized = sets(value.initialized_topics);
                 self.initializing = sets(value.initializing_topics);
+                // The next heartbeat assigns the partitions that are initialized now.
+                self.seen = 0;
             }
             Change::Group(None) | Change::Assignment(None) | Change::States(None) => {}
             Change::Member(id, Some(value)) => drop(self.members.insert(id, value)),
@@ -411,6 +415,10 @@ impl GroupShard {
             None => &fresh,
         };
         let before = group.members.get(member_id);
+        let size_max = self.config.share.size_max;
+        if before.is_none() && request.member_epoch != LEAVING && group.members.len() >= size_max {
+            return Err(Rejection::group_full(size_max));
+        }
         if before.is_none() && !joins {
             return Err(Rejection::no_member(group_id, member_id));
         }
@@ -424,11 +432,6 @@ impl GroupShard {
             let mut records = Records { group: group_id, to: &mut out.records };
             group.remove(&mut records, member_id, &image);
             return Ok(response);
-        }
-        if before.is_none() && group.members.len() >= self.config.share.size_max {
-            let message =
-                format!("The group is full: the limit is {}.", self.config.share.size_max);
-            return Err(Rejection(ErrorCode::GroupMaxSizeReached, message));
         }
         let epochs = group.current.get(member_id).map_or(Epochs::default(), |one| one.epochs);
         if !joins && ![epochs.now, epochs.before].contains(&request.member_epoch) {
@@ -498,7 +501,6 @@ impl GroupShard {
         initialized.entry(key.topic_id).or_default().extend(partitions);
         let mut records = Records { group: &key.group, to: &mut out.records };
         records.states(&self.topics.image(), &initializing, &initialized);
-        records.group(group.epoch.saturating_add(1), group.metadata_hash);
     }
 
     /// Handles FENCED_STATE_EPOCH for an initialization: raises the group epoch, so that a retry replaces the state
@@ -690,7 +692,7 @@ impl Step<'_> {
             let names: BTreeSet<&ByteString> =
                 members.values().flat_map(|member| &member.subscribed_topic_names).collect();
             let hash = metadata_hash(image, &names);
-            if is_changed || hash != group.metadata_hash {
+            if is_changed || hash != group.metadata_hash || self.has_unassigned(&names) {
                 epoch = epoch.saturating_add(1);
                 records.group(epoch, hash);
             }
@@ -722,6 +724,27 @@ impl Step<'_> {
             assignment: tells.then(|| assignment(target)),
             initializes,
         }
+    }
+
+    /// Whether the current target assignment lacks an initialized partition of these topics.
+    fn has_unassigned(&self, names: &BTreeSet<&ByteString>) -> bool {
+        let group = self.group;
+        let mut topics = names.iter().filter_map(|name| self.image.topic(name));
+        group.epoch <= group.assignment_epoch
+            && topics.any(|topic| {
+                let assigned: BTreeSet<&i32> = group
+                    .targets
+                    .values()
+                    .filter_map(|target| target.get(&topic.id))
+                    .flatten()
+                    .collect();
+                group
+                    .initialized
+                    .get(&topic.id)
+                    .into_iter()
+                    .flatten()
+                    .any(|p| !assigned.contains(p))
+            })
     }
 
     /// Has the state of partitions made that members read now. Returns whether there are such.
@@ -796,8 +819,8 @@ impl ShareGroup {
 
     fn describe(&self, id: &ByteString, image: &Image) -> DescribedGroup {
         let members = self.members.iter().map(|(member_id, member)| {
-            let target = self.targets.get(member_id).into_iter().flatten();
-            let assigned = target.filter_map(|(topic_id, partitions)| {
+            let current = self.current.get(member_id).into_iter().flat_map(|one| &one.assigned);
+            let assigned = current.filter_map(|(topic_id, partitions)| {
                 let topic_name = ByteString::from(&*image.topic_by_id(*topic_id)?.name);
                 let (topic_id, partitions) = (*topic_id, partitions.iter().copied().collect());
                 Some(DescribedPartitions { topic_id, topic_name, partitions, ..Default::default() })

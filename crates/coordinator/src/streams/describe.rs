@@ -26,13 +26,6 @@ impl StreamsGroup {
     fn describe(&self, id: &ByteString, image: &Image) -> r::DescribedGroup {
         let members = self.members.iter().map(|(member_id, member)| {
             let current = self.current.get(member_id).cloned().unwrap_or_default();
-            let mut has = current.assigned;
-            for (tasks, more) in [
-                (&mut has.active, current.revoking.active),
-                (&mut has.standby, current.revoking.standby),
-            ] {
-                more.into_iter().for_each(|(id, p)| tasks.entry(id).or_default().extend(p));
-            }
             let offsets = self.transient.offsets.get(member_id).cloned().unwrap_or_default();
             r::Member {
                 member_id: member_id.clone(),
@@ -59,7 +52,7 @@ impl StreamsGroup {
                     .collect(),
                 task_offsets: told_offsets(&offsets.positions),
                 task_end_offsets: told_offsets(&offsets.ends),
-                assignment: assignment(&has),
+                assignment: assignment(&current.assigned),
                 target_assignment: self.targets.get(member_id).map(assignment).unwrap_or_default(),
                 ..Default::default()
             }

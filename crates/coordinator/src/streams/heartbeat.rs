@@ -7,7 +7,7 @@ use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Now;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
-use ottla_protocol::messages::streams_group_heartbeat_request::TaskIds as OwnedTasks;
+
 pub(super) use ottla_protocol::messages::streams_group_heartbeat_request::TaskOffset;
 use ottla_protocol::messages::streams_group_heartbeat_response::{
     Endpoint, EndpointToPartitions, Status, TaskIds, TopicPartition,
@@ -20,6 +20,7 @@ use ottla_protocol::messages::{
 
 use super::assignor::{MemberSpec, assign};
 use super::topology::{self, ConfiguredTopology};
+use super::validation::{check, check_inputs, check_tasks};
 use super::{
     AWAY, Assignment, Change, MemberAssignment, MemberState, StreamsGroup, TaskOffsets, Tasks,
     records,
@@ -33,12 +34,13 @@ use crate::machine::{CommandContext, LogRecord, detach};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
-/// How often members are to tell their offsets.
+/// The default of `streams.task.offset.interval.ms`. The broker replaces it with the group's setting.
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
-/// How far behind a copy may be and still count as caught up.
+/// The same for `streams.acceptable.recovery.lag`.
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
 /// What a member has to be told beside its tasks.
+const STATUS_STALE_TOPOLOGY: i8 = 0;
 const STATUS_MISSING_SOURCES: i8 = 1;
 const STATUS_MISMATCH: i8 = 2;
 const STATUS_MISSING_INTERNAL: i8 = 3;
@@ -54,7 +56,8 @@ struct Step {
     /// The first targets are computed after this time.
     delay_ms: Option<i32>,
     is_settled: bool,
-    standbys: Option<usize>,
+    /// Whether an endpoint or the tasks behind it have changed.
+    moves_endpoints: bool,
 }
 
 impl GroupShard {
@@ -90,15 +93,23 @@ impl GroupShard {
         if let Some(millis) = step.delay_ms {
             self.timers.set_if_absent(Timer::FirstTasks(group.clone()), at(millis));
         }
-        self.joining_offsets = request.task_offsets.as_deref().map(|positions| TaskOffsets {
-            positions: detach_offsets(positions),
-            ends: detach_offsets(request.task_end_offsets.as_deref().unwrap_or_default()),
+        let reported = (request.task_offsets.as_deref(), request.task_end_offsets.as_deref());
+        self.joining_offsets = (reported != (None, None)).then(|| {
+            let known =
+                self.streams.get(&group).and_then(|known| known.transient.offsets.get(&member));
+            let known = known.cloned().unwrap_or_default();
+            TaskOffsets {
+                positions: reported.0.map_or(known.positions, detach_offsets),
+                ends: reported.1.map_or(known.ends, detach_offsets),
+            }
         });
         if let Some(known) = self.streams.get_mut(&group) {
             if step.is_settled {
                 known.transient.seen = self.topics.changes();
             }
-            known.transient.standbys = known.transient.standbys.or(step.standbys);
+            if step.moves_endpoints {
+                known.transient.endpoint_epoch = step.response.endpoint_information_epoch;
+            }
             known.transient.shuts_down |= request.shutdown_application;
             if known.members.contains_key(&member)
                 && let Some(offsets) = self.joining_offsets.take()
@@ -131,6 +142,7 @@ impl GroupShard {
         let before = known_as.and_then(|id| group.members.get(id));
         let given = request.topology.as_ref().map(topology::stored);
         if let (Some(given), Some(known)) = (&given, &group.topology)
+            && given.epoch >= known.epoch
             && !topology::is_same(given, known)
         {
             let sentence = "The topology differs from the group's topology. Topology updates are not \
@@ -140,7 +152,7 @@ impl GroupShard {
         let topology = group.topology.as_ref().or(given.as_ref());
         let topology = topology.ok_or_else(|| Rejection::invalid("The group has no topology."))?;
         check_tasks(request, topology)?;
-        let member = described_by(request, before, ctx, topology.epoch);
+        let member = described_by(request, before, ctx);
         if let Some(old) = known_as.filter(|old| *old != member_id) {
             records.extend(records::member_gone(group_id, old));
         }
@@ -163,7 +175,9 @@ impl GroupShard {
             is_delayed: self.timers.is_set(&Timer::FirstTasks(group_id.clone())),
             now: ctx.now,
         };
-        Ok(heartbeat.carry_out(records))
+        let fitted = topology::fit(&image, topology);
+        check_inputs(topology, &fitted)?;
+        Ok(heartbeat.carry_out(fitted, records))
     }
 
     fn admit_streams_group(
@@ -204,7 +218,7 @@ impl GroupShard {
         let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
         if request.member_epoch == AWAY {
             // The member has closed its tasks, which completes any revocation.
-            let (previous, assigned) = (current.epoch, current.assigned.clone());
+            let (previous, assigned) = (current.previous, current.assigned.clone());
             let away = MemberAssignment { epoch: AWAY, previous, assigned, ..Default::default() };
             records.push(records::current(group_id, member_id, &away));
         } else {
@@ -241,10 +255,7 @@ impl GroupShard {
     /// Updates the transient state that depends on a record of the current step, once that is stored.
     pub(crate) fn on_streams_record(&mut self, id: &ByteString, change: &Change) {
         let Some(group) = self.streams.get_mut(id) else { return };
-        if let Change::Targets(Some(_)) = change {
-            let settings = self.config.streams.of(&self.topics.image(), id);
-            group.transient.standbys = Some(settings.standbys);
-        } else if let Change::Current(member, Some(_)) = change
+        if let Change::Current(member, Some(_)) = change
             && let Some(offsets) = self.joining_offsets.take()
         {
             group.transient.offsets.insert(member.clone(), offsets);
@@ -296,74 +307,17 @@ pub(crate) fn heartbeat_error(error_code: i16) -> StreamsGroupHeartbeatResponse 
     StreamsGroupHeartbeatResponse { error_code, status: Some(Vec::new()), ..Default::default() }
 }
 
-fn check(request: &Request) -> Result<(), Rejection> {
-    let invalid = |message| Err(Rejection::invalid(message));
-    let is_empty = |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
-    if request.group_id.is_empty() {
-        return invalid("GroupId can't be empty.");
-    } else if request.member_id.is_empty() {
-        return invalid("MemberId can't be empty.");
-    } else if is_empty(&request.instance_id) {
-        return invalid("InstanceId can't be empty.");
-    }
-    match request.member_epoch {
-        JOINING => {
-            let none = |tasks: &Option<Vec<OwnedTasks>>| tasks.as_ref().is_some_and(Vec::is_empty);
-            if request.rebalance_timeout_ms == -1 {
-                return invalid("RebalanceTimeoutMs must be provided in first request.");
-            } else if ![&request.active_tasks, &request.standby_tasks, &request.warmup_tasks]
-                .into_iter()
-                .all(none)
-            {
-                return invalid(
-                    "ActiveTasks, StandbyTasks and WarmupTasks must be empty when \
-                                    (re-)joining.",
-                );
-            }
-            let Some(topology) = &request.topology else {
-                return invalid("Topology must be non-null when (re-)joining.");
-            };
-            if topology.subtopologies.iter().any(|sub| !sub.source_topic_regex.is_empty()) {
-                return invalid("Regular expressions for source topics are not supported yet.");
-            }
-        }
-        AWAY if request.instance_id.is_none() => return invalid("InstanceId can't be null."),
-        epoch if epoch < AWAY => return invalid("MemberEpoch is invalid."),
-        _ if request.topology.is_some() => {
-            return invalid("Topology can only be provided when (re-)joining.");
-        }
-        _ => {}
-    }
-    Ok(())
-}
-
-/// Tasks that a member owns have to be of the topology.
-fn check_tasks(request: &Request, topology: &StreamsGroupTopologyValue) -> Result<(), Rejection> {
-    let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
-    for task in lists.into_iter().flatten().flatten() {
-        if !topology.subtopologies.iter().any(|sub| sub.subtopology_id == task.subtopology_id) {
-            let id = &task.subtopology_id;
-            let message = format!("Subtopology {id} does not exist in the topology.");
-            return Err(Rejection::invalid(&message));
-        }
-    }
-    Ok(())
-}
-
 /// The member as it describes itself; what it leaves out is as before.
-fn described_by(
-    request: &Request,
-    before: Option<&Member>,
-    ctx: &CommandContext,
-    topology_epoch: i32,
-) -> Member {
+fn described_by(request: &Request, before: Option<&Member>, ctx: &CommandContext) -> Member {
     let mut member = before.cloned().unwrap_or_else(|| Member {
         instance_id: None,
         rack_id: None,
-        user_endpoint: None,
-        topology_epoch,
         ..Default::default()
     });
+    if let Some(topology) = &request.topology {
+        // The member joins, so a missing endpoint means that it has none.
+        (member.topology_epoch, member.user_endpoint) = (topology.epoch, None);
+    }
     (member.client_id, member.client_host) = (ctx.client_id.clone(), ctx.client_host.clone());
     member.instance_id = request.instance_id.clone().or(member.instance_id);
     member.rack_id = request.rack_id.clone().or(member.rack_id);
@@ -442,7 +396,10 @@ impl StreamsGroup {
         // The answer with the new epoch may have been lost.
         let owns_no_more = owned(request)
             .is_some_and(|owned| owned.iter().all(|(id, p)| current.assigned.has(id, *p)));
-        if joins || epoch == current.epoch || (epoch == current.previous && owns_no_more) {
+        if joins
+            || epoch == current.epoch
+            || (epoch < current.epoch && epoch == current.previous && owns_no_more)
+        {
             return Ok(Some(known));
         }
         let message = format!(
@@ -457,7 +414,12 @@ impl StreamsGroup {
     fn remove(&self, group_id: &ByteString, member_id: &ByteString, to: &mut Vec<LogRecord>) {
         to.extend(records::member_gone(group_id, member_id));
         let epoch = self.epoch.saturating_add(1);
-        to.push(records::group(group_id, epoch, self.metadata_hash, self.validated));
+        to.push(records::group(
+            group_id,
+            epoch,
+            (self.metadata_hash, self.validated),
+            self.standbys,
+        ));
         if self.members.len() == 1 {
             to.push(records::targets(group_id, epoch, 0));
         }
@@ -515,24 +477,32 @@ struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
-    fn carry_out(&self, to: &mut Vec<LogRecord>) -> Step {
+    fn carry_out(&self, fitted: ConfiguredTopology, to: &mut Vec<LogRecord>) -> Step {
         let Self { group, request, member, settings, .. } = self;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
         let before = self.known_as.and_then(|id| group.members.get(id));
-        let fitted = topology::fit(self.image, self.topology);
         let hash = metadata_hash(self.image, &topology::topics(self.topology));
         let validated = if fitted.is_ready() { self.topology.epoch } else { -1 };
-        let is_changed = before.is_none_or(|before| {
-            (&before.rack_id, &before.process_id, &before.client_tags)
-                != (&member.rack_id, &member.process_id, &member.client_tags)
+        // A static member that restarts with another client id or endpoint causes no rebalance.
+        let is_changed = before.is_none_or(|before| match request.instance_id {
+            None => before != *member,
+            Some(_) => {
+                (&before.rack_id, &before.process_id, &before.client_tags, before.topology_epoch)
+                    != (
+                        &member.rack_id,
+                        &member.process_id,
+                        &member.client_tags,
+                        member.topology_epoch,
+                    )
+            }
         });
-        let is_resized = group.transient.standbys.is_some_and(|known| known != settings.standbys);
+        let is_resized = group.standbys != Some(settings.standbys);
         let mut epoch = group.epoch;
         let is_outdated =
             !self.is_seen && (hash, validated) != (group.metadata_hash, group.validated);
         if is_changed || is_resized || is_outdated {
             epoch = epoch.saturating_add(1);
-            to.push(records::group(group_id, epoch, hash, validated));
+            to.push(records::group(group_id, epoch, (hash, validated), Some(settings.standbys)));
         }
         let is_first = group.members.is_empty() && settings.initial_delay_ms > 0;
         let (now, last) = (self.now.wall.0, group.assigned_at);
@@ -554,7 +524,7 @@ impl Heartbeat<'_> {
         }
         let known = self.known_as.and_then(|id| group.current.get(id));
         let mut from = known.cloned().unwrap_or_default();
-        if is_renamed {
+        if is_renamed || from.epoch == AWAY {
             from.epoch = 0;
         }
         let mut current = self.reconcile(&from, target, assignment_epoch);
@@ -563,14 +533,18 @@ impl Heartbeat<'_> {
             to.push(records::current(group_id, member_id, &current));
         }
         let tells = request.member_epoch == JOINING || current.assigned != from.assigned;
-        let response = self.answer(&fitted, &current, tells, epoch > assignment_epoch);
+        let moves_endpoints = before.and_then(|before| before.user_endpoint.as_ref())
+            != member.user_endpoint.as_ref()
+            || (member.user_endpoint.is_some() && current.assigned != from.assigned);
+        let mut response = self.answer(&fitted, &current, tells, epoch > assignment_epoch);
+        self.add_endpoints(&mut response, &fitted, &current.assigned, moves_endpoints);
         Step {
             response,
             to_create: fitted.to_create,
             session_ms: Some(settings.times.session_ms),
             delay_ms: is_first.then_some(settings.initial_delay_ms),
             is_settled: epoch == group.epoch,
-            standbys: (assignment_epoch == epoch).then_some(settings.standbys),
+            moves_endpoints,
         }
     }
 
@@ -581,12 +555,9 @@ impl Heartbeat<'_> {
         tells: bool,
         is_late: bool,
     ) -> StreamsGroupHeartbeatResponse {
-        let Self { group, request, settings, .. } = self;
+        let Self { request, settings, .. } = self;
         let member_id = &request.member_id;
         let tasks = |tasks: &Tasks| tells.then(|| told(tasks));
-        let endpoint_epoch = group.transient.endpoint_epoch;
-        let serves = request.endpoint_information_epoch != endpoint_epoch;
-        let serves = serves && group.members.values().any(|member| member.user_endpoint.is_some());
         StreamsGroupHeartbeatResponse {
             member_id: member_id.clone(),
             member_epoch: current.epoch,
@@ -597,9 +568,25 @@ impl Heartbeat<'_> {
             active_tasks: tasks(&current.assigned.active),
             standby_tasks: tasks(&current.assigned.standby),
             warmup_tasks: tells.then(Vec::new),
-            endpoint_information_epoch: endpoint_epoch,
-            partitions_by_user_endpoint: serves.then(|| self.endpoints(fitted)),
             ..Default::default()
+        }
+    }
+
+    /// Adds the group's endpoints, unless the member knows the current ones.
+    fn add_endpoints(
+        &self,
+        response: &mut StreamsGroupHeartbeatResponse,
+        fitted: &ConfiguredTopology,
+        own: &Assignment,
+        have_moved: bool,
+    ) {
+        let epoch = self.group.transient.endpoint_epoch.wrapping_add(have_moved.into());
+        if epoch != self.request.endpoint_information_epoch {
+            response.partitions_by_user_endpoint = Some(self.endpoints(fitted, own));
+        }
+        // A new group has no transient state yet, and will begin at epoch 0.
+        if self.group.topology.is_some() {
+            response.endpoint_information_epoch = epoch;
         }
     }
 
@@ -612,6 +599,13 @@ impl Heartbeat<'_> {
         let names = |names: &mut dyn Iterator<Item = &ByteString>| {
             names.map(|name| &**name).collect::<Vec<&str>>().join(", ")
         };
+        let (own, current) = (self.member.topology_epoch, self.topology.epoch);
+        if own < current {
+            say(
+                STATUS_STALE_TOPOLOGY,
+                format!("The member has topology epoch {own}, but the group has {current}."),
+            );
+        }
         if self.group.transient.shuts_down || self.request.shutdown_application {
             say(STATUS_SHUTDOWN, "A member requested the shutdown of the application.".to_owned());
         }
@@ -684,6 +678,7 @@ impl Heartbeat<'_> {
                 progress: MemberState::Unrevoked,
                 assigned,
                 revoking,
+                since: from.since.clone(),
                 ..*from
             };
         }
@@ -705,7 +700,18 @@ impl Heartbeat<'_> {
                 }
             }
         }
-        MemberAssignment { epoch, progress, assigned, revoking: Assignment::default(), ..*from }
+        let active = assigned.active.iter().flat_map(|(id, all)| all.iter().map(move |p| (id, *p)));
+        let since = active
+            .map(|(id, p)| ((id.clone(), p), from.active_since(id, p).unwrap_or(epoch)))
+            .collect();
+        MemberAssignment {
+            epoch,
+            progress,
+            assigned,
+            revoking: Assignment::default(),
+            since,
+            ..*from
+        }
     }
 
     /// Whether nobody else runs a task, and no other member of the same process has a copy.
@@ -724,7 +730,11 @@ impl Heartbeat<'_> {
     }
 
     /// Which partitions can be asked for at the endpoints of members.
-    fn endpoints(&self, fitted: &ConfiguredTopology) -> Vec<EndpointToPartitions> {
+    fn endpoints(
+        &self,
+        fitted: &ConfiguredTopology,
+        own: &Assignment,
+    ) -> Vec<EndpointToPartitions> {
         let partitions = |tasks: &Tasks| -> Vec<TopicPartition> {
             let mut topics: BTreeMap<&ByteString, Vec<i32>> = BTreeMap::new();
             for sub in &self.topology.subtopologies {
@@ -742,9 +752,11 @@ impl Heartbeat<'_> {
             });
             topics.collect()
         };
-        let members = self.group.members.iter().filter_map(|(id, member)| {
+        let others = self.group.members.iter().filter(|(id, _)| Some(*id) != self.known_as);
+        let others =
+            others.filter_map(|(id, member)| Some((member, &self.group.current.get(id)?.assigned)));
+        let members = others.chain([(self.member, own)]).filter_map(|(member, assigned)| {
             let endpoint = member.user_endpoint.as_ref()?;
-            let assigned = &self.group.current.get(id)?.assigned;
             let (host, port) = (endpoint.host.clone(), endpoint.port);
             Some(EndpointToPartitions {
                 user_endpoint: Endpoint { host, port, ..Default::default() },

@@ -10,6 +10,7 @@ mod heartbeat;
 mod partition_counts;
 mod records;
 mod topology;
+mod validation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,6 +82,17 @@ pub(crate) struct MemberAssignment {
     assigned: Assignment,
     /// What it has to give back.
     revoking: Assignment,
+    /// The epoch in which each active task was assigned; 0 if it is missing.
+    since: BTreeMap<(ByteString, i32), i32>,
+}
+
+impl MemberAssignment {
+    /// The assignment epoch of an active task; `None` if the member neither runs nor revokes it.
+    fn active_since(&self, subtopology: &ByteString, partition: i32) -> Option<i32> {
+        let runs = self.assigned.runs(subtopology, partition)
+            || self.revoking.runs(subtopology, partition);
+        runs.then(|| self.since.get(&(subtopology.clone(), partition)).copied().unwrap_or(0))
+    }
 }
 
 /// A streams group.
@@ -90,6 +102,8 @@ pub(crate) struct StreamsGroup {
     metadata_hash: i64,
     /// The topology that the topics fit; -1: none.
     validated: i32,
+    /// The `streams.num.standby.replicas` of this epoch, if its record has one.
+    standbys: Option<usize>,
     topology: Option<StreamsGroupTopologyValue>,
     assignment_epoch: i32,
     /// When the targets were computed, in milliseconds since 1970; 0: the next ones need not wait.
@@ -106,8 +120,6 @@ pub(crate) struct StreamsGroup {
 struct TransientState {
     /// Which metadata the group was last compared with.
     seen: u64,
-    /// How many standby copies the last targets have.
-    standbys: Option<usize>,
     /// Grows with each change of who serves what.
     endpoint_epoch: i32,
     /// A member asked for the end of the application.
@@ -128,6 +140,7 @@ impl Default for StreamsGroup {
             epoch: FIRST_EPOCH,
             metadata_hash: 0,
             validated: -1,
+            standbys: None,
             topology: None,
             assignment_epoch: FIRST_EPOCH,
             assigned_at: 0,
@@ -166,6 +179,7 @@ impl StreamsGroup {
             Change::Group(Some(value)) => {
                 (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash);
                 self.validated = value.validated_topology_epoch;
+                self.standbys = records::standbys(&value);
             }
             Change::Topology(Some(value)) => self.topology = Some(value),
             Change::Targets(Some(value)) => {
@@ -181,16 +195,8 @@ impl StreamsGroup {
             }
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),
-            Change::Current(id, Some(current)) => {
-                let before = self.current.insert(id.clone(), current);
-                let now = self.current.get(&id).map(|current| &current.assigned);
-                self.transient.endpoint_epoch +=
-                    i32::from(before.as_ref().map(|c| &c.assigned) != now);
-            }
-            Change::Current(id, None) => {
-                self.current.remove(&id);
-                self.transient.endpoint_epoch += 1;
-            }
+            Change::Current(id, Some(current)) => drop(self.current.insert(id, current)),
+            Change::Current(id, None) => drop(self.current.remove(&id)),
         }
     }
 
@@ -227,7 +233,7 @@ impl StreamsGroup {
     pub(crate) fn is_subscribed_to(&self, name: &str) -> bool {
         let topics = self.topology.as_ref().filter(|_| !self.members.is_empty());
         topics.is_some_and(|topology| {
-            topology::topics(topology).iter().any(|topic| ***topic == *name)
+            topology.subtopologies.iter().flat_map(topology::inputs).any(|topic| **topic == *name)
         })
     }
 
@@ -237,13 +243,14 @@ impl StreamsGroup {
             return Ok(());
         }
         let current = self.current.get(who.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        if who.generation < 0 || who.generation > current.epoch {
+        who.check_epoch_version()?;
+        if who.generation > current.epoch {
             return Err(who.stale_epoch());
         }
         Ok(())
     }
 
-    /// A member that has not heard of its new epoch commits for the tasks that it still has.
+    /// A member that has not heard of its new epoch commits for the tasks that it has had since its own.
     pub(crate) fn may_commit(
         &self,
         who: &Committer<'_>,
@@ -254,11 +261,12 @@ impl StreamsGroup {
         let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
         let mut readers =
             subtopologies.filter(|sub| topology::inputs(sub).any(|name| **name == *topic));
-        let is_its = readers.any(|sub| {
-            let id = &sub.subtopology_id;
-            current.assigned.runs(id, partition) || current.revoking.runs(id, partition)
+        let was_assigned = readers.any(|sub| {
+            current
+                .active_since(&sub.subtopology_id, partition)
+                .is_some_and(|since| since <= who.generation)
         });
-        if who.generation == current.epoch || (who.generation >= current.previous && is_its) {
+        if who.generation == current.epoch || was_assigned {
             Ok(())
         } else {
             Err(who.stale_epoch())

@@ -13,15 +13,20 @@ use super::topology::{inputs, together};
 /// Partition counts by topic name.
 type Counts = BTreeMap<ByteString, i32>;
 
+/// Why a topology has no partition counts.
+pub(super) enum Undecided {
+    /// The status detail for topics that cannot be co-partitioned.
+    Mismatch(String),
+    /// No source topic leads to this repartition topic.
+    Unwritten(ByteString),
+}
+
 /// Returns the counts of `sources` and of all repartition topics. `existing` looks up a topic's actual count.
-///
-/// # Errors
-/// The status detail for topics that cannot be co-partitioned.
 pub(super) fn decide(
     subtopologies: &[Subtopology],
     sources: &Counts,
     existing: impl Fn(&ByteString) -> Option<i32>,
-) -> Result<Counts, String> {
+) -> Result<Counts, Undecided> {
     let mut fixed = sources.clone();
     let repartition = subtopologies.iter().flat_map(|sub| &sub.repartition_source_topics);
     fixed.extend(repartition.filter(|t| t.partitions > 0).map(|t| (t.name.clone(), t.partitions)));
@@ -31,15 +36,20 @@ pub(super) fn decide(
         let kept = existing(name).filter(|count| upstream.contains(count));
         counts.extend(kept.or(upstream.last().copied()).map(|count| (name.clone(), count)));
     }
+    if let Some(name) =
+        subtopologies.iter().flat_map(inputs).find(|name| !counts.contains_key(*name))
+    {
+        return Err(Undecided::Unwritten(name.clone()));
+    }
     for names in copartitioned(subtopologies) {
         let required: BTreeSet<i32> =
             names.iter().filter_map(|name| fixed.get(name).copied()).collect();
         if required.len() > 1 {
             let names: Vec<&str> = names.iter().map(|name| &**name).collect();
             let names = names.join(", ");
-            return Err(format!(
+            return Err(Undecided::Mismatch(format!(
                 "Following topics do not have the same number of partitions: {names}."
-            ));
+            )));
         }
         let actual = || names.iter().filter_map(&existing).max();
         let derived = || names.iter().filter_map(|name| counts.get(name).copied()).max();

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::{DecodeError, LogRecord as _, decode_exact};
+use ottla_protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
 use ottla_protocol::messages::{
     StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue,
     StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey,
@@ -17,6 +18,8 @@ use crate::machine::{LogRecord, detach_bytes};
 use crate::records::{read_value, record, tombstone};
 
 const VERSION: i16 = 0;
+/// The key of the standby count among a group's assignment settings.
+const STANDBYS: &str = "num.standby.replicas";
 
 /// What a record says about a group; `None` takes it back.
 #[derive(Debug)]
@@ -84,17 +87,33 @@ pub(crate) fn change(
 pub(crate) fn group(
     id: &ByteString,
     epoch: i32,
-    metadata_hash: i64,
-    validated_topology_epoch: i32,
+    (metadata_hash, validated_topology_epoch): (i64, i32),
+    standbys: Option<usize>,
 ) -> LogRecord {
+    let config = |count: usize| LastAssignmentConfig {
+        key: STANDBYS.into(),
+        value: count.to_string().into(),
+        ..Default::default()
+    };
     let value = StreamsGroupMetadataValue {
         epoch,
         metadata_hash,
         validated_topology_epoch,
-        last_assignment_configs: None,
+        last_assignment_configs: standbys.map(|count| vec![config(count)]),
         ..Default::default()
     };
     record(&StreamsGroupMetadataKey { group_id: id.clone() }, Some(&value))
+}
+
+pub(super) fn standbys(value: &StreamsGroupMetadataValue) -> Option<usize> {
+    value
+        .last_assignment_configs
+        .iter()
+        .flatten()
+        .find(|config| config.key == STANDBYS)?
+        .value
+        .parse()
+        .ok()
 }
 
 pub(crate) fn topology(id: &ByteString, value: &StreamsGroupTopologyValue) -> LogRecord {
@@ -154,13 +173,21 @@ pub(crate) fn current(
         });
         tasks.collect()
     };
+    let active = |active: &Tasks| -> Vec<TaskIds> {
+        let with_epochs = |ids: TaskIds| {
+            let epochs =
+                ids.partitions.iter().filter_map(|p| current.active_since(&ids.subtopology_id, *p));
+            TaskIds { assignment_epochs: Some(epochs.collect()), ..ids }
+        };
+        tasks(active).into_iter().map(with_epochs).collect()
+    };
     let value = StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous,
         state: current.progress as i8,
-        active_tasks: tasks(&current.assigned.active),
+        active_tasks: active(&current.assigned.active),
         standby_tasks: tasks(&current.assigned.standby),
-        active_tasks_pending_revocation: tasks(&current.revoking.active),
+        active_tasks_pending_revocation: active(&current.revoking.active),
         standby_tasks_pending_revocation: tasks(&current.revoking.standby),
         ..Default::default()
     };
@@ -200,7 +227,16 @@ fn to_current(value: StreamsGroupCurrentMemberAssignmentValue) -> MemberAssignme
         let tasks = tasks.into_iter();
         tasks.map(|task| (task.subtopology_id, task.partitions.into_iter().collect())).collect()
     };
+    // Without stored assignment epochs, a commit may lag by one member epoch.
+    let fallback = value.previous_member_epoch.max(0);
+    let active = value.active_tasks.iter().chain(&value.active_tasks_pending_revocation);
+    let since = active.flat_map(|ids| {
+        let epochs =
+            ids.assignment_epochs.iter().flatten().copied().chain(std::iter::repeat(fallback));
+        ids.partitions.iter().map(|p| (ids.subtopology_id.clone(), *p)).zip(epochs)
+    });
     MemberAssignment {
+        since: since.collect(),
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
         progress: MemberState::from_number(value.state),

@@ -12,7 +12,7 @@ use ottla_protocol::messages::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
 };
 
-use super::partition_counts;
+use super::partition_counts::{self, Undecided};
 
 /// A topology resolved against the cluster's topics: task counts, partition counts and missing topics.
 #[derive(Debug, Default)]
@@ -25,6 +25,8 @@ pub(crate) struct ConfiguredTopology {
     pub(crate) missing: BTreeSet<ByteString>,
     /// What does not fit.
     pub(crate) mismatch: Option<String>,
+    /// A repartition topic whose partition count cannot be derived.
+    pub(crate) unwritten: Option<ByteString>,
     /// Internal topics that have to be created.
     pub(crate) to_create: Vec<CreatableTopic>,
 }
@@ -32,7 +34,10 @@ pub(crate) struct ConfiguredTopology {
 impl ConfiguredTopology {
     /// Whether tasks can be handed out.
     pub(crate) fn is_ready(&self) -> bool {
-        self.missing.is_empty() && self.mismatch.is_none() && self.to_create.is_empty()
+        self.missing.is_empty()
+            && self.mismatch.is_none()
+            && self.unwritten.is_none()
+            && self.to_create.is_empty()
     }
 }
 
@@ -157,7 +162,12 @@ pub(crate) fn fit(image: &Image, topology: &StreamsGroupTopologyValue) -> Config
     let counts = match partition_counts::decide(&topology.subtopologies, &fitted.partitions, count)
     {
         Ok(counts) => counts,
-        Err(detail) => return ConfiguredTopology { mismatch: Some(detail), ..fitted },
+        Err(Undecided::Mismatch(detail)) => {
+            return ConfiguredTopology { mismatch: Some(detail), ..fitted };
+        }
+        Err(Undecided::Unwritten(name)) => {
+            return ConfiguredTopology { unwritten: Some(name), ..fitted };
+        }
     };
     fitted.partitions.clone_from(&counts);
     for sub in &topology.subtopologies {

@@ -6,7 +6,7 @@ use ottla_protocol::messages::consumer_group_describe_response::{DescribedGroup,
 use ottla_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use ottla_security::Resource;
 
-use super::describe_groups::submit_allowed;
+use super::describe_groups::submit_describe;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
@@ -23,10 +23,10 @@ impl Handler for ConsumerGroupDescribe {
         request: ConsumerGroupDescribeRequest,
     ) -> Reply<ConsumerGroupDescribeResponse> {
         let operations = request.include_authorized_operations;
-        let promises = submit_allowed(
+        let promises = submit_describe(
             ctx,
             request.group_ids,
-            Operation::Describe,
+            super::consumer_group_heartbeat::disabled_reason(ctx).is_some(),
             Command::DescribeConsumerGroups,
         );
         group::gather_with(ctx, promises, move |ctx, responses| {

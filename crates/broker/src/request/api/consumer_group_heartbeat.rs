@@ -47,7 +47,7 @@ impl Handler for ConsumerGroupHeartbeat {
 }
 
 /// Returns why the consumer group protocol is disabled, if it is.
-fn disabled_reason(ctx: &Context<'_>) -> Option<String> {
+pub(super) fn disabled_reason(ctx: &Context<'_>) -> Option<String> {
     let config = ctx.cache.config();
     let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
     if ctx.image.feature(GROUP_VERSION) == 0 {

@@ -42,6 +42,20 @@ impl Handler for DescribeGroups {
     }
 }
 
+/// Describes groups of a type that may be disabled, in which case each gets UNSUPPORTED_VERSION.
+pub(super) fn submit_describe(
+    ctx: &Context<'_>,
+    mut groups: Vec<ByteString>,
+    is_disabled: bool,
+    command: fn(Vec<ByteString>) -> Command,
+) -> Vec<Arc<Promise<Response>>> {
+    if is_disabled {
+        super::dedup_by_key(&mut groups, ByteString::clone);
+        return vec![Promise::completed(command(groups).refuse(ErrorCode::UnsupportedVersion))];
+    }
+    submit_allowed(ctx, groups, Operation::Describe, command)
+}
+
 /// Submits one command per coordinator shard, with that shard's groups and without duplicates. Denied groups
 /// get GROUP_AUTHORIZATION_FAILED. If `__consumer_offsets` does not exist, the rest get NOT_COORDINATOR.
 pub(super) fn submit_allowed(

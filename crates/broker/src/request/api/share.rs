@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_coordinator::{Acknowledge, ShareKey};
+use ottla_metadata::features::SHARE_VERSION;
+use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_runtime::wait::Promise;
 use ottla_security::Resource;
@@ -29,15 +31,24 @@ enum Outcome {
     Persisting(Arc<Promise<ErrorCode>>),
 }
 
+/// Whether the feature level disables share groups.
+pub(super) fn is_disabled(ctx: &Context<'_>) -> bool {
+    ctx.image.feature(SHARE_VERSION) == 0
+}
+
 /// Identifies the member that sent a request.
 ///
 /// # Errors
+/// UNSUPPORTED_VERSION if share groups are disabled.
 /// INVALID_REQUEST for a missing group or member id; GROUP_AUTHORIZATION_FAILED without Read on the group.
 pub(super) fn member(
     ctx: &Context<'_>,
     group: Option<&ByteString>,
     id: Option<&ByteString>,
 ) -> Result<Member, ErrorCode> {
+    if is_disabled(ctx) {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
     // Copy the ids: they point into the request's buffer, which the session would keep allocated.
     let own = |text: Option<&ByteString>| -> Result<ByteString, ErrorCode> {
         let text = text.filter(|text| !text.is_empty()).ok_or(ErrorCode::InvalidRequest)?;
@@ -119,19 +130,37 @@ fn acknowledge(
     may_renew: bool,
 ) -> Result<Option<Arc<Promise<ErrorCode>>>, ErrorCode> {
     let unknown = ErrorCode::UnknownTopicOrPartition;
-    let topic = ctx.image.topic_by_id(topic_id).ok_or(unknown)?;
+    let topic = ctx.image.topic_by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+    if !is_well_formed(batches, may_renew) {
+        return Err(ErrorCode::InvalidRequest);
+    }
     ctx.check(Operation::Read, Resource::Topic(&topic.name))?;
-    if batches.iter().any(|batch| batch.types.contains(&RENEW)) {
-        if !may_renew {
-            return Err(ErrorCode::InvalidRequest);
-        }
-        if !settings(ctx.cache, &member.group).share_renew_acknowledge {
-            return Err(ErrorCode::InvalidRecordState);
-        }
+    topic.partition(PartitionIndex(partition)).ok_or(unknown)?;
+    if batches.is_empty() {
+        return Ok(None);
     }
     ctx.partitions.find(topic, partition)?;
     let key = ShareKey { group: member.group.clone(), topic_id, partition };
     let shared = ctx.shares.get(&key).ok_or(unknown)?;
+    if batches.iter().any(|batch| batch.types.contains(&RENEW))
+        && !settings(ctx.cache, &member.group).share_renew_acknowledge
+    {
+        return Err(ErrorCode::InvalidRecordState);
+    }
     let change = shared.acknowledge(&member.id, batches, ctx.now)?;
     Ok(change.map(|change| ctx.shares.persist(&shared, change)))
+}
+
+/// Whether the batches are in ascending order, and each has one valid type for all offsets or one per offset.
+fn is_well_formed(batches: &[Acknowledge], may_renew: bool) -> bool {
+    let is_valid = |batch: &Acknowledge| {
+        let offsets = i128::from(batch.last) - i128::from(batch.first) + 1;
+        offsets > 0
+            && [1, offsets].contains(&(batch.types.len() as i128))
+            && batch
+                .types
+                .iter()
+                .all(|kind| (0..RENEW).contains(kind) || (may_renew && *kind == RENEW))
+    };
+    batches.iter().all(is_valid) && batches.is_sorted_by(|a, b| a.last <= b.first)
 }

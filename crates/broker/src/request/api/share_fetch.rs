@@ -68,6 +68,7 @@ struct ShareFetchWait {
     targets: Vec<Target>,
     acknowledged: Acknowledgements,
     acquire: Acquire,
+    bytes_min: u32,
     bytes_max: u32,
     /// Whether the response lists every partition, as a session's first response does.
     is_initial: bool,
@@ -130,6 +131,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
     let targets = if acquires { targets(ctx, &member, &session, epoch) } else { Vec::new() };
     evict_unknown_partitions(ctx, &mut session);
     let bytes_max = request.max_bytes.min(ctx.cache.config().get(keys::FETCH_MAX_BYTES));
+    let bytes_max = u32::try_from(bytes_max).unwrap_or(0).min(ctx.fetch_bytes_max());
     let is_record_limit = request.share_acquire_mode == RECORD_LIMIT;
     Ok(ShareFetchWait {
         member,
@@ -140,7 +142,8 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
             records_max: request.max_records.into(),
             batch_size: i64::from(request.batch_size.max(1)),
         },
-        bytes_max: u32::try_from(bytes_max).unwrap_or(0).min(ctx.fetch_bytes_max()),
+        bytes_min: u32::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
+        bytes_max,
         is_initial: epoch == INITIAL_EPOCH,
         settings,
         deadline: ctx.deadline(if acquires { request.max_wait_ms } else { 0 }),
@@ -184,6 +187,34 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
             return None;
         }
         let expired = expired && ctx.now.monotonic >= self.deadline;
+        if self.bytes_min > 1 && !expired {
+            let missing = Cell::new(self.bytes_min);
+            let (_, is_urgent) = self.read(ctx, Some(&missing));
+            if missing.get() > 0 && !is_urgent {
+                return None;
+            }
+        }
+        let (taken, is_urgent) = self.read(ctx, None);
+        (expired || is_urgent || !taken.is_empty()).then(|| self.build_response(ctx, taken))
+    }
+
+    fn deadline(&self) -> Monotonic {
+        // Acknowledgements wait until they are persisted, without a timeout.
+        if self.acknowledged.are_pending() {
+            Monotonic::NEVER
+        } else {
+            self.deadline.min(self.retry_at)
+        }
+    }
+}
+
+impl ShareFetchWait {
+    /// Acquires records, or with `missing_bytes` only measures them. Also returns whether to respond without any.
+    fn read(
+        &mut self,
+        ctx: &Context<'_>,
+        missing_bytes: Option<&Cell<u32>>,
+    ) -> (Vec<(PartitionId, AcquiredBatches)>, bool) {
         let retry_at = Cell::new(Monotonic::NEVER);
         let mut left = self.acquire;
         let mut bytes_left = self.bytes_max;
@@ -205,6 +236,7 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
                 member: &self.member.id,
                 acquire: left,
                 bytes_max: bytes_left,
+                missing_bytes,
                 settings: &self.settings,
                 retry_at: &retry_at,
             };
@@ -223,20 +255,9 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
             }
         }
         self.retry_at = retry_at.get().max(ctx.now.monotonic.plus_millis(1));
-        (expired || is_urgent || !taken.is_empty()).then(|| self.build_response(ctx, taken))
+        (taken, is_urgent)
     }
 
-    fn deadline(&self) -> Monotonic {
-        // Acknowledgements wait until they are persisted, without a timeout.
-        if self.acknowledged.are_pending() {
-            Monotonic::NEVER
-        } else {
-            self.deadline.min(self.retry_at)
-        }
-    }
-}
-
-impl ShareFetchWait {
     fn build_response(
         &self,
         ctx: &Context<'_>,

@@ -1,10 +1,12 @@
 //! ShareGroupDescribe (KIP-932): describes share groups and their members.
 
 use ottla_coordinator::{Command, Response};
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::share_group_describe_response::DescribedGroup;
 use ottla_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 use ottla_security::Resource;
 
-use super::describe_groups::submit_allowed;
+use super::describe_groups::submit_describe;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
@@ -21,10 +23,10 @@ impl Handler for ShareGroupDescribe {
         request: ShareGroupDescribeRequest,
     ) -> Reply<ShareGroupDescribeResponse> {
         let operations = request.include_authorized_operations;
-        let promises = submit_allowed(
+        let promises = submit_describe(
             ctx,
             request.group_ids,
-            Operation::Describe,
+            super::share::is_disabled(ctx),
             Command::DescribeShareGroups,
         );
         group::gather_with(ctx, promises, move |ctx, responses| {
@@ -32,7 +34,8 @@ impl Handler for ShareGroupDescribe {
                 Response::DescribeShareGroups(groups) => groups,
                 _ => Vec::new(),
             });
-            let groups = groups.map(|mut group| {
+            let groups = groups.map(|group| {
+                let mut group = authorize_topics(ctx, group);
                 if operations && group.error_code == 0 {
                     let resource = Resource::Group(&group.group_id);
                     group.authorized_operations = super::operations::of(ctx, resource);
@@ -41,5 +44,23 @@ impl Handler for ShareGroupDescribe {
             });
             ShareGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
         })
+    }
+}
+
+/// Replaces the group with an error unless the client may describe all its assigned topics.
+fn authorize_topics(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
+    let mut assigned = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    if assigned
+        .all(|topic| ctx.authorize_quietly(Operation::Describe, Resource::Topic(&topic.topic_name)))
+    {
+        return group;
+    }
+    DescribedGroup {
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        error_message: Some(
+            "The group uses topics that the client is not authorized to describe.".into(),
+        ),
+        group_id: group.group_id,
+        ..DescribedGroup::default()
     }
 }

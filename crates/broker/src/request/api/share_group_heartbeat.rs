@@ -1,7 +1,6 @@
 //! ShareGroupHeartbeat (KIP-932): members join, stay in and leave a share group.
 
 use ottla_coordinator::{Command, Response};
-use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_security::Resource;
@@ -21,7 +20,7 @@ impl Handler for ShareGroupHeartbeat {
         ctx: &Context<'_>,
         request: ShareGroupHeartbeatRequest,
     ) -> Reply<ShareGroupHeartbeatResponse> {
-        if ctx.image.feature(SHARE_VERSION) == 0 {
+        if super::share::is_disabled(ctx) {
             return reject(ErrorCode::UnsupportedVersion);
         }
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {

@@ -181,7 +181,9 @@ fn describe(
         response.groups.push(described);
     }
     let states = rows.iter().map(|row| {
-        let topic = ctx.image.topic(&row.topic).filter(|_| row.rejected.is_none());
+        let topic = ctx.image.topic(&row.topic).filter(|topic| {
+            row.rejected.is_none() && topic.partition(PartitionIndex(row.partition)).is_some()
+        });
         let group = response.groups.get(row.group).map(|group| group.group_id.clone());
         match (topic, group) {
             (Some(topic), Some(group)) => {
@@ -214,10 +216,7 @@ fn add_rows(
     let mut positions = BTreeMap::new();
     for (row, state) in rows {
         let topic = ctx.image.topic(&row.topic);
-        let missing =
-            topic.is_some_and(|topic| topic.partition(PartitionIndex(row.partition)).is_none());
-        let unknown = missing.then_some(ErrorCode::UnknownTopicOrPartition);
-        let error = row.rejected.or(unknown).unwrap_or(state.error);
+        let error = row.rejected.unwrap_or(state.error);
         let is_ok = error == ErrorCode::None;
         let data = r::DescribeShareGroupOffsetsResponsePartition {
             partition_index: row.partition,
@@ -409,7 +408,12 @@ fn delete(
         let of_topic = known.partitions.iter().filter(|key| key.topic_id == id);
         let of_topic: Vec<ShareKey> = of_topic.filter(|_| rejected.is_none()).cloned().collect();
         let missing = of_topic.is_empty().then_some(ErrorCode::UnknownTopicOrPartition);
-        topics.push((topic.topic_name, id, rejected.or(missing)));
+        let error = rejected.or(missing);
+        topics.push((
+            topic.topic_name,
+            if error.is_none() { id } else { Default::default() },
+            error,
+        ));
         for key in of_topic {
             promises.push(delete_state(ctx, key.clone()));
             keys.push(key);

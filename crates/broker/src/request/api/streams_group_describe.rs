@@ -6,7 +6,7 @@ use ottla_protocol::messages::streams_group_describe_response::DescribedGroup;
 use ottla_protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use ottla_security::Resource;
 
-use super::describe_groups::submit_allowed;
+use super::describe_groups::submit_describe;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
@@ -27,10 +27,10 @@ impl Handler for StreamsGroupDescribe {
     ) -> Reply<StreamsGroupDescribeResponse> {
         let operations = request.include_authorized_operations;
         let wants_description = request.include_topology_description;
-        let promises = submit_allowed(
+        let promises = submit_describe(
             ctx,
             request.group_ids,
-            Operation::Describe,
+            super::streams_group_heartbeat::is_disabled(ctx),
             Command::DescribeStreamsGroups,
         );
         group::gather_with(ctx, promises, move |ctx, responses| {
@@ -55,10 +55,16 @@ impl Handler for StreamsGroupDescribe {
     }
 }
 
-/// Replaces the group with an error unless the client may describe all its source topics.
+/// Replaces the group with an error unless the client may describe all topics of its topology.
 fn authorize_topics(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
     let subtopologies = group.topology.iter().flat_map(|topology| &topology.subtopologies);
-    let mut topics = subtopologies.flatten().flat_map(|sub| &sub.source_topics);
+    let mut topics = subtopologies.flatten().flat_map(|sub| {
+        let internal = sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics);
+        sub.source_topics
+            .iter()
+            .chain(&sub.repartition_sink_topics)
+            .chain(internal.map(|topic| &topic.name))
+    });
     if topics.all(|name| ctx.authorize_quietly(Operation::Describe, Resource::Topic(name))) {
         return group;
     }

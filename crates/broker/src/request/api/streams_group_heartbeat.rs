@@ -1,8 +1,9 @@
 //! StreamsGroupHeartbeat (KIP-1071): members join, stay in and leave a streams group. Missing internal topics
 //! are created if the client is authorized to create them.
 
-use ottla_config::keys;
+use ottla_config::{StreamsClientConfig, keys};
 use ottla_coordinator::{Command, Response};
+use ottla_metadata::ConfigResource;
 use ottla_metadata::features::STREAMS_VERSION;
 use ottla_metadata::names::{is_internal_topic, validate_topic_name};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
@@ -28,10 +29,7 @@ impl Handler for StreamsGroupHeartbeat {
         ctx: &Context<'_>,
         request: StreamsGroupHeartbeatRequest,
     ) -> Reply<StreamsGroupHeartbeatResponse> {
-        let config = ctx.cache.config();
-        let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
-        let is_off = !protocols.iter().any(|protocol| protocol == "streams");
-        if is_off || ctx.image.feature(STREAMS_VERSION) == 0 {
+        if is_disabled(ctx) {
             return reject(ErrorCode::UnsupportedVersion);
         }
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
@@ -48,16 +46,40 @@ impl Handler for StreamsGroupHeartbeat {
         let group_id = request.group_id.clone();
         let command = Command::StreamsGroupHeartbeat(Box::new(request));
         let promise = group::submit(ctx, &group_id, command);
-        group::gather_with(ctx, vec![promise], |ctx, responses| {
+        group::gather_with(ctx, vec![promise], move |ctx, responses| {
             match responses.into_iter().next() {
                 Some(Response::StreamsGroupHeartbeat(mut response, missing)) => {
                     create(ctx, missing, &mut response);
+                    if response.error_code == 0 && response.member_epoch >= 0 {
+                        add_client_settings(ctx, &group_id, &mut response);
+                    }
                     response
                 }
                 _ => StreamsGroupHeartbeatResponse::default(),
             }
         })
     }
+}
+
+/// Whether a setting or the feature level disables streams groups.
+pub(super) fn is_disabled(ctx: &Context<'_>) -> bool {
+    let config = ctx.cache.config();
+    let protocols = config.get(keys::GROUP_COORDINATOR_REBALANCE_PROTOCOLS);
+    !protocols.iter().any(|protocol| protocol == "streams")
+        || ctx.image.feature(STREAMS_VERSION) == 0
+}
+
+/// Adds the group's settings that only its members use.
+fn add_client_settings(
+    ctx: &Context<'_>,
+    group: &str,
+    response: &mut StreamsGroupHeartbeatResponse,
+) {
+    let overrides = ctx.image.config(&ConfigResource::group(group));
+    let settings =
+        StreamsClientConfig::new(overrides.unwrap_or(&Default::default()), &ctx.cache.config());
+    response.task_offset_interval_ms = settings.task_offset_interval_ms;
+    response.acceptable_recovery_lag = settings.acceptable_recovery_lag;
 }
 
 /// The names of all topics in a topology.

@@ -58,7 +58,7 @@ impl Handler for TxnOffsetCommit {
             .filter(|topic| !topic.partitions.is_empty())
             .collect();
         request.topics.retain(|topic| !topic.partitions.is_empty());
-        if request.topics.is_empty() && !rejected.is_empty() {
+        if request.topics.is_empty() {
             return Reply::Now(TxnOffsetCommitResponse { topics: rejected, ..Default::default() });
         }
         let step = begin(ctx, &request);
@@ -185,6 +185,9 @@ fn take_unknown(
         topic_id: topic.topic_id,
         ..TxnOffsetCommitResponseTopic::default()
     };
+    if let Some(found) = found {
+        rejected.topic_id = found.id;
+    }
     let mut reject = |partition_index, error: ErrorCode| {
         rejected.partitions.push(TxnOffsetCommitResponsePartition {
             partition_index,

@@ -65,8 +65,9 @@ fn a_replaced_member_cannot_take_its_instance_id_back() {
     let (mut old, mut new) = (Classic::of_instance("i"), Classic::of_instance("i"));
     group.classic_join(&mut old, &[]);
     group.classic_join(&mut new, &[]);
+    let old_id = old.id.clone();
     assert_eq!(group.classic_join(&mut old, &[]).unwrap().error_code, 82);
-    old.instance = Some("unknown".into());
+    (old.id, old.instance) = (old_id, Some("unknown".into()));
     assert_eq!(group.classic_join(&mut old, &[]).unwrap().error_code, 25);
     assert_eq!(group.classic_join(&mut new, &[]).unwrap().error_code, 0);
 }

@@ -1,0 +1,103 @@
+//! Validates a StreamsGroupHeartbeat and its topology.
+
+use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::messages::streams_group_heartbeat_request::{TaskIds as OwnedTasks, Topology};
+use ottla_protocol::messages::{
+    StreamsGroupHeartbeatRequest as Request, StreamsGroupTopologyValue,
+};
+
+use super::topology::{self, ConfiguredTopology};
+use crate::heartbeat::{AWAY, JOINING, Rejection};
+
+/// Checks what does not depend on the group.
+pub(super) fn check(request: &Request) -> Result<(), Rejection> {
+    let invalid = |message| Err(Rejection::invalid(message));
+    let is_empty = |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
+    if request.group_id.is_empty() {
+        return invalid("GroupId can't be empty.");
+    } else if request.member_id.is_empty() {
+        return invalid("MemberId can't be empty.");
+    } else if is_empty(&request.instance_id) {
+        return invalid("InstanceId can't be empty.");
+    } else if is_empty(&request.rack_id) {
+        return invalid("RackId can't be empty.");
+    }
+    let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    match request.member_epoch {
+        JOINING => {
+            let none = |tasks: &Option<Vec<OwnedTasks>>| tasks.as_ref().is_some_and(Vec::is_empty);
+            if request.rebalance_timeout_ms == -1 {
+                return invalid("RebalanceTimeoutMs must be provided in first request.");
+            } else if !tasks.into_iter().all(none) {
+                return invalid(
+                    "ActiveTasks, StandbyTasks and WarmupTasks must be empty when \
+                                    (re-)joining.",
+                );
+            }
+            let Some(topology) = &request.topology else {
+                return invalid("Topology must be non-null when (re-)joining.");
+            };
+            if topology.subtopologies.iter().any(|sub| !sub.source_topic_regex.is_empty()) {
+                return invalid("Regular expressions for source topics are not supported yet.");
+            }
+            check_changelogs(topology)?;
+        }
+        AWAY if request.instance_id.is_none() => return invalid("InstanceId can't be null."),
+        epoch if epoch < AWAY => return invalid("MemberEpoch is invalid."),
+        _ if request.topology.is_some() => {
+            return invalid("Topology can only be provided when (re-)joining.");
+        }
+        _ => {}
+    }
+    if tasks.iter().any(|list| list.is_some() != request.active_tasks.is_some()) {
+        return invalid(
+            "ActiveTasks, StandbyTasks and WarmupTasks must all be null or all be non-null.",
+        );
+    }
+    Ok(())
+}
+
+/// Tasks that a member owns have to be of the topology.
+pub(super) fn check_tasks(
+    request: &Request,
+    topology: &StreamsGroupTopologyValue,
+) -> Result<(), Rejection> {
+    let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    for task in lists.into_iter().flatten().flatten() {
+        if !topology.subtopologies.iter().any(|sub| sub.subtopology_id == task.subtopology_id) {
+            let id = &task.subtopology_id;
+            let message = format!("Subtopology {id} does not exist in the topology.");
+            return Err(Rejection::invalid(&message));
+        }
+    }
+    Ok(())
+}
+
+fn check_changelogs(topology: &Topology) -> Result<(), Rejection> {
+    let mut changelogs = topology.subtopologies.iter().flat_map(|sub| &sub.state_changelog_topics);
+    changelogs.find(|topic| topic.partitions != 0).map_or(Ok(()), |topic| {
+        let message = format!(
+            "Changelog topic {} must have an undefined partition count, but has {}.",
+            topic.name, topic.partitions
+        );
+        Err(Rejection(ErrorCode::StreamsInvalidTopology, message))
+    })
+}
+
+/// Rejects a topology whose task counts can never be derived.
+pub(super) fn check_inputs(
+    topology: &StreamsGroupTopologyValue,
+    fitted: &ConfiguredTopology,
+) -> Result<(), Rejection> {
+    let invalid = |message| Err(Rejection(ErrorCode::StreamsInvalidTopology, message));
+    if let Some(name) = &fitted.unwritten {
+        return invalid(format!(
+            "Repartition topic {name} has no partition count, and no source topic leads to it."
+        ));
+    }
+    match topology.subtopologies.iter().find(|sub| topology::inputs(sub).next().is_none()) {
+        Some(sub) => invalid(format!("Subtopology {} has no source topic.", sub.subtopology_id)),
+        None => Ok(()),
+    }
+}
