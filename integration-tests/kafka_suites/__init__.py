@@ -1,0 +1,1 @@
+"""Runs the test suites of Apache Kafka and of client libraries against Ottla."""
