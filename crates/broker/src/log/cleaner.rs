@@ -188,11 +188,17 @@ impl LogManager {
     fn clean_next_chunk(&self, mut current: Compaction, config: &BrokerConfig) -> Option<i64> {
         let now = self.runtime.now();
         let bytes_per_second = config.get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND).max(1.0);
+        if let Some(until) =
+            self.cleaner.throttle.pause(current.worker, bytes_per_second, now.monotonic)
+        {
+            self.cleaner.state.lock().paused.insert(log_name(&current.partition), current);
+            return Some(self.millis_until(until));
+        }
         let steps_per_second = STEPS_PER_SECOND * threads(config).max(1) as f64;
         let budget = (bytes_per_second / steps_per_second).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
         let status = self.step(&mut current, budget as u64, now);
         let bytes = current.work.take_moved_bytes();
-        let next = self.cleaner.throttle.charge(bytes, bytes_per_second, now.monotonic);
+        let next = self.cleaner.throttle.charge(current.worker, bytes, now.monotonic);
         match status {
             Ok(Cleaning::Working | Cleaning::Ready) => {
                 self.cleaner.state.lock().paused.insert(log_name(&current.partition), current);

@@ -312,7 +312,7 @@ impl LogManager {
         else {
             return;
         };
-        let wait_ms = match self.step_move(&partition, &target, &mut future) {
+        let wait_ms = match self.step_move(worker, &partition, &target, &mut future) {
             Ok(Step::Continue(wait_ms)) => {
                 self.moves.put(id, future, None);
                 wait_ms
@@ -331,6 +331,7 @@ impl LogManager {
 
     fn step_move(
         &self,
+        worker: usize,
         partition: &Arc<Partition>,
         target: &Arc<Directory>,
         future: &mut Option<FutureLog>,
@@ -356,7 +357,7 @@ impl LogManager {
             }
         };
         self.open_future(partition, future)?;
-        match self.copy_chunk(partition, future) {
+        match self.copy_chunk(worker, partition, future) {
             Ok(Some(wait_ms)) => return Ok(Step::Continue(wait_ms)),
             Ok(None) => {}
             Err(MoveError::Append(AppendError::Storage(error)) | MoveError::Storage(error))
@@ -371,7 +372,7 @@ impl LogManager {
             self.request_assignment(partition, future);
             return Ok(Step::Continue(POLL_INTERVAL_MS));
         }
-        let is_switched = self.switch(partition, future)?;
+        let is_switched = self.switch(worker, partition, future)?;
         Ok(if is_switched { Step::Done } else { Step::Continue(POLL_INTERVAL_MS) })
     }
 
@@ -411,7 +412,12 @@ impl LogManager {
     }
 
     /// Copies the next chunk. Returns the throttle delay in milliseconds; `None` once caught up.
-    fn copy_chunk(&self, partition: &Partition, future: &mut FutureLog) -> MoveResult<Option<i64>> {
+    fn copy_chunk(
+        &self,
+        worker: usize,
+        partition: &Partition,
+        future: &mut FutureLog,
+    ) -> MoveResult<Option<i64>> {
         let rate =
             self.cache.config().text(RATE_KEY).and_then(|text| text.trim().parse::<f64>().ok());
         let rate = rate.unwrap_or(f64::INFINITY).max(1.0);
@@ -436,6 +442,9 @@ impl LogManager {
             return Ok(Some(0));
         }
         let Some(slice) = slice else { return Ok(None) };
+        if let Some(until) = self.moves.throttle.pause(worker, rate, started.monotonic) {
+            return Ok(Some(self.millis_until(until)));
+        }
         let bytes = slice.read()?;
         if !slice.is_intact() {
             return Ok(Some(0));
@@ -449,7 +458,7 @@ impl LogManager {
         if is_caught_up {
             return Ok(None);
         }
-        let next = self.moves.throttle.charge(bytes.len() as u64, rate, started.monotonic);
+        let next = self.moves.throttle.charge(worker, bytes.len() as u64, started.monotonic);
         Ok(Some(self.millis_until(next)))
     }
 
@@ -489,7 +498,12 @@ impl LogManager {
     }
 
     /// Replaces the replica's log with the future log. Returns false if the switch must be retried.
-    fn switch(&self, partition: &Arc<Partition>, future: &mut FutureLog) -> MoveResult<bool> {
+    fn switch(
+        &self,
+        worker: usize,
+        partition: &Arc<Partition>,
+        future: &mut FutureLog,
+    ) -> MoveResult<bool> {
         // Sync most of the data before suspending flushes, which delays acknowledgements.
         self.sync_future(future)?;
         let claim = self.claims.claim(log_name(partition));
@@ -507,7 +521,7 @@ impl LogManager {
         }
         // The target may be left with an entry for a log that it does not have.
         checkpoints.insert(log_name(partition));
-        let switched = self.finish_switch(partition, future, &claim);
+        let switched = self.finish_switch(worker, partition, future, &claim);
         if !matches!(switched, Ok(true)) {
             if partition.release_flushes() {
                 self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
@@ -548,11 +562,12 @@ impl LogManager {
 
     fn finish_switch(
         &self,
+        worker: usize,
         partition: &Arc<Partition>,
         future: &mut FutureLog,
         claim: &Claim<'_>,
     ) -> MoveResult<bool> {
-        self.copy_chunk(partition, future)?;
+        self.copy_chunk(worker, partition, future)?;
         self.sync_future(future)?;
         self.forget_compaction(partition, claim);
         future.target.changed.log_start();

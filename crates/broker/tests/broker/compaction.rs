@@ -14,6 +14,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, TimestampType, batches
 use ottla_storage::{Disk, TxnEnd, TxnMarker};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
+use crate::dynamic_config::{BROKER, set};
 use crate::fetch::{create, fetch, produce};
 use crate::support::{Node, formatted};
 
@@ -62,6 +63,19 @@ fn read(node: &Node) -> Vec<u8> {
 
 fn pass(node: &Node, seconds: usize) {
     (0..seconds * 10).for_each(|_| node.pass(100));
+}
+
+#[test]
+fn a_throttled_compaction_notices_a_new_limit() {
+    let key = "log.cleaner.io.max.bytes.per.second";
+    let (_disk, node) = start(&COMPACTED);
+    set(&node, (BROKER, "1"), (key, Some("1")));
+    fill(&node, 0, 3);
+    pass(&node, 120);
+    assert_eq!(megabytes(&node, 0), 3);
+    set(&node, (BROKER, "1"), (key, None));
+    pass(&node, 3);
+    assert_eq!(megabytes(&node, 0), 1);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 use ottla_storage::{LogConfig, ProduceRules};
 
 const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+pub(crate) const BROKER: i8 = 4;
 
 /// What a partition runs by.
 struct Running {
@@ -362,7 +362,7 @@ fn alter(
     (code(answer.error_code), answer.error_message.unwrap_or_default().to_string())
 }
 
-fn set(node: &Node, resource: (i8, &str), setting: (&str, Option<&str>)) {
+pub(crate) fn set(node: &Node, resource: (i8, &str), setting: (&str, Option<&str>)) {
     let (error, message) = alter(node, resource, setting);
     assert_eq!(error, ErrorCode::None, "{setting:?}: {message}");
 }

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use crate::dynamic_config::{BROKER, set};
 use crate::support::{Client, DIR, Node, formatted_with};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages as m;
@@ -259,6 +260,24 @@ fn the_rate_of_a_move_is_bounded() {
     }
     // About 214 KB at 160 KB a second; the last step's share is not waited for.
     assert!((1000..2000).contains(&millis), "{millis} ms");
+}
+
+#[test]
+fn a_throttled_move_notices_a_new_limit_or_its_cancellation() {
+    for (limit, target) in [(None, MORE), (Some("100000000"), MORE), (Some("1"), DIR)] {
+        let (_, node) = node_with_topic(&[]);
+        let mut client = node.connect();
+        assert!(produce(&node, &mut client, 0..100));
+        set(&node, (BROKER, "1"), (SLOW.0, Some("1")));
+        move_to(&node, &mut client, MORE);
+        (0..60).for_each(|_| node.pass(1000));
+        assert!(is_moving(&node));
+        set(&node, (BROKER, "1"), (SLOW.0, limit));
+        move_to(&node, &mut client, target);
+        (0..200).for_each(|_| node.pass(10));
+        assert!(!is_moving(&node), "{limit:?}");
+        assert_eq!(directory(&node), target, "{limit:?}");
+    }
 }
 
 #[test]
