@@ -828,3 +828,61 @@ fn records_that_arrive_during_a_metadata_sync_do_not_prolong_its_job() {
     node.run_jobs();
     assert_eq!(node.broker.image().provenance().offset, before.plus(2));
 }
+
+#[test]
+fn a_registration_without_metadata_version_is_invalid() {
+    let node = node();
+    let mut request = registration(7);
+    request.features.retain(|feature| feature.name != "metadata.version");
+    let response = node.connect_controller().call(&node, 4, &request);
+    assert_eq!(response.error_code, ErrorCode::InvalidRegistration.code());
+}
+
+/// Creates the topic `t` with one partition, which the first replica leads.
+fn create_assigned(node: &Node, broker_ids: Vec<i32>) {
+    use m::create_topics_request::CreatableReplicaAssignment;
+    let topic = CreatableTopic {
+        name: "t".into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![CreatableReplicaAssignment { broker_ids, ..Default::default() }],
+        ..CreatableTopic::default()
+    };
+    let request = m::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    assert_eq!(node.connect().call(node, 7, &request).topics[0].error_code, 0);
+}
+
+fn only_partition(node: &Node, version: i16) -> m::metadata_response::MetadataResponsePartition {
+    let request =
+        m::MetadataRequest { topics: (version == 0).then(Vec::new), ..Default::default() };
+    node.connect().call(node, version, &request).topics.remove(0).partitions.remove(0)
+}
+
+#[test]
+fn only_metadata_version_0_omits_fenced_replicas() {
+    let node = node();
+    assert_eq!(node.connect_controller().call(&node, 4, &registration(7)).error_code, 0);
+    create_assigned(&node, vec![1, 7]);
+    let (v0, v1) = (only_partition(&node, 0), only_partition(&node, 1));
+    assert_eq!((v0.error_code, v0.replica_nodes), (ErrorCode::ReplicaNotAvailable.code(), vec![1]));
+    assert_eq!((v1.error_code, v1.replica_nodes), (0, vec![1, 7]));
+}
+
+#[test]
+fn a_leader_without_the_clients_listener_is_not_named() {
+    let node = node();
+    let mut controller = node.connect_controller();
+    let mut request = registration(7);
+    request.listeners[0].name = "OTHER".into();
+    let epoch = controller.call(&node, 4, &request).broker_epoch;
+    assert!(!heartbeat(&node, &mut controller, (7, epoch), false).is_fenced);
+    create_assigned(&node, vec![7]);
+    for (version, error) in [(5, ErrorCode::LeaderNotAvailable), (6, ErrorCode::ListenerNotFound)] {
+        let found = only_partition(&node, version);
+        let found = (found.error_code, found.leader_id, found.offline_replicas);
+        assert_eq!(found, (error.code(), -1, vec![7]), "version {version}");
+    }
+    let mut response = node.connect().call(&node, 0, &m::DescribeTopicPartitionsRequest::default());
+    let found = response.topics.remove(0).partitions.remove(0);
+    assert_eq!((found.error_code, found.leader_id, found.offline_replicas), (0, -1, vec![7]));
+}

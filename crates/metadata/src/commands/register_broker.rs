@@ -95,7 +95,8 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
             return Err(ErrorCode::DuplicateBrokerRegistration);
         }
     }
-    if request.broker_id < 0 || request.features.is_empty() {
+    let mut features = request.features.iter();
+    if request.broker_id < 0 || !features.any(|f| f.name == crate::features::METADATA_VERSION) {
         return Err(ErrorCode::InvalidRegistration);
     }
     if env.image.metadata_version().has_directories() {

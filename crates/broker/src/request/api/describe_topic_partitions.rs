@@ -14,7 +14,7 @@ use ottla_protocol::messages::describe_topic_partitions_response::{
 use ottla_protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use ottla_security::Resource;
 
-use super::metadata::{ids, leader_error, offline};
+use super::metadata::{ids, offline, reachable_leader};
 use super::{Handler, Operation, Reply, Rule, operations};
 use crate::request::context::Context;
 
@@ -131,11 +131,9 @@ fn partition(
     partition: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
     // Unlike in Metadata, a partition without a leader has no error.
-    let error = partition.leader().map_or(ErrorCode::None, |_| leader_error(ctx, partition));
     DescribeTopicPartitionsResponsePartition {
-        error_code: error.code(),
         partition_index: index.0,
-        leader_id: partition.leader.0,
+        leader_id: reachable_leader(ctx, partition).map_or(-1, |id| id.0),
         leader_epoch: partition.leader_epoch.0,
         replica_nodes: ids(&partition.replicas),
         isr_nodes: ids(&partition.isr),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use ottla_config::{REMOTE_LOG_METADATA_TOPIC, keys};
 use ottla_metadata::names::{is_internal_topic, validate_topic_name};
-use ottla_metadata::{PartitionImage, TopicImage};
+use ottla_metadata::{BrokerRegistration, PartitionImage, TopicImage};
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
 use ottla_protocol::messages::metadata_response::{
@@ -23,6 +23,9 @@ use crate::request::context::Context;
 
 /// The first version that may request a topic by id, with a null name.
 const BY_ID: i16 = 12;
+
+/// The first version with its own error for a leader that lacks the client's listener.
+const LISTENER_NOT_FOUND: i16 = 6;
 
 /// How long a librdkafka refresh is delayed, so that this node can notice a broker's death. Connections to a
 /// dead process break within this time.
@@ -245,25 +248,48 @@ fn partition(
     index: PartitionIndex,
     partition: &PartitionImage,
 ) -> MetadataResponsePartition {
-    let error = leader_error(ctx, partition);
+    // Version 0 omits unreachable replicas.
+    let listed = |brokers: &[BrokerId]| -> Vec<i32> {
+        let listed = brokers.iter().filter(|id| ctx.version() > 0 || is_reachable(ctx, **id));
+        listed.map(|id| id.0).collect()
+    };
+    let replica_nodes = listed(&partition.replicas);
+    let leader = reachable_leader(ctx, partition);
+    let error = match leader {
+        Some(_) if replica_nodes.len() < partition.replicas.len() => ErrorCode::ReplicaNotAvailable,
+        Some(_) => ErrorCode::None,
+        None if ctx.version() >= LISTENER_NOT_FOUND && ctx.image.is_alive(partition.leader) => {
+            ErrorCode::ListenerNotFound
+        }
+        None => ErrorCode::LeaderNotAvailable,
+    };
     MetadataResponsePartition {
         error_code: error.code(),
         partition_index: index.0,
-        leader_id: partition.leader.0,
+        leader_id: leader.map_or(-1, |id| id.0),
         leader_epoch: partition.leader_epoch.0,
-        replica_nodes: ids(&partition.replicas),
-        isr_nodes: ids(&partition.isr),
+        replica_nodes,
+        isr_nodes: listed(&partition.isr),
         offline_replicas: offline(ctx, partition),
         ..MetadataResponsePartition::default()
     }
 }
 
-/// LEADER_NOT_AVAILABLE if the partition has no live leader.
-pub(super) fn leader_error(ctx: &Context<'_>, partition: &PartitionImage) -> ErrorCode {
-    match partition.leader() {
-        Some(leader) if ctx.image.is_alive(leader) => ErrorCode::None,
-        _ => ErrorCode::LeaderNotAvailable,
-    }
+/// The partition's leader, if the client can reach it.
+pub(super) fn reachable_leader(ctx: &Context<'_>, partition: &PartitionImage) -> Option<BrokerId> {
+    partition.leader().filter(|leader| is_reachable(ctx, *leader))
+}
+
+fn is_reachable(ctx: &Context<'_>, id: BrokerId) -> bool {
+    reachable_broker(ctx, id).is_some()
+}
+
+/// The broker's registration, if it is unfenced and has the client's listener.
+fn reachable_broker<'a>(ctx: &'a Context<'_>, id: BrokerId) -> Option<&'a BrokerRegistration> {
+    let broker = ctx.image.broker(id).filter(|broker| !broker.fenced)?;
+    let has_listener =
+        id == ctx.cache.node_id() || broker.listener(&ctx.connection.listener.name).is_some();
+    has_listener.then_some(broker)
 }
 
 /// Converts broker ids to the `i32` values of a response.
@@ -271,10 +297,10 @@ pub(super) fn ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|id| id.0).collect()
 }
 
-/// The replicas whose broker is fenced or whose log directory has failed (KIP-858).
+/// The replicas whose broker is unreachable or whose log directory has failed (KIP-858).
 pub(super) fn offline(ctx: &Context<'_>, partition: &PartitionImage) -> Vec<i32> {
     let is_online = |id: BrokerId| {
-        let Some(broker) = ctx.image.broker(id).filter(|broker| !broker.fenced) else {
+        let Some(broker) = reachable_broker(ctx, id) else {
             return false;
         };
         let directory = partition.directory_of(id);
