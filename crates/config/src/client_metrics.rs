@@ -37,8 +37,8 @@ impl ClientMetricsConfig {
     /// Reads a subscription.
     ///
     /// # Errors
-    /// `InvalidRequest` for unknown keys and bad intervals, `InvalidConfig` for bad matches, as
-    /// Kafka answers.
+    /// `InvalidRequest` for unknown keys and intervals out of range, `InvalidConfig` for malformed values, as
+    /// in Kafka.
     pub fn new(settings: &Settings) -> Result<Self, AlterError> {
         if let Some(name) = settings.keys().find(|name| Kind::ClientMetrics.find(name).is_none()) {
             return Err(AlterError::InvalidRequest(format!(
@@ -47,18 +47,15 @@ impl ClientMetricsConfig {
         }
         let interval_ms = match settings.get("interval.ms") {
             None => 300_000,
-            Some(text) => text
-                .trim()
-                .parse()
-                .ok()
-                .filter(|ms| (INTERVAL_MS_MIN..=INTERVAL_MS_MAX).contains(ms))
-                .ok_or_else(|| {
-                    AlterError::InvalidRequest(format!(
-                        "interval.ms={text}: must be between {INTERVAL_MS_MIN} and \
-                         {INTERVAL_MS_MAX}"
-                    ))
-                })?,
+            Some(text) => text.trim().parse::<i32>().map_err(|_| {
+                AlterError::InvalidConfig(format!("interval.ms={text}: must be a 32-bit integer"))
+            })?,
         };
+        if !(INTERVAL_MS_MIN..=INTERVAL_MS_MAX).contains(&interval_ms) {
+            return Err(AlterError::InvalidRequest(format!(
+                "interval.ms={interval_ms}: must be between {INTERVAL_MS_MIN} and {INTERVAL_MS_MAX}"
+            )));
+        }
         let list = |name: &str| settings.get(name).map(|text| split_list(text)).unwrap_or_default();
         let pair = |item: String| {
             let parsed = item.split_once('=').filter(|(selector, pattern)| {
@@ -106,7 +103,7 @@ mod tests {
             ("interval.ms", "100", None),
             ("interval.ms", "99", Some(42)),
             ("interval.ms", "3600001", Some(42)),
-            ("interval.ms", "x", Some(42)),
+            ("interval.ms", "x", Some(40)),
             ("nonsense", "1", Some(42)),
             ("metrics", "a.b,c", None),
             ("match", "client_id=a.*,client_source_port=1", None),

@@ -886,3 +886,76 @@ fn a_leader_without_the_clients_listener_is_not_named() {
     let found = response.topics.remove(0).partitions.remove(0);
     assert_eq!((found.error_code, found.leader_id, found.offline_replicas), (0, -1, vec![7]));
 }
+
+#[test]
+fn a_move_of_a_replica_that_is_not_here_gets_kafkas_error() {
+    use m::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+    let node = node();
+    join(&node, &mut node.connect_controller(), 7);
+    create_assigned(&node, vec![7]);
+    let topics = vec![AlterReplicaLogDirTopic {
+        name: "t".into(),
+        partitions: vec![-1, 0],
+        ..Default::default()
+    }];
+    let dirs =
+        vec![AlterReplicaLogDir { path: crate::support::DIR.into(), topics, ..Default::default() }];
+    let response = node.connect().call(
+        &node,
+        2,
+        &m::AlterReplicaLogDirsRequest { dirs, ..Default::default() },
+    );
+    let errors: Vec<_> = response.results[0].partitions.iter().map(|p| p.error_code).collect();
+    assert_eq!(
+        errors,
+        [ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::ReplicaNotAvailable.code()]
+    );
+}
+
+#[test]
+fn metadata_has_the_authorized_operations_of_missing_and_invalid_topics() {
+    let node = node();
+    create_assigned(&node, vec![1]);
+    let topic = |name: &str| m::metadata_request::MetadataRequestTopic {
+        name: Some(name.into()),
+        ..Default::default()
+    };
+    let request = m::MetadataRequest {
+        topics: Some(["t", "missing", "not valid"].map(topic).into()),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    let topics = node.connect().call(&node, 12, &request).topics;
+    let operations: Vec<_> = topics.iter().map(|topic| topic.topic_authorized_operations).collect();
+    assert_eq!(operations, [3576; 3]);
+}
+
+#[test]
+fn a_quota_change_may_remove_any_key_but_not_repeat_one() {
+    use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
+    let node = node();
+    let alter = |ops: &[(&str, bool)]| {
+        let op = |&(key, remove): &(&str, bool)| OpData {
+            key: key.into(),
+            value: 1.0,
+            remove,
+            ..Default::default()
+        };
+        let user = EntityData {
+            entity_type: "user".into(),
+            entity_name: Some("u".into()),
+            ..Default::default()
+        };
+        let entries = vec![EntryData {
+            entity: vec![user],
+            ops: ops.iter().map(op).collect(),
+            ..Default::default()
+        }];
+        let request = m::AlterClientQuotasRequest { entries, ..Default::default() };
+        node.connect().call(&node, 1, &request).entries[0].error_code
+    };
+    let repeated = alter(&[("producer_byte_rate", false), ("producer_byte_rate", true)]);
+    let foreign = alter(&[("connection_creation_rate", true)]);
+    assert_eq!((repeated, foreign), (ErrorCode::InvalidRequest.code(), 0));
+}

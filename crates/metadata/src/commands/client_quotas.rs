@@ -1,5 +1,6 @@
 //! AlterClientQuotas (KIP-546).
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ottla_protocol::messages::alter_client_quotas_request::EntryData;
@@ -43,15 +44,15 @@ fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, A
     let (entity, kind) = entity(entry)?;
     let now = env.image.quota(&entity);
     let mut records = Vec::new();
+    let mut keys = BTreeSet::new();
     for op in &entry.ops {
+        if !keys.insert(&op.key) {
+            return Err(invalid(format!("the request changes {} more than once", op.key)));
+        }
         let known = now.and_then(|quotas| quotas.get(&*op.key)).copied();
         let wanted = (!op.remove).then_some(op.value);
-        match wanted {
-            Some(value) => kind.validate(&op.key, value)?,
-            None if kind.keys().iter().all(|row| row.name != &*op.key) => {
-                return Err(invalid(format!("{} is not a valid quota for this entity", op.key)));
-            }
-            None => {}
+        if let Some(value) = wanted {
+            kind.validate(&op.key, value)?;
         }
         if known != wanted {
             records.push(VersionedRecord::v0(entity.to_record(&op.key, wanted)));

@@ -69,7 +69,7 @@ fn move_replica(ctx: &Context<'_>, path: &str, topic: &ByteString, index: i32) -
     let Some(directory) = directories.find(|directory| directory.path == Path::new(path)) else {
         return ErrorCode::LogDirNotFound;
     };
-    if !fits_future_dir_name(topic, index) {
+    if index >= 0 && !fits_future_dir_name(topic, index) {
         return ErrorCode::InvalidTopicException;
     }
     if directory.offline().is_some() {
@@ -86,6 +86,8 @@ fn move_replica(ctx: &Context<'_>, path: &str, topic: &ByteString, index: i32) -
             ctx.audit_context().report((TOPIC, topic), message);
             ErrorCode::None
         }
+        // `kafka-reassign-partitions` retries on this error until the new replica exists.
+        Err(ErrorCode::NotLeaderOrFollower) => ErrorCode::ReplicaNotAvailable,
         Err(error) => error,
     }
 }

@@ -187,7 +187,13 @@ fn describe_requested(
         } else {
             let name = topic.name.clone().unwrap_or_default();
             let checked = ctx.check(Operation::Describe, Resource::Topic(&name));
-            let reject = |error| failed(Some(name.clone()), Uuid::ZERO, error);
+            let reject = |error: ErrorCode| {
+                let mut entry = failed(Some(name.clone()), Uuid::ZERO, error);
+                if operations && error != ErrorCode::TopicAuthorizationFailed {
+                    entry.topic_authorized_operations = operations::of(ctx, Resource::Topic(&name));
+                }
+                entry
+            };
             match ctx.image.topic(&name) {
                 _ if checked.is_err() => reject(ErrorCode::TopicAuthorizationFailed),
                 Some(found) => describe(ctx, found, operations),
