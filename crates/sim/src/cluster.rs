@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use crate::driver::Simulation;
 pub use crate::faults::schedule::FaultKind;
-use crate::model::{Counts, TieredCounts};
+use crate::model::{Counts, Coverage, TieredCounts};
 pub use crate::mutation::ClusterMutation as Mutation;
 use crate::profile::Profile;
 use crate::tiering::Tiering;
@@ -74,12 +74,22 @@ pub struct Report {
     pub fast_failovers: u64,
     /// The coverage counters of tiered storage.
     pub tiered: TieredCounts,
+    /// The rare states that the run reached.
+    #[doc(hidden)]
+    pub coverage: Coverage,
 }
 
 /// Whether the seed begins with a fault that fast failover must judge. This does not run the seed.
 #[must_use]
 pub fn tests_fast_failover(seed: u64) -> bool {
     Topology::of_seed(seed, Profile::Cluster { is_3_9: false }).0.tests_fast_failover
+}
+
+/// Whether the seed freezes a leader's metadata during an ISR expansion. This does not run the seed.
+#[doc(hidden)]
+#[must_use]
+pub fn tests_frozen_leader(seed: u64) -> bool {
+    Topology::of_seed(seed, Profile::Cluster { is_3_9: false }).0.tests_frozen_leader
 }
 
 /// Runs a seed.
@@ -114,6 +124,7 @@ pub fn simulate(seed: u64, options: &Options) -> Report {
     let lost_metadata = u64::from(simulation.has_lost_remote_metadata());
     Report {
         result,
+        coverage: simulation.model.coverage,
         tiered: TieredCounts { lost_metadata, ..simulation.model.archive.counts },
         faults: simulation.faults.injected,
         triggered_faults: simulation.faults.triggered,

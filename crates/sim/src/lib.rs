@@ -33,16 +33,20 @@ mod faults;
 mod model;
 mod mutation;
 mod profile;
+mod reader;
 mod records;
 mod single_node;
 mod tiering;
 mod time;
 mod topology;
 mod trace;
+mod traffic;
 mod violation;
 mod workload;
 
 pub use driver::env::SimEnv;
+#[doc(hidden)]
+pub use model::Coverage;
 pub use model::{Counts, TieredCounts};
 pub use mutation::Mutation;
 pub use single_node::{Options, Outcome, run, simulate};

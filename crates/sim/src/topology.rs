@@ -12,6 +12,7 @@ use crate::driver::network::Address;
 use crate::driver::startup;
 use crate::profile::Profile;
 use crate::time::SECOND;
+use crate::traffic::Traffic;
 
 /// The id of a node and of its machine, starting at 1.
 pub(crate) type NodeId = usize;
@@ -117,6 +118,9 @@ pub(crate) struct Topology {
     /// Whether the run begins with a single fault that fast failover must judge. Overlapping faults almost never
     /// leave it a case that the checkers can decide.
     pub(crate) tests_fast_failover: bool,
+    /// Whether the run fills a leader's metadata disk at the moment that it proposes an ISR expansion.
+    pub(crate) tests_frozen_leader: bool,
+    pub(crate) traffic: Traffic,
     cleaner_threads: u64,
     /// `num.replica.alter.log.dirs.threads`; 0 for its default.
     mover_threads: u64,
@@ -162,6 +166,8 @@ impl Topology {
             is_self_healing: false,
             deletes_quorum_state: false,
             tests_fast_failover: false,
+            tests_frozen_leader: false,
+            traffic: Traffic::default(),
             cleaner_threads: 1,
             mover_threads: 0,
             fetchers: 1,
@@ -199,6 +205,8 @@ impl Topology {
             is_self_healing: false,
             deletes_quorum_state: false,
             tests_fast_failover: false,
+            tests_frozen_leader: false,
+            traffic: Traffic::default(),
             cleaner_threads: 1,
             mover_threads: 0,
             fetchers: 1,
@@ -238,6 +246,9 @@ impl Topology {
         let has_spare = self.brokers > self.replicas;
         let is_self_healing =
             rng.chance(if has_spare { 6 } else { 1 }, 10) && !profile.is_single_node();
+        // With `min.insync.replicas=1`, the other broker leaves the ISR without joining the ELR.
+        let may_lead_alone = (self.brokers, self.replicas, self.min_isr) == (2, 2, 1)
+            && self.has_dedicated_controllers;
         let has_fast_failover = self.has_default_timeouts && self.brokers >= 3 && self.replicas > 1;
         Self {
             is_self_healing,
@@ -246,6 +257,8 @@ impl Topology {
             mover_threads: rng.below(4),
             fetchers: rng.between(1, 4),
             tests_fast_failover: has_fast_failover && !self.is_changing && rng.chance(1, 4),
+            tests_frozen_leader: may_lead_alone && profile.tiering().is_none() && rng.chance(1, 3),
+            traffic: Traffic::new(profile, rng),
             ..self
         }
     }
@@ -297,6 +310,10 @@ impl Topology {
         lines.extend(self.rack(id).map(|rack| format!("broker.rack=rack-{rack}")));
         lines.extend(self.is_self_healing.then(|| SELF_HEALING.to_owned()));
         lines.push(format!("log.cleaner.threads={}", self.cleaner_threads));
+        lines.push(format!("replica.fetch.max.bytes={}", self.traffic.follower_limit));
+        lines.extend(
+            self.traffic.cleanup.compacts().then(|| "log.cleaner.backoff.ms=700".to_owned()),
+        );
         if self.mover_threads > 0 {
             lines.push(format!("num.replica.alter.log.dirs.threads={}", self.mover_threads));
         }

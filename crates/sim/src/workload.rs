@@ -13,11 +13,10 @@ use crate::clients::groups::classic_member::ClassicMember;
 use crate::clients::groups::member::{GroupMember, Protocol};
 use crate::clients::groups::offset_committer::OffsetCommitter;
 use crate::clients::groups::share_consumer::ShareConsumer;
-use crate::clients::partition_consumer::PartitionConsumer;
-use crate::clients::partition_producer::PartitionProducer;
 use crate::clients::producer::Producer;
 use crate::clients::remote_consumer::RemoteConsumer;
 use crate::clients::route::Route;
+use crate::clients::router::Router;
 use crate::clients::transactions::TxnWorkload;
 use crate::clients::transactions::sole_producer::SoleTxnProducer;
 use crate::clients::transactions::verifier::TxnVerifier;
@@ -86,6 +85,7 @@ impl Workload {
             activities.extend((!topology.allows_unclean).then_some(A::ShareGroup));
         }
         activities.retain(|_| rng.chance(1, 3));
+        activities.retain(|it| *it != A::DeleteRecords || topology.traffic.cleanup.deletes());
         activities.extend(rng.chance(2, 3).then_some(A::StickyProducers));
         let mut transactions = rng.chance(1, 3).then(|| TxnWorkload::new(rng));
         if let Some(transactions) = &mut transactions {
@@ -127,17 +127,17 @@ impl Workload {
     ) -> Vec<Box<dyn Client>> {
         let admin = TopicAdmin::new(topology.is_synced, self.transactions.is_some());
         let mut all: Vec<Box<dyn Client>> = vec![Box::new(admin)];
-        all.extend(
-            (0..rng.between(1, 2) as usize).map(|index| Box::new(Consumer::new(index)) as _),
-        );
+        for index in 0..rng.between(1, 2) as usize {
+            all.push(Box::new(Consumer::new(index, Router::default(), ClusterMutation::None, rng)));
+        }
         if let Some(transactions) = &self.transactions {
             all.extend(transactions.clients());
             all.push(Box::new(TxnVerifier::new()));
             return all;
         }
-        all.extend(
-            (0..rng.between(1, 3) as usize).map(|index| Box::new(Producer::new(index, rng)) as _),
-        );
+        for index in 0..rng.between(1, 3) as usize {
+            all.push(Box::new(Producer::new(index, Router::default(), ClusterMutation::None, rng)));
+        }
         all.extend(
             (0..rng.between(0, 2) as usize).map(|index| Box::new(OffsetCommitter::new(index)) as _),
         );
@@ -164,17 +164,16 @@ impl Workload {
         &self,
         topology: Topology,
         mutation: ClusterMutation,
+        rng: &mut Rng,
     ) -> Vec<Box<dyn Client>> {
-        let mut all: Vec<Box<dyn Client>> = Vec::new();
-        for index in 0..topology.partitions {
-            all.push(Box::new(PartitionProducer::new(Route::new(TOPIC, index), mutation)));
-            all.push(Box::new(PartitionConsumer::new(Route::new(TOPIC, index), mutation)));
-            if self.has(Activity::StickyProducers) {
-                all.push(Box::new(PartitionProducer::new(
-                    Route::new(TOPIC, index).sticky(),
-                    mutation,
-                )));
-            }
+        let main = || (0..topology.partitions).map(|index| Route::new(TOPIC, index));
+        let recreated = || self.has(Activity::TopicRecreation).then(|| Route::new(RECREATED, 0));
+        let mut all: Vec<Box<dyn Client>> = vec![
+            Box::new(Producer::new(0, Router::new(main()), mutation, rng)),
+            Box::new(Consumer::new(0, Router::new(main().chain(recreated())), mutation, rng)),
+        ];
+        if self.has(Activity::StickyProducers) {
+            all.push(Box::new(Producer::new(1, Router::new(main()).sticky(), mutation, rng)));
         }
         if self.has(Activity::Administration) {
             all.push(Box::new(OperationsAdmin::default()));
@@ -187,13 +186,12 @@ impl Workload {
         }
         if self.has(Activity::TopicRecreation) {
             all.push(Box::new(TopicRecreator::new(topology)));
-            all.push(Box::new(PartitionProducer::new(Route::new(RECREATED, 0), mutation)));
+            all.push(Box::new(Producer::new(2, Router::new(recreated()), mutation, rng)));
         }
         if self.has(Activity::RemoteReads) {
-            let mut routes: Vec<_> =
-                (0..topology.partitions).map(|index| Route::new(TOPIC, index)).collect();
+            let mut routes: Vec<_> = main().collect();
             routes.extend(self.transactions.is_some().then(|| Route::new(JOURNAL, 0)));
-            routes.extend(self.has(Activity::TopicRecreation).then(|| Route::new(RECREATED, 0)));
+            routes.extend(recreated());
             all.extend(routes.into_iter().map(|route| Box::new(RemoteConsumer::new(route)) as _));
         }
         if self.has(Activity::TieringChanges) {
@@ -203,10 +201,16 @@ impl Workload {
     }
 
     /// The clients of groups and transactions.
-    pub(crate) fn coordinated_clients(&self, topology: Topology) -> Vec<Box<dyn Client>> {
+    pub(crate) fn coordinated_clients(
+        &self,
+        topology: Topology,
+        rng: &mut Rng,
+    ) -> Vec<Box<dyn Client>> {
         let mut all: Vec<Box<dyn Client>> = Vec::new();
         if let Some(transactions) = &self.transactions {
             all.extend(transactions.clients());
+            let router = Router::new(TRANSACTIONAL.map(|topic| Route::new(topic, 0)));
+            all.push(Box::new(Consumer::new(1, router, ClusterMutation::None, rng)));
             if transactions.level >= 2 {
                 all.push(Box::new(SoleTxnProducer::default()));
             }

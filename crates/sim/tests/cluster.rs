@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use ottla_sim::cluster::{
-    FaultKind, Mutation, Options, Outcome, run, simulate, tests_fast_failover,
+    FaultKind, Mutation, Options, Outcome, run, simulate, tests_fast_failover, tests_frozen_leader,
 };
-use ottla_sim::{Counts, Mutation as Defect, TieredCounts, ViolationKind as Kind};
+use ottla_sim::{Counts, Coverage, Mutation as Defect, TieredCounts, ViolationKind as Kind};
 
 /// The most seeds that are tried with a defect.
 const TRIES: u64 = 1000;
@@ -22,11 +22,20 @@ fn assert_detected(mutation: Mutation, kind: Kind) {
     assert!(is_detected, "{mutation:?} is not reported as {kind:?}");
 }
 
+/// Asserts that pipelined batches and fetch sessions have moved to new leaders.
+#[track_caller]
+fn assert_clients_failed_over(runs: &[Coverage]) {
+    assert!(runs.iter().any(|run| run.pipelined_failovers > 0), "{runs:?}");
+    assert!(runs.iter().any(|run| run.session_failovers > 0), "{runs:?}");
+}
+
 /// Runs seeds that must pass. Returns their totals and the kinds of fault that they injected.
 fn run_seeds(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKind>) {
     let (mut all, mut faults) = (Outcome::default(), BTreeSet::new());
+    let mut runs = Vec::new();
     for seed in seeds {
         let report = simulate(seed, options);
+        runs.push(report.coverage);
         assert_eq!(report.result.as_ref().err().map(ToString::to_string), None);
         let outcome = report.result.unwrap_or_default();
         all.acknowledged += outcome.acknowledged;
@@ -37,6 +46,8 @@ fn run_seeds(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKi
         all.counts += outcome.counts;
         faults.extend(report.faults.into_keys());
     }
+    assert_clients_failed_over(&runs);
+    assert!(runs.iter().any(|run| run.compacted_fetches > 0), "{runs:?}");
     (all, faults)
 }
 
@@ -53,7 +64,12 @@ fn seeds_0_to_99_pass() {
 
 #[test]
 fn a_leader_with_frozen_metadata_is_fenced_after_it_expands_the_isr() {
-    run_seeds(31_225_304_507..31_225_304_508, &Options::default());
+    let mut seeds = (0..).filter(|seed| tests_frozen_leader(*seed)).take(10);
+    assert!(seeds.any(|seed| {
+        let report = simulate(seed, &Options::default());
+        assert_eq!(report.result.err().map(|found| found.to_string()), None);
+        report.coverage.frozen_leaders_fenced > 0
+    }));
 }
 
 #[test]
@@ -83,13 +99,15 @@ fn a_seed_of_a_cluster_gives_the_same_events_again() {
 #[test]
 fn clusters_with_tiered_storage_pass() {
     let options = Options { is_tiered: true, ..Options::default() };
-    let mut all = TieredCounts::default();
+    let (mut all, mut runs) = (TieredCounts::default(), Vec::new());
     for seed in 0..12 {
         let report = simulate(seed, &options);
         assert_eq!(report.result.as_ref().err().map(ToString::to_string), None);
         assert!(seed > 0 || report == simulate(seed, &options), "seed {seed} does not replay");
         all += report.tiered;
+        runs.push(report.coverage);
     }
+    assert_clients_failed_over(&runs);
     // A check that is never reached proves nothing.
     assert!(
         all.segments_copied > 0 && all.remote_fetches > 0 && all.objects_deleted > 0,

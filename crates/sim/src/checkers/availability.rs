@@ -180,6 +180,7 @@ impl Simulation {
             self.trace.note(self.now, format_args!("broker {id}: fenced {fenced}"));
             if fenced {
                 self.failover.on_fenced(id);
+                self.model.coverage.frozen_leaders_fenced += u64::from(self.is_frozen_leader(id));
             }
             if fenced && self.now > self.availability.may_be_fenced_until[id.0 as usize - 1] {
                 let message =
@@ -188,6 +189,17 @@ impl Simulation {
             }
         }
         Ok(())
+    }
+
+    /// Whether a broker has a disk fault, and only an undecided ISR proposal tells it that another can take over.
+    fn is_frozen_leader(&self, id: BrokerId) -> bool {
+        let machine = &self.machines[id.0 as NodeId];
+        let Some(broker) = machine.broker() else { return false };
+        let image = broker.image();
+        let mut partitions = image.topics().flat_map(|topic| topic.partitions());
+        machine.storage.fault().is_some()
+            && partitions.all(|(_, state)| state.isr[..] == [id] && state.elr.is_empty())
+            && broker.partitions.all().iter().any(|replica| replica.has_undecided_isr_proposal())
     }
 
     /// Whether a follower may be unable to rebuild its state from remote storage.

@@ -1,7 +1,7 @@
 //! Checks recovery and durability. After the last fault the cluster must recover, and its logs must hold
 //! every acknowledged record unless a fault destroyed all its copies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_broker::Partition;
@@ -12,6 +12,7 @@ use ottla_testkit::Rng;
 
 use super::invariants::describe;
 use super::quorum;
+use super::tiered::view_of;
 use crate::driver::Simulation;
 use crate::driver::machine::Machine;
 use crate::driver::storage::{BatchKey, Storage};
@@ -235,61 +236,78 @@ impl Simulation {
             if self.mutation == ClusterMutation::ShortReplica {
                 copy.pop();
             }
-            // After DeleteRecords, retention or the pruning of share state, replicas may start at different offsets.
-            let is_pruned = self
-                .invariants
-                .image
-                .topic(SHARE_STATES)
-                .is_some_and(|topic| topic.id == partition_id.0);
-            let may_start_later = is_pruned
-                || self
-                    .model
-                    .ledger
-                    .partitions
-                    .get(&partition_id)
-                    .is_some_and(|history| history.start_max() > 0);
-            if log != copy && !(may_start_later && (log.ends_with(&copy) || copy.ends_with(&log))) {
-                let common = log.iter().zip(&copy).take_while(|(a, b)| a == b).count();
-                let [expected, found] = [&log, &copy].map(|log| {
-                    let batch = BatchView::parse(log.get(common)?).ok()?;
-                    Some((batch.header().base_offset.0, batch.header().partition_leader_epoch.0))
-                });
-                let message = format!(
-                    "the log of broker {id} differs from the leader's after {common} batches: \
-                     the next offset and epoch are {found:?} instead of {expected:?}"
-                );
-                return Err(ViolationKind::ReplicasDiverged.with(message));
-            }
+            self.compare_replicas(partition_id, &log, &copy)
+                .map_err(|violation| violation.context(format_args!("broker {id}")))?;
         }
-        if let Some(history) = self.model.ledger.partitions.get(&partition_id) {
-            return history.check(&entries(&log)?);
+        let Some(expected) = self.model.ledger.partitions.get_mut(&partition_id) else {
+            return Ok(());
+        };
+        if expected.is_transactional && self.clients.has_lost_history {
+            return Ok(());
         }
-        if !self.clients.has_lost_history
-            && self.model.topics.get(&partition_id.0).is_some_and(|topic| topic.transactional)
-        {
-            let audit = Audit {
-                log_start: 0,
-                high_watermark: leader.log_end_offset().0,
-                records: entries(&log)?,
-                survival: Survival::All,
-                partition_id,
-                retention: false,
-            };
-            self.model.check(partition_id, |partition, sent| partition.audited(&audit, sent));
+        let log_start = view_of(&leader).map_or(0, |view| view.bounds.log_start);
+        let mut records = entries(&log)?;
+        records.retain(|(offset, _)| *offset >= log_start);
+        let audit = Audit {
+            log_start,
+            high_watermark: leader.log_end_offset().0,
+            records,
+            survival: Survival::All,
+            partition_id,
+            retention: false,
+        };
+        expected.audited(&audit, &self.model.sent)
+    }
+
+    /// Compares the leader's `log` with a follower's `copy`.
+    fn compare_replicas(
+        &self,
+        partition_id: PartitionId,
+        log: &[Vec<u8>],
+        copy: &[Vec<u8>],
+    ) -> Result<(), Violation> {
+        let start_max =
+            self.model.ledger.partitions.get(&partition_id).map_or(0, |it| it.start_max());
+        if self.model.cleanup(partition_id).compacts() {
+            return compare_compacted(&entries(log)?, &entries(copy)?, start_max);
         }
-        Ok(())
+        // After DeleteRecords, retention or the pruning of share state, replicas may start at different offsets.
+        let share_states = self.invariants.image.topic(SHARE_STATES);
+        let may_start_later =
+            start_max > 0 || share_states.is_some_and(|topic| topic.id == partition_id.0);
+        if log == copy || (may_start_later && (log.ends_with(copy) || copy.ends_with(log))) {
+            return Ok(());
+        }
+        let common = log.iter().zip(copy).take_while(|(a, b)| a == b).count();
+        let [expected, found] = [log, copy].map(|log| {
+            let batch = BatchView::parse(log.get(common)?).ok()?;
+            Some((batch.header().base_offset.0, batch.header().partition_leader_epoch.0))
+        });
+        Err(ViolationKind::ReplicasDiverged.with(format!(
+            "the log differs from the leader's after {common} batches: the next offset and epoch \
+             are {found:?} instead of {expected:?}"
+        )))
     }
 }
 
+/// Checks that two replicas, which compact independently, have the same last record for each key from `start` on.
+fn compare_compacted(
+    log: &[(i64, Entry)],
+    copy: &[(i64, Entry)],
+    start: i64,
+) -> Result<(), Violation> {
+    let [log, copy] = [log, copy].map(|entries| {
+        let latest = records::latest_by_key(entries).into_values();
+        latest.filter(|(offset, _)| *offset >= start).collect::<BTreeSet<_>>()
+    });
+    let Some(record @ (offset, id)) = log.symmetric_difference(&copy).next() else { return Ok(()) };
+    let owner = if log.contains(record) { "leader" } else { "follower" };
+    let message = format!("record {id} at offset {offset} is its key's last only on the {owner}");
+    Err(ViolationKind::ReplicasDiverged.with(message))
+}
+
 fn entries(log: &[Vec<u8>]) -> Result<Vec<(i64, Entry)>, Violation> {
-    let mut all = Vec::new();
-    for bytes in log {
-        let batch = BatchView::parse(bytes).expect("a batch that was parsed before");
-        all.extend(
-            records::open(&batch).map_err(|message| ViolationKind::RecordCorrupt.with(message))?,
-        );
-    }
-    Ok(all)
+    records::open_all(&log.concat()).map_err(|message| ViolationKind::RecordCorrupt.with(message))
 }
 
 /// The batches of a replica from its local log start offset on.

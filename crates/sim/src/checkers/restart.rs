@@ -12,17 +12,16 @@ use ottla_protocol::frame::{decode_response, encode_request};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest};
-use ottla_protocol::records::batches;
 
 use crate::driver::env::SimEnv;
 use crate::driver::machine::CrashKind;
 use crate::driver::network::Address;
 use crate::driver::{Simulation, wire};
 use crate::model::{Audit, Model, PartitionId, Survival};
-use crate::records;
 use crate::time::SECOND;
 use crate::topology::NodeId;
 use crate::violation::{Violation, ViolationKind};
+use crate::{reader, records};
 
 const METADATA: i16 = 12;
 const FETCH: i16 = 17;
@@ -246,14 +245,11 @@ impl Auditor {
         while next < high_watermark {
             let bytes = self.fetch(partition_id, next)?;
             let before = next;
-            for batch in batches(&bytes) {
-                let batch = batch.map_err(|error| format!("{name}-{}: {error}", partition_id.1))?;
-                for (offset, id) in records::open(&batch)? {
-                    if offset >= log_start {
-                        found.push((offset, id));
-                        next = offset + 1;
-                    }
-                }
+            let invalid = |cause| format!("{name}-{}: {cause}", partition_id.1);
+            for batch in reader::batches(&bytes).map_err(invalid)? {
+                let entries = records::open(&batch).map_err(invalid)?;
+                found.extend(entries.into_iter().filter(|(offset, _)| *offset >= log_start));
+                next = next.max(batch.last_offset + 1);
             }
             if next == before {
                 return Err(format!("{name}-{} has no record at offset {next}", partition_id.1));

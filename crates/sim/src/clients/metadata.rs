@@ -10,6 +10,7 @@ use crate::records::SEGMENT_BYTES_MIN;
 use crate::tiering::Tiering;
 use crate::time::SECOND;
 use crate::topology::Topology;
+use crate::traffic::CleanupPolicy;
 
 const METADATA: i16 = 12;
 pub(crate) const CREATE: i16 = 7;
@@ -37,7 +38,14 @@ pub(crate) fn creatable(
     let min_isr = topology.min_isr.to_string();
     let mut settings = vec![("min.insync.replicas", min_isr.as_str())];
     settings.extend(topology.is_synced.then_some(("flush.messages", "1")));
-    settings.extend(name.starts_with("__").then_some(("cleanup.policy", "compact")));
+    let cleanup = cleanup_policy(name, topology);
+    if name.starts_with("__") {
+        settings.push(("cleanup.policy", "compact"));
+    } else {
+        settings.extend(topology.traffic.topic_settings(cleanup));
+    }
+    // The cleaner skips the active segment.
+    settings.extend(cleanup.compacts().then_some(("segment.ms", "2000")));
     if name == TOPIC {
         settings
             .extend(topology.allows_unclean.then_some(("unclean.leader.election.enable", "true")));
@@ -60,6 +68,10 @@ pub(crate) fn creatable(
     }
 }
 
+fn cleanup_policy(name: &str, topology: Topology) -> CleanupPolicy {
+    if name == TOPIC { topology.traffic.cleanup } else { CleanupPolicy::Delete }
+}
+
 impl MetadataClient {
     pub(crate) fn new(topics: Vec<&'static str>, topology: Topology) -> Self {
         Self {
@@ -72,8 +84,6 @@ impl MetadataClient {
     }
 
     fn create(&mut self, cx: &mut Context<'_>) {
-        let durability =
-            if self.topology.is_synced { Durability::Synced } else { Durability::Unsynced };
         let mut topics = Vec::new();
         for &name in &self.topics {
             let count = match name {
@@ -82,10 +92,13 @@ impl MetadataClient {
                 TOPIC => self.topology.partitions,
                 _ => cx.rng.between(1, 2) as i32,
             };
+            let (cleanup, durability) =
+                (cleanup_policy(name, self.topology), Durability::Replicated);
             // Reuse the partition count of an earlier request, which may have succeeded without a response.
             let requested = cx.model.creating.entry(name.to_owned());
-            let count =
-                requested.or_insert(PendingTopic { count, durability, retention: false }).count;
+            let count = requested
+                .or_insert(PendingTopic { cleanup, count, durability, retention: false })
+                .count;
             topics.push(creatable(name, count, self.topology, cx.tiering));
         }
         let request = CreateTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };

@@ -4,13 +4,13 @@
 pub(crate) mod admin;
 pub(crate) mod consumer;
 mod fetch;
+mod fetch_session;
 pub(crate) mod groups;
 pub(crate) mod metadata;
-pub(crate) mod partition_consumer;
-pub(crate) mod partition_producer;
 pub(crate) mod producer;
 pub(crate) mod remote_consumer;
 pub(crate) mod route;
+pub(crate) mod router;
 pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
@@ -25,6 +25,7 @@ use ottla_testkit::Rng;
 use crate::model::{BrokerNumber, Model};
 use crate::mutation::Mutation;
 use crate::tiering::Tiering;
+use crate::traffic::Traffic;
 use crate::violation::ViolationKind;
 
 /// The interface between the driver and every client.
@@ -52,6 +53,7 @@ pub(crate) struct Context<'a> {
     pub(crate) model: &'a mut Model,
     pub(crate) mutation: Mutation,
     pub(crate) tiering: Option<Tiering>,
+    pub(crate) traffic: Traffic,
     pub(crate) next_connection: &'a mut u64,
     /// The connection on which the response or the disconnect arrived.
     pub(crate) connection: u64,
@@ -135,8 +137,7 @@ pub(crate) fn check_retriable(cx: &mut Context<'_>, api: &str, code: i16) {
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::NotCoordinator,
         ) => {}
-        Some(ErrorCode::KafkaStorageError | ErrorCode::UnknownServerError)
-            if cx.model.disk_fault => {}
+        Some(ErrorCode::KafkaStorageError) if cx.model.disk_fault => {}
         Some(code) if cx.model.leaders.is_retriable(code) => {}
         _ => cx.unexpected(api, code),
     }
@@ -194,6 +195,19 @@ impl Connections {
         let gone = cx.connection;
         self.by_broker.retain(|_, connection| *connection != gone);
         self.close(cx, LateDelivery::Lost);
+    }
+
+    /// The broker on whose connection the current event arrived.
+    pub(crate) fn sender(&self, cx: &Context<'_>) -> BrokerNumber {
+        let found = self.by_broker.iter().find(|(_, connection)| **connection == cx.connection);
+        *found.expect("an event of an open connection").0
+    }
+
+    /// Handles a disconnect by dropping only that connection. Returns its broker.
+    pub(crate) fn lost_one(&mut self, cx: &Context<'_>) -> BrokerNumber {
+        let broker = self.sender(cx);
+        self.by_broker.remove(&broker);
+        broker
     }
 
     /// Closes all connections. Returns whether any was open.

@@ -1,7 +1,7 @@
-//! A producer that writes to many partitions with several requests in flight. If it is idempotent, it retries
-//! batches in order and with their original sequence numbers.
+//! A producer that writes to many partitions with up to five batches in flight for each. If it is idempotent,
+//! it retries batches in order and with their original sequence numbers, also on a new leader.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -10,10 +10,12 @@ use ottla_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 use ottla_protocol::records::Compression;
 use ottla_protocol::{ErrorCode, Records};
 
-use super::{Client, Connections, Context, LateDelivery};
-use crate::model::{PartitionId, Sent};
-use crate::mutation::Mutation;
+use super::router::Router;
+use super::{Client, Connections, Context, LateDelivery, check_retriable};
+use crate::model::{BrokerNumber, Model, PartitionId, Sent};
+use crate::mutation::{ClusterMutation, Mutation};
 use crate::records::{self, ProducerFields, RecordId};
+use crate::time::SECOND;
 use crate::violation::ViolationKind;
 
 /// The most batches that a partition may have from its oldest unacknowledged batch on, because the broker
@@ -25,11 +27,15 @@ const INIT: i16 = 4;
 pub(crate) struct Producer {
     index: usize,
     connections: Connections,
+    router: Router,
+    mutation: ClusterMutation,
+    last_error: i16,
     acks: i16,
     idempotent: bool,
     /// `None` until InitProducerId succeeds, and always without idempotence.
     identity: Option<ProducerSession>,
-    initializing: bool,
+    /// The broker to which an InitProducerId is in flight.
+    initializing: Option<BrokerNumber>,
     queues: BTreeMap<PartitionId, Queue>,
     /// The Produce requests in flight, by correlation id.
     requests: BTreeMap<i32, Request>,
@@ -69,9 +75,14 @@ struct Batch {
     tries: u32,
     /// The number of batches created after this one for the same partition.
     newer: usize,
+    /// Whether all earlier batches were acknowledged when this one was created.
+    is_next: bool,
+    /// The broker that received the first try.
+    first_broker: Option<BrokerNumber>,
 }
 
 struct Request {
+    broker: BrokerNumber,
     sent: u64,
     timeout_ms: i32,
     partition_ids: Vec<PartitionId>,
@@ -87,40 +98,60 @@ enum ErrorAction {
 }
 
 impl Producer {
-    pub(crate) fn new(index: usize, rng: &mut ottla_testkit::Rng) -> Self {
-        let acks = *rng.pick(&[-1, -1, -1, 1, 1, 0]);
-        let idempotent = acks != 0 && rng.chance(3, 4);
+    pub(crate) fn new(
+        index: usize,
+        router: Router,
+        mutation: ClusterMutation,
+        rng: &mut ottla_testkit::Rng,
+    ) -> Self {
+        let acks = match mutation {
+            ClusterMutation::OneIsEnough => 1,
+            // A failover may lose any record that was acknowledged with less than `acks=all`.
+            _ if router.is_cluster() => -1,
+            _ => *rng.pick(&[-1, -1, -1, 1, 1, 0]),
+        };
+        let idempotent = acks != 0 && (rng.chance(3, 4) || (router.is_cluster() && index == 0));
         Self {
             index,
             connections: Connections::default(),
+            router,
+            mutation,
+            last_error: 0,
             acks,
             idempotent,
             identity: None,
-            initializing: false,
+            initializing: None,
             queues: BTreeMap::new(),
             requests: BTreeMap::new(),
         }
     }
 
     fn initialize(&mut self, cx: &mut Context<'_>) {
-        if !self.initializing {
-            self.initializing = true;
+        if self.initializing.is_none() {
+            let broker = self.router.any_broker(cx);
+            self.initializing = Some(broker);
             let request = InitProducerIdRequest {
                 transactional_id: None,
                 transaction_timeout_ms: 1000,
                 ..Default::default()
             };
-            self.connections.send(cx, INIT, &request);
+            self.connections.to(broker).send(cx, INIT, &request);
         }
     }
 
-    /// Creates a batch for a random partition.
-    fn fill(&mut self, cx: &mut Context<'_>) {
-        let usable = cx.model.writable();
-        if usable.is_empty() {
-            return;
+    /// Creates batches for a random partition. In a cluster it does so for each, because each must make progress.
+    fn produce(&mut self, cx: &mut Context<'_>) {
+        let mut partition_ids = self.router.partitions(cx.model);
+        if !self.router.is_cluster() && !partition_ids.is_empty() {
+            partition_ids = vec![*cx.rng.pick(&partition_ids)];
         }
-        let partition_id = *cx.rng.pick(&usable);
+        let burst = if cx.rng.chance(1, 16) { IN_FLIGHT_MAX } else { 1 };
+        for partition_id in partition_ids {
+            (0..burst).for_each(|_| self.fill(cx, partition_id));
+        }
+    }
+
+    fn fill(&mut self, cx: &mut Context<'_>, partition_id: PartitionId) {
         let queue = self.queues.entry(partition_id).or_default();
         if queue.rewind || queue.batches.iter().any(|batch| batch.newer + 1 >= IN_FLIGHT_MAX) {
             return;
@@ -131,14 +162,13 @@ impl Producer {
         while ids.len() < count && records::has_room(&ids) {
             ids.push(cx.model.new_record(Sent::plain(partition_id, session)));
         }
+        if self.mutation == ClusterMutation::ReverseBatches {
+            ids.reverse();
+        }
         let sequence = queue.next_sequence;
         queue.next_sequence += ids.len() as i32;
         let identity = self.identity.map(|session| session.at(sequence));
-        let compression = match cx.rng.below(6) {
-            0 => *cx.rng.pick(&Compression::ALL),
-            _ => Compression::None,
-        };
-        let bytes = records::batch(&ids, cx.wall, identity, compression);
+        let bytes = records::batch(&ids, cx.wall, identity, cx.traffic.codec(cx.rng));
         let first_sent_at = cx.now;
         queue.batches.iter_mut().for_each(|batch| batch.newer += 1);
         queue.batches.push_back(Batch {
@@ -150,21 +180,35 @@ impl Producer {
             in_flight: None,
             tries: 0,
             newer: 0,
+            is_next: queue.batches.is_empty(),
+            first_broker: None,
         });
     }
 
-    /// Sends all waiting batches in order. Batches of different partitions share a request.
     fn send_pending(&mut self, cx: &mut Context<'_>) {
+        let leaders: BTreeSet<_> =
+            self.queues.keys().filter_map(|id| self.router.leader(*id)).collect();
+        for broker in leaders {
+            self.send_to(cx, broker);
+        }
+    }
+
+    /// Sends a broker's waiting batches in order. Batches of different partitions share a request.
+    fn send_to(&mut self, cx: &mut Context<'_>, broker: BrokerNumber) {
         loop {
             let mut partition_ids = Vec::new();
             let mut topic_data: Vec<TopicProduceData> = Vec::new();
             for (partition_id, queue) in &mut self.queues {
+                if self.router.leader(*partition_id) != Some(broker) {
+                    continue;
+                }
                 if queue.rewind && queue.batches.iter().all(|batch| batch.in_flight.is_none()) {
                     queue.rewind = false;
                 }
                 let next = queue.batches.iter_mut().find(|batch| batch.in_flight.is_none());
                 let Some(batch) = next.filter(|_| !queue.rewind) else { continue };
                 batch.tries += 1;
+                batch.first_broker.get_or_insert(broker);
                 cx.model.counts.retries += u64::from(batch.tries > 1);
                 if batch.tries > 1 && cx.mutation == Mutation::NewSequenceOnRetry {
                     renumber(batch, self.identity, &mut queue.next_sequence, cx.wall);
@@ -185,21 +229,25 @@ impl Producer {
             if partition_ids.is_empty() {
                 return;
             }
-            self.request(cx, partition_ids, topic_data);
+            self.request(cx, broker, partition_ids, topic_data);
         }
     }
 
     fn request(
         &mut self,
         cx: &mut Context<'_>,
+        broker: BrokerNumber,
         partition_ids: Vec<PartitionId>,
         data: Vec<TopicProduceData>,
     ) {
-        let timeout_ms = *cx.rng.pick(&[100, 1500, 30_000]);
+        // In a cluster, stay below the timeout after which a client closes its connection.
+        let longest_ms = if self.router.is_cluster() { 3000 } else { 30_000 };
+        let timeout_ms = *cx.rng.pick(&[100, 1500, longest_ms]);
         let request =
             ProduceRequest { acks: self.acks, timeout_ms, topic_data: data, ..Default::default() };
         let expects_response = self.acks != 0;
-        let correlation = self.connections.send_with(cx, PRODUCE, &request, expects_response);
+        let correlation =
+            self.connections.to(broker).send_with(cx, PRODUCE, &request, expects_response);
         for partition_id in &partition_ids {
             let Some(queue) = self.queues.get_mut(partition_id) else { continue };
             let sent = queue.batches.iter().position(|batch| batch.in_flight == Some(0));
@@ -211,7 +259,8 @@ impl Producer {
             }
         }
         if expects_response {
-            self.requests.insert(correlation, Request { sent: cx.now, timeout_ms, partition_ids });
+            self.requests
+                .insert(correlation, Request { broker, sent: cx.now, timeout_ms, partition_ids });
         }
     }
 
@@ -229,6 +278,9 @@ impl Producer {
         if response.error_code == 0 {
             let Some(batch) = queue.batches.remove(position) else { return };
             cx.model.counts.acknowledged += batch.ids.len() as u64;
+            cx.model.coverage.pipelined_failovers += u64::from(
+                batch.newer + 1 == IN_FLIGHT_MAX && batch.first_broker != Some(request.broker),
+            );
             let base = response.base_offset;
             cx.model.check(partition_id, |partition, _| {
                 partition.acknowledged(base, &batch.ids, batch.first_sent_at)
@@ -237,17 +289,46 @@ impl Producer {
         }
         queue.batches[position].in_flight = None;
         queue.rewind = true;
+        self.last_error = response.error_code;
+        if !(self.router.is_sticky && response.error_code == ErrorCode::RequestTimedOut.code()) {
+            self.router.forget_leader(partition_id);
+        }
         match self.action(cx, request, partition_id, position, response.error_code) {
-            ErrorAction::Retry if self.idempotent => {}
+            ErrorAction::Retry if self.idempotent => self.on_retry(),
             ErrorAction::Retry => drop(self.queues.remove(&partition_id)),
             ErrorAction::Drop if !self.idempotent => drop(self.queues.remove(&partition_id)),
-            ErrorAction::Drop | ErrorAction::Renew => {
-                // Start over with a new producer id, because the broker no longer knows the sequence numbers.
-                // Drop the unacknowledged batches: they may already be in the log.
-                self.identity = None;
-                self.queues.clear();
+            ErrorAction::Drop | ErrorAction::Renew => self.reset(),
+        }
+    }
+
+    /// Starts over with a new producer id. Drops the unacknowledged batches: they may already be in the log.
+    fn reset(&mut self) {
+        self.identity = None;
+        self.queues.clear();
+    }
+
+    fn on_retry(&mut self) {
+        if self.mutation == ClusterMutation::NewProducerOnRetry {
+            self.identity = None;
+        }
+    }
+
+    /// Gives up the requests in flight to the brokers whose connections are closed.
+    fn abandon(&mut self, is_closed: impl Fn(BrokerNumber) -> bool) {
+        self.initializing.take_if(|broker| is_closed(*broker));
+        self.requests.retain(|_, request| !is_closed(request.broker));
+        for queue in self.queues.values_mut() {
+            for batch in &mut queue.batches {
+                queue.rewind |=
+                    batch.in_flight.take_if(|id| !self.requests.contains_key(id)).is_some();
             }
         }
+        self.queues.retain(|_, queue| self.idempotent || !queue.rewind);
+        self.on_retry();
+    }
+
+    fn is_busy(&self) -> bool {
+        self.queues.values().any(|queue| !queue.batches.is_empty())
     }
 
     fn action(
@@ -259,9 +340,9 @@ impl Producer {
         code: i16,
     ) -> ErrorAction {
         let is_oldest = position == 0;
-        let predates_restart =
-            self.queues[&partition_id].batches[position].incarnation != cx.model.incarnation;
-        let gone = !cx.model.is_usable(partition_id);
+        let batch = &self.queues[&partition_id].batches[position];
+        let predates_restart = batch.incarnation != cx.model.incarnation;
+        let gone = !self.router.is_cluster() && !cx.model.is_usable(partition_id);
         match ErrorCode::from_code(code) {
             Some(
                 ErrorCode::UnknownTopicOrPartition
@@ -284,6 +365,19 @@ impl Producer {
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent && !is_oldest => {
                 ErrorAction::Retry
             }
+            Some(ErrorCode::OutOfOrderSequenceNumber)
+                if self.idempotent && self.router.is_cluster() =>
+            {
+                // Every leader must know the last acknowledged batch. A retry may be older than what it remembers.
+                if batch.is_next && batch.tries == 1 && cx.model.survives(partition_id) {
+                    let message = format!(
+                        "{partition_id:?} rejects the next sequence number, {}",
+                        batch.sequence
+                    );
+                    cx.model.violate(ViolationKind::RecordLost.with(message));
+                }
+                ErrorAction::Renew
+            }
             Some(ErrorCode::OutOfOrderSequenceNumber) if self.idempotent => {
                 // The oldest batch is out of order only if the broker lost records or producer state, or if a
                 // full disk rejected a new producer's first batch but accepted its second.
@@ -295,6 +389,7 @@ impl Producer {
                 }
                 ErrorAction::Renew
             }
+            Some(code) if cx.model.leaders.is_retriable(code) => ErrorAction::Retry,
             _ => {
                 cx.unexpected("Produce", code);
                 ErrorAction::Drop
@@ -303,7 +398,7 @@ impl Producer {
     }
 }
 
-/// Implements [`Mutation::NewSequenceOnRetry`].
+/// Implements [`Mutation::NewSequenceOnRetry`] and [`ClusterMutation::NewProducerOnRetry`].
 fn renumber(batch: &mut Batch, session: Option<ProducerSession>, next: &mut i32, wall: i64) {
     let Some(session) = session else { return };
     batch.sequence = *next;
@@ -314,26 +409,39 @@ fn renumber(batch: &mut Batch, session: Option<ProducerSession>, next: &mut i32,
 
 impl Client for Producer {
     fn on_timer(&mut self, cx: &mut Context<'_>) {
+        self.router.refresh(cx);
+        // Sometimes restart, so that logs contain the last batches of former producers.
+        if !self.is_busy() && !cx.model.stopping && cx.rng.chance(1, 40) {
+            self.reset();
+        }
         if self.idempotent && self.identity.is_none() {
             self.initialize(cx);
         } else {
             if !cx.model.stopping {
-                self.fill(cx);
+                self.produce(cx);
             }
             if cx.rng.chance(4, 5) || cx.model.stopping {
                 self.send_pending(cx);
             }
             if cx.rng.chance(1, 60) && self.connections.close(cx, LateDelivery::By(0)) {
-                self.on_disconnect(cx);
+                self.abandon(|_| true);
             }
         }
-        let busy = self.queues.values().any(|queue| !queue.batches.is_empty());
-        if !cx.model.stopping || busy {
-            cx.set_timer(500, 90_000);
+        if !cx.model.stopping || self.is_busy() {
+            cx.set_timer(500, if self.router.is_cluster() { SECOND / 2 } else { SECOND / 8 });
         }
     }
 
     fn on_response(&mut self, cx: &mut Context<'_>, correlation: i32, frame: Bytes) {
+        if self.router.owns(cx) {
+            self.router.on_response(cx, frame);
+            let current = self.router.partitions(cx.model);
+            if self.queues.keys().any(|partition_id| !current.contains(partition_id)) {
+                // The topic was created again.
+                self.reset();
+            }
+            return;
+        }
         let Some(request) = self.requests.remove(&correlation) else {
             return self.initialized(cx, frame);
         };
@@ -358,16 +466,20 @@ impl Client for Producer {
     }
 
     fn on_disconnect(&mut self, cx: &mut Context<'_>) {
-        self.connections.lost(cx);
-        self.requests.clear();
-        self.initializing = false;
-        if self.idempotent {
-            for batch in self.queues.values_mut().flat_map(|queue| &mut queue.batches) {
-                batch.in_flight = None;
-            }
-        } else {
-            self.queues.clear();
+        if self.router.owns(cx) {
+            return self.router.on_disconnect(cx);
         }
+        let broker = self.connections.lost_one(cx);
+        self.router.forget_broker(broker);
+        self.abandon(|other| other == broker);
+    }
+
+    fn pending(&self, _model: &Model) -> Option<String> {
+        let batch = self.queues.values().find_map(|queue| queue.batches.front())?;
+        Some(format!(
+            "records {:?}, error {}, {:?}",
+            batch.ids, self.last_error, self.router.routes
+        ))
     }
 
     fn name(&self) -> String {
@@ -378,17 +490,27 @@ impl Client for Producer {
 
 impl Producer {
     fn initialized(&mut self, cx: &mut Context<'_>, frame: Bytes) {
-        self.initializing = false;
+        if self.initializing.take().is_none() {
+            return cx.unsolicited_response();
+        }
         let Some(response) = cx.decode::<InitProducerIdRequest>(frame, INIT) else { return };
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
                 let (id, epoch) = (response.producer_id, response.producer_epoch);
                 self.identity = Some(ProducerSession { id, epoch, number: cx.model.new_session() });
                 cx.model.producer_id(response.producer_id);
+                // Only `ClusterMutation::NewProducerOnRetry` leaves batches of the previous producer id.
+                for Queue { batches, next_sequence, .. } in self.queues.values_mut() {
+                    *next_sequence = 0;
+                    for batch in batches {
+                        renumber(batch, self.identity, next_sequence, cx.wall);
+                    }
+                }
             }
-            Some(ErrorCode::CoordinatorLoadInProgress | ErrorCode::CoordinatorNotAvailable) => {}
-            _ if cx.model.disk_fault => {}
-            _ => cx.unexpected("InitProducerId", response.error_code),
+            Some(ErrorCode::NotCoordinator) if !self.router.is_cluster() => {
+                cx.unexpected("InitProducerId", response.error_code)
+            }
+            _ => check_retriable(cx, "InitProducerId", response.error_code),
         }
     }
 }

@@ -15,6 +15,7 @@ use super::route::Route;
 use super::{Client, Connections, Context, check_retriable};
 use crate::model::{Bounds, Branches, Model, PartitionId, RECREATED, View};
 use crate::time::SECOND;
+use crate::traffic::CleanupPolicy;
 use crate::violation::ViolationKind;
 
 const FETCH: i16 = 17;
@@ -117,7 +118,7 @@ impl RemoteConsumer {
             partition,
             current_leader_epoch: self.route.leader_epoch,
             fetch_offset: offset,
-            partition_max_bytes: *cx.rng.pick(&[1, 2_500, 20_000, 1 << 20]),
+            partition_max_bytes: cx.traffic.partition_limit(cx.rng),
             ..Default::default()
         }];
         let request = FetchRequest {
@@ -199,9 +200,10 @@ impl RemoteConsumer {
     }
 
     fn on_fetch(&mut self, cx: &mut Context<'_>, frame: Bytes, offset: i64) -> Result<(), String> {
-        let Some(response) = cx.decode::<FetchRequest>(frame, FETCH) else { return Ok(()) };
-        let data = response.responses.first().and_then(|topic| topic.partitions.first());
-        let code = data.map_or(response.error_code, |data| data.error_code);
+        let Some(data) = &fetch::decode_one(cx, frame, FETCH, self.route.partition_id) else {
+            return Ok(());
+        };
+        let code = data.error_code;
         let leader = self.leader(cx.model);
         if code == ErrorCode::OffsetOutOfRange.code() {
             self.position = None;
@@ -211,10 +213,10 @@ impl RemoteConsumer {
                 None => Ok(()),
             };
         }
-        let Some(data) = data.filter(|_| code == 0) else {
+        if code != 0 {
             self.on_error(cx, "Fetch", code);
             return Ok(());
-        };
+        }
         let Some((branches, leader)) = leader else { return Ok(()) };
         let next = self.check_records(branches, leader, data, offset)?;
         cx.model.archive.counts.remote_fetches +=
@@ -243,7 +245,7 @@ impl RemoteConsumer {
         data: &PartitionData,
         offset: i64,
     ) -> Result<i64, String> {
-        let items = fetch::read(data, offset, self.isolation)?;
+        let items = fetch::read(data, offset, self.isolation, CleanupPolicy::Delete)?.items;
         let Some(Records::Bytes(bytes)) = &data.records else { return Ok(offset) };
         for batch in batches(bytes).map_while(Result::ok) {
             let (last, epoch) =

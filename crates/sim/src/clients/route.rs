@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use ottla_protocol::Uuid;
-use ottla_protocol::messages::MetadataRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequestTopic;
+use ottla_protocol::messages::{MetadataRequest, MetadataResponse};
 
 use super::{Connections, Context};
-use crate::model::{ANY, BrokerNumber, PartitionId};
+use crate::model::{BrokerNumber, PartitionId};
 
-const METADATA: i16 = 12;
+pub(super) const METADATA: i16 = 12;
 
 #[derive(Debug)]
 pub(crate) struct Route {
@@ -16,37 +16,29 @@ pub(crate) struct Route {
     pub(crate) partition_id: PartitionId,
     pub(crate) leader: Option<BrokerNumber>,
     pub(crate) leader_epoch: i32,
-    /// Whether the client keeps a leader whose requests time out, and gets metadata from any broker.
-    pub(crate) is_sticky: bool,
 }
 
 impl Route {
     pub(crate) fn new(topic: &'static str, index: i32) -> Self {
-        Self {
-            topic,
-            partition_id: (Uuid::default(), index),
-            leader: None,
-            leader_epoch: 0,
-            is_sticky: false,
-        }
-    }
-
-    pub(crate) fn sticky(self) -> Self {
-        Self { is_sticky: true, ..self }
+        Self { topic, partition_id: (Uuid::default(), index), leader: None, leader_epoch: 0 }
     }
 
     /// Requests metadata. The response goes to [`Route::update`].
     pub(crate) fn refresh(&self, cx: &mut Context<'_>, connections: &mut Connections) {
-        let topic = MetadataRequestTopic { name: Some(self.topic.into()), ..Default::default() };
-        let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
-        let node = if self.is_sticky { ANY } else { cx.model.leaders.any_healthy(cx.rng) };
-        connections.to(node).send(cx, METADATA, &request);
+        let node = cx.model.leaders.any_healthy(cx.rng);
+        connections.to(node).send(cx, METADATA, &metadata_request(&[self.topic]));
+    }
+
+    pub(crate) fn update(&mut self, cx: &mut Context<'_>, frame: Bytes) {
+        if let Some(response) = cx.decode::<MetadataRequest>(frame, METADATA) {
+            self.learn(&response);
+        }
     }
 
     /// Takes the leader from a Metadata response, unless its epoch is stale.
-    pub(crate) fn update(&mut self, cx: &mut Context<'_>, frame: Bytes) {
-        let Some(response) = cx.decode::<MetadataRequest>(frame, METADATA) else { return };
-        let Some(topic) = response.topics.first() else { return };
+    pub(super) fn learn(&mut self, response: &MetadataResponse) {
+        let topic = response.topics.iter().find(|topic| topic.name.as_deref() == Some(self.topic));
+        let Some(topic) = topic else { return };
         let found = topic.partitions.iter().find(|p| p.partition_index == self.partition_id.1);
         let Some(found) = found else { return };
         if topic.topic_id != self.partition_id.0 || found.leader_epoch >= self.leader_epoch {
@@ -55,4 +47,10 @@ impl Route {
             self.leader = (found.leader_id > 0).then_some(found.leader_id);
         }
     }
+}
+
+pub(super) fn metadata_request(topics: &[&str]) -> MetadataRequest {
+    let topic =
+        |name: &&str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
+    MetadataRequest { topics: Some(topics.iter().map(topic).collect()), ..Default::default() }
 }

@@ -98,10 +98,10 @@ impl Simulation {
         }
         self.clients.has_workload = true;
         self.clients.run_at_full_speed(self.now + 2 * SECOND);
-        for client in self.workload.plain_clients(self.topology, self.mutation) {
+        for client in self.workload.plain_clients(self.topology, self.mutation, &mut self.rng) {
             self.add_client(client, false);
         }
-        for client in self.workload.coordinated_clients(self.topology) {
+        for client in self.workload.coordinated_clients(self.topology, &mut self.rng) {
             self.add_client(client, true);
         }
         if self.topology.is_changing {
@@ -144,6 +144,7 @@ impl Simulation {
             model: &mut self.model,
             mutation: self.mutation.common(),
             tiering: self.profile.tiering(),
+            traffic: self.topology.traffic,
             round_trip_max: self.network.round_trip_max(),
             next_connection: &mut self.network.next_connection,
             connection,

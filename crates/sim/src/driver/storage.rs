@@ -12,6 +12,7 @@ use ottla_storage::dirs::{FormatParams, MetadataDir, format_dirs};
 use ottla_testkit::{Fault, MemDisk, OpKind, Rng};
 
 use super::startup::CLUSTER_ID;
+use crate::model::TOPIC;
 use crate::mutation::Mutation;
 use crate::topology::{NodeId, Topology};
 
@@ -222,14 +223,18 @@ impl Storage {
     ) -> BTreeMap<BatchKey, Vec<u8>> {
         let (mut found, mut ends) = (BTreeMap::new(), BTreeMap::new());
         let paths = self.disk.tree();
-        for path in paths.iter().filter(|path| path.ends_with(".log")) {
+        for path in paths.iter().filter(|path| path.trim_end_matches(".swap").ends_with(".log")) {
             let Some((dir, file)) = path.rsplit_once('/') else { continue };
             let name =
                 dir.rsplit('/').next().and_then(|name| partition_name(name).rsplit_once('-'));
             let Some((topic, Ok(index))) = name.map(|(topic, index)| (topic, index.parse())) else {
                 continue;
             };
-            let base = file.trim_end_matches(".log").parse::<i64>().expect("a segment name");
+            let base = file
+                .trim_end_matches(".swap")
+                .trim_end_matches(".log")
+                .parse::<i64>()
+                .expect("a segment name");
             let end = ends.entry(dir).or_insert_with(|| {
                 for bytes in remote(topic, index, base) {
                     let batch = BatchView::parse(&bytes).expect("a batch that was parsed before");
@@ -237,14 +242,25 @@ impl Storage {
                 }
                 base
             });
+            // Compaction leaves gaps only inside segments. Its output overlaps the segments that it replaces.
+            let is_compacted =
+                topic == TOPIC && self.topology.traffic.cleanup.compacts() && base <= *end;
+            let mut next = if is_compacted { base } else { *end };
             let bytes = self.disk.get(path).unwrap_or_default();
             for batch in batches(&bytes).map_while(Result::ok) {
                 let header = batch.header();
-                if header.base_offset.0 != *end || batch.verify_crc().is_err() {
+                let gap = header.base_offset.0 - next;
+                if gap < 0 || (gap > 0 && !is_compacted) || batch.verify_crc().is_err() {
                     break;
                 }
-                found.insert(BatchKey::new(topic, index, &batch), batch.bytes().to_vec());
-                *end = header.last_offset().0 + 1;
+                let mut key = BatchKey::new(topic, index, &batch);
+                if is_compacted {
+                    // Each replica rewrites the batch at its own time.
+                    key.crc = 0;
+                }
+                found.entry(key).or_insert_with(|| batch.bytes().to_vec());
+                next = header.last_offset().0 + 1;
+                *end = next.max(*end);
             }
         }
         found

@@ -73,9 +73,9 @@ impl Simulation {
             && let Origin::Node(sender, _) = socket.origin
         {
             let receiver = socket.to.node;
-            let (node, peer) =
-                if self.rng.chance(2, 3) { (sender, receiver) } else { (receiver, sender) };
             let fault = self.faults.armed.swap_remove(index);
+            let hits_sender = fault.variant.is_some() || self.rng.chance(2, 3);
+            let (node, peer) = if hits_sender { (sender, receiver) } else { (receiver, sender) };
             self.trace.note(self.now, format_args!("{trigger:?} from {sender} starts a fault"));
             self.faults.triggered += 1;
             self.faults.until = self.faults.until.max(self.now + AFTERMATH);
@@ -207,6 +207,10 @@ impl Simulation {
                     let until = machine.stalled_queues.entry(*key).or_default();
                     *until = end.max(*until);
                 }
+            }
+            Variant::FullMetadataDir => {
+                machine.storage.set_fault(Some(DiskFault::Full(self.topology.metadata_dir())));
+                return FollowUp::Repair;
             }
             Variant::ControllerLinks => {
                 let links = self.topology.controllers().flat_map(|to| [(id, to), (to, id)]);

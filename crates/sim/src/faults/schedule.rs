@@ -123,6 +123,8 @@ pub(crate) enum Variant {
     /// A broker loses its links to the dedicated controllers. The other brokers reach it and its session outlasts
     /// the fault, so it counts as healthy.
     ControllerLinks,
+    /// The metadata directory is full.
+    FullMetadataDir,
 }
 
 /// The faults of a run with their start times.
@@ -163,6 +165,9 @@ fn single_node_fault(is_transactional: bool, rng: &mut Rng) -> Fault {
 }
 
 fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
+    if topology.tests_frozen_leader {
+        return frozen_leader_faults(topology, rng);
+    }
     let kinds: Vec<_> = (0..rng.between(2, 6)).map(|_| *rng.pick(FaultKind::ALL)).collect();
     let (has_long_faults, has_triggers) = (rng.chance(1, 3), rng.chance(1, 2));
     let earliest = if rng.chance(1, 10) { 0 } else { 3 * SECOND };
@@ -203,6 +208,28 @@ fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
         faults.push((rng.between(5 * SECOND, 6 * SECOND), fault));
     }
     faults
+}
+
+/// Restarts broker 2, and freezes the metadata of broker 1 when it proposes to add broker 2 to an ISR again.
+fn frozen_leader_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
+    let (at, duration) = (rng.between(4 * SECOND, 6 * SECOND), 4 * SECOND);
+    let restart = Fault {
+        kind: FaultKind::Restart,
+        node: 2,
+        peer: None,
+        duration,
+        triggers: Vec::new(),
+        variant: None,
+    };
+    let freeze = Fault {
+        kind: FaultKind::FullDisk,
+        node: 1,
+        peer: None,
+        duration: topology.failover_time() + 5 * SECOND,
+        triggers: vec![Trigger { api: ApiKey::AlterPartition, direction: Direction::ToServer }],
+        variant: Some(Variant::FullMetadataDir),
+    };
+    vec![(at, restart), (at + duration, freeze)]
 }
 
 /// Chooses a fault that stops a broker's heartbeats for longer than fast failover waits.

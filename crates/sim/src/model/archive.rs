@@ -128,7 +128,8 @@ impl Branches {
         let header = batch.header();
         let (epoch, last) = (header.partition_leader_epoch.0, header.last_offset().0);
         self.batches.entry((epoch, last)).or_insert_with(|| {
-            let entries = if header.is_control() { records::open(batch).ok() } else { None };
+            let entries =
+                if header.is_control() { records::open_all(batch.bytes()).ok() } else { None };
             Batch {
                 epoch,
                 base: header.base_offset.0,

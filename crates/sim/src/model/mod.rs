@@ -25,6 +25,7 @@ pub(crate) use self::transactions::{
     content,
 };
 use crate::records::{Entry, RecordId};
+use crate::traffic::CleanupPolicy;
 use crate::violation::{Violation, ViolationKind};
 
 /// The topic that is written without transactions.
@@ -71,12 +72,13 @@ pub(crate) struct Topic {
     pub(crate) durability: Durability,
     /// Whether only transactional clients write to the topic. No records of such a topic are deleted.
     pub(crate) transactional: bool,
-    pub(crate) partitions: BTreeMap<i32, Partition>,
+    pub(crate) cleanup: CleanupPolicy,
 }
 
 /// The settings of a topic in a CreateTopics request.
 #[derive(Clone, Copy)]
 pub(crate) struct PendingTopic {
+    pub(crate) cleanup: CleanupPolicy,
     pub(crate) count: i32,
     pub(crate) durability: Durability,
     pub(crate) retention: bool,
@@ -124,6 +126,7 @@ pub(crate) struct Model {
     /// Whether the run is ending, so that clients must finish their work and start nothing new.
     pub(crate) stopping: bool,
     pub(crate) counts: Counts,
+    pub(crate) coverage: Coverage,
     producer_ids: std::collections::BTreeSet<i64>,
     violation: Option<Violation>,
     next_session: u64,
@@ -154,6 +157,20 @@ pub struct Counts {
     pub starts: u64,
     /// Batches that producers sent again.
     pub retries: u64,
+}
+
+/// Counts of rare states. Tests use them to verify that their seeds reach those states.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Coverage {
+    /// Batches that were one of five unacknowledged ones, and that a later leader acknowledged.
+    pub pipelined_failovers: u64,
+    /// Incremental Fetch responses with records, for a partition that the consumer first read from another broker.
+    pub session_failovers: u64,
+    /// Fetch responses from which compaction had removed records.
+    pub compacted_fetches: u64,
+    /// Brokers that were fenced while their stale metadata hid an ISR expansion that they had proposed.
+    pub frozen_leaders_fenced: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -228,13 +245,6 @@ impl Model {
         topics.flat_map(|(id, topic)| (0..topic.count).map(|index| (*id, index))).collect()
     }
 
-    /// The partitions that non-transactional clients may write to.
-    pub(crate) fn writable(&self) -> Vec<PartitionId> {
-        let mut partition_ids = self.readable();
-        partition_ids.retain(|(id, _)| !self.topics[id].transactional);
-        partition_ids
-    }
-
     /// The partitions of a topic; empty until it exists.
     pub(crate) fn partitions_of(&self, name: &str) -> Vec<PartitionId> {
         let mut partition_ids = self.readable();
@@ -276,21 +286,23 @@ impl Model {
     }
 
     /// Whether the broker must still have the partition's producer state: all acknowledged records were
-    /// synced, and none were deleted.
+    /// durable, and none were deleted.
     pub(crate) fn survives(&self, (topic, index): PartitionId) -> bool {
-        let partition = self
-            .topics
-            .get(&topic)
-            .and_then(|topic| topic.partitions.get(&index).filter(|_| !topic.retention));
-        partition.is_some_and(|p| p.always_synced() && p.delete_requested == 0)
+        self.topics.get(&topic).is_none_or(|topic| !topic.retention)
+            && self.ledger.partitions.get(&(topic, index)).is_some_and(Partition::is_complete)
+    }
+
+    pub(crate) fn cleanup(&self, (topic, _): PartitionId) -> CleanupPolicy {
+        self.topics.get(&topic).map(|topic| topic.cleanup).unwrap_or_default()
     }
 
     /// Records that a requested topic exists.
     pub(crate) fn created(&mut self, name: &str, id: Uuid) {
-        let Some(PendingTopic { count, durability, retention }) = self.creating.remove(name) else {
+        let Some(PendingTopic { cleanup, count, durability, retention }) =
+            self.creating.remove(name)
+        else {
             return;
         };
-        let partitions = (0..count).map(|index| (index, Partition::new(durability))).collect();
         let topic = Topic {
             name: name.to_owned(),
             transactional: TRANSACTIONAL.contains(&name),
@@ -299,12 +311,15 @@ impl Model {
             count_max: count,
             retention,
             durability,
-            partitions,
+            cleanup,
         };
         if self.topics.insert(id, topic).is_some() {
             self.violate(
                 ViolationKind::MetadataDiverged.with(format!("two topics have the id {id}")),
             );
+        }
+        if !name.starts_with("__") {
+            self.partitions_added(id, count);
         }
     }
 
@@ -313,15 +328,13 @@ impl Model {
         let Some(topic) = self.topics.get_mut(&id) else { return };
         topic.count = topic.count.max(count);
         for index in 0..count {
-            let durability = topic.durability;
-            topic.partitions.entry(index).or_insert_with(|| Partition::new(durability));
+            self.ledger.partitions.entry((id, index)).or_insert_with(|| Partition::new(topic));
         }
     }
 
     /// The offset below which a partition is known to be on disk.
-    pub(crate) fn durable_end(&self, (id, index): PartitionId) -> i64 {
-        let partition = self.topics.get(&id).and_then(|topic| topic.partitions.get(&index));
-        partition.map_or(0, Partition::durable_end)
+    pub(crate) fn durable_end(&self, partition_id: PartitionId) -> i64 {
+        self.ledger.partitions.get(&partition_id).map_or(0, Partition::durable_end)
     }
 
     /// Runs a check on a partition and records its violation, if any.
@@ -330,21 +343,15 @@ impl Model {
         partition_id: PartitionId,
         check: impl FnOnce(&mut Partition, &[Sent]) -> Result<(), Violation>,
     ) {
-        let Some(topic) = self.topics.get_mut(&partition_id.0) else {
-            return self.violate(
-                ViolationKind::MetadataDiverged
-                    .with(format!("topic {} was never created", partition_id.0)),
-            );
+        let result = match self.ledger.partitions.get_mut(&partition_id) {
+            Some(partition) => check(partition, &self.sent),
+            None => Err(ViolationKind::MetadataDiverged.with("the partition was never created")),
         };
-        let name = topic.name.clone();
-        let Some(partition) = topic.partitions.get_mut(&partition_id.1) else {
-            return self.violate(
-                ViolationKind::MetadataDiverged
-                    .with(format!("{name}-{} was never created", partition_id.1)),
-            );
-        };
-        if let Err(violation) = check(partition, &self.sent) {
-            self.violate(violation.context(format_args!("{name}-{}", partition_id.1)));
+        if let Err(violation) = result {
+            let (id, index) = partition_id;
+            let name =
+                self.topics.get(&id).map_or_else(|| id.to_string(), |topic| topic.name.clone());
+            self.violate(violation.context(format_args!("{name}-{index}")));
         }
     }
 
@@ -397,22 +404,20 @@ impl Model {
             self.violate(ViolationKind::MetadataDiverged.with(violation));
         }
     }
-}
 
-impl Topic {
-    /// Sets the durability of all current and future partitions.
-    pub(crate) fn set_durability(&mut self, durability: Durability) {
-        self.durability = durability;
-        for partition in self.partitions.values_mut() {
-            partition.set_durability(durability);
-        }
+    /// Stops expecting fsync from a topic's current and future partitions.
+    pub(crate) fn switch_to_unsynced(&mut self, id: Uuid) {
+        let Some(topic) = self.topics.get_mut(&id) else { return };
+        topic.durability = Durability::Unsynced;
+        self.ledger
+            .of_topic(id)
+            .for_each(|partition| partition.set_durability(Durability::Unsynced));
     }
 
     /// Records that the broker acknowledged the config change to `flush.messages=1` at time `now`.
-    pub(crate) fn switch_to_synced(&mut self, now: u64) {
-        self.durability = Durability::Synced;
-        for partition in self.partitions.values_mut() {
-            partition.switch_to_synced(now);
-        }
+    pub(crate) fn switch_to_synced(&mut self, id: Uuid, now: u64) {
+        let Some(topic) = self.topics.get_mut(&id) else { return };
+        topic.durability = Durability::Synced;
+        self.ledger.of_topic(id).for_each(|partition| partition.switch_to_synced(now));
     }
 }

@@ -1,14 +1,19 @@
-//! The expected state of one partition: which entry is at which offset, and which must survive a restart.
+//! The expected state of one partition: which entry is at which offset, and which must survive a fault.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use super::{PartitionId, Sent};
-use crate::records::{Entry, RecordId};
+use super::{PartitionId, Sent, Topic};
+use crate::records::{self, Entry, RecordId};
+use crate::traffic::CleanupPolicy;
 use crate::violation::{Violation, ViolationKind};
 
 /// The guarantee that an acknowledgement gives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Durability {
+    /// In a cluster, acknowledged and visible records survive unless faults destroy every copy.
+    #[default]
+    Replicated,
     /// The broker acknowledges after fsync, so acknowledged and visible records survive every fault.
     Synced,
     /// The topic was switched to `flush.messages=1` at this time. Once a batch sent after that is
@@ -41,15 +46,19 @@ pub(crate) struct Audit {
     pub(crate) retention: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Partition {
+    pub(crate) cleanup: CleanupPolicy,
+    pub(crate) is_transactional: bool,
+    /// The offset of each acknowledged record.
+    pub(crate) acknowledged: BTreeMap<RecordId, i64>,
     /// The acknowledged or fetched entries, by offset.
     at: BTreeMap<i64, Entry>,
     offset_of: BTreeMap<RecordId, i64>,
     durability: Durability,
     /// The highest high watermark that a consumer has seen.
     high_watermark: i64,
-    /// All offsets below this one are on disk.
+    /// All offsets below this one are on disk, or committed in a cluster.
     durable_end: i64,
     /// Whether the partition has always been [`Durability::Synced`].
     always_synced: bool,
@@ -57,19 +66,24 @@ pub(crate) struct Partition {
     pub(crate) delete_requested: i64,
     /// The highest log start offset that DeleteRecords has acknowledged.
     pub(crate) deleted: i64,
+    /// The highest log start offset of a tiered replica. The checks of tiered storage have accepted it.
+    pub(crate) expired: i64,
+    /// The offset and id of each record whose last copy a fault destroyed.
+    pub(crate) destroyed: BTreeSet<(i64, RecordId)>,
+    /// Whether a fault changed a replica's disk. The log may then reuse offsets freed by DeleteRecords.
+    pub(crate) has_damaged_replica: bool,
+    /// Whether the partition has had an unclean election that its topic allows.
+    pub(crate) had_unclean_election: bool,
 }
 
 impl Partition {
-    pub(crate) fn new(durability: Durability) -> Self {
+    pub(crate) fn new(topic: &Topic) -> Self {
         Self {
-            at: BTreeMap::new(),
-            offset_of: BTreeMap::new(),
-            durability,
-            high_watermark: 0,
-            durable_end: 0,
-            always_synced: durability == Durability::Synced,
-            delete_requested: 0,
-            deleted: 0,
+            cleanup: topic.cleanup,
+            is_transactional: topic.transactional,
+            durability: topic.durability,
+            always_synced: topic.durability == Durability::Synced,
+            ..Self::default()
         }
     }
 
@@ -89,27 +103,67 @@ impl Partition {
         self.at.last_key_value().map_or(0, |(offset, _)| offset + 1).max(self.high_watermark)
     }
 
-    /// Whether every acknowledgement so far implied an fsync.
-    pub(crate) fn always_synced(&self) -> bool {
-        self.always_synced
+    /// The highest offset at which the log may start.
+    pub(crate) fn start_max(&self) -> i64 {
+        self.delete_requested.max(self.expired)
     }
 
-    fn put(&mut self, offset: i64, entry: Entry) -> Result<(), Violation> {
-        if let Some(&before) = self.at.get(&offset)
-            && before != entry
-        {
-            return Err(ViolationKind::RecordChanged
-                .with(format!("offset {offset} changed from {before} to {entry}")));
+    /// Whether no acknowledged record may have been lost or deleted, except by compaction.
+    pub(crate) fn is_complete(&self) -> bool {
+        (self.always_synced || self.durability == Durability::Replicated)
+            && self.start_max() == 0
+            && !self.may_end_before(i64::MAX)
+    }
+
+    /// Whether a fault in a cluster may have truncated the log to below `offset`.
+    pub(crate) fn may_end_before(&self, offset: i64) -> bool {
+        self.had_unclean_election
+            || self.may_reuse(offset - 1)
+            || self.destroyed.first().is_some_and(|(at, _)| *at < offset || self.cleanup.compacts())
+    }
+
+    fn may_reuse(&self, offset: i64) -> bool {
+        self.has_damaged_replica && (0..self.start_max()).contains(&offset)
+    }
+
+    fn may_lose(&self, offset: i64, entry: Entry) -> bool {
+        // Compaction may have removed a record in favor of one that was destroyed later.
+        let is_destroyed = |id| {
+            let mut later = self.destroyed.range((offset, 0)..);
+            self.destroyed.contains(&(offset, id))
+                || (self.cleanup.compacts()
+                    && later.any(|(_, other)| records::key(*other) == records::key(id)))
+        };
+        self.had_unclean_election
+            || self.may_reuse(offset)
+            || entry.record().is_some_and(is_destroyed)
+    }
+
+    /// Records an entry. Another entry at its offset is a violation of kind `conflict`, unless either may be lost.
+    fn put(&mut self, offset: i64, entry: Entry, conflict: ViolationKind) -> Result<(), Violation> {
+        let before = *self.at.entry(offset).or_insert(entry);
+        if before != entry && self.may_lose(offset, before) {
+            self.at.insert(offset, entry);
+        } else if before != entry && !self.may_lose(offset, entry) {
+            return Err(conflict.with(format!("offset {offset} changed from {before} to {entry}")));
         }
-        self.at.insert(offset, entry);
-        let Some(id) = entry.record() else { return Ok(()) };
-        if let Some(&before) = self.offset_of.get(&id)
-            && before != offset
-        {
+        let id = match entry.record() {
+            Some(id) => id,
+            None if self.is_transactional => return Ok(()),
+            None => {
+                return Err(ViolationKind::RecordCorrupt.with(format!("no producer sent {entry}")));
+            }
+        };
+        let before = self.offset_of.insert(id, offset).unwrap_or(offset);
+        // A new leader has no producer state for deleted records, so a retry may write them again.
+        let may_be_gone = |at| {
+            self.may_lose(at, entry)
+                || (self.durability == Durability::Replicated && at < self.start_max())
+        };
+        if before != offset && !may_be_gone(before) && !may_be_gone(offset) {
             return Err(ViolationKind::RecordDuplicated
                 .with(format!("record {id} is at offset {offset} and at {before}")));
         }
-        self.offset_of.insert(id, offset);
         Ok(())
     }
 
@@ -123,14 +177,16 @@ impl Partition {
     ) -> Result<(), Violation> {
         for (offset, &id) in (base..).zip(ids) {
             let entry = Entry::Record(id);
-            self.put(offset, entry).map_err(|violation| violation.context("acknowledged"))?;
+            self.put(offset, entry, ViolationKind::RecordLost)
+                .map_err(|violation| violation.context("acknowledged"))?;
+            self.acknowledged.insert(id, offset);
         }
         if let Durability::SyncedSince(since) = self.durability
             && sent_at > since
         {
             self.durability = Durability::Synced;
         }
-        if self.durability == Durability::Synced {
+        if matches!(self.durability, Durability::Synced | Durability::Replicated) {
             self.durable_end = self.durable_end.max(base + ids.len() as i64);
         }
         Ok(())
@@ -139,7 +195,7 @@ impl Partition {
     /// Records a high watermark that a consumer saw.
     pub(crate) fn shown(&mut self, high_watermark: i64) {
         self.high_watermark = self.high_watermark.max(high_watermark);
-        if self.durability == Durability::Synced {
+        if matches!(self.durability, Durability::Synced | Durability::Replicated) {
             self.durable_end = self.durable_end.max(high_watermark);
         }
     }
@@ -153,9 +209,30 @@ impl Partition {
     ) -> Result<(), Violation> {
         for &(offset, entry) in entries {
             check_sent(partition_id, offset, entry, sent)?;
-            self.put(offset, entry).map_err(|violation| violation.context("fetched"))?;
+            self.put(offset, entry, ViolationKind::RecordChanged)
+                .map_err(|violation| violation.context("fetched"))?;
         }
         Ok(())
+    }
+
+    /// Checks that a Fetch of `offsets` from a compacted log skipped no record with a unique key. The audit
+    /// checks shared keys, because their latest record may still be unknown.
+    pub(crate) fn check_skipped(
+        &self,
+        offsets: Range<i64>,
+        entries: &[(i64, Entry)],
+    ) -> Result<(), Violation> {
+        if !self.cleanup.compacts() || self.may_end_before(offsets.start + 1) {
+            return Ok(());
+        }
+        let skipped = self.at.range(offsets).find(|(offset, entry)| {
+            entry.record().is_some_and(records::has_unique_key)
+                && entry_at(entries, **offset).is_none()
+        });
+        skipped.map_or(Ok(()), |(offset, entry)| {
+            Err(ViolationKind::RecordLost
+                .with(format!("a fetch skipped {entry} at offset {offset}")))
+        })
     }
 
     /// Whether a Fetch at `offset` may fail with OFFSET_OUT_OF_RANGE. `durable_end` is where the synced log
@@ -166,7 +243,10 @@ impl Partition {
         durable_end: i64,
         retention: bool,
     ) -> bool {
-        retention || offset < self.delete_requested || offset > durable_end.min(self.durable_end)
+        retention
+            || offset < self.start_max()
+            || self.may_end_before(offset)
+            || offset > durable_end.min(self.durable_end)
     }
 
     pub(crate) fn durable_end(&self) -> i64 {
@@ -181,13 +261,13 @@ impl Partition {
             Survival::Synced => self.durable_end,
             Survival::All | Survival::Clean => self.known_end(),
         };
-        if high_watermark < must_end {
+        if high_watermark < must_end && !self.may_end_before(must_end) {
             return Err(ViolationKind::RecordLost.with(format!(
-                "after the restart the log ends at {high_watermark}, but offsets below {must_end} were acknowledged \
+                "the log ends at {high_watermark}, but offsets below {must_end} were acknowledged \
                  or visible and had to survive"
             )));
         }
-        if log_start > self.delete_requested && !audit.retention {
+        if log_start > self.start_max() && !audit.retention {
             let requested = self.delete_requested;
             return Err(ViolationKind::RecordLost.with(format!(
                 "the log starts at {log_start}, but deletion was only requested up to {requested}"
@@ -199,13 +279,15 @@ impl Partition {
                 "the log starts at {log_start}, but deletion up to {deleted} was acknowledged"
             )));
         }
+        check_order(audit, self.cleanup, sent)?;
+        self.check_retained(audit, must_end.max(high_watermark))?;
         // Forget the offsets of records that are no longer in the log. Deleting a record may also delete its
         // producer's state, so a retry may write the record again.
         self.offset_of.retain(|_, offset| (log_start..high_watermark).contains(offset));
         drop(self.at.split_off(&high_watermark));
-        check_order(audit, sent)?;
         for &(offset, entry) in &audit.records {
-            self.put(offset, entry).map_err(|violation| violation.context("after the restart"))?;
+            self.put(offset, entry, ViolationKind::RecordChanged)
+                .map_err(|violation| violation.context("in the audit"))?;
         }
         self.high_watermark = high_watermark;
         // Accept a lower log start offset: only a graceful shutdown is sure to checkpoint the latest one.
@@ -214,6 +296,29 @@ impl Partition {
         self.durable_end = high_watermark;
         Ok(())
     }
+
+    /// Checks that each known entry below `end` is in the log, unless a later record with its key replaced it.
+    fn check_retained(&self, audit: &Audit, end: i64) -> Result<(), Violation> {
+        let latest =
+            records::latest_by_key(if self.cleanup.compacts() { &audit.records } else { &[] });
+        for (&offset, &entry) in self.at.range(audit.log_start..end) {
+            let is_replaced =
+                |id| latest.get(&records::key(id)).is_some_and(|(at, _)| *at > offset);
+            let is_retained = match entry_at(&audit.records, offset) {
+                Some(found) => found == entry,
+                None => entry.record().is_some_and(is_replaced),
+            };
+            if !is_retained && !self.may_lose(offset, entry) {
+                let message = format!("{entry} is no longer at offset {offset}");
+                return Err(ViolationKind::RecordLost.with(message));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn entry_at(entries: &[(i64, Entry)], offset: i64) -> Option<Entry> {
+    entries.binary_search_by_key(&offset, |(at, _)| *at).ok().map(|index| entries[index].1)
 }
 
 fn check_sent(
@@ -232,18 +337,22 @@ fn check_sent(
     }
 }
 
-/// Checks that the offsets are contiguous and that each producer session's records appear once and in order.
-fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
+/// Checks that only compaction left gaps, and that records appear once and in their producer session's order.
+fn check_order(audit: &Audit, cleanup: CleanupPolicy, sent: &[Sent]) -> Result<(), Violation> {
     let mut expected = audit.log_start;
-    let mut last = BTreeMap::new();
+    let (mut last, mut offsets) = (BTreeMap::new(), BTreeMap::new());
     for &(offset, entry) in &audit.records {
-        if offset != expected {
+        if offset < expected || (offset > expected && !cleanup.compacts()) {
             return Err(ViolationKind::RecordLost
                 .with(format!("offset {} is followed by {offset}", expected - 1)));
         }
-        expected += 1;
+        expected = offset + 1;
         check_sent(audit.partition_id, offset, entry, sent)?;
         let Some(id) = entry.record() else { continue };
+        if let Some(first) = offsets.insert(id, offset) {
+            let message = format!("{entry} is at offsets {first} and {offset}");
+            return Err(ViolationKind::RecordDuplicated.with(message));
+        }
         let Some(session) = sent[id as usize].session else { continue };
         if let Some(before) = last.insert(session, id)
             && before >= id
@@ -253,7 +362,7 @@ fn check_order(audit: &Audit, sent: &[Sent]) -> Result<(), Violation> {
             )));
         }
     }
-    if expected != audit.high_watermark {
+    if expected != audit.high_watermark && !cleanup.compacts() {
         let end = audit.high_watermark;
         return Err(ViolationKind::RecordLost
             .with(format!("the records end at {expected}, but the high watermark is {end}")));

@@ -22,6 +22,7 @@ use ottla_testkit::Rng;
 use crate::clients::{Client, Connections, Context, LateDelivery};
 use crate::model::{Durability, Existence, PartitionId, PendingTopic, STABLE, TRANSACTIONAL};
 use crate::records::SEGMENT_BYTES_MIN;
+use crate::traffic::CleanupPolicy;
 use crate::violation::ViolationKind;
 
 const CREATE: i16 = 7;
@@ -93,9 +94,15 @@ impl TopicAdmin {
         if retention {
             set("retention.bytes", one_of(cx.rng, &["4000", "30000"]));
         }
+        let cleanup = if self.only_fixed { CleanupPolicy::Delete } else { cx.traffic.cleanup };
+        for (name, value) in cx.traffic.topic_settings(cleanup) {
+            set(name, value);
+        }
         let count = cx.rng.between(1, 3) as i32;
         let durability = if synced { Durability::Synced } else { Durability::Unsynced };
-        cx.model.creating.insert(name.clone(), PendingTopic { count, durability, retention });
+        cx.model
+            .creating
+            .insert(name.clone(), PendingTopic { cleanup, count, durability, retention });
         let topic = CreatableTopic {
             name: name.as_str().into(),
             num_partitions: count,
@@ -135,7 +142,7 @@ impl TopicAdmin {
     fn delete_records(&mut self, cx: &mut Context<'_>, partition_id: PartitionId) {
         let Some(topic) = cx.model.topics.get_mut(&partition_id.0) else { return };
         let name = topic.name.as_str().into();
-        let Some(partition) = topic.partitions.get_mut(&partition_id.1) else { return };
+        let partition = cx.model.ledger.of(partition_id);
         let offset = cx.rng.below(partition.known_end() as u64 + 1) as i64;
         partition.delete_requested = partition.delete_requested.max(offset);
         let part = DeleteRecordsPartition {
@@ -158,8 +165,7 @@ impl TopicAdmin {
                 ("internal.segment.bytes", one_of(cx.rng, &[SEGMENT_BYTES_MIN, "20000"]))
             }
             0 => {
-                // Stop expecting fsync now: the change may take effect before its response arrives.
-                topic.set_durability(Durability::Unsynced);
+                durability = Some(Durability::Unsynced);
                 ("flush.messages", "100")
             }
             1 => {
@@ -175,6 +181,10 @@ impl TopicAdmin {
         };
         topic.retention |= retention;
         let name_of_topic = topic.name.clone();
+        if durability == Some(Durability::Unsynced) {
+            // Stop expecting fsync now: the change may take effect before its response arrives.
+            cx.model.switch_to_unsynced(id);
+        }
         self.set(cx, &name_of_topic, name, value);
         self.in_flight = Some(Pending::Alter(id, durability));
     }
@@ -244,8 +254,8 @@ impl TopicAdmin {
         match cx.rng.below(10) {
             0..2 if other => self.delete(cx, id),
             2..4 => self.create_partitions(cx, id),
-            4..7 => {
-                let partition_ids = cx.model.writable();
+            4..7 if cx.traffic.cleanup.deletes() => {
+                let partition_ids = cx.model.readable();
                 if !partition_ids.is_empty() {
                     let partition_id = *cx.rng.pick(&partition_ids);
                     self.delete_records(cx, partition_id);
@@ -305,10 +315,8 @@ impl TopicAdmin {
             Pending::Alter(id, durability) => {
                 let response = cx.decode::<IncrementalAlterConfigsRequest>(frame, ALTER)?;
                 let code = response.responses.first()?.error_code;
-                let now = cx.now;
-                let synced = durability.is_some() && code == 0;
-                if let Some(topic) = cx.model.topics.get_mut(&id).filter(|_| synced) {
-                    topic.switch_to_synced(now);
+                if durability == Some(Durability::Synced) && code == 0 {
+                    cx.model.switch_to_synced(id, cx.now);
                 }
                 code
             }

@@ -4,17 +4,18 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
 };
 use ottla_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::share_fetch_response::AcquiredRecords;
 use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
+use ottla_protocol::{ErrorCode, Records};
 
 use super::member::Protocol;
 use crate::clients::{Client, Connections, Context, check_retriable};
 use crate::model::{ANY, BrokerNumber, Model, PartitionId, TOPIC};
+use crate::records;
 use crate::time::SECOND;
 use crate::violation::ViolationKind;
 
@@ -81,7 +82,7 @@ impl ShareConsumer {
                 share_session_epoch,
                 max_wait_ms: 500,
                 min_bytes: 1,
-                max_bytes: 100_000,
+                max_bytes: cx.traffic.response_limit(cx.rng),
                 max_records: 100,
                 batch_size: 100,
                 topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
@@ -122,6 +123,14 @@ impl ShareConsumer {
         if code != 0 {
             self.reset();
             return self.on_error(cx, code);
+        }
+        if let Some(Records::Bytes(bytes)) = data.as_ref().and_then(|data| data.records.as_ref()) {
+            let partition_id = self.partition_id(cx.model);
+            cx.model.check(partition_id, |partition, sent| {
+                let entries = records::open_all(bytes)
+                    .map_err(|cause| ViolationKind::RecordCorrupt.with(cause))?;
+                partition.fetched(partition_id, &entries, sent)
+            });
         }
         self.has_recovered = cx.model.stopping;
         self.acquired = data.map(|data| data.acquired_records).unwrap_or_default();
@@ -201,7 +210,9 @@ impl Client for ShareConsumer {
         // Start at the first accepted offset: the group's start offset is durable only after an
         // acknowledgement.
         let first = history.start_max().max(*self.accepted.first()?);
-        let mut offsets = history.acknowledged.values();
+        let is_retained = |id| !history.cleanup.compacts() || records::has_unique_key(id);
+        let mut offsets =
+            history.acknowledged.iter().filter(|(id, _)| is_retained(**id)).map(|(_, at)| at);
         let missing =
             offsets.find(|offset| **offset >= first && !self.delivered.contains(offset))?;
         Some(format!("the delivery of offset {missing}"))

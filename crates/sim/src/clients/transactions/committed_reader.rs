@@ -6,7 +6,7 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{FetchRequest, ListOffsetsRequest};
 
-use crate::clients::fetch::{Item, READ_COMMITTED, read_and_record};
+use crate::clients::fetch::{Item, READ_COMMITTED, decode_one, read_and_record};
 use crate::clients::{Connections, Context, LateDelivery};
 use crate::model::PartitionId;
 
@@ -66,7 +66,7 @@ impl CommittedReader {
 
     /// Fetches a partition from offset `next`.
     pub(super) fn fetch(&mut self, cx: &mut Context<'_>, partition_id: PartitionId, next: i64) {
-        let bytes_max = *cx.rng.pick(&[1, 3_000, 1 << 20]);
+        let bytes_max = cx.traffic.partition_limit(cx.rng);
         let name = &cx.model.topics[&partition_id.0].name;
         let partition = FetchPartition {
             partition: partition_id.1,
@@ -134,17 +134,12 @@ fn listed(
 }
 
 fn fetched(cx: &mut Context<'_>, frame: Bytes, partition_id: PartitionId, next: i64) -> ReadResult {
-    let Some(response) = cx.decode::<FetchRequest>(frame, FETCH) else {
-        return ReadResult::Nothing;
-    };
-    let data = response.responses.first().and_then(|topic| topic.partitions.first());
-    let code = data.map_or(response.error_code, |data| data.error_code);
-    let Some(data) = data.filter(|_| code == 0) else { return on_error(cx, "Fetch", code) };
-    let Some(items) = read_and_record(cx, partition_id, data, next, READ_COMMITTED) else {
-        return ReadResult::Nothing;
-    };
-    let next = items.last().map_or(next, |last| last.offset + 1);
-    ReadResult::Items(partition_id, items, next)
+    let Some(data) = decode_one(cx, frame, FETCH, partition_id) else { return ReadResult::Nothing };
+    if data.error_code != 0 {
+        return on_error(cx, "Fetch", data.error_code);
+    }
+    read_and_record(cx, partition_id, &data, next, READ_COMMITTED)
+        .map_or(ReadResult::Nothing, |read| ReadResult::Items(partition_id, read.items, read.next))
 }
 
 /// Reports a violation unless a fault explains the error. No client deletes these topics or their records.

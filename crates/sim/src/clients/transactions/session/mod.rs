@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use ottla_protocol::records::Compression;
 
 use super::TxnConfig;
 use crate::clients::{Connections, Context, LateDelivery};
@@ -250,10 +249,7 @@ impl TxnSession {
         let next = self.sequences.entry(partition_id).or_default();
         let sequence = *next;
         *next += ids.len() as i32;
-        let compression = match cx.rng.below(6) {
-            0 => *cx.rng.pick(&Compression::ALL),
-            _ => Compression::None,
-        };
+        let compression = cx.traffic.codec(cx.rng);
         let bytes = records::batch(&ids, cx.wall, Some(self.identity(sequence)), compression);
         for batch in self.batches.iter_mut().filter(|batch| batch.partition_id == partition_id) {
             batch.newer += 1;

@@ -61,11 +61,11 @@ impl TxnSession {
                 | ErrorCode::ConcurrentTransactions
                 | ErrorCode::NotEnoughReplicas,
             ) => ErrorAction::Retry,
-            Some(
-                ErrorCode::KafkaStorageError
-                | ErrorCode::NotLeaderOrFollower
-                | ErrorCode::UnknownServerError,
-            ) if cx.model.disk_fault => ErrorAction::Retry,
+            Some(ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower)
+                if cx.model.disk_fault =>
+            {
+                ErrorAction::Retry
+            }
             Some(code) if cx.model.leaders.is_retriable(code) => ErrorAction::Retry,
             Some(ErrorCode::TransactionAbortable) => ErrorAction::Abort,
             Some(
