@@ -1,6 +1,7 @@
 //! Who is let in, and who may do what: each guard, by a client that tries to get around it.
 
 mod envelope;
+mod group_topics;
 mod tokens;
 
 use std::sync::Arc;
