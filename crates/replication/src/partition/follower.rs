@@ -57,7 +57,8 @@ impl Partition {
                 return Err(PartitionError::NotLeader);
             }
             let mut flush = false;
-            if !records.is_empty() {
+            // The new log start offset empties a superseded log, and the next fetch restarts it at this batch.
+            if !records.is_empty() && !state.is_superseded(records, leader.log_start) {
                 let appended = state.log.append_as_follower(records, now);
                 let appended = appended.map_err(|error| self.append_failed(error))?;
                 let rolled = appended.is_some_and(|appended| appended.rolled);
@@ -256,6 +257,15 @@ impl State {
         let (local_epoch, local_end) = self.log.end_offset_for_epoch(epoch);
         let local_end = if local_epoch == LeaderEpoch::NONE { Offset::ZERO } else { local_end };
         (local_epoch.min(epoch), end.min(local_end).min(self.log.log_end_offset()))
+    }
+
+    /// Whether the leader has deleted all offsets of this log, which ends inside the leader's first batch. The logs
+    /// then diverged below `leader_start`, where the leader has no epochs left to locate the divergence.
+    fn is_superseded(&self, records: &[u8], leader_start: Offset) -> bool {
+        let end = self.log.log_end_offset();
+        self.log.log_start_offset() < end
+            && end <= leader_start
+            && BatchHeader::parse(records).is_ok_and(|first| first.base_offset < end)
     }
 
     fn may_install(&self, remote: &RemoteState) -> bool {

@@ -479,3 +479,29 @@ fn without_a_session_a_partition_that_received_records_moves_to_the_back() {
         follower.respond(0, vec![follower.record(first, 10)]);
     }
 }
+
+#[test]
+fn a_log_that_diverged_below_the_leaders_log_start_restarts_at_the_leaders_first_batch() {
+    let mut follower = Follower::new(1, &[]);
+    follower.start();
+    for _ in 0..2 {
+        follower.respond(0, vec![follower.record(0, 10)]);
+    }
+    // The leader has offsets 1 to 3 in one batch, and has deleted those below 2.
+    let (base_offset, leader_epoch) = (Offset(1), LeaderEpoch(0));
+    let mut batch =
+        BatchBuilder::new(BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() });
+    for _ in 0..3 {
+        batch.append(follower.deps.runtime.now().wall, None, Some(b"new")).unwrap();
+    }
+    let records = Some(Records::Bytes(batch.build().unwrap().into()));
+    let data =
+        PartitionData { records, log_start_offset: 2, high_watermark: 4, ..Default::default() };
+    follower.respond(0, vec![data.clone()]);
+    let partition = follower.partition(0);
+    let range = || partition.with_replica(|_, at| (at.log_start.0, at.log_end.0)).unwrap();
+    assert_eq!(range(), (2, 2));
+    let restart = only(follower.respond(0, vec![data]));
+    follower.run(restart);
+    assert_eq!(range(), (2, 4));
+}
