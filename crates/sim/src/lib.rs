@@ -6,6 +6,8 @@
 //! One event loop (`driver`) runs every simulation. Within the limits of a `profile`, the seed selects a
 //! `topology`, a `workload` of `clients` and a schedule of `faults`. The clients record what they send and
 //! receive in the `model`, which detects contradictions. The `checkers` inspect the nodes directly.
+//! The seed also selects the `traffic`: codecs, cleanup policy and fetch limits. Clients decode records with a
+//! strict `reader` of their own.
 //!
 //! - [`run`] simulates the smallest topology, a single node. Clients produce, fetch, commit offsets and
 //!   change topics while connections break, jobs stall, disks fill up or fail, and the machine loses power

@@ -14,19 +14,24 @@ const TRIES: u64 = 1000;
 /// Asserts that some seed reports the defect as this kind of violation and passes without the defect.
 #[track_caller]
 fn assert_detected(mutation: Mutation, kind: Kind) {
+    assert_detected_from(0, mutation, kind);
+}
+
+/// Like [`assert_detected`], for a defect that few seeds expose. `first` only shortens the search.
+#[track_caller]
+fn assert_detected_from(first: u64, mutation: Mutation, kind: Kind) {
     let options = Options { mutation, ..Options::default() };
-    let is_detected = (0..TRIES).any(|seed| {
+    let is_detected = (first..first + TRIES).any(|seed| {
         simulate(seed, &options).result.is_err_and(|found| found.kind == kind)
             && run(seed, &Options::default()).is_ok()
     });
     assert!(is_detected, "{mutation:?} is not reported as {kind:?}");
 }
 
-/// Asserts that pipelined batches and fetch sessions have moved to new leaders.
-#[track_caller]
-fn assert_clients_failed_over(runs: &[Coverage]) {
-    assert!(runs.iter().any(|run| run.pipelined_failovers > 0), "{runs:?}");
-    assert!(runs.iter().any(|run| run.session_failovers > 0), "{runs:?}");
+/// Whether pipelined batches and fetch sessions have moved to new leaders.
+fn have_clients_failed_over(runs: &[Coverage]) -> bool {
+    runs.iter().any(|run| run.pipelined_failovers > 0)
+        && runs.iter().any(|run| run.session_failovers > 0)
 }
 
 /// Runs seeds that must pass. Returns their totals and the kinds of fault that they injected.
@@ -46,7 +51,7 @@ fn run_seeds(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKi
         all.counts += outcome.counts;
         faults.extend(report.faults.into_keys());
     }
-    assert_clients_failed_over(&runs);
+    assert!(have_clients_failed_over(&runs), "{runs:?}");
     assert!(runs.iter().any(|run| run.compacted_fetches > 0), "{runs:?}");
     (all, faults)
 }
@@ -65,11 +70,15 @@ fn seeds_0_to_99_pass() {
 #[test]
 fn a_leader_with_frozen_metadata_is_fenced_after_it_expands_the_isr() {
     let mut seeds = (0..).filter(|seed| tests_frozen_leader(*seed)).take(10);
-    assert!(seeds.any(|seed| {
+    let is_fenced = seeds.any(|seed| {
         let report = simulate(seed, &Options::default());
         assert_eq!(report.result.err().map(|found| found.to_string()), None);
         report.coverage.frozen_leaders_fenced > 0
-    }));
+    });
+    assert!(
+        is_fenced,
+        "no leader was fenced while only its undecided ISR proposal named a successor"
+    );
 }
 
 #[test]
@@ -85,7 +94,19 @@ fn a_silent_broker_is_fenced_early() {
 
 #[test]
 fn clusters_at_the_levels_of_kafka_3_9_pass() {
-    run_seeds(0..25, &Options { is_3_9: true, ..Options::default() });
+    run_seeds(0..12, &Options { is_3_9: true, ..Options::default() });
+}
+
+#[test]
+#[ignore = "slow: `make test-system` runs it"]
+fn more_clusters_at_the_levels_of_kafka_3_9_and_with_tiered_storage_pass() {
+    let old = Options { is_3_9: true, ..Options::default() };
+    let tiered = Options { is_tiered: true, ..Options::default() };
+    for (seeds, options) in [(12..25, old), (0..3, tiered.clone()), (9..12, tiered)] {
+        for seed in seeds {
+            assert_eq!(run(seed, &options).err().map(|failure| failure.to_string()), None);
+        }
+    }
 }
 
 #[test]
@@ -100,21 +121,26 @@ fn a_seed_of_a_cluster_gives_the_same_events_again() {
 fn clusters_with_tiered_storage_pass() {
     let options = Options { is_tiered: true, ..Options::default() };
     let (mut all, mut runs) = (TieredCounts::default(), Vec::new());
-    for seed in 0..12 {
+    // A check that is never reached proves nothing, so run six seeds and then more until each was reached.
+    let is_covered = (3..20).any(|seed| {
         let report = simulate(seed, &options);
         assert_eq!(report.result.as_ref().err().map(ToString::to_string), None);
-        assert!(seed > 0 || report == simulate(seed, &options), "seed {seed} does not replay");
+        assert!(seed != 8 || report == simulate(seed, &options), "seed {seed} does not replay");
         all += report.tiered;
         runs.push(report.coverage);
-    }
-    assert_clients_failed_over(&runs);
-    // A check that is never reached proves nothing.
-    assert!(
-        all.segments_copied > 0 && all.remote_fetches > 0 && all.objects_deleted > 0,
-        "{all:?}"
-    );
-    assert!(all.follower_rebuilds > 0 && all.unclean_elections > 0, "{all:?}");
-    assert!(all.lost_metadata < 4, "{all:?}");
+        let counts = [
+            all.segments_copied,
+            all.remote_fetches,
+            all.objects_deleted,
+            all.follower_rebuilds,
+            all.unclean_elections,
+        ];
+        seed >= 8
+            && !counts.contains(&0)
+            && have_clients_failed_over(&runs)
+            && 4 * all.lost_metadata <= runs.len() as u64
+    });
+    assert!(is_covered, "{all:?}, {runs:?}");
 }
 
 #[test]
@@ -149,7 +175,7 @@ fn a_loss_of_committed_metadata_is_detected() {
 
 #[test]
 fn two_votes_in_one_epoch_are_detected() {
-    assert_detected(Mutation::ConfusedVotes, Kind::DoubleVote);
+    assert_detected_from(72, Mutation::ConfusedVotes, Kind::DoubleVote);
 }
 
 #[test]

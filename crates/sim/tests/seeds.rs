@@ -1,6 +1,6 @@
 //! Tests of the single-node simulation. `make sim` runs a hundred thousand seeds.
 
-use ottla_sim::{Options, run};
+use ottla_sim::{Counts, Options, run};
 
 #[test]
 fn a_seed_gives_the_same_events_again() {
@@ -10,34 +10,24 @@ fn a_seed_gives_the_same_events_again() {
     }
 }
 
-/// A checker that is never reached proves nothing.
-#[test]
-fn transactions_are_committed_aborted_and_fenced_by_the_hundred() {
-    let (mut committed, mut processed, mut aborted, mut fenced) = (0, 0, 0, 0);
-    for seed in (1..60).step_by(2) {
-        let counts = run(seed, &Options::default()).expect("a run without a violation").counts;
-        committed += counts.transactions;
-        processed += counts.processed;
-        aborted += counts.aborted;
-        fenced += counts.fenced;
-    }
-    let all = (committed, processed, aborted, fenced);
-    assert!(committed > 500 && processed > 100 && aborted > 200 && fenced > 100, "{all:?}");
-}
-
 /// Every second seed exercises transactions. The ranges are separate tests so that they run in parallel.
 #[track_caller]
-fn run_seeds(seeds: std::ops::Range<u64>) {
+fn run_seeds(seeds: std::ops::Range<u64>) -> Counts {
+    let mut all = Counts::default();
     for seed in seeds {
-        let failure = run(seed, &Options { keep: true, ..Options::default() }).err();
-        let text = failure.map(|failure| failure.to_string()).unwrap_or_default();
-        assert!(text.is_empty(), "{text}");
+        let result = run(seed, &Options::default());
+        assert_eq!(result.as_ref().err().map(ToString::to_string), None);
+        all += result.map(|outcome| outcome.counts).unwrap_or_default();
     }
+    all
 }
 
 #[test]
 fn seeds_0_to_99_pass() {
-    run_seeds(0..100);
+    let all @ Counts { transactions, processed, aborted, fenced, .. } = run_seeds(0..60);
+    // A checker that is never reached proves nothing.
+    assert!(transactions > 500 && processed > 100 && aborted > 200 && fenced > 100, "{all:?}");
+    run_seeds(60..100);
 }
 
 #[test]

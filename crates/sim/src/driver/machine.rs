@@ -194,7 +194,7 @@ impl Machine {
     ) -> Result<(), String> {
         let now = self.clock(now);
         let env = SimEnv::new(now, rng.fork());
-        let (broker, mut tasks) = startup::open(&self.storage.disk, &self.config, &env)?;
+        let (broker, mut tasks) = startup::open(&self.storage.disk, &self.config, &env, rng)?;
         let is_alone = broker.quorum.is_alone();
         if !is_alone {
             ottla_broker::Env::schedule_control(&*env, now.monotonic);

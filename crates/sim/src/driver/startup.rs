@@ -12,14 +12,15 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use ottla_raft::{ControlPlace, ControlRecord, VoterSet, encode_control, snapshot_header};
 use ottla_storage::dirs::{LogDirs, OpenDirs};
 use ottla_storage::{Disk, OpenFiles};
-use ottla_testkit::MemDisk;
+use ottla_testkit::{MemDisk, Rng};
 
 use super::env::SimEnv;
 
 pub(crate) const CLUSTER_ID: &str = "c2ltdWxhdGlvbnNpbXVsYQ";
 
-/// A low limit, so that files are constantly closed and reopened.
-const OPEN_FILES_MAX: usize = 3;
+/// Each process draws one of these limits. With the lowest, files are constantly closed and reopened, but a Fetch
+/// response has records of only one partition and never waits for more.
+const OPEN_FILES_LIMITS: [usize; 4] = [3, 3, 16, 1_000];
 
 /// The bootstrap snapshot of a cluster. `voters` is `None` for a static quorum.
 pub(crate) fn bootstrap(voters: Option<&VoterSet>, features: &[(&str, i16)]) -> Vec<u8> {
@@ -46,6 +47,7 @@ pub(crate) fn open(
     disk: &MemDisk,
     config: &Arc<BrokerConfig>,
     env: &Arc<SimEnv>,
+    rng: &mut Rng,
 ) -> Result<(Arc<Broker>, Vec<OpenTask>), String> {
     let mut paths: Vec<_> = config.log_dirs().iter().map(PathBuf::from).collect();
     let metadata_dir = PathBuf::from(config.metadata_log_dir());
@@ -64,7 +66,7 @@ pub(crate) fn open(
     let start = StartBroker {
         env: Arc::clone(env) as Arc<dyn ottla_broker::Env>,
         disk: shared,
-        open_files: OpenFiles::new(OPEN_FILES_MAX),
+        open_files: OpenFiles::new(*rng.pick(&OPEN_FILES_LIMITS)),
         config: Arc::clone(config),
         dirs,
         advertised: config.advertised_listeners().to_vec(),

@@ -9,7 +9,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_protocol::records::{BatchView, batches};
 use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, MetadataDir, format_dirs};
-use ottla_testkit::{Fault, MemDisk, OpKind, Rng};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
 
 use super::startup::CLUSTER_ID;
 use crate::model::TOPIC;
@@ -48,6 +48,8 @@ pub(crate) enum DiskFault {
     /// All directories share a volume of this size.
     Capacity(u64),
     Full(&'static str),
+    /// Every write of the metadata log fails for lack of space, even one that fits into its last page.
+    FullMetadataLog,
     Failed(&'static str),
     Hung(&'static str),
 }
@@ -138,6 +140,10 @@ impl Storage {
         match fault {
             Some(DiskFault::Capacity(bytes)) => self.disk.set_capacity(Some(bytes)),
             Some(DiskFault::Full(dir)) => self.disk.set_full_dir(Some(Path::new(dir))),
+            Some(DiskFault::FullMetadataLog) => {
+                let writes = Fault::on(OpKind::Write).path("*/__cluster_metadata-0/*");
+                self.disk.fail(writes.error(Errno::NoSpace));
+            }
             Some(DiskFault::Failed(dir)) => {
                 for kind in FAILING {
                     self.disk.fail(Fault::on(kind).path(&format!("{dir}*")));

@@ -208,8 +208,8 @@ impl Simulation {
                     *until = end.max(*until);
                 }
             }
-            Variant::FullMetadataDir => {
-                machine.storage.set_fault(Some(DiskFault::Full(self.topology.metadata_dir())));
+            Variant::FullMetadataLog => {
+                machine.storage.set_fault(Some(DiskFault::FullMetadataLog));
                 return FollowUp::Repair;
             }
             Variant::ControllerLinks => {

@@ -123,8 +123,8 @@ pub(crate) enum Variant {
     /// A broker loses its links to the dedicated controllers. The other brokers reach it and its session outlasts
     /// the fault, so it counts as healthy.
     ControllerLinks,
-    /// The metadata directory is full.
-    FullMetadataDir,
+    /// The metadata log has no space.
+    FullMetadataLog,
 }
 
 /// The faults of a run with their start times.
@@ -227,7 +227,7 @@ fn frozen_leader_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> 
         peer: None,
         duration: topology.failover_time() + 5 * SECOND,
         triggers: vec![Trigger { api: ApiKey::AlterPartition, direction: Direction::ToServer }],
-        variant: Some(Variant::FullMetadataDir),
+        variant: Some(Variant::FullMetadataLog),
     };
     vec![(at, restart), (at + duration, freeze)]
 }
