@@ -194,8 +194,16 @@ def configs_of_users_are_scram_credentials():
 
 @scenario
 def configs_of_clients_are_described():
-    for entity in ("clients", "ips"):
-        tool("kafka-configs", "--entity-type", entity, "--describe")
+    # The address is reserved for documentation (RFC 5737), so its quota limits no client.
+    for entity, name, key in (("clients", fresh("tools-client"), "producer_byte_rate"), ("ips", "192.0.2.7", "connection_creation_rate")):
+        def described(entity=entity, name=name):
+            return [line for line in tool("kafka-configs", "--entity-type", entity, "--describe").splitlines() if f"'{name}'" in line]
+
+        alter = ("kafka-configs", "--entity-type", entity, "--entity-name", name, "--alter")
+        tool(*alter, "--add-config", f"{key}=4096")
+        expect_in(f"{key}=4096.0", until(f"the quota of {name} is described", described)[0])
+        tool(*alter, "--delete-config", key)
+        until(f"the quota of {name} is gone", lambda: not described())
 
 
 @scenario

@@ -2,8 +2,10 @@
 
 import os
 import signal
+import time
 
 import pytest
+from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient
 from workload import SECONDS, consume, exercise, produce
 
@@ -15,6 +17,16 @@ pytestmark = pytest.mark.usefixtures("sandbox")
 def metadata(servers):
     client = AdminClient({"bootstrap.servers": servers})
     return client.list_topics(timeout=SECONDS)
+
+
+def wait_for_error(settings, code):
+    errors, deadline = [], time.monotonic() + SECONDS
+    client = AdminClient({**settings, "error_cb": lambda error: errors.append(error.code())})
+    while code not in errors:
+        assert time.monotonic() < deadline, f"received only {errors}"
+        with pytest.raises(KafkaException):
+            client.list_topics(timeout=0.3)
+        client.poll(0)
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3, 4])
@@ -71,6 +83,10 @@ def test_a_cluster_can_require_authentication():
     client = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "app", "sasl.password": "secret"}
     with ottla.Cluster(3, config, timeout=30) as cluster:
         produce(cluster.bootstrap_servers, "orders", [b"authenticated"], **client)
+        for node_id in cluster.node_ids:
+            anonymous = {"bootstrap.servers": cluster.address(node_id)}
+            wait_for_error({**anonymous, **client, "sasl.password": "wrong"}, KafkaError._AUTHENTICATION)
+            wait_for_error(anonymous, KafkaError._ALL_BROKERS_DOWN)
 
 
 @pytest.mark.parametrize("arguments, message", [
