@@ -32,6 +32,16 @@ test:           ## lints, unit tests, simulation and client conformance, without
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
 	scripts/test --background unit-slow licenses system
 
+# The released commits that can run a cluster. Add each new release.
+RELEASES = 68123797 4044a3be
+
+.PHONY: test-long
+test-long:      ## upgrades from each release, Streams, Connect, transaction chaos and the manual; needs root
+	scripts/test --keep-going $(RELEASES:%=upgrade-from-%) streams connect txn-chaos manual
+
+upgrade-from-%:
+	integration-tests/upgrade-test $*
+
 check:          ## formatting, lints, types, crate graph, links, released interfaces
 	scripts/check
 
