@@ -43,6 +43,7 @@ PROGRAMS = {
     "docker-compose": ["docker-compose"],
     "mmdebstrap": ["mmdebstrap"],
     "go": ["golang-go"],
+    "strace": ["strace"],
 }
 
 # Java knows nothing of $TMPDIR, and leaves native libraries behind when it is killed. This goes with the suite.
@@ -87,6 +88,7 @@ NEEDS = {
     "audit": ["venv"],
     "quotas": ["venv", "tools"],
     "silence": [],
+    "syncs": ["strace"],
     "health": ["venv", "prometheus"],
     "certificates": [],
     "tls": ["venv", "kcat", "java", "go", "node", "tools", "kafka"],
@@ -421,6 +423,7 @@ PARTS = {
     "venv": install_venv,
     "pytest": install_pytest,
     "kcat": lambda: need("kcat"),
+    "strace": lambda: need("strace"),
     "kdc": lambda: need("krb5kdc", "kadmin.local", "kinit"),
     "compose": lambda: need("dockerd", "docker-compose"),
     "rust-image": install_rust_image,

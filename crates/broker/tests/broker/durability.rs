@@ -157,6 +157,25 @@ fn records_recovered_on_a_full_disk_are_synced_without_syncfs() {
     recover_on_a_full_disk_and_cut_power(&disk);
 }
 
+#[test]
+fn a_new_log_recovered_on_a_full_disk_keeps_its_directory_without_syncfs() {
+    // The metadata log and the checkpoints would sync the log directory too, so one is elsewhere and the others fail.
+    let disk = formatted_with(&["/data", "/logs"]);
+    let start = |disk: &MemDisk| Node::start_with(disk, &[("log.dirs", "/data,/logs")]).unwrap();
+    disk.refuse_tree_syncs();
+    let node = start(&disk);
+    let mut client = node.connect();
+    create(&node, &mut client, "t", 2);
+    let index = i32::from(disk.exists("/logs/t-1".as_ref()).unwrap());
+    produce(&node, &mut client, "t", index);
+    drop((client, node));
+    for path in ["/logs/t-*/*", "/logs/*checkpoint*"] {
+        disk.fail(Fault::on(OpKind::Create).path(path).error(Errno::NoSpace));
+    }
+    assert_eq!(ends(&start(&disk), "t", index), (0, 1));
+    assert_eq!(ends(&start(&disk.crash_drop_all()), "t", index), (0, 1));
+}
+
 fn recover_on_a_full_disk_and_cut_power(disk: &MemDisk) {
     let node = Node::start(disk).unwrap();
     let mut client = node.connect();

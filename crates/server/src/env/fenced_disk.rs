@@ -179,10 +179,23 @@ impl DiskFile for FencedFile {
 mod tests {
     use std::fs;
 
-    use ottla_testkit::scratch;
+    use ottla_testkit::{MemDisk, OpKind, scratch};
 
     use super::*;
     use crate::env::disk::RealDisk;
+
+    #[test]
+    fn every_sync_reaches_the_disk() {
+        let (inner, dir) = (Arc::new(MemDisk::with_dirs(&["/data"])), Path::new("/data"));
+        let disk = FencedDisk::new(Arc::clone(&inner) as _, &FailStop::new());
+        let counts =
+            || [OpKind::Sync, OpKind::SyncDir, OpKind::SyncTree].map(|kind| inner.count(kind));
+        let before = counts();
+        disk.open(&dir.join("file"), OpenMode::CreateNew).unwrap().sync().unwrap();
+        disk.sync_dir(dir).unwrap();
+        assert!(disk.sync_tree(dir, 1).unwrap());
+        assert_eq!(counts(), before.map(|count| count + 1));
+    }
 
     #[test]
     fn nothing_changes_after_a_halt_and_the_lock_is_released() {

@@ -229,6 +229,13 @@ mod tests {
     }
 
     #[test]
+    fn a_snapshot_is_complete_once_its_name_is_durable() {
+        let disk = saved();
+        disk.sync_dir(Path::new("/data")).unwrap();
+        assert_eq!(load(&disk.crash_drop_all(), TOPIC), sample());
+    }
+
+    #[test]
     fn a_foreign_or_corrupt_snapshot_is_ignored() {
         let disk = saved();
         for other in [Topic { id: Uuid::ONE, ..TOPIC }, Topic { partitions: 2, ..TOPIC }] {
