@@ -147,6 +147,14 @@ streams:        ## Kafka Streams with exactly_once_v2, killed in the middle
 connect:        ## Kafka Connect and MirrorMaker 2, killed and resumed
 	integration-tests/run --only connect
 
+.PHONY: kafka-suites kafka-suites-short
+kafka-suites:   ## Kafka's cluster, Streams and Connect tests and the tests of four client libraries; takes hours
+	integration-tests/kafka_suites/run $(ARGS)
+
+kafka-suites-short: ## a fixed selection of the cluster, Streams and Connect tests
+	cd integration-tests && python3 -m unittest --quiet kafka_suites.test_known_failures
+	integration-tests/kafka_suites/run --short $(ARGS)
+
 image:          ## the container images ottla:dev and ottla:dev-slim
 	docker/build
 

@@ -68,9 +68,12 @@ def kafka_go() -> list[Test]:
     """The root package, whose unit tests cannot be told from the others. Subtests count with their test."""
     source = client_install.kafka_go()
     env = {"KAFKA_VERSION": "4.0.0"}
+    settings = {**ACLS, "message.max.bytes": "200000000", "sasl.enabled.mechanisms": "PLAIN",
+                "listener.name.sasl.plain.sasl.jaas.config":
+                    'org.apache.kafka.common.security.plain.PlainLoginModule required user_adminplain="admin-secret";'}
     return as_tests("kafka-go", [
-        Invocation(name, ["./tests", "-test.v", f"-test.run=^{name}$"], str(source), env, [1], {**ACLS, "message.max.bytes": "200000000"},
-                   passed="^--- PASS", skipped="^--- SKIP", failure=r"--- FAIL: \S+|^panic: .*")
+        Invocation(name, ["./tests", "-test.v", f"-test.run=^{name}$"], str(source), env, [1], settings,
+                   passed="^--- PASS", skipped="^--- SKIP", failure=r"--- FAIL: \S+|^panic: .*|Error: .*\n.*")
         for name in listing(source, env, "./tests", "-test.list=^Test").split()])
 
 

@@ -3,14 +3,18 @@
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
+import time
 from dataclasses import dataclass
 
+from harness.broker import request
 from harness.cluster import Cluster
 
 from kafka_suites.model import CRASH, Outcome
 
+FIND_COORDINATOR = 10
 TEST_SECONDS_MAX = 600
 
 
@@ -37,8 +41,20 @@ def start_cluster(test: Invocation) -> Cluster:
     cluster = Cluster([kind] * len(test.broker_ids), [] if is_single else [kind], settings)
     for port, (broker, broker_id) in enumerate(zip(cluster.brokers, test.broker_ids), 9092):
         broker.id, broker.host, broker.port = broker_id, "localhost", port
+        if "sasl.enabled.mechanisms" in settings:
+            properties = broker.properties()
+            broker.settings = {key: f"{properties[key]},SASL://localhost:9093" for key in ("listeners", "advertised.listeners")}
+            broker.settings["listener.security.protocol.map"] = properties["listener.security.protocol.map"] + ",SASL:SASL_PLAINTEXT"
     cluster.start()
+    await_group_coordinator()
     return cluster
+
+
+def await_group_coordinator() -> None:
+    """Creates `__consumer_offsets`. The suites are written for a shared broker, on which an earlier test has done that."""
+    with socket.create_connection(("localhost", 9092)) as connection:
+        while request(connection, FIND_COORDINATOR, 0, b"\0\1g")[:2] != b"\0\0":
+            time.sleep(0.05)
 
 
 def run(test: Invocation) -> Outcome:

@@ -46,7 +46,7 @@ def adapter() -> Path:
 
 def java(version: str, main: str) -> tuple[str, ...]:
     agent, = jars(version).glob("mockito-core-*.jar")
-    return ("java", *JVM_OPTIONS, "-ea", "-Xms256m", "-Xmx2g", "-XX:ReservedCodeCacheSize=160m", "-Dfile.encoding=UTF-8",
+    return ("java", *JVM_OPTIONS, "-ea", "-da:org.mockito...", "-Xms256m", "-Xmx2g", "-XX:ReservedCodeCacheSize=160m", "-Dfile.encoding=UTF-8",
             f"-Djava.io.tmpdir={sandbox.TEMPORARY}", f"-Dlog4j2.configurationFile={HERE / 'java' / 'log4j2.properties'}",
             f"-javaagent:{agent}", f"-Dkafka.jars={install.jars('broker')}",
             "-cp", f"{adapter()}:{jars(version)}/*", f"{PACKAGE}.{main}")
@@ -63,7 +63,7 @@ def selectors(suite: str, version: str) -> list[str]:
 def tests(suite: str) -> list[Test]:
     found: list[Test] = []
     for version in JARS[suite]:
-        worker = java(version, "Worker")
+        worker = ("env", f"SUITE={suite}", *java(version, "Worker"))
         # Some tests moved to another jar between the releases.
         newer = {test.name for test in found}
         for selector in selectors(suite, version):

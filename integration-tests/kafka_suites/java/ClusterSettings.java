@@ -30,7 +30,7 @@ final class ClusterSettings {
         this.nodes = nodes;
         this.shared = shared;
         this.dynamicQuorum = dynamicQuorum;
-        if (uses("SSL")) {
+        if (nodes.brokerListenerProtocol().name.contains("SSL") || nodes.controllerListenerProtocol().name.contains("SSL")) {
             certificates = new SslManager();
             tls = certificates.createSslConfig();
         }
@@ -43,7 +43,7 @@ final class ClusterSettings {
     Map<String, Object> ofNode(int id) {
         TestKitNode broker = nodes.brokerNodes().get(id);
         TestKitNode controller = nodes.controllerNodes().get(id);
-        Map<String, Object> settings = defaults();
+        Map<String, Object> settings = defaults(id);
         Map<String, String> listenerByRole = new TreeMap<>();
         settings.putAll(shared);
         if (broker != null) {
@@ -100,19 +100,24 @@ final class ClusterSettings {
         return arguments;
     }
 
-    private Map<String, Object> defaults() {
+    private Map<String, Object> defaults(int node) {
         String broker = nodes.brokerListenerName().value();
         String controller = nodes.controllerListenerName().value();
         Map<String, Object> settings = new HashMap<>(tls);
         settings.put("ottla.admin.listener", "");
         settings.put("log.cleaner.dedupe.buffer.size", 2 << 20);
+        // Streams' tests produce timestamps of 1970. On a slow machine, the first retention check would delete their records.
+        if ("streams".equals(System.getenv("SUITE")) && !shared.containsKey("log.retention.check.interval.ms")) {
+            settings.put("log.initial.task.delay.ms", 3_600_000);
+        }
         settings.put("inter.broker.listener.name", broker);
         settings.put("controller.listener.names", controller);
         settings.put("listener.security.protocol.map",
             broker + ":" + nodes.brokerListenerProtocol() + "," + controller + ":" + nodes.controllerListenerProtocol());
         settings.put(dynamicQuorum ? "controller.quorum.bootstrap.servers" : "controller.quorum.voters", nodes.controllerNodes().keySet()
             .stream().map(id -> (dynamicQuorum ? "" : id + "@") + "localhost:" + port(id, controller)).collect(Collectors.joining(",")));
-        if (uses("SASL")) {
+        if (nodes.controllerListenerProtocol().name.contains("SASL")
+                || nodes.brokerNodes().containsKey(node) && nodes.brokerListenerProtocol().name.contains("SASL")) {
             settings.put("sasl.enabled.mechanisms", "PLAIN");
             settings.put("sasl.mechanism.inter.broker.protocol", "PLAIN");
             settings.put("sasl.mechanism.controller.protocol", "PLAIN");
@@ -120,10 +125,6 @@ final class ClusterSettings {
             settings.put("super.users", "User:" + JaasUtils.KAFKA_PLAIN_ADMIN);
         }
         return settings;
-    }
-
-    private boolean uses(String protocol) {
-        return nodes.brokerListenerProtocol().name.contains(protocol) || nodes.controllerListenerProtocol().name.contains(protocol);
     }
 
     private int port(int id, String listener) {

@@ -54,6 +54,10 @@ final class MetadataLog {
     }
 
     private void replay() {
+        String[] snapshots = segment.getParent().toFile().list((directory, name) -> name.matches("0*[1-9].*\\.checkpoint"));
+        if (snapshots != null && snapshots.length > 0 && !Files.exists(segment)) {
+            throw JvmInternals.needed("the metadata of a node that loaded a snapshot");
+        }
         MetadataDelta delta = new MetadataDelta.Builder().setImage(image).build();
         boolean changed = false;
         for (var batch : read(segment).batches()) {

@@ -19,7 +19,6 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import kafka.server.KafkaConfig;
-import kafka.tools.StorageTool;
 import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.utils.Utils;
@@ -90,13 +89,9 @@ final class NodeProcess {
 
     void format(List<String> options) {
         rejectTestPlugins();
-        List<String> arguments = new ArrayList<>(List.of("format", "--config", writeSettings()));
+        List<String> arguments = command("kafka.tools.StorageTool", "kafka-storage");
+        arguments.addAll(List.of("format", "--config", writeSettings()));
         arguments.addAll(options);
-        if (IS_KAFKA) {
-            StorageTool.execute(arguments.toArray(String[]::new), System.out);
-            return;
-        }
-        arguments.addAll(0, List.of(System.getenv("OTTLA_BIN"), "kafka-storage"));
         if (exitStatus(spawn(arguments)) != 0) {
             throw new IllegalStateException("failed to format node " + id + ": " + log());
         }
@@ -104,10 +99,9 @@ final class NodeProcess {
 
     void launch() {
         if (process == null) {
-            process = spawn(IS_KAFKA
-                ? List.of("java", "-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", jaasOption(),
-                    "-Djava.io.tmpdir=" + directory, "-cp", System.getProperty("kafka.jars"), "kafka.Kafka", writeSettings())
-                : List.of(System.getenv("OTTLA_BIN"), "start", "--config", writeSettings()));
+            List<String> arguments = command("kafka.Kafka", "start");
+            arguments.add(writeSettings());
+            process = spawn(arguments);
         }
     }
 
@@ -164,7 +158,7 @@ final class NodeProcess {
                 throw new IllegalStateException("failed to start node " + id + ": " + log());
             }
             if (System.nanoTime() > deadline) {
-                throw new AssertionError("node " + id + " failed to " + what + " within " + START_SECONDS + " s");
+                throw new AssertionError("node " + id + " failed to " + what + " within " + START_SECONDS + " s: " + log());
             }
             Utils.sleep(40);
         }
@@ -179,6 +173,13 @@ final class NodeProcess {
                 }
             }
         });
+    }
+
+    private List<String> command(String kafkaClass, String ottlaCommand) {
+        return new ArrayList<>(IS_KAFKA
+            ? List.of("java", "-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", jaasOption(),
+                "-Djava.io.tmpdir=" + directory, "-cp", System.getProperty("kafka.jars"), kafkaClass)
+            : List.of(System.getenv("OTTLA_BIN"), ottlaCommand));
     }
 
     private Process spawn(List<String> command) {

@@ -44,7 +44,7 @@ final class ServerStubs {
         return stub(type, call -> switch (name(call)) {
             case "config" -> node.config();
             case "clusterId" -> cluster.clusterId();
-            case "brokerState" -> node.isStarted() ? BrokerState.RUNNING : BrokerState.NOT_RUNNING;
+            case "brokerState" -> node.isStarted() ? BrokerState.RUNNING : BrokerState.SHUTTING_DOWN;
             case "isShutdown" -> !node.isStarted();
             case "shutdown", "awaitShutdown" -> stop();
             case "startup" -> start();
