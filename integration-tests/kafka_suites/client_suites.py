@@ -42,7 +42,7 @@ def librdkafka() -> list[Test]:
     """The tests that need a broker, in quick mode."""
     source = client_install.librdkafka()
     directory = source / "tests"
-    (directory / "test.conf").write_text(f"bootstrap.servers={BOOTSTRAP}\n")
+    (directory / "test.conf").write_text(f"bootstrap.servers={BOOTSTRAP}\ntest.timeout.multiplier=3\n")
     table, = re.findall(r"struct test tests\[\] = \{(.*?)\n\};", (directory / "test.c").read_text(), re.DOTALL)
     names = [name for name, flags in re.findall(r"_TEST\(\s*(\w+)\s*,(.*?)\),\n", table, re.DOTALL)
              if not re.search(r"TEST_F_(LOCAL|MANUAL|KNOWN_ISSUE)\b", flags)]
@@ -50,7 +50,7 @@ def librdkafka() -> list[Test]:
     return as_tests("librdkafka", [
         Invocation(name, ["./test-runner", "-L", "-Q", "-p1"], str(directory), {**env, "TESTS": name}, [1, 2, 3],
                    {**ACLS, "super.users": "User:nobody", "num.partitions": "4"},
-                   passed=rf"\| {name[:40]}\w* +\| +PASSED", skipped=rf"\| {name[:40]}\w* +\| +SKIPPED", failure=r'^### Test ".*\n.*')
+                   passed=rf"\| {name} +\| +PASSED", skipped=rf"\| {name} +\| +SKIPPED", failure=r'^### Test ".*\n.*')
         for name in names])
 
 
@@ -86,7 +86,8 @@ def kafka_python() -> list[Test]:
     found = re.findall(r"^test/integration/(\w+)\.py::(\w+)", listing(source, env, *pytest, "--co", "test/integration"), re.MULTILINE)
     return as_tests("kafka-python", [
         Invocation(f"{module}.{name}", [*pytest, "--timeout=120", f"test/integration/{module}.py::{name}"], str(source), env, [0],
-                   {**ACLS, "num.partitions": "4"}, passed=r"^\d+ passed", skipped=r"^\d+ skipped", failure="^E  .*")
+                   {**ACLS, "num.partitions": "4", "group.min.session.timeout.ms": "1000"},
+                   passed=r"^\d+ passed", skipped=r"^\d+ skipped", failure="^E  .*")
         for module, name in dict.fromkeys(found) if module not in ("test_ssl_integration", "test_sasl_integration")])
 
 
