@@ -19,6 +19,9 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
+/// The levels of metadata.version that changed the format of metadata records. No downgrade goes below one.
+const FORMAT_CHANGES: [i16; 10] = [8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
+
 /// The parts of the whole request on which the validation of one feature depends.
 #[derive(Clone, Copy)]
 struct Proposal {
@@ -119,9 +122,11 @@ fn apply(
             "{name} is {current}; {level} would be an upgrade, but the request is for a downgrade"
         ));
     }
-    if level < current && name == METADATA_VERSION {
+    let format_change = FORMAT_CHANGES.into_iter().rfind(|at| level < *at && *at <= current);
+    if let Some(at) = format_change.filter(|_| name == METADATA_VERSION) {
         return invalid(format!(
-            "metadata.version {current} cannot be downgraded to {level}: metadata would be lost"
+            "metadata.version {current} cannot be downgraded to {level}: metadata would be lost \
+             below level {at}"
         ));
     }
     all_nodes_can(env, name, level)?;

@@ -54,6 +54,30 @@ fn feature_updates_answer_as_observed() {
 }
 
 #[test]
+fn metadata_version_can_be_downgraded_unless_the_format_changed() {
+    for (from, to, code) in [
+        (20, 18, 0),
+        (22, 17, 0),
+        (22, 16, 95),
+        (29, 23, 0),
+        (29, 22, 95),
+        (30, 29, 95),
+        (31, 30, 0),
+    ] {
+        let mut cluster = Cluster::new();
+        let level = m::FeatureLevelRecord {
+            name: "metadata.version".into(),
+            feature_level: from,
+            ..Default::default()
+        };
+        cluster.append(&[ottla_metadata::VersionedRecord::v0(level)]);
+        let response: m::UpdateFeaturesResponse = cluster.ask(update("metadata.version", to, 2));
+        assert_eq!(response.error_code, code, "{from} to {to}");
+        assert_eq!(cluster.image().metadata_version().0, if code == 0 { to } else { from });
+    }
+}
+
+#[test]
 fn a_level_that_a_registered_broker_cannot_do_is_refused() {
     let mut cluster = Cluster::new();
     cluster.records(update("share.version", 1, 2));
