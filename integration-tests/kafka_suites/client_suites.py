@@ -68,7 +68,7 @@ def kafka_go() -> list[Test]:
     """The root package, whose unit tests cannot be told from the others. Subtests count with their test."""
     source = client_install.kafka_go()
     env = {"KAFKA_VERSION": "4.0.0"}
-    settings = {**ACLS, "message.max.bytes": "200000000", "sasl.enabled.mechanisms": "PLAIN",
+    settings = {**ACLS, "message.max.bytes": "200000000", "group.initial.rebalance.delay.ms": "3000", "sasl.enabled.mechanisms": "PLAIN",
                 "listener.name.sasl.plain.sasl.jaas.config":
                     'org.apache.kafka.common.security.plain.PlainLoginModule required user_adminplain="admin-secret";'}
     return as_tests("kafka-go", [

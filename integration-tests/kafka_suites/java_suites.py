@@ -46,9 +46,9 @@ def adapter() -> Path:
 
 def java(version: str, main: str) -> tuple[str, ...]:
     agent, = jars(version).glob("mockito-core-*.jar")
-    return ("java", *JVM_OPTIONS, "-ea", "-da:org.mockito...", "-Xms256m", "-Xmx2g", "-XX:ReservedCodeCacheSize=160m", "-Dfile.encoding=UTF-8",
+    return ("java", *JVM_OPTIONS, "-ea", "-da:org.mockito...", "-Xms256m", "-Xmx2g", "-XX:ReservedCodeCacheSize=160m",
             f"-Djava.io.tmpdir={sandbox.TEMPORARY}", f"-Dlog4j2.configurationFile={HERE / 'java' / 'log4j2.properties'}",
-            f"-javaagent:{agent}", f"-Dkafka.jars={install.jars('broker')}",
+            "-Dfile.encoding=UTF-8", f"-javaagent:{agent}", f"-Dkafka.jars={install.jars('broker')}",
             "-cp", f"{adapter()}:{jars(version)}/*", f"{PACKAGE}.{main}")
 
 

@@ -139,11 +139,14 @@
         </dependency>
       </dependencies>
     </profile>
-    <!-- These two test jars are not published for 4.4.0. -->
+    <!-- The integration tests of the clients and of Streams are not published for 4.4.0. -->
     <profile>
       <id>4.3.1</id>
       <properties><kafka.version>4.3.1</kafka.version></properties>
       <dependencies>
+        <dependency>
+          <groupId>org.apache.kafka</groupId><artifactId>kafka-streams-scala_2.13</artifactId><version>${kafka.version}</version>
+        </dependency>
         <dependency>
           <groupId>org.apache.kafka</groupId><artifactId>kafka-clients-integration-tests</artifactId><version>${kafka.version}</version>
           <classifier>test</classifier>
