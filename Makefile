@@ -6,7 +6,7 @@ UNIT = $(CARGO) test --workspace --exclude ottla-fuzz --quiet
 TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
 
 .PHONY: run run-secure cluster build install test test-system check unit conformance licenses unit-slow system integration sim fuzz \
-	check-macos check-arm64 test-portable test-minimal record-interfaces stability-mutations \
+	check-macos check-arm64 test-portable test-minimal record-interfaces stability-mutations differential differential-short \
 	fuzz-short bench kill-loop kill-cluster sync-mutations soak-compaction soak-cluster soak-overload upgrade-test sim-mutations sim-coverage txn-chaos \
 	tiered-soak tiered-kafka bench-tiered manual test-helm streams connect docs image dist wheel test-install bench-fixtures
 
@@ -30,7 +30,7 @@ test:           ## lints, unit tests, simulation and client conformance, without
 	scripts/test check unit conformance
 
 test-system:    ## the slow tests, and those that need root, a browser or a KDC
-	scripts/test --background unit-slow licenses system
+	scripts/test --background unit-slow licenses system differential-short kafka-suites-short
 
 # The released commits that can run a cluster. Add each new release.
 RELEASES = 68123797 4044a3be
@@ -92,6 +92,13 @@ sim-mutations:  ## reverts each of several fixes; randomly drawn seeds have to f
 
 sim-coverage:   ## the simulation's line coverage of the cluster code
 	scripts/sim-coverage $(ARGS)
+
+differential:   ## 20 minutes of generated histories against Ottla and Apache Kafka; see integration-tests/differential/README.md
+	integration-tests/differential/run $(ARGS)
+
+differential-short: ## the saved histories, and those of one fixed seed
+	integration-tests/differential/run --shrink 0 --replay integration-tests/differential/histories/*.jsonl
+	integration-tests/differential/run --shrink 0 --seed 100 --runs 1 --rounds 4
 
 integration:    ## the suites of `conformance` and `system`, on one node
 	integration-tests/run

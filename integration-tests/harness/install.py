@@ -102,6 +102,7 @@ NEEDS = {
     "streams": ["venv", "streams", "kafka"],
     "connect": ["venv", "connect", "kafka"],
     "hostile": ["venv"],
+    "differential": ["venv", "kafka"],
     "interchange": ["venv", "kafka", "tools"],
     "settings": ["venv", "kafka", "tools"],
     "tiered": ["venv", "java", "minio"],
