@@ -94,7 +94,10 @@ final class Execution {
         try {
             switch (step.name()) {
                 case Step.RESTART, Step.CONFIGURE_BROKERS -> shared(step);
-                case Step.SLEEP -> Tasks.sleep(step.body().get("ms").asLong());
+                case Step.SLEEP -> {
+                    Tasks.sleep(step.body().get("ms").asLong());
+                    groups.inspectAll();
+                }
                 case Step.STABILIZE -> compare(step, groups.stabilize(step));
                 case Step.READ_ALL -> readAll(step);
                 default -> request(step);
@@ -287,13 +290,16 @@ final class Execution {
             }
             tolerated.add(tolerance);
             if (tolerance.diverges) {
+                // Its consequences may precede it in the response, but they do not explain another error code.
+                unexplained = unexplained != null && unexplained.isErrorCode() && !difference.isErrorCode() ? unexplained : null;
                 diverged = true;
-                return;
+                break;
             }
         }
         if (unexplained != null) {
             report(unexplained.signature(), unexplained.toString(), false);
-            diverged |= !step.isReadOnly();
+            // If the outcome is the same, the probes of a group's state decide.
+            diverged |= !step.isReadOnly() && (unexplained.isErrorCode() || !step.name().endsWith("GroupHeartbeat"));
         }
     }
 

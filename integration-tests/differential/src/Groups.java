@@ -13,6 +13,7 @@ import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -53,7 +54,7 @@ final class Groups {
                 JsonNode ottla = sides.get(1).call(describe).at("/groups/0");
                 boolean differ = !targets(sides.get(0), describe, kafka).equals(targets(sides.get(1), describe, ottla));
                 uncertainty.add(group, Cause.ASSIGNMENT, differ && (hasChoice(kafka) || hasChoice(ottla)));
-                descriptions.put(group, kafka);
+                remember(group, kafka);
                 return describe;
             }
         }
@@ -65,8 +66,20 @@ final class Groups {
         int size = now.path("members").size();
         uncertainty.add(group, Cause.ELECTION, size > 1 && (!wasClassic || size < before.path("members").size()));
         uncertainty.add(group, Cause.DOWNGRADE, !wasClassic && !state.equals("Empty") && (!state.equals("Stable") || step.is("JoinGroup")));
-        descriptions.put(group, now);
+        remember(group, now);
         return describe;
+    }
+
+    /** Members may have expired. */
+    void inspectAll() {
+        List.copyOf(descriptions.keySet()).forEach(group -> inspect(Step.action(Step.SLEEP, object("groupId", group)), object()));
+    }
+
+    private void remember(String group, JsonNode now) {
+        JsonNode before = Objects.requireNonNullElse(descriptions.put(group, now), object());
+        uncertainty.add(group, Cause.TIE, now.path("members").size() > 1);
+        uncertainty.add(group, Cause.DEPARTED_ENDPOINT, stream(before.path("members"))
+            .anyMatch(member -> member.hasNonNull("userEndpoint") && !now.findValues("memberId").contains(member.get("memberId"))));
     }
 
     /** Sends heartbeats for all members until both sides agree. Returns what each side has reached, whichever member got what. */

@@ -48,7 +48,8 @@ final class MemberSteps {
     }
 
     void step(String type) {
-        String group = world.group();
+        // A group keeps its topology, so only new applications bring new ones.
+        String group = type.equals("Streams") && draw.percent(12) ? "~app" + topologies.size() : world.group();
         int number = draw.below(size);
         String client = world.member(group, type, number);
         boolean joins = world.state.get(client + ".joined").asBoolean() ? draw.percent(4) : !world.odd();

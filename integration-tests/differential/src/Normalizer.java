@@ -79,7 +79,7 @@ final class Normalizer {
 
     private void aliasMember(JsonNode member, String client) {
         String id = member.path("memberId").asText("");
-        if (id.length() >= Uuid.ZERO_UUID.toString().length()) {
+        if (id.length() >= Uuid.ZERO_UUID.toString().length() && !id.startsWith("~")) {
             alias(id, client);
         }
     }

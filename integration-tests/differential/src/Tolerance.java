@@ -47,7 +47,7 @@ enum Tolerance {
             && d.ottla().asBoolean() && d.kafkaResponse().findParents("lastStableOffset").stream().anyMatch(partition ->
                 partition.get("records").isEmpty() && !partition.get("lastStableOffset").equals(partition.get("highWatermark")))),
     ROLL_WAKES("Fetch that waits for `min_bytes` while a segment rolls", false, (d, run) ->
-        d.step().is("Fetch") && d.in(Execution.PARKED) && d.ottla().asBoolean() && d.kafkaResponse().findValue("codec") != null
+        d.step().is("Fetch") && d.in(Execution.PARKED) && d.ottla().asBoolean() && hasRecords(d.kafkaResponse())
             && d.kafkaResponse().findValues("bytes").stream().mapToInt(JsonNode::asInt).sum() < d.step().body().path("minBytes").asInt()),
     LARGE_BATCH_WAKES("Waiting Fetch whose `partition_max_bytes` is below `min_bytes`", false, (d, run) ->
         d.step().is("Fetch") && d.in(Execution.PARKED) && d.kafka().asBoolean()
@@ -61,12 +61,13 @@ enum Tolerance {
             || d.step().is("ShareFetch", "ShareAcknowledge") && !acknowledges(d) && (isBlank(d.kafka()) || isBlank(d.ottla())))),
     SESSION_ORDER("Consumer's fetch session with more records than fit", false, (d, run) -> d.step().is("Fetch")
         && !d.step().isReadOnly() && isAmountRead(d) && run.uncertainty.has(d.step().client(), Cause.SEVERAL_PARTITIONS)
-        && Stream.of(d.kafkaResponse(), d.ottlaResponse()).allMatch(response -> response.findValue("codec") != null)),
+        && hasRecords(d.kafkaResponse()) && hasRecords(d.ottlaResponse())),
     FIRST_SEQUENCE("Producer's first transactional batch on a partition with a sequence above 0, Produce v12+", true, (d, run) ->
         d.are("NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER") && d.step().version() >= 12 && d.step().body().hasNonNull("transactionalId")
             && d.step().body().findValuesAsText("sequence").stream().anyMatch(sequence -> sequence.matches(".* 1|[1-9]\\d*"))),
     REJECTED_BATCH_ADDS("Transactional batch to an internal topic or a non-leader, or with invalid `acks`", true, (d, run) ->
-        d.step().is("DescribeTransactions") && run.failedWith("NOT_LEADER_OR_FOLLOWER", "INVALID_REQUIRED_ACKS")),
+        d.step().is("DescribeTransactions") && run.failedWith("NOT_LEADER_OR_FOLLOWER", "INVALID_REQUIRED_ACKS")
+            && d.in("topics", "transactionState", "transactionStartTimeMs")),
 
     UNSTORED_GROUP("Rejected commit to a new group; rejected JoinGroup to an empty group of another type", true, (d, run) ->
         Stream.of("~g", "~h", "~unknown").anyMatch(group -> run.uncertainty.has(group, Cause.UNSTORED_GROUP)
@@ -82,6 +83,8 @@ enum Tolerance {
         d.in("taskOffsets", "taskEndOffsets") && d.kafka().isMissingNode()),
     ENDPOINTS_NOT_READY("Endpoints of a streams group whose topics are missing or do not match", true, (d, run) ->
         d.are("UNKNOWN_SERVER_ERROR", "NONE") && (d.step().is(Step.STABILIZE) || !d.ottlaSibling("status").isEmpty())),
+    DEPARTED_ENDPOINT("Streams member with an endpoint that leaves", false, (d, run) -> inGroup(d, run, Cause.DEPARTED_ENDPOINT)
+        && (d.in("endpointInformationEpoch") || d.path().equals(List.of("partitionsByUserEndpoint")))),
     NOT_READY_FILTER("ListGroups with the state filter `NotReady`", false, (d, run) -> d.step().is("ListGroups")
         && d.ottla().path("groupState").asText().equals("NotReady") && d.step().body().toString().contains("NotReady")),
     REMOVED_TASK("Streams member that reports a task beyond the partition count", true, (d, run) ->
@@ -105,9 +108,9 @@ enum Tolerance {
         d.step().is("ShareFetch") && d.are("OFFSET_NOT_AVAILABLE", "NONE")),
     SHARE_ACKNOWLEDGING("ShareFetch with acknowledgements", false, (d, run) -> d.in("waited") && d.are("true", "false") && acknowledges(d)),
     SHARE_EMPTY_WAIT("ShareFetch whose first read acquires nothing", false, (d, run) ->
-        d.step().is("ShareFetch") && d.in("waited") && d.are("false", "true") && deliveries(d.kafkaResponse()).isEmpty()),
+        d.step().is("ShareFetch") && d.in("waited") && d.are("false", "true") && !hasRecords(d.kafkaResponse())),
     SHARE_EMPTY_READ("ShareFetch whose first read acquires nothing", true, (d, run) -> d.step().is("ShareFetch") && !d.isErrorCode()
-        && deliveries(d.kafkaResponse()).isEmpty() && !deliveries(d.ottlaResponse()).isEmpty()
+        && !hasRecords(d.kafkaResponse()) && hasRecords(d.ottlaResponse())
         && run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS, Cause.TRANSACTIONS)),
     SHARE_REDELIVERY("Number of records per redelivery to a share consumer", true, (d, run) -> d.in("acquiredRecords")
         && (d.in("lastOffset") || d.isItem() && !d.path().get(d.path().size() - 1).equals("[0]"))
@@ -115,20 +118,22 @@ enum Tolerance {
 
     // Two Kafka clusters would differ in these too.
     ACQUISITION("Records that a share consumer acquires from such logs", true, (d, run) ->
-        run.uncertainty.affects(d.step(), Cause.LAYOUT, Cause.COMPACTION, Cause.RETENTION)
+        (run.uncertainty.affects(d.step(), Cause.COMPACTION, Cause.RETENTION) || run.uncertainty.affects(d.step(), Cause.LAYOUT)
+            && hasRecords(d.kafkaResponse()) == hasRecords(d.ottlaResponse()))
             && (d.in("acquiredRecords", "startOffset", "lag") || d.step().is("ShareFetch") && d.isItem() && !d.in("records"))),
     LAYOUT("Batch sizes and segment boundaries", false, (d, run) ->
-        run.uncertainty.affects(d.step(), Cause.LAYOUT) && isAmountRead(d)),
+        run.uncertainty.affects(d.step(), Cause.LAYOUT) && isAmountRead(d) && (hasRecords(d.ottlaResponse())
+            || !hasRecords(d.kafkaResponse()) || d.step().body().path("minBytes").asInt() > 1)),
     SIZE_LIMIT("Batch sizes and segment boundaries", true, (d, run) ->
         run.uncertainty.affects(d.step(), Cause.LAYOUT) && d.involves("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE")),
     CLEANUP("Progress of compaction and retention", false, (d, run) ->
         run.uncertainty.affects(d.step(), Cause.COMPACTION, Cause.RETENTION) && (isAmountRead(d)
-            || d.step().is("ListOffsets") && !d.isErrorCode() || d.in("logStartOffset", "lowWatermark"))
+            || d.step().is("ListOffsets") && !d.isErrorCode() && !asksOnlyForEnd(d) || d.in("logStartOffset", "lowWatermark"))
         || run.uncertainty.affects(d.step(), Cause.RETENTION) && (d.involves("OFFSET_OUT_OF_RANGE")
             || d.in("lastStableOffset", "divergingEpoch", "activeProducers") || d.step().is("OffsetForLeaderEpoch") && !d.isErrorCode())),
     ELECTION("New leader of a classic group, and a tie among protocols or assignors", true, (d, run) ->
         inGroup(d, run, Cause.ELECTION) && (d.in("leader", Execution.PARKED, "groupState", "skipAssignment"))
-            || d.in("protocolName", "assignorName") && d.are("range|sticky|uniform", "range|sticky|uniform")),
+            || inGroup(d, run, Cause.TIE) && d.in("protocolName", "assignorName") && d.are("[a-z]+", "[a-z]+")),
     ASSIGNMENT("Choice among valid assignments", false, (d, run) ->
         inGroup(d, run, Cause.ASSIGNMENT, Cause.ASSIGNMENT_TIME) && isReconciliation(d)),
     ASSIGNMENT_TIME("Delayed assignments", false, (d, run) ->
@@ -177,13 +182,18 @@ enum Tolerance {
         return d.step().body().findValue("acknowledgeTypes") != null;
     }
 
-    private static List<String> deliveries(JsonNode response) {
-        return response.findValuesAsText("deliveryCount");
+    private static boolean hasRecords(JsonNode response) {
+        return response.findValue("codec") != null;
+    }
+
+    private static boolean asksOnlyForEnd(Difference d) {
+        JsonNode request = d.step().body();
+        return request.path("isolationLevel").asInt() == 0 && request.findValuesAsText("timestamp").stream().allMatch("-1"::equals);
     }
 
     /** Whether this is a topic or partition of a response, without records or errors. */
     private static boolean isBlank(JsonNode item) {
-        return item.isObject() && item.findValue("codec") == null && item.findValuesAsText("errorCode").stream().allMatch("NONE"::equals);
+        return item.isObject() && !hasRecords(item) && item.findValuesAsText("errorCode").stream().allMatch("NONE"::equals);
     }
 
     private static boolean isAmountRead(Difference d) {

@@ -36,6 +36,10 @@ final class Uncertainty {
         ASSIGNMENT_TIME,
         /** A classic group may have chosen a new leader among several members. */
         ELECTION,
+        /** The group has had several members, whose votes may be tied. */
+        TIE,
+        /** A streams group has lost a member that had an endpoint. */
+        DEPARTED_ENDPOINT,
         /** A consumer group became classic while it was reconciling, or through a static member's JoinGroup. */
         DOWNGRADE,
         /** A rejected request has created or removed an empty group in Kafka's memory. */

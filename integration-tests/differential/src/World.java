@@ -128,7 +128,7 @@ final class World {
 
     /** The name of the client of a member. */
     String member(String group, String type, int number) {
-        String client = group.substring(1, 2) + "-" + type.toLowerCase(Locale.ROOT) + number;
+        String client = group.substring(1, Math.min(6, group.length())) + "-" + type.toLowerCase(Locale.ROOT) + number;
         members.computeIfAbsent(group, key -> new ArrayList<>()).add(client);
         return client;
     }
