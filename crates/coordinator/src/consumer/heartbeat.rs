@@ -754,7 +754,8 @@ impl Plan<'_> {
             return (from, false);
         }
         let mut current = stepped.unwrap_or_else(|| from.clone().into_owned());
-        current.previous = from.epoch; if is_renamed || before != Some(&current) {
+        current.previous = from.epoch;
+        if is_renamed || before != Some(&current) {
             to.push(records::current(self.group_id, self.member_id, &current));
         }
         let is_other = !partitions(&current.assigned).eq(partitions(&from.assigned));

@@ -707,23 +707,30 @@ impl Step<'_> {
             own = self.assign(records, &members(), id);
             records.assignment(epoch, now);
         }
-        let none = Partitions::new();
-        let target = own.as_ref().or_else(|| group.targets.get(id)).unwrap_or(&none);
+        let target = &self.subscribed(own.as_ref().or_else(|| group.targets.get(id)), &member);
         let standing = group.current.get(id);
         let epochs = standing.map_or(Epochs::default(), |standing| standing.epochs);
+        // Another member's heartbeat may have changed the target.
+        let is_new = standing.is_none_or(|standing| standing.assigned != *target);
         if epochs.now != assignment_epoch || before.is_none() {
             let epochs = Epochs { now: assignment_epoch, before: epochs.now };
             records.current(id, Some((epochs, target)));
+        } else if is_new {
+            records.current(id, Some((epochs, target)));
         }
-        // Also one whose target another member's heartbeat changed.
-        let tells = request.member_epoch == JOINING
-            || request.subscribed_topic_names.is_some()
-            || standing.is_none_or(|standing| standing.assigned != *target);
+        let tells =
+            request.member_epoch == JOINING || request.subscribed_topic_names.is_some() || is_new;
         Outcome {
             epoch: assignment_epoch,
             assignment: tells.then(|| assignment(target)),
             initializes,
         }
+    }
+
+    /// A target without the topics that were deleted or unsubscribed since it was computed.
+    fn subscribed(&self, target: Option<&Partitions>, member: &Member) -> Partitions {
+        let topics = member.subscribed_topic_names.iter().filter_map(|name| self.image.topic(name));
+        topics.filter_map(|topic| Some((topic.id, target?.get(&topic.id)?.clone()))).collect()
     }
 
     /// Whether the current target assignment lacks an initialized partition of these topics.

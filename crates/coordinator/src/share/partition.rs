@@ -99,6 +99,8 @@ struct Range {
     state: DeliveryState,
     count: i16,
     lock: Option<Lock>,
+    /// The length of the range from which this one was split to isolate a failing record.
+    whole: Option<i64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -163,7 +165,7 @@ impl SharePartition {
 
     fn append(&mut self, last: i64, state: DeliveryState, count: i16) {
         if last >= self.end {
-            self.ranges.insert(self.end, Range { last, state, count, lock: None });
+            self.ranges.insert(self.end, Range { last, state, count, lock: None, whole: None });
             self.end = last + 1;
         }
     }
@@ -228,20 +230,23 @@ impl SharePartition {
             let mut at = (*first).max(self.start);
             while at <= last && total < want.records_max {
                 let Some((from, range)) = self.ranges.range(..=at).next_back() else { break };
-                let (from, until) = (at.max(*from), range.last.min(last));
+                let (key, from, mut until) = (*from, at.max(*from), range.last.min(last));
                 if range.state != DeliveryState::Available {
                     at = until + 1;
                     continue;
                 }
                 let count = range.count;
-                let whole = range.last - from + 1;
-                let mut until = until;
+                let whole = range.whole.unwrap_or(range.last - from + 1);
                 let piece = self.piece(count, whole);
                 if let Some(piece) = piece {
                     if !acquired.is_empty() {
                         return acquired;
                     }
-                    until = until.min(from + piece - 1);
+                    // A piece may span batches.
+                    let read = batches.last().map_or(last, |(_, last)| *last);
+                    let allowed = read.min(from.saturating_add(want.records_max - 1)).max(last);
+                    until = range.last.min(allowed).min(from + piece - 1);
+                    self.ranges.entry(key).and_modify(|range| range.whole = Some(whole));
                 }
                 if want.mode == AcquireMode::Records {
                     until = until.min(from + want.records_max - total - 1);

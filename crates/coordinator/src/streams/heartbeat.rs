@@ -708,7 +708,10 @@ impl Heartbeat<'_> {
             epoch,
             progress,
             assigned,
-            revoking: Assignment::default(), since, previous: from.epoch }
+            revoking: Assignment::default(),
+            since,
+            previous: from.epoch,
+        }
     }
 
     /// Whether nobody else runs a task, and no other member of the same process has a copy.

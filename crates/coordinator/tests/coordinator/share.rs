@@ -114,6 +114,22 @@ fn records_that_fail_again_and_again_come_alone_and_go() {
 }
 
 #[test]
+fn each_redelivery_halves_the_original_size_once() {
+    for batch_len in [64, 4, 1] {
+        let batches: Vec<_> =
+            (0..64 / batch_len).map(|n| (n * batch_len, (n + 1) * batch_len - 1)).collect();
+        let mut p = SharePartition::new(ShareLimits { delivery_count: 10, ..LIMITS }, 0, &[]);
+        let deliver = |_| {
+            let acquired = p.acquire(&"m".into(), &ALL, &batches, at(0));
+            p.release(&"m".into(), at(0));
+            acquired.iter().map(|a| a.last - a.first + 1).sum()
+        };
+        let sizes: Vec<i64> = (0..19).map(deliver).collect();
+        assert_eq!(sizes[4..], [64, 32, 16, 8, 4, 1, 1, 1, 1, 4, 1, 1, 1, 1, 8], "{batch_len}");
+    }
+}
+
+#[test]
 fn limits_hold_for_batches_and_for_records() {
     let batches: Vec<(i64, i64)> = (0..10).map(|n| (n * 5, n * 5 + 4)).collect();
     let take = |mode, records_max, batch_size, window| {
@@ -345,6 +361,21 @@ fn a_group_begins_alike_in_all_partitions_and_early_in_new_ones() {
     node.handle(begun(2), 0);
     node.reload(false);
     assert_eq!(beat(&mut node, 4), (5, Some(3)));
+}
+
+#[test]
+fn a_deleted_topic_is_revoked_before_the_next_assignment_is_due() {
+    let mut node = GroupNode::new(GroupConfig::default());
+    node.delete_topics(image(&[(1, 1)]));
+    beat(&mut node, 0);
+    node.advance(0);
+    let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
+    node.handle(Command::ShareBegun(key), 0);
+    node.advance(1000);
+    assert_eq!(beat(&mut node, 2), (3, Some(1)));
+    node.delete_topics(image(&[]));
+    assert_eq!(beat(&mut node, 3), (3, Some(0)));
+    assert_eq!(beat(&mut node, 3), (3, None));
 }
 
 #[test]

@@ -33,8 +33,8 @@ struct Proposal {
 impl Run for UpdateFeaturesRequest {
     type Response = UpdateFeaturesResponse;
 
-    /// All or nothing: the first refusal is the answer. Versions before 2 also have a result for
-    /// each feature, which is encoded only there.
+    /// All or nothing: the response has the first error. Before version 2, a successful response also has a result
+    /// for each feature.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UpdateFeaturesResponse) {
         let mut names = BTreeSet::new();
         let mut records = Vec::new();
@@ -62,14 +62,18 @@ impl Run for UpdateFeaturesRequest {
         }
         let result = |update: &FeatureUpdateKey| UpdatableFeatureResult {
             feature: update.feature.clone(),
-            error_code: refused.as_ref().map_or(0, |error| error.code.code()),
-            error_message: refused.as_ref().and_then(ApiError::text),
+            error_message: None,
             ..Default::default()
         };
         let response = UpdateFeaturesResponse {
             error_code: refused.as_ref().map_or(0, |error| error.code.code()),
             error_message: refused.as_ref().and_then(ApiError::text),
-            results: self.feature_updates.iter().map(result).collect(),
+            results: self
+                .feature_updates
+                .iter()
+                .filter(|_| refused.is_none())
+                .map(result)
+                .collect(),
             ..Default::default()
         };
         (records, response)

@@ -45,6 +45,7 @@ fn feature_updates_answer_as_observed() {
     for (feature, level, kind, code) in rows {
         let answer: m::UpdateFeaturesResponse = cluster.ask(update(feature, level, kind));
         assert_eq!(answer.error_code, code, "{feature} {level} {kind}: {:?}", answer.error_message);
+        assert_eq!(answer.results.len(), usize::from(code == 0), "{feature} {level} {kind}");
         if code == 0 && feature != "kraft.version" {
             assert_eq!(cluster.image().feature(feature), level, "{feature}");
         }

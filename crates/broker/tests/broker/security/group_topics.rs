@@ -16,7 +16,8 @@ fn start() -> (Node, Client) {
     let node = Node::start_with(&formatted(), &[SETTINGS, share_state].concat()).unwrap();
     let mut admin = connect(&node, "admin");
     assert_eq!(create_topic(&node, &mut admin, "t"), 0);
-    let find = m::FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
+    let find =
+        m::FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
     admin.call(&node, 4, &find);
     allow(&node, "viewer", DESCRIBE, (GROUP, "g"));
     (node, admin)
@@ -35,7 +36,8 @@ fn a_share_group_hides_assigned_topics() {
         assert_eq!(admin.call(&node, 1, &join).error_code, 0);
         node.pass(1000);
     }
-    let request = m::ShareGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
+    let request =
+        m::ShareGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
     let describe = || connect(&node, "viewer").call(&node, 1, &request).groups.remove(0);
     assert_eq!((describe().error_code, describe().members.len()), (29, 0));
     allow(&node, "viewer", DESCRIBE, (TOPIC, "t"));
@@ -63,7 +65,8 @@ fn a_streams_group_hides_internal_topics() {
     };
     assert_eq!(admin.call(&node, 0, &join).error_code, 0);
     allow(&node, "viewer", DESCRIBE, (TOPIC, "t"));
-    let request = m::StreamsGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
+    let request =
+        m::StreamsGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
     let describe = || connect(&node, "viewer").call(&node, 0, &request).groups.remove(0);
     assert_eq!((describe().error_code, describe().topology), (29, None));
     allow(&node, "viewer", DESCRIBE, (TOPIC, "changelog"));
