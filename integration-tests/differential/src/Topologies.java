@@ -17,13 +17,15 @@ record Topologies(World world, String group) {
         Draw draw = world.draw;
         List<Integer> ids = draw.shuffled(IntStream.range(0, draw.between(1, 4)).boxed().toList());
         List<ObjectNode> subtopologies = new ArrayList<>();
-        Set<String> read = new HashSet<>();
+        // Only one subtopology may read a topic, and the first has no other input.
+        Map<String, Integer> readers = new TreeMap<>();
+        draw.shuffled(Stream.concat(Stream.of(world.topic()), World.TOPICS.stream().filter(world.state.topics::containsKey)).distinct()
+            .toList()).forEach(topic -> readers.put(topic, readers.isEmpty() ? ids.get(0) : draw.among(ids)));
         for (int id : ids) {
-            // Only one subtopology may read a topic.
-            List<String> sources = draw.list(read.isEmpty() ? 1 : 0, draw.of(1, 2, 4), world::topic).stream().filter(read::add).toList();
+            List<String> sources = readers.keySet().stream().filter(topic -> readers.get(topic) == id).toList();
             List<JsonNode> repartitioned = new ArrayList<>();
             for (ObjectNode upstream : subtopologies) {
-                if (draw.flip() || sources.isEmpty() && repartitioned.isEmpty()) {
+                if (draw.percent(70) || sources.isEmpty() && repartitioned.isEmpty()) {
                     String name = group + "-repartition-" + upstream.get("subtopologyId").asText() + id;
                     if (!world.odd()) {
                         upstream.withArrayProperty("repartitionSinkTopics").add(name);

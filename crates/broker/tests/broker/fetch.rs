@@ -319,3 +319,33 @@ fn a_batch_that_exceeds_a_limit_is_withheld_until_its_partition_comes_first() {
         assert_eq!(found(&client.call(&node, 11, &next)), [1]);
     }
 }
+
+#[test]
+fn a_session_with_an_unknown_topic_sleeps_and_later_watches_that_topic() {
+    let node = Node::start(&formatted()).unwrap();
+    let (mut consumer, mut admin) = (node.connect(), node.connect());
+    let mut other = create();
+    other.topics[0].name = "other".into();
+    admin.call(&node, 7, &other);
+    let mut request = FetchRequest { min_bytes: 1, session_epoch: 0, ..fetch(&[0]) };
+    request.topics.push(FetchTopic { topic: "other".into(), ..request.topics[0].clone() });
+    consumer.ask(&node, 11, &request);
+    assert!(consumer.answer::<FetchRequest>(11).is_none());
+    node.pass(1000);
+    consumer.settle(&node);
+    let first = consumer.answer::<FetchRequest>(11).unwrap();
+    assert_eq!(first.responses[0].partitions[0].error_code, 3);
+
+    admin.call(&node, 7, &create());
+    let next = FetchRequest {
+        session_id: first.session_id,
+        session_epoch: 1,
+        topics: Vec::new(),
+        ..request
+    };
+    consumer.ask(&node, 11, &next);
+    assert!(consumer.answer::<FetchRequest>(11).is_none());
+    admin.call(&node, 9, &produce());
+    consumer.settle(&node);
+    assert_eq!(found(&consumer.answer::<FetchRequest>(11).unwrap()), [0]);
+}

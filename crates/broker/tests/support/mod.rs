@@ -445,7 +445,10 @@ impl Client {
     pub(crate) fn settle(&mut self, node: &Node) {
         node.run_jobs();
         self.connection.poll(node.world.now());
+        let mut polls = 0;
         while self.flag.take() {
+            polls += 1;
+            assert!(polls < 100_000, "a request keeps waking itself");
             node.run_jobs();
             self.connection.poll(node.world.now());
         }

@@ -501,6 +501,10 @@ impl GroupShard {
         initialized.entry(key.topic_id).or_default().extend(partitions);
         let mut records = Records { group: &key.group, to: &mut out.records };
         records.states(&self.topics.image(), &initializing, &initialized);
+        if group.epoch <= group.assignment_epoch {
+            // A coordinator of an earlier release assigns anew only if the metadata hash differs.
+            records.group(group.epoch, 0);
+        }
     }
 
     /// Handles FENCED_STATE_EPOCH for an initialization: raises the group epoch, so that a retry replaces the state

@@ -190,7 +190,9 @@ impl StreamsGroup {
             Change::Member(id, Some(value)) => drop(self.members.insert(id, value)),
             Change::Member(id, None) => {
                 self.transient.offsets.remove(&id);
-                self.members.remove(&id);
+                if self.members.remove(&id).is_some_and(|member| member.user_endpoint.is_some()) {
+                    self.transient.endpoint_epoch = self.transient.endpoint_epoch.wrapping_add(1);
+                }
                 self.transient.shuts_down &= !self.members.is_empty();
             }
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),

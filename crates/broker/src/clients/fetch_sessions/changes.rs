@@ -67,7 +67,7 @@ pub(crate) struct Pending {
     pub(crate) rank: (bool, u64),
     /// Whether the request has received this partition before.
     pub(crate) is_repeated: bool,
-    /// A new waiter. The caller must register it with the partition before the read, or else fire it.
+    /// A new waiter. The caller must register it with the partition before the read, or else discard it.
     pub(crate) waiter: Option<Arc<Waiter>>,
 }
 
@@ -149,6 +149,14 @@ impl Session {
         let mut signal = self.changes.signal.lock();
         signal.parked = Some(Arc::clone(waiter));
         signal.changed.is_empty()
+    }
+
+    /// Drops a waiter that the caller could not register. The partition has an error, so it stays pending.
+    pub(crate) fn discard_waiter(&mut self, key: &FetchKey) {
+        let index = self.partitions.get_index_of(key);
+        if let Some(slot) = index.and_then(|index| self.changes.slots.get_mut(index)) {
+            slot.waiter = None;
+        }
     }
 
     fn visit(&mut self, key: &FetchKey) -> Option<Pending> {

@@ -371,7 +371,11 @@ impl FetchWait {
             let found = find(ctx, &key, partition.topic.as_deref(), self.may_follow);
             match (&found, waiter) {
                 (Ok(local), Some(waiter)) => self.register(local, &waiter),
-                (Err(_), Some(waiter)) => waiter.fire(),
+                (Err(_), Some(_)) => {
+                    if let Some(session) = self.session.cached() {
+                        session.lock().discard_waiter(&key);
+                    }
+                }
                 (_, None) => {}
             }
             if !is_repeated {

@@ -72,3 +72,29 @@ fn a_new_standby_count_survives_a_failed_append() {
     group.beat(beat("b", 4, None));
     assert_eq!(group.state(), "Reconciling 4/4");
 }
+
+#[test]
+fn the_endpoint_of_a_departed_member_is_withdrawn_although_no_task_moves() {
+    use ottla_protocol::messages::streams_group_heartbeat_request::Endpoint;
+    let mut group = Group::new(&[], 0);
+    let mut known = 0;
+    for member in ["b", "a"] {
+        let user_endpoint = Some(Endpoint { host: member.into(), ..Default::default() });
+        known = group
+            .ask(StreamsGroupHeartbeatRequest { user_endpoint, ..join(member) })
+            .endpoint_information_epoch;
+    }
+    group.ask(beat("b", -1, None));
+    let response = group.ask(StreamsGroupHeartbeatRequest {
+        endpoint_information_epoch: known,
+        ..beat("a", 1, None)
+    });
+    assert_eq!(response.error_code, 0);
+    let hosts: Vec<_> = response
+        .partitions_by_user_endpoint
+        .unwrap()
+        .into_iter()
+        .map(|e| e.user_endpoint.host)
+        .collect();
+    assert_eq!(hosts, ["a"]);
+}
