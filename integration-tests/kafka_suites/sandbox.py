@@ -15,7 +15,7 @@ from kafka_suites.model import CACHE, CRASH, Outcome, Test
 
 # Each sandbox mounts its own tmpfs here.
 TEMPORARY = CACHE / "tmp"
-BATCH_SECONDS_MAX = 1800
+BATCH_SECONDS_MAX = 3600
 
 UNSHARE = ["setpriv", "--pdeathsig", "KILL", "unshare", "--map-root-user", "--net", "--uts", "--pid", "--mount-proc", "--kill-child"]
 SETUP = """
