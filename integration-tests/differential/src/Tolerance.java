@@ -75,7 +75,8 @@ enum Tolerance {
     STATIC_REJOIN("Static member that rejoins with its own member id", true, (d, run) -> d.are("UNRELEASED_INSTANCE_ID", ".*")
         && d.sibling("errorMessage").asText().matches("Static member (\\S+) .* \\1 .*")),
     FAILED_UPGRADE("Classic group that cannot be upgraded", true, (d, run) ->
-        d.in(Execution.PARKED) && run.current().is("ConsumerGroupHeartbeat") && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED")),
+        d.in(Execution.PARKED) && run.current().is("ConsumerGroupHeartbeat")
+            && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED")),
     DOWNGRADE("Downgrade of a `consumer` group that is still reconciling", true, (d, run) -> inGroup(d, run, Cause.DOWNGRADE)
         && (d.in("leader", "skipAssignment", "assignment", "memberAssignment", "generationId") || d.are("Stable", "PreparingRebalance"))),
     TOPOLOGY_COUNTS("Partition counts in StreamsGroupDescribe", false, (d, run) -> d.in("topology") && d.in("partitions")),
