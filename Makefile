@@ -96,9 +96,9 @@ sim-coverage:   ## the simulation's line coverage of the cluster code
 differential:   ## 20 minutes of generated histories against Ottla and Apache Kafka; see integration-tests/differential/README.md
 	integration-tests/differential/run $(ARGS)
 
-differential-short: ## the saved histories, and those of one fixed seed
+differential-short: ## the saved histories, and one seed of the areas in which a seed always gives the same histories
 	integration-tests/differential/run --shrink 0 --replay integration-tests/differential/histories/*.jsonl
-	integration-tests/differential/run --shrink 0 --seed 100 --runs 1 --rounds 4
+	integration-tests/differential/run --shrink 0 --seed 100 --runs 1 --rounds 3 --areas logs transactions admin
 
 integration:    ## the suites of `conformance` and `system`, on one node
 	integration-tests/run

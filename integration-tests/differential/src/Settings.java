@@ -14,8 +14,8 @@ import org.apache.kafka.storage.internals.log.LogConfig;
 
 /**
  * The dynamic settings that histories vary. A row has the chance in percent that a draw includes it, the name, and the values.
- * Two valid extremes are missing, because Kafka stops working with them: an index without room for one entry, and a batch size
- * limit below the size of a transaction marker.
+ * Some valid extremes are missing, because Kafka stops working with them: an index without room for one entry, and limits on
+ * batch sizes and timestamps that reject a transaction marker.
  */
 enum Settings {
     TOPIC(2, """
@@ -36,7 +36,7 @@ enum Settings {
         4 segment.jitter.ms 0|1|600000
         5 min.compaction.lag.ms 0|1|3600000
         5 max.compaction.lag.ms 1|3600000|9223372036854775807
-        5 message.timestamp.before.max.ms 0|600000|9223372036854775807
+        5 message.timestamp.before.max.ms 3600000|600000|9223372036854775807
         10 message.timestamp.after.max.ms 0|600000|9223372036854775807
         8 min.insync.replicas 1|2|4
         4 flush.messages 1|3

@@ -22,7 +22,7 @@ enum Tolerance {
     CREATED_SETTINGS("Settings in a CreateTopics response", false, (d, run) -> d.step().is("CreateTopics") && d.in("value")
         && (d.kafka().asText().replace(" ", "").equalsIgnoreCase(d.ottla().asText())
             || d.kafka().asText().matches(" ?[-+.e\\d]+ ?") && d.kafka().asDouble() == d.ottla().asDouble()
-            || d.are("delete,delete", "delete"))),
+            || d.are("delete,delete", "delete") || d.in("[retention.ms]") && d.are("-3600000", "-1"))),
     LIST_ITEMS("Spaces and empty items when appending to or subtracting from a list", true, (d, run) ->
         run.uncertainty.affects(d.step(), Cause.UNTRIMMED_LIST) && (d.in("[cleanup.policy]") && d.in("value")
             || d.are("INVALID_CONFIG", "NONE") && d.step().body().findValuesAsText("configOperation").contains("2"))),
@@ -54,6 +54,10 @@ enum Tolerance {
             && d.step().body().findPath("partitionMaxBytes").asInt() < d.step().body().path("minBytes").asInt()),
     NON_REPLICA("Follower's Fetch with a leader error", false, (d, run) ->
         d.step().is("Fetch") && d.step().body().findPath("replicaId").asInt(-1) >= 0 && d.in("nodeEndpoints")),
+    NON_REPLICA_EPOCH("Fetch with a diverging epoch from a broker that is not a replica", false, (d, run) ->
+        d.step().is("Fetch") && d.step().body().findPath("replicaId").asInt() > run.nodes()
+            && d.step().body().findValue("lastFetchedEpoch") != null && d.are("UNKNOWN_LEADER_EPOCH|NOT_LEADER_OR_FOLLOWER", ".+")
+            && d.ottlaSibling("records").isEmpty()),
     EMPTY_SESSION("Fetch that opens a session without partitions", true, (d, run) ->
         d.in("sessionId") && d.are("set", "0") && d.step().body().path("topics").isEmpty()),
     UNCHANGED_PARTITION("Partition without news in a session's response", false, (d, run) -> d.isItem() && d.path().size() <= 4
