@@ -77,6 +77,8 @@ pub(crate) struct Outcome<'a> {
     pub(crate) want: FetchWant,
     pub(crate) told: Told,
     pub(crate) has_records: bool,
+    /// Whether the partition does not exist or is denied.
+    pub(crate) is_unreadable: bool,
     /// Whether nothing is left to report until the partition's waiter fires.
     pub(crate) is_settled: bool,
     /// Whether the follower is outside the partition's ISR.
@@ -179,6 +181,8 @@ impl Session {
     /// Records a response, whose partitions come in read order.
     pub(crate) fn end_request<'a>(&mut self, outcomes: impl Iterator<Item = Outcome<'a>>) {
         let changes = &mut self.changes;
+        // As in Kafka, a consumer's partitions begin in the order of its request, with the unreadable ones last.
+        let is_first = changes.request == 1 && !self.is_follower;
         let (mut is_catching_up, mut has_caught_up_some) = (false, false);
         for outcome in outcomes {
             let Some((index, _, known)) = self.partitions.get_full_mut(outcome.key) else {
@@ -188,11 +192,13 @@ impl Session {
             known.told = outcome.told;
             slot.is_catching_up = outcome.is_catching_up;
             is_catching_up |= outcome.is_catching_up;
-            if outcome.has_records {
-                has_caught_up_some |= outcome.is_catching_up;
+            has_caught_up_some |= outcome.has_records && outcome.is_catching_up;
+            let moves_back = if is_first { outcome.is_unreadable } else { outcome.has_records };
+            if moves_back {
                 changes.turn += 1;
                 slot.turn = changes.turn;
-            } else if outcome.is_settled && outcome.want == known.want {
+            }
+            if !outcome.has_records && outcome.is_settled && outcome.want == known.want {
                 changes.pending.swap_remove(outcome.key);
             }
         }
@@ -243,6 +249,7 @@ mod tests {
             want: pending.partition.want,
             told: Told::NOTHING,
             has_records: at == 0,
+            is_unreadable: false,
             is_settled: false,
             is_catching_up: pending.key.partition < live,
         }));

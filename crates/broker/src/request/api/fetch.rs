@@ -138,6 +138,13 @@ fn rack(ctx: &Context<'_>, request: &FetchRequest) -> Option<ByteString> {
         .then(|| ByteString::from(request.rack_id.to_string()))
 }
 
+/// Whether a partition does not exist or is denied. Such an error may last, so a consumer's fetch still waits for
+/// its other partitions.
+pub(super) fn is_unreadable<T>(found: &Result<T, ErrorCode>) -> bool {
+    use ErrorCode::{TopicAuthorizationFailed, UnknownTopicId, UnknownTopicOrPartition};
+    matches!(found, Err(UnknownTopicId | UnknownTopicOrPartition | TopicAuthorizationFailed))
+}
+
 struct Target {
     key: FetchKey,
     found: Result<Arc<Partition>, ErrorCode>,
@@ -176,16 +183,6 @@ impl Target {
         }
     }
 
-    /// Whether the partition does not exist or is denied. Such an error may last, so a consumer's fetch still waits
-    /// for its other partitions.
-    fn is_unreadable(&self) -> bool {
-        use ErrorCode::{TopicAuthorizationFailed, UnknownTopicId, UnknownTopicOrPartition};
-        matches!(
-            self.found,
-            Err(UnknownTopicId | UnknownTopicOrPartition | TopicAuthorizationFailed)
-        )
-    }
-
     /// Whether later requests may skip the partition until it wakes its waiter.
     fn settles(&self, result: &Result<Fetched, ErrorCode>, isolation: Isolation) -> bool {
         let Ok(Fetched::Data(ReadOutcome { offsets, .. })) = result else { return false };
@@ -208,6 +205,7 @@ impl Target {
             want: self.want,
             told: self.reported,
             has_records: self.has_records,
+            is_unreadable: is_unreadable(&self.found),
             is_settled: self.is_settled,
             is_catching_up: self.may_join.get() == Some(true),
         }
@@ -441,10 +439,11 @@ impl FetchWait {
         self.throttles =
             self.follower.is_some() && ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
-        let has_no_partitions = self.targets.iter().all(Target::is_unreadable)
-            && self.session.cached().is_none_or(|session| {
-                !self.targets.is_empty() && session.lock().partitions.len() <= self.targets.len()
-            });
+        let has_no_partitions = self.targets.iter().all(|target| is_unreadable(&target.found))
+            && self
+                .session
+                .cached()
+                .is_none_or(|session| session.lock().partitions.len() <= self.targets.len());
         let remote = RemotePass::EMPTY;
         let mut pass = ReadPass {
             results,
@@ -495,7 +494,9 @@ impl FetchWait {
                     pass.urgent |= outcome.is_urgent();
                 }
                 Err(_)
-                    if self.follower.is_none() && target.is_unreadable() && !target.was_found => {}
+                    if self.follower.is_none()
+                        && is_unreadable(&target.found)
+                        && !target.was_found => {}
                 Ok(Fetched::Diverging(..) | Fetched::Redirect(..)) | Err(_) => pass.urgent = true,
             }
             pass.results.push(result);
@@ -523,34 +524,21 @@ impl FetchWait {
         let want = target.want;
         let leader_epoch = (want.leader_epoch >= 0).then_some(LeaderEpoch(want.leader_epoch));
         let to_error = |error: PartitionError| ErrorCode::from(&error);
-        if want.last_fetched_epoch >= 0 && target.may_join.get().is_none() {
-            let epoch = LeaderEpoch(want.last_fetched_epoch);
-            let ((end_epoch, end_offset), offsets) =
-                partition.end_of_epoch(leader_epoch, epoch).map_err(to_error)?;
-            if end_epoch == LeaderEpoch::NONE
-                || end_offset == Offset::NONE
-                || (self.follower.is_none() && want.offset < offsets.log_start.0)
-            {
-                return Err(ErrorCode::OffsetOutOfRange);
-            }
-            if end_epoch.0 < want.last_fetched_epoch || end_offset.0 < want.offset {
-                let end = EpochEndOffset {
-                    epoch: end_epoch.0,
-                    end_offset: end_offset.0,
-                    ..EpochEndOffset::default()
-                };
-                return Ok(Fetched::Diverging(ReadOutcome::nothing(offsets), end));
-            }
+        if let Some(replica) = self.preferred_replica(ctx, partition, Offset(want.offset)) {
+            let offsets = partition.offsets(leader_epoch).map_err(to_error)?;
+            return Ok(Fetched::Redirect(ReadOutcome::nothing(offsets), replica));
+        }
+        if target.may_join.get().is_none()
+            && let Some(result) = self.divergence(partition, want, leader_epoch).transpose()
+        {
+            return self.non_replica_error(ctx, partition, leader_epoch).map_or(result, Err);
         }
         if let Some(follower) = self.follower {
             let may_join = match target.may_join.get() {
                 Some(may_join) => may_join,
                 None => record_follower_fetch(ctx, follower, partition, want).map_err(|error| {
-                    // The follower may know of a reassignment that this leader has yet to see.
-                    let is_ahead = leader_epoch.is_some()
-                        && partition.offsets(leader_epoch).is_ok()
-                        && !is_replica(ctx, partition, follower.0);
-                    if is_ahead { ErrorCode::UnknownLeaderEpoch } else { to_error(error) }
+                    self.non_replica_error(ctx, partition, leader_epoch)
+                        .unwrap_or_else(|| to_error(error))
                 })?,
             };
             target.may_join.set(Some(may_join));
@@ -560,10 +548,6 @@ impl FetchWait {
                 let offsets = partition.offsets(leader_epoch).map_err(to_error)?;
                 return Ok(Fetched::Data(ReadOutcome::nothing(offsets)));
             }
-        }
-        if let Some(replica) = self.preferred_replica(ctx, partition, Offset(want.offset)) {
-            let offsets = partition.offsets(leader_epoch).map_err(to_error)?;
-            return Ok(Fetched::Redirect(ReadOutcome::nothing(offsets), replica));
         }
         let read = Read {
             offset: Offset(want.offset),
@@ -581,6 +565,54 @@ impl FetchWait {
             }
             result => result.map(Fetched::Data).map_err(to_error),
         }
+    }
+
+    /// Compares the client's last fetched epoch with the log; `None` if they agree or the client sent none.
+    fn divergence(
+        &self,
+        partition: &Partition,
+        want: FetchWant,
+        leader_epoch: Option<LeaderEpoch>,
+    ) -> Result<Option<Fetched>, ErrorCode> {
+        if want.last_fetched_epoch < 0 {
+            return Ok(None);
+        }
+        let epoch = LeaderEpoch(want.last_fetched_epoch);
+        let found = if self.follower.is_some() || partition.is_leader() {
+            partition.end_of_epoch(leader_epoch, epoch)
+        } else {
+            partition.with_log_of((leader_epoch, false), |log, offsets| {
+                (log.end_offset_for_epoch(epoch), offsets)
+            })
+        };
+        let ((end_epoch, end_offset), offsets) = found.map_err(|error| ErrorCode::from(&error))?;
+        if end_epoch == LeaderEpoch::NONE
+            || end_offset == Offset::NONE
+            || (self.follower.is_none() && want.offset < offsets.log_start.0)
+        {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        Ok((end_epoch < epoch || end_offset.0 < want.offset).then(|| {
+            let end = EpochEndOffset {
+                epoch: end_epoch.0,
+                end_offset: end_offset.0,
+                ..EpochEndOffset::default()
+            };
+            Fetched::Diverging(ReadOutcome::nothing(offsets), end)
+        }))
+    }
+
+    /// The error for a broker that fetches from the current leader without being a replica.
+    fn non_replica_error(
+        &self,
+        ctx: &Context<'_>,
+        partition: &Partition,
+        leader_epoch: Option<LeaderEpoch>,
+    ) -> Option<ErrorCode> {
+        self.follower.filter(|(id, _)| !is_replica(ctx, partition, *id))?;
+        partition.offsets(leader_epoch).ok()?;
+        // With the current epoch, it may know of a reassignment that this leader has yet to see.
+        Some(leader_epoch.map_or(ErrorCode::NotLeaderOrFollower, |_| ErrorCode::UnknownLeaderEpoch))
     }
 
     /// The preferred read replica: a follower in the consumer's rack.
@@ -634,12 +666,14 @@ impl FetchWait {
             if data.current_leader.leader_id >= 0 {
                 leaders.insert(data.current_leader.leader_id);
             }
-            target.reported = if error { Told::NOTHING } else { reported };
+            // A follower ignores the offsets that come with a diverging epoch.
+            let is_ignored = data.error_code != 0 || (error && self.follower.is_some());
+            target.reported = if is_ignored { Told::NOTHING } else { reported };
             if has_changed || !incremental {
                 push(&mut response.responses, &target.key, data);
             }
         }
-        if ctx.version() >= 16 && !leaders.is_empty() {
+        if self.follower.is_none() && !leaders.is_empty() {
             response.node_endpoints = endpoints(ctx, &leaders);
         }
         if let Some(session) = self.session.cached() {

@@ -432,6 +432,10 @@ impl Failure {
     ) -> PartitionProduceResponse {
         let log_start = || partition.offsets(None).map_or(-1, |offsets| offsets.log_start.0);
         match self {
+            // Only the leader's clock and settings decide whether a batch is valid.
+            Self::Invalid(_) if !partition.is_leader() => {
+                partition_error(index, ErrorCode::NotLeaderOrFollower)
+            }
             Self::Invalid(error) => {
                 let errors = error.record_errors().iter().map(|record| BatchIndexAndErrorMessage {
                     batch_index: i32::try_from(record.index).unwrap_or(i32::MAX),

@@ -59,6 +59,16 @@ pub(super) fn member(
     Ok(member)
 }
 
+/// The leader's id and epoch, if `error` means that the partition's leadership has moved.
+pub(super) fn current_leader(
+    ctx: &Context<'_>,
+    id: PartitionId,
+    error: Option<ErrorCode>,
+) -> Option<(i32, i32)> {
+    let has_moved = matches!(error?, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch);
+    has_moved.then(|| ctx.leader_of(id.0, "", id.1))
+}
+
 impl Acknowledgements {
     /// Applies a member's acknowledgements for one partition.
     pub(super) fn apply(

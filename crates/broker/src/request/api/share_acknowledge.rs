@@ -1,14 +1,16 @@
 //! ShareAcknowledge (KIP-932): acknowledges records that a share group member has acquired.
 
+use std::collections::BTreeSet;
+
 use ottla_coordinator::Acknowledge;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::share_acknowledge_response::{
-    PartitionData, ShareAcknowledgeTopicResponse,
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use ottla_protocol::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 
-use super::share::{Acknowledgements, member};
+use super::share::{Acknowledgements, current_leader, member};
 use super::{Handler, Operation, Reply, Rule, Wait, error_response};
 use crate::request::context::Context;
 use crate::share::{FINAL_EPOCH, INITIAL_EPOCH, settings};
@@ -76,13 +78,21 @@ impl Wait<ShareAcknowledgeResponse> for PersistWait {
             return None;
         }
         let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
+        let mut leaders = BTreeSet::new();
         for (topic_id, partition_index) in self.acknowledged.partitions() {
             let error = self.acknowledged.error((topic_id, partition_index));
-            let data = PartitionData {
+            let mut data = PartitionData {
                 partition_index,
                 error_code: error.unwrap_or(ErrorCode::None).code(),
                 ..Default::default()
             };
+            if let Some((leader_id, leader_epoch)) =
+                current_leader(ctx, (topic_id, partition_index), error)
+            {
+                data.current_leader =
+                    LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
+                leaders.insert(leader_id);
+            }
             match responses.last_mut().filter(|last| last.topic_id == topic_id) {
                 Some(last) => last.partitions.push(data),
                 None => responses.push(ShareAcknowledgeTopicResponse {
@@ -92,7 +102,13 @@ impl Wait<ShareAcknowledgeResponse> for PersistWait {
                 }),
             }
         }
+        let endpoints = leaders.into_iter().filter_map(|node_id| {
+            let (_, endpoint, rack) = ctx.endpoints().find(|(id, ..)| id.0 == node_id)?;
+            let (host, port) = (endpoint.host.into(), endpoint.port.into());
+            Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
+        });
         Some(ShareAcknowledgeResponse {
+            node_endpoints: endpoints.collect(),
             acquisition_lock_timeout_ms: self.lock_ms,
             responses,
             ..Default::default()

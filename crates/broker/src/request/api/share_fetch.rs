@@ -14,7 +14,8 @@ use ottla_protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_security::Resource;
 
-use super::share::{Acknowledgements, PartitionId, member};
+use super::fetch::is_unreadable;
+use super::share::{Acknowledgements, PartitionId, current_leader, member};
 use super::{Handler, Operation, Reply, Rule, Wait, error_response};
 use crate::request::context::Context;
 use crate::share::{
@@ -48,13 +49,30 @@ impl Handler for ShareFetch {
     const RULE: Rule = Rule::Group(Operation::Read);
 
     fn handle(ctx: &Context<'_>, request: ShareFetchRequest) -> Reply<ShareFetchResponse> {
+        let deadline = ctx.deadline(request.max_wait_ms);
         match begin(ctx, request) {
+            Err(ErrorCode::ShareSessionLimitReached) => {
+                Reply::now_or_wait(ctx, SessionLimitWait(deadline), deadline <= ctx.now.monotonic)
+            }
             Err(error) => Reply::Now(error_response(error)),
             Ok(wait) => {
                 let expired = wait.deadline <= ctx.now.monotonic;
                 Reply::now_or_wait(ctx, wait, expired)
             }
         }
+    }
+}
+
+/// Delays SHARE_SESSION_LIMIT_REACHED until the request's deadline, because clients retry without a backoff.
+struct SessionLimitWait(Monotonic);
+
+impl Wait<ShareFetchResponse> for SessionLimitWait {
+    fn poll(&mut self, _ctx: &Context<'_>, expired: bool) -> Option<ShareFetchResponse> {
+        expired.then(|| error_response(ErrorCode::ShareSessionLimitReached))
+    }
+
+    fn deadline(&self) -> Monotonic {
+        self.0
     }
 }
 
@@ -186,16 +204,17 @@ impl Wait<ShareFetchResponse> for ShareFetchWait {
         if !self.acknowledged.are_known(ctx) {
             return None;
         }
-        let expired = expired && ctx.now.monotonic >= self.deadline;
-        if self.bytes_min > 1 && !expired {
+        let mut is_due = expired && ctx.now.monotonic >= self.deadline;
+        if self.bytes_min > 1 && !is_due {
             let missing = Cell::new(self.bytes_min);
             let (_, is_urgent) = self.read(ctx, Some(&missing));
             if missing.get() > 0 && !is_urgent {
                 return None;
             }
+            is_due = is_urgent;
         }
         let (taken, is_urgent) = self.read(ctx, None);
-        (expired || is_urgent || !taken.is_empty()).then(|| self.build_response(ctx, taken))
+        (is_due || is_urgent || !taken.is_empty()).then(|| self.build_response(ctx, taken))
     }
 
     fn deadline(&self) -> Monotonic {
@@ -219,8 +238,8 @@ impl ShareFetchWait {
         let mut left = self.acquire;
         let mut bytes_left = self.bytes_max;
         let mut taken: Vec<(PartitionId, AcquiredBatches)> = Vec::new();
-        let mut is_urgent =
-            self.targets.is_empty() || self.acknowledged.partitions().next().is_some();
+        let mut is_urgent = self.targets.iter().all(|target| is_unreadable(&target.found))
+            || self.acknowledged.partitions().next().is_some();
         for target in &mut self.targets {
             let shared = match &target.found {
                 Ok(shared) if left.records_max > 0 && (bytes_left > 0 || taken.is_empty()) => {
@@ -228,7 +247,7 @@ impl ShareFetchWait {
                 }
                 Ok(_) => continue,
                 Err(error) => {
-                    is_urgent |= is_urgent_error(*error);
+                    is_urgent |= is_urgent_error(*error) && !is_unreadable(&target.found);
                     continue;
                 }
             };
@@ -306,9 +325,7 @@ impl ShareFetchWait {
                 });
                 data.acquired_records = acquired.collect();
             }
-            let moved = [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch];
-            if error.is_some_and(|error| moved.contains(&error)) {
-                let (leader_id, leader_epoch) = ctx.leader_of(id.0, "", id.1);
+            if let Some((leader_id, leader_epoch)) = current_leader(ctx, id, error) {
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
                 add_endpoint(ctx, &mut response.node_endpoints, leader_id);

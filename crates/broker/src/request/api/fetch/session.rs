@@ -46,7 +46,7 @@ impl SessionUse {
                 sessions.remove(id);
             }
             let requested = requested(ctx, request);
-            if epoch == FINAL_EPOCH || requested.is_empty() || !may_be_cached {
+            if epoch == FINAL_EPOCH || !may_be_cached {
                 return Ok(Self::None(requested));
             }
             let cached = requested.iter().cloned().collect();
