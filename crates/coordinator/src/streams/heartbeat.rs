@@ -8,6 +8,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Now;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 
+use ottla_protocol::messages::streams_group_heartbeat_request::TaskIds as ReportedTasks;
 pub(super) use ottla_protocol::messages::streams_group_heartbeat_request::TaskOffset;
 use ottla_protocol::messages::streams_group_heartbeat_response::{
     Endpoint, EndpointToPartitions, Status, TaskIds, TopicPartition,
@@ -19,6 +20,7 @@ use ottla_protocol::messages::{
 };
 
 use super::assignor::{MemberSpec, assign};
+use super::reconcile::collect;
 use super::topology::{self, ConfiguredTopology};
 use super::validation::{check, check_inputs, check_tasks};
 use super::{
@@ -394,11 +396,10 @@ impl StreamsGroup {
         let current = self.current.get(known).cloned().unwrap_or_default();
         let epoch = request.member_epoch;
         // The answer with the new epoch may have been lost.
-        let owns_no_more = owned(request)
-            .is_some_and(|owned| owned.iter().all(|(id, p)| current.assigned.has(id, *p)));
+        let owns_no_more = || owned(request).is_some_and(|owned| current.assigned.includes(&owned));
         if joins
             || epoch == current.epoch
-            || (epoch < current.epoch && epoch == current.previous && owns_no_more)
+            || (epoch < current.epoch && epoch == current.previous && owns_no_more())
         {
             return Ok(Some(known));
         }
@@ -454,11 +455,15 @@ impl StreamsGroup {
     }
 }
 
-/// All tasks that a member says it owns; `None`: it does not say.
-fn owned(request: &Request) -> Option<Vec<(&ByteString, i32)>> {
-    let (active, standby) = (request.active_tasks.as_ref()?, request.standby_tasks.as_ref()?);
-    let lists = active.iter().chain(standby).chain(request.warmup_tasks.iter().flatten());
-    Some(lists.flat_map(|t| t.partitions.iter().map(|p| (&t.subtopology_id, *p))).collect())
+/// The tasks that a member reports; `None` if they have not changed.
+fn owned(request: &Request) -> Option<Assignment> {
+    let tasks = |reported: &[ReportedTasks]| {
+        collect(reported.iter().flat_map(|t| t.partitions.iter().map(|p| (&t.subtopology_id, *p))))
+    };
+    Some(Assignment {
+        active: tasks(request.active_tasks.as_ref()?),
+        standby: tasks(request.standby_tasks.as_ref()?),
+    })
 }
 
 /// The heartbeat of a member that joins or stays, with the group state that handling it needs.
@@ -527,7 +532,9 @@ impl Heartbeat<'_> {
         if is_renamed || from.epoch == AWAY {
             from.epoch = 0;
         }
-        let mut current = self.reconcile(&from, target, assignment_epoch);
+        let is_free = |id: &ByteString, partition| self.is_free(id, partition, target);
+        let mut current =
+            from.reconcile(target, assignment_epoch, owned(request).as_ref(), is_free);
         if is_renamed || known != Some(&current) {
             current.previous = from.epoch;
             to.push(records::current(group_id, member_id, &current));
@@ -653,67 +660,6 @@ impl Heartbeat<'_> {
         own
     }
 
-    /// One step of the member towards its target.
-    fn reconcile(
-        &self,
-        from: &MemberAssignment,
-        target: &Assignment,
-        epoch: i32,
-    ) -> MemberAssignment {
-        let owned = owned(self.request);
-        let gave_back = |tasks: &Assignment| {
-            owned.as_ref().is_some_and(|owned| owned.iter().all(|(id, p)| !tasks.has(id, *p)))
-        };
-        match from.progress {
-            MemberState::Unrevoked if !gave_back(&from.revoking) => return from.clone(),
-            MemberState::Stable if from.epoch == epoch => return from.clone(),
-            _ => {}
-        }
-        let (active, lost_active) = split(&from.assigned.active, &target.active);
-        let (standby, lost_standby) = split(&from.assigned.standby, &target.standby);
-        let mut assigned = Assignment { active, standby };
-        let revoking = Assignment { active: lost_active, standby: lost_standby };
-        if !revoking.is_empty() && !gave_back(&revoking) {
-            return MemberAssignment {
-                progress: MemberState::Unrevoked,
-                assigned,
-                revoking,
-                since: from.since.clone(),
-                ..*from
-            };
-        }
-        let mut progress = MemberState::Stable;
-        let (wanted_active, wanted_standby) = (target.active.iter(), target.standby.iter());
-        for (tasks, wanted) in
-            [(&mut assigned.active, wanted_active), (&mut assigned.standby, wanted_standby)]
-        {
-            for (id, partitions) in wanted {
-                for partition in partitions {
-                    if tasks.get(id).is_some_and(|has| has.contains(partition)) {
-                        continue;
-                    }
-                    if self.is_free(id, *partition, target) {
-                        tasks.entry(id.clone()).or_default().insert(*partition);
-                    } else {
-                        progress = MemberState::Unreleased;
-                    }
-                }
-            }
-        }
-        let active = assigned.active.iter().flat_map(|(id, all)| all.iter().map(move |p| (id, *p)));
-        let since = active
-            .map(|(id, p)| ((id.clone(), p), from.active_since(id, p).unwrap_or(epoch)))
-            .collect();
-        MemberAssignment {
-            epoch,
-            progress,
-            assigned,
-            revoking: Assignment::default(),
-            since,
-            previous: from.epoch,
-        }
-    }
-
     /// Whether nobody else runs a task, and no other member of the same process has a copy.
     fn is_free(&self, id: &ByteString, partition: i32, target: &Assignment) -> bool {
         let runs = |tasks: &Assignment| tasks.runs(id, partition);
@@ -767,19 +713,6 @@ impl Heartbeat<'_> {
         });
         members.collect()
     }
-}
-
-/// What of `has` is wanted, and the rest.
-fn split(has: &Tasks, wanted: &Tasks) -> (Tasks, Tasks) {
-    let (mut kept, mut lost) = (Tasks::new(), Tasks::new());
-    for (id, partitions) in has {
-        for partition in partitions {
-            let is_wanted = wanted.get(id).is_some_and(|wanted| wanted.contains(partition));
-            let to = if is_wanted { &mut kept } else { &mut lost };
-            to.entry(id.clone()).or_default().insert(*partition);
-        }
-    }
-    (kept, lost)
 }
 
 fn told(tasks: &Tasks) -> Vec<TaskIds> {

@@ -8,6 +8,7 @@ mod assignor;
 mod describe;
 mod heartbeat;
 mod partition_counts;
+mod reconcile;
 mod records;
 mod topology;
 mod validation;

@@ -1,0 +1,106 @@
+//! Moves a member's tasks towards its target assignment, like Kafka's `CurrentAssignmentBuilder`.
+//!
+//! A member revokes tasks before it receives new ones. A task that only changes its role never leaves the member's
+//! assignment: Streams would close it, and lose its in-memory stores.
+
+use bytestring::ByteString;
+
+use super::{Assignment, MemberAssignment, MemberState, Tasks};
+
+/// A subtopology and a partition.
+type Task<'a> = (&'a ByteString, i32);
+
+impl MemberAssignment {
+    /// Takes one step towards `target`, which belongs to the assignment epoch `epoch`.
+    ///
+    /// `owned` is what the heartbeat reports. `is_free` says whether the other members have released a task.
+    pub(super) fn reconcile(
+        &self,
+        target: &Assignment,
+        epoch: i32,
+        owned: Option<&Assignment>,
+        is_free: impl Fn(&ByteString, i32) -> bool,
+    ) -> Self {
+        let has_revoked = |tasks: &Assignment| owned.is_some_and(|owned| !owned.overlaps(tasks));
+        let revocation_epoch = match self.progress {
+            MemberState::Stable if self.epoch == epoch => return self.clone(),
+            MemberState::Unrevoked if !has_revoked(&self.revoking) => return self.clone(),
+            MemberState::Unrevoked => self.epoch.saturating_add(1),
+            MemberState::Stable | MemberState::Unreleased => self.epoch,
+        };
+        let Assignment { active, standby } = &self.assigned;
+        let revoking = Assignment {
+            active: filter(active, |(id, p)| !target.runs(id, p)),
+            standby: filter(standby, |(id, p)| !target.has(id, p)),
+        };
+        let is_revoking = !revoking.is_empty() && !has_revoked(&revoking);
+        let next_active = filter(&target.active, |task| {
+            contains(active, task) || (!is_revoking && is_free(task.0, task.1))
+        });
+        let standbys = each(&target.standby).filter(|&task| {
+            contains(standby, task)
+                || ((!is_revoking || contains(active, task)) && is_free(task.0, task.1))
+        });
+        let awaiting_promotion = each(standby)
+            .filter(|&task| contains(&target.active, task) && !contains(&next_active, task));
+        let assigned = Assignment {
+            standby: collect(standbys.chain(awaiting_promotion)),
+            active: next_active,
+        };
+        if is_revoking {
+            let (progress, since) = (MemberState::Unrevoked, self.since.clone());
+            return Self { epoch: revocation_epoch, progress, assigned, revoking, since, ..*self };
+        }
+        let since = each(&assigned.active)
+            .map(|(id, p)| ((id.clone(), p), self.active_since(id, p).unwrap_or(epoch)));
+        Self {
+            epoch,
+            previous: self.epoch,
+            progress: if assigned.includes(target) {
+                MemberState::Stable
+            } else {
+                MemberState::Unreleased
+            },
+            since: since.collect(),
+            assigned,
+            revoking: Assignment::default(),
+        }
+    }
+}
+
+impl Assignment {
+    /// Whether this has every task of `other`, in the same role.
+    pub(super) fn includes(&self, other: &Self) -> bool {
+        self.has_each(other).all(|has| has)
+    }
+
+    /// Whether this has any task of `other`, in the same role.
+    fn overlaps(&self, other: &Self) -> bool {
+        self.has_each(other).any(|has| has)
+    }
+
+    fn has_each(&self, other: &Self) -> impl Iterator<Item = bool> {
+        let active = each(&other.active).map(|task| contains(&self.active, task));
+        active.chain(each(&other.standby).map(|task| contains(&self.standby, task)))
+    }
+}
+
+pub(super) fn collect<'a>(tasks: impl Iterator<Item = Task<'a>>) -> Tasks {
+    let mut all = Tasks::new();
+    for (id, partition) in tasks {
+        all.entry(id.clone()).or_default().insert(partition);
+    }
+    all
+}
+
+fn each(tasks: &Tasks) -> impl Iterator<Item = Task<'_>> {
+    tasks.iter().flat_map(|(id, partitions)| partitions.iter().map(move |p| (id, *p)))
+}
+
+fn filter(tasks: &Tasks, keep: impl Fn(Task<'_>) -> bool) -> Tasks {
+    collect(each(tasks).filter(|task| keep(*task)))
+}
+
+fn contains(tasks: &Tasks, (id, partition): Task<'_>) -> bool {
+    tasks.get(id).is_some_and(|partitions| partitions.contains(&partition))
+}
