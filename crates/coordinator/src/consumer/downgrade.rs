@@ -125,8 +125,8 @@ impl ConsumerGroup {
         let mut group = ClassicGroup::new(id.clone(), now.wall);
         for (member_id, member) in self.members.iter().filter(|(id, _)| !gone.contains(id)) {
             let classic = member.classic_member_metadata.as_ref()?;
-            let protocols = &classic.supported_protocols;
-            let metadata = protocols.first().map(|protocol| &protocol.metadata);
+            let protocols = self.classic_protocols(member_id)?;
+            let metadata = protocols.first().map(|(_, metadata)| metadata);
             let current = self.current.get(member_id);
             let assignment = current.map(|c| encode_assignment(image, metadata, &c.assigned));
             let member = Member {
@@ -135,7 +135,7 @@ impl ConsumerGroup {
                 client_host: member.client_host.clone(),
                 session_ms: classic.session_timeout_ms,
                 rebalance_ms: member.rebalance_timeout_ms,
-                protocols: protocols.iter().map(|p| (p.name.clone(), p.metadata.clone())).collect(),
+                protocols,
                 assignment: assignment.unwrap_or_default(),
                 join: None,
                 sync: None,

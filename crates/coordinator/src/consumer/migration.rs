@@ -252,7 +252,7 @@ impl GroupShard {
         let mut group = ConsumerGroup { epoch, assignment_epoch: epoch, ..Default::default() };
         let mut currents = Vec::new();
         for (member_id, member) in &classic.members {
-            let value = upgraded_member(member)?;
+            let value = upgraded_member(member, classic.protocol.as_ref())?;
             let assigned = decode_assignment(&image, &member.assignment, epoch)?;
             records.push(records::member(id, member_id, &value));
             group.apply_member(member_id.clone(), Some(value));
@@ -370,8 +370,13 @@ fn classic_metadata(request: &JoinGroupRequest) -> ClassicMemberMetadata {
 }
 
 /// A classic member as a member of a consumer group; `None` if its subscription is malformed.
-fn upgraded_member(member: &Member) -> Option<ConsumerGroupMemberMetadataValue> {
-    let (_, metadata) = member.protocols.first()?;
+fn upgraded_member(
+    member: &Member,
+    protocol: Option<&ByteString>,
+) -> Option<ConsumerGroupMemberMetadataValue> {
+    // A member that joined during the current rebalance need not support the group's last protocol.
+    let selected = member.protocols.iter().find(|(name, _)| Some(name) == protocol);
+    let (_, metadata) = selected.or(member.protocols.first())?;
     let subscription = subscription_of(metadata)?;
     let mut names = subscription.topics;
     names.sort_unstable();

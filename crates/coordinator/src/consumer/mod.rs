@@ -263,16 +263,12 @@ impl ConsumerGroup {
         self.current.get(member).map(|current| current.epoch)
     }
 
-    /// The protocols of a classic member.
+    /// The protocols of a classic member. If it repeated a name, the first entry counts.
     pub(crate) fn classic_protocols(&self, member: &str) -> Option<Protocols> {
         let classic = self.members.get(member)?.classic_member_metadata.as_ref()?;
-        Some(
-            classic
-                .supported_protocols
-                .iter()
-                .map(|p| (p.name.clone(), p.metadata.clone()))
-                .collect(),
-        )
+        let mut seen = BTreeSet::new();
+        let distinct = classic.supported_protocols.iter().filter(|p| seen.insert(&p.name));
+        Some(distinct.map(|p| (p.name.clone(), p.metadata.clone())).collect())
     }
 
     /// Whether a member speaks the classic protocol.

@@ -1,5 +1,7 @@
 //! Static members (KIP-345) that restart, with the same protocol or the other one.
 
+use ottla_coordinator::{Command, Response};
+
 use super::{Classic, Group, beat, image, join, with_instance};
 
 #[test]
@@ -118,4 +120,20 @@ fn a_stored_consumer_group_with_only_classic_members_is_downgraded_after_loading
     group.node.advance(0);
     assert_eq!(group.classic_beat(&x), 27);
     assert_eq!(group.classic_join(&mut x, &[]).unwrap().leader, x.id);
+}
+
+#[test]
+fn a_member_that_repeats_a_protocol_can_rejoin_after_a_downgrade() {
+    let mut group = Group::new(&[(1, 4)], 0);
+    group.beat(join("a", "t1"));
+    let mut member = Classic::of_instance("i");
+    let mut request = member.join(&[]);
+    request.protocols.extend_from_within(..);
+    let (_, mut responses) = group.node.handle(Command::JoinGroup(request), 9);
+    let Response::JoinGroup(joined) = responses.remove(0).1 else { panic!() };
+    member.id = joined.member_id;
+    group.beat(beat("a", -1, None));
+    group.node.advance(0);
+    assert_eq!(group.types(), ["classic"]);
+    assert_eq!(group.classic_join(&mut member, &[]).unwrap().error_code, 0);
 }
