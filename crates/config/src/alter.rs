@@ -203,6 +203,7 @@ fn apply_to_layer(
     checks::check(&candidate)
         .map_err(|e| AlterError::InvalidRequest(provided.redact_error(e).to_string()))?;
     check_threads(current, &candidate)?;
+    check_connections(current, &candidate)?;
     let mut delta = delta(existing, &after);
     // A rejected setting is stored but in no layer, and it must be possible to delete it.
     let is_rejected =
@@ -381,6 +382,19 @@ fn check_threads(current: &BrokerConfig, candidate: &BrokerConfig) -> Result<(),
                  and {}",
                 (old / 2).max(1),
                 old * 2
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A broker that admits no connection could not receive the request that lifts the limit, even after a restart.
+fn check_connections(current: &BrokerConfig, candidate: &BrokerConfig) -> Result<(), AlterError> {
+    for name in ["max.connections", "max.connection.creation.rate"] {
+        let is_zero = |config: &BrokerConfig| matches!(config.value(name), Some(Value::Integer(0)));
+        if is_zero(candidate) && !is_zero(current) {
+            return Err(AlterError::InvalidRequest(format!(
+                "{name}=0 would reject every new client: set at least 1"
             )));
         }
     }

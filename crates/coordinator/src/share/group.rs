@@ -612,6 +612,7 @@ impl GroupShard {
             Some(group) if !group.is_empty() => return Err(ErrorCode::NonEmptyGroup),
             Some(group) => group,
             None if self.has_other_kind(id) => return Err(ErrorCode::GroupIdNotFound),
+            None if begun.is_empty() => return Ok(()),
             None => &fresh,
         };
         let (mut initializing, mut initialized) =
