@@ -78,6 +78,7 @@ final class AdminSteps {
         int node = draw.between(1, world.nodes);
         List<TopicPartition> partitions = world.partitions(2);
         String path = world.usually("$node" + node + "/" + draw.below(world.setup.get("disks").asInt()) + ".path", "/missing", "");
+        world.enlargeSegments(partitions);
         world.admin("AlterReplicaLogDirs", "node " + node,
             "dirs", array(object("path", path, "topics", World.byTopic(partitions, "name partitions"))));
         if (path.startsWith("$")) {

@@ -94,6 +94,7 @@ final class ClientState {
             String name = topic.get("name").asText();
             topics.put(name, topic.get("partitions").size());
             topicNames.put(topic.get("topicId").asText(), name);
+            set(name + ".factors", topic.findValues("replicaNodes").stream().map(JsonNode::size).distinct().count());
             set(name + ".id", topic.get("topicId"));
             for (JsonNode partition : topic.get("partitions")) {
                 set(name + "/" + partition.get("partitionIndex") + ".leader", partition.get("leaderId"));

@@ -80,6 +80,11 @@ final class Execution {
         return Stream.of(errors).anyMatch(lastErrors::contains);
     }
 
+    /** Whether the current step is a successful heartbeat of a member that stays in its group. */
+    boolean isAfterHeartbeat() {
+        return current().name().endsWith("GroupHeartbeat") && state().get(current().client() + ".joined").asBoolean();
+    }
+
     /** Whether a difference has left the sides in different states. Then only the final read still runs. */
     boolean hasDiverged() {
         return diverged;

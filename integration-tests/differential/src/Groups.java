@@ -39,14 +39,20 @@ final class Groups {
     /** Checks a group after a step that may have changed it. Returns the request that describes a group of its current type. */
     Step inspect(Step step, JsonNode kafkaResponse) {
         String group = step.group();
-        JsonNode before = descriptions.getOrDefault(group, object("groupState", "Dead"));
-        String state = before.path("groupState").asText();
+        JsonNode before = descriptions.getOrDefault(group, object());
+        String state = before.path("groupState").asText("Dead");
         boolean wasClassic = !before.has("groupEpoch");
         List<String> errors = kafkaResponse.findValuesAsText("errorCode");
         uncertainty.add(group, Cause.UNSTORED_GROUP,
             state.equals("Dead") && !errors.contains("0") && errors.contains(Short.toString(Errors.OFFSET_METADATA_TOO_LARGE.code()))
                 || state.equals("Empty") && !wasClassic && step.is("JoinGroup")
                     && !sides.get(0).state.resolve(step.body().path("memberId")).asText().isEmpty());
+        uncertainty.add(group, Cause.FIRST_TASK_OFFSETS,
+            !before.has("topology") && (step.body().has("taskOffsets") || step.body().has("taskEndOffsets")));
+        uncertainty.add(group, Cause.REJECTED_INSTANCE, step.is("StreamsGroupHeartbeat")
+            && Errors.forCode(kafkaResponse.path("errorCode").shortValue()).name().endsWith("INSTANCE_ID"));
+        uncertainty.add(group, Cause.UPGRADE, wasClassic && !before.path("members").isEmpty() && step.is("ConsumerGroupHeartbeat"));
+        uncertainty.add(group, Cause.STATIC_UPGRADE, before.findValues("groupInstanceId").contains(step.body().path("instanceId")));
         for (String type : TYPES) {
             Step describe = describe(type, group);
             JsonNode kafka = sides.get(0).call(describe).at("/groups/0");
@@ -122,10 +128,35 @@ final class Groups {
         if (!allRespond || members.isEmpty()) {
             return object("errorCode", "NONE");
         }
-        JsonNode described = side.call(describe(type, group)).at("/groups/0");
+        return summarize(side, type, side.call(describe(type, group)).at("/groups/0"));
+    }
+
+    /** What all valid assignments have in common. */
+    private static JsonNode summarize(Side side, String type, JsonNode group) {
         Set<String> assigned = new TreeSet<>();
-        described.path("members").forEach(member -> assigned.addAll(owned(side, member.get("assignment"))));
-        return object("errorCode", "NONE", "state", described.path("groupState"), "assigned", assigned);
+        Set<String> unsubscribed = new TreeSet<>();
+        Set<String> uninformed = new TreeSet<>();
+        Set<String> subscriptions = new HashSet<>();
+        List<Integer> sizes = new ArrayList<>();
+        for (JsonNode member : group.path("members")) {
+            List<String> owned = owned(side, member.get("assignment"));
+            assigned.addAll(owned);
+            sizes.add(owned.size());
+            List<String> topics = stream(member.path("subscribedTopicNames")).map(JsonNode::asText).sorted().toList();
+            String regex = member.path("subscribedTopicRegex").asText("");
+            subscriptions.add(topics + regex);
+            if (!type.equals("Streams") && regex.isEmpty()) {
+                owned.stream().filter(partition -> !topics.contains(partition.split("/")[0])).forEach(unsubscribed::add);
+            }
+            String client = member.get("clientId").asText();
+            JsonNode received = side.state.get(client + (type.equals("Streams") ? ".activeTasks" : ".owned"));
+            if (!Set.copyOf(owned(side, object("topicPartitions", received))).equals(Set.copyOf(owned))) {
+                uninformed.add(client);
+            }
+        }
+        boolean isEven = type.equals("Consumer") && subscriptions.size() == 1;
+        return object("errorCode", "NONE", "state", group.path("groupState"), "assigned", assigned, "unsubscribed", unsubscribed,
+            "uninformed", uninformed, "sizes", isEven ? sizes.stream().sorted() : null);
     }
 
     /** Each member's target assignment. Also checks that no partition or active task has two owners. */

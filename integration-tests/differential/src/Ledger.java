@@ -58,10 +58,8 @@ final class Ledger {
 
     /** Checks that DeleteRecords or retention accounts for each record below the log start offset. */
     void checkStart(TopicPartition partition, long start) {
-        Log log = log(partition);
-        log.entries.headMap(start).forEach((offset, entry) -> require(
-            offset < log.deletedBefore || uncertainty.mayExpire(partition.topic(), entry.content.timestamp())
-                || isCompactable(partition, offset, entry), "retention deletes only expired records", partition, offset));
+        log(partition).entries.headMap(start).forEach((offset, entry) ->
+            require(mayBeDeleted(partition, offset, entry), "retention deletes only expired records", partition, offset));
     }
 
     /** Checks the records that a client received for the offsets in [from, to). */
@@ -76,6 +74,22 @@ final class Ledger {
         entries.subMap(from, Math.max(from, to)).forEach((offset, entry) -> require(
             received.containsKey(offset) || committedOnly && entry.outcome == Outcome.ABORTED || isCompactable(partition, offset, entry),
             "a read skips no record", partition, offset));
+    }
+
+    /** Checks that a lookup by timestamp passed over no record that cleanup has to keep. */
+    void checkLookup(TopicPartition partition, long timestamp, long found) {
+        Log log = log(partition);
+        // Kafka searches only one segment, whose matching records may have been deleted.
+        if (found >= 0 || !kind.equals("kafka")) {
+            log.entries.headMap(found < 0 ? Long.MAX_VALUE : found).forEach((offset, entry) -> require(
+                entry.content.timestamp() < timestamp || mayBeDeleted(partition, offset, entry),
+                "a lookup skips no record", partition, offset));
+        }
+    }
+
+    private boolean mayBeDeleted(TopicPartition partition, long offset, Entry entry) {
+        return offset < log(partition).deletedBefore || uncertainty.mayExpire(partition.topic(), entry.content.timestamp())
+            || isCompactable(partition, offset, entry);
     }
 
     private boolean isCompactable(TopicPartition partition, long offset, Entry entry) {

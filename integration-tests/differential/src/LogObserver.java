@@ -21,7 +21,17 @@ record LogObserver(Side side) {
                 Map<TopicPartition, JsonNode> requested = byPartition(request.path("topics"));
                 byPartition(response.path("responses")).forEach((partition, data) ->
                     fetched(partition, requested.getOrDefault(partition, object()).path("fetchOffset").asLong(Long.MAX_VALUE), data));
+                if (step.is("Fetch") && response.findValues("records").stream().allMatch(found -> Batches.of(found).sizeInBytes() == 0)) {
+                    fetchedNothing(request, response);
+                }
             }
+            case "ListOffsets" -> byPartition(response.path("topics")).forEach((partition, result) -> {
+                long timestamp = byPartition(request.get("topics")).get(partition).path("timestamp").asLong();
+                long found = result.get("offset").asLong();
+                if (timestamp >= 0 && result.get("errorCode").asInt() == 0 && (found >= 0 || request.path("isolationLevel").asInt() == 0)) {
+                    side.ledger.checkLookup(partition, timestamp, found);
+                }
+            });
             case "DeleteRecords" -> byPartition(response.path("topics")).forEach((partition, result) -> {
                 long offset = byPartition(request.get("topics")).get(partition).get("offset").asLong();
                 side.ledger.deleteRecords(partition, Math.min(offset < 0 ? Long.MAX_VALUE : offset, result.get("lowWatermark").asLong()));
@@ -71,6 +81,18 @@ record LogObserver(Side side) {
                     String producer = step.client() + "/" + ClientState.key(partition);
                     side.state.set(producer + ".sequence", batch.lastSequence() + 1 & Integer.MAX_VALUE);
                 }
+            }
+        });
+    }
+
+    /** Whatever its limits, a Fetch returns a batch if one of its partitions has one. */
+    private void fetchedNothing(JsonNode request, JsonNode response) {
+        Map<TopicPartition, JsonNode> results = byPartition(response.path("responses"));
+        byPartition(request.path("topics")).forEach((partition, wanted) -> {
+            JsonNode data = results.getOrDefault(partition, object());
+            if (data.path("errorCode").asInt(-1) == 0 && data.path("preferredReadReplica").asInt(-1) < 0 && !data.has("divergingEpoch")) {
+                long end = data.get(request.path("isolationLevel").asInt() == 0 ? "highWatermark" : "lastStableOffset").asLong();
+                side.ledger.checkRead(partition, wanted.path("fetchOffset").asLong(), end, Map.of(), false);
             }
         });
     }

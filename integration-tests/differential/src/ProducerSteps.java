@@ -145,7 +145,7 @@ final class ProducerSteps {
         boolean needsResponse = !client.equals("plain")
             || partitions.stream().anyMatch(partition -> world.execution.uncertainty.has(partition.topic(), Cause.APPEND_TIME));
         ObjectNode body = object("transactionalId", world.usually(id, id, id, null), "timeoutMs", draw.of(20_000, 30_000),
-            "acks", world.usually(draw.of(-1, -1, -1, 1, needsResponse ? -1 : 0), -1, 2), "topicData", topics);
+            "acks", world.usually(draw.of(-1, -1, -1, 1, needsResponse ? -1 : 0), -1, id == null ? 2 : 1), "topicData", topics);
         String to = world.leader(partitions);
         world.send("Produce", version, client, to, body);
         if (!client.equals("plain") && draw.percent(8)) {

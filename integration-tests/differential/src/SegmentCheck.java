@@ -65,7 +65,9 @@ record SegmentCheck(Side side) {
         FileRecords records = FileRecords.open(segment.toFile(), false);
         try (var channel = records.channel()) {
             // Zeros follow the batches of a preallocated segment.
-            for (ByteBuffer length = ByteBuffer.allocate(4); channel.read(length.clear(), position + 8L) > 0 && length.getInt(0) != 0;) {
+            for (ByteBuffer length = ByteBuffer.allocate(4); channel.read(length.clear(), position + 8L) == 4 && length.getInt(0) != 0;) {
+                require(position + 12L + length.getInt(0) <= records.sizeInBytes(), segment,
+                    "has " + records.sizeInBytes() + " bytes, but a batch of length " + length.getInt(0) + " at " + position);
                 RecordBatch batch = records.batchesFrom(position).iterator().next();
                 require(batch.baseOffset() >= next, segment, "has a batch out of order at " + position);
                 for (Record record : Batches.records(batch)) {

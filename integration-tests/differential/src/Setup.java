@@ -91,7 +91,7 @@ final class Setup {
         int nodes = setup.get("nodes").asInt();
         List<Step> steps = draw.list(0, 2, () -> Step.action(Step.CONFIGURE_BROKERS, object("resourceType", Settings.BROKER.type,
             "resourceName", nodes == 1 && draw.percent(30) ? "1" : "", "configs", Settings.configs(Settings.BROKER.draw(draw)))));
-        if (draw.percent(15)) {
+        if (draw.percent(nodes == 1 ? 25 : 50)) {
             steps.add(Step.action(Step.RESTART, object("node", draw.between(1, nodes), "kill", draw.percent(40))));
         }
         return steps;

@@ -59,7 +59,7 @@ record Step(String name, int version, String client, String to, JsonNode body) {
 
     boolean isReadOnly() {
         return name.contains("Describe") || name.startsWith("List") || is("OffsetFetch", "OffsetForLeaderEpoch", "FindCoordinator")
-            || is("Fetch") && !parks() && body.path("sessionEpoch").asText("-1").equals("-1");
+            || body.path("validateOnly").asBoolean() || is("Fetch") && !parks() && body.path("sessionEpoch").asText("-1").equals("-1");
     }
 
     /** The group whose coordinator or share partitions the request addresses, or null. */

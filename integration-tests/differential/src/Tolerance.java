@@ -6,6 +6,7 @@ import com.fasterxml.jackson.databind.JsonNode;
 import differential.Uncertainty.Cause;
 import java.util.List;
 import java.util.function.BiPredicate;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
 /** The differences that do not fail a history. Each names its row in docs/COMPATIBILITY.md, which gives the reason. */
@@ -15,9 +16,13 @@ enum Tolerance {
     SERVER_ERROR("Invalid request that Kafka has no error code for", false, (d, run) ->
         d.are("UNKNOWN_SERVER_ERROR", "(?!NONE).+")),
     ERROR_ORDER("Request that is invalid in several ways", false, (d, run) ->
-        d.step().is("Produce") && (d.are("(?!NONE).+", "INVALID_REQUIRED_ACKS") || d.are("RECORD_LIST_TOO_LARGE", "(?!NONE).+"))
+        d.step().is("Produce") && (d.are("(?!NONE).+", "INVALID_REQUIRED_ACKS") || d.are("RECORD_LIST_TOO_LARGE", "(?!NONE).+")
+            || d.are("INVALID_RECORD|CORRUPT_MESSAGE|UNSUPPORTED_COMPRESSION_TYPE", "NOT_LEADER_OR_FOLLOWER"))
             || d.are("INVALID_REQUEST|INVALID_GROUP_ID", "NOT_COORDINATOR")
-            || d.step().name().endsWith("AlterConfigs") && d.are("INVALID_.*", "UNKNOWN_TOPIC_OR_PARTITION")),
+            || d.step().name().endsWith("AlterConfigs") && (d.are("INVALID_.*", "UNKNOWN_TOPIC_OR_PARTITION")
+                || d.are("INVALID_.*", "INVALID_.*") && d.sibling("resourceName").asText().matches("|.* .*")
+                    && d.sibling("resourceType").asInt() != Settings.BROKER.type)
+            || d.involves("OFFSET_METADATA_TOO_LARGE") && !d.involves("NONE")),
 
     CREATED_SETTINGS("Settings in a CreateTopics response", false, (d, run) -> d.step().is("CreateTopics") && d.in("value")
         && (d.kafka().asText().replace(" ", "").equalsIgnoreCase(d.ottla().asText())
@@ -26,8 +31,11 @@ enum Tolerance {
     LIST_ITEMS("Spaces and empty items when appending to or subtracting from a list", true, (d, run) ->
         run.uncertainty.affects(d.step(), Cause.UNTRIMMED_LIST) && (d.in("[cleanup.policy]") && d.in("value")
             || d.are("INVALID_CONFIG", "NONE") && d.step().body().findValuesAsText("configOperation").contains("2"))),
-    LOCAL_RETENTION("Dynamic `log.local.retention.*` above the total retention", false, (d, run) ->
-        d.are("INVALID_REQUEST", "NONE") && d.sibling("errorMessage").asText().matches(".*log.local.retention.*Value must not.*")),
+    LOCAL_RETENTION("Dynamic `log.local.retention.*` or `log.remote.copy.lag.*` above the retention", false, (d, run) ->
+        onlyKafkaRejects(d, "log.(local.retention|remote.copy.lag).*Value must not")),
+    REMOTE_THREADS("Dynamic thread counts of tiered storage", false, (d, run) -> onlyKafkaRejects(d, "thread count .* remote.log")),
+    GROUP_SPELLING("`share.auto.offset.reset` in upper case; repeated item in `streams.rack.aware.assignment.tags`", false, (d, run) ->
+        onlyKafkaRejects(d, "Earliest for configuration share.auto.offset.reset|duplicate tag keys")),
     REMOVED_ELR("Replica that a reassignment removes", false, (d, run) -> d.in("eligibleLeaderReplicas") && d.ottla().isEmpty()
         && stream(d.kafka()).noneMatch(stream(d.sibling("replicaNodes")).toList()::contains)),
     MIN_ISR_DEFAULT("Cluster-wide AlterConfigs without `min.insync.replicas`, with eligible leader replicas (ELR)", false, (d, run) ->
@@ -38,6 +46,8 @@ enum Tolerance {
             && (d.ottla().equals(d.sibling("logStartOffset")) || d.step().version() < 5)),
     RECORD_ERRORS("Batch with many invalid records", false, (d, run) ->
         d.in("recordErrors") && d.path().get(d.path().size() - 1).matches("\\[\\d{3}]")),
+    APPEND_TIME_FLAG("Produced batch with the LogAppendTime flag", true, (d, run) ->
+        d.are("INVALID_TIMESTAMP", ".+") && d.step().body().findValuesAsText("defect").contains("appendTime")),
     STORED_RECORD_SIZE("Stored record above `max.decompressed.message.bytes`", false, (d, run) ->
         d.step().is("ListOffsets") && d.are("INVALID_RECORD", "NONE") && run.uncertainty.affects(d.step(), Cause.RECORD_SIZE_LIMIT)),
     OVERSIZED_DUPLICATE("Retry of a stored batch that exceeds the segment size", false, (d, run) ->
@@ -47,30 +57,22 @@ enum Tolerance {
             && d.ottla().asBoolean() && d.kafkaResponse().findParents("lastStableOffset").stream().anyMatch(partition ->
                 partition.get("records").isEmpty() && !partition.get("lastStableOffset").equals(partition.get("highWatermark")))),
     ROLL_WAKES("Fetch that waits for `min_bytes` while a segment rolls", false, (d, run) ->
-        d.step().is("Fetch") && d.in(Execution.PARKED) && d.ottla().asBoolean() && hasRecords(d.kafkaResponse())
+        d.step().is("Fetch") && d.step().parks() && hasRecords(d.kafkaResponse())
+            && (d.in(Execution.PARKED) && d.ottla().asBoolean() || d.in("highWatermark", "lastStableOffset") && run.nodes() > 1)
             && d.kafkaResponse().findValues("bytes").stream().mapToInt(JsonNode::asInt).sum() < d.step().body().path("minBytes").asInt()),
     LARGE_BATCH_WAKES("Waiting Fetch whose `partition_max_bytes` is below `min_bytes`", false, (d, run) ->
         d.step().is("Fetch") && d.in(Execution.PARKED) && d.kafka().asBoolean()
             && d.step().body().findPath("partitionMaxBytes").asInt() < d.step().body().path("minBytes").asInt()),
-    NON_REPLICA("Follower's Fetch with a leader error", false, (d, run) ->
-        d.step().is("Fetch") && d.step().body().findPath("replicaId").asInt(-1) >= 0 && d.in("nodeEndpoints")),
-    NON_REPLICA_EPOCH("Fetch with a diverging epoch from a broker that is not a replica", false, (d, run) ->
-        d.step().is("Fetch") && d.step().body().findPath("replicaId").asInt() > run.nodes()
-            && d.step().body().findValue("lastFetchedEpoch") != null && d.are("UNKNOWN_LEADER_EPOCH|NOT_LEADER_OR_FOLLOWER", ".+")
-            && d.ottlaSibling("records").isEmpty()),
-    EMPTY_SESSION("Fetch that opens a session without partitions", true, (d, run) ->
-        d.in("sessionId") && d.are("set", "0") && d.step().body().path("topics").isEmpty()),
-    UNCHANGED_PARTITION("Partition without news in a session's response", false, (d, run) -> d.isItem() && d.path().size() <= 4
-        && (d.step().is("Fetch") && !d.step().isReadOnly() && isBlank(d.ottla())
-            || d.step().is("ShareFetch", "ShareAcknowledge") && !acknowledges(d) && (isBlank(d.kafka()) || isBlank(d.ottla())))),
-    SESSION_ORDER("Consumer's fetch session with more records than fit", false, (d, run) -> d.step().is("Fetch")
-        && !d.step().isReadOnly() && isAmountRead(d) && run.uncertainty.has(d.step().client(), Cause.SEVERAL_PARTITIONS)
-        && hasRecords(d.kafkaResponse()) && hasRecords(d.ottlaResponse())),
+    UNCHANGED_PARTITION("Partition without news in a share session's response", false, (d, run) -> d.isItem() && d.path().size() <= 4
+        && d.step().is("ShareFetch", "ShareAcknowledge") && !acknowledges(d) && (isBlank(d.kafka()) || isBlank(d.ottla()))),
     FIRST_SEQUENCE("Producer's first transactional batch on a partition with a sequence above 0, Produce v12+", true, (d, run) ->
         d.are("NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER") && d.step().version() >= 12 && d.step().body().hasNonNull("transactionalId")
             && d.step().body().findValuesAsText("sequence").stream().anyMatch(sequence -> sequence.matches(".* 1|[1-9]\\d*"))),
+    ABORTABLE_VERSION("Write to a partition that is not in the transaction, beside clients of other versions", false, (d, run) ->
+        d.involves("TRANSACTION_ABORTABLE") && d.involves("INVALID_TXN_STATE") && d.step().is("Produce", "TxnOffsetCommit")
+            && d.are(".*", d.step().version() >= (d.step().is("Produce") ? 11 : 4) ? "TRANSACTION_ABORTABLE" : "INVALID_TXN_STATE")),
     REJECTED_BATCH_ADDS("Transactional batch to an internal topic or a non-leader, or with invalid `acks`", true, (d, run) ->
-        d.step().is("DescribeTransactions") && run.failedWith("NOT_LEADER_OR_FOLLOWER", "INVALID_REQUIRED_ACKS")
+        d.step().is("DescribeTransactions") && run.failedWith("NOT_LEADER_OR_FOLLOWER")
             && d.in("topics", "transactionState", "transactionStartTimeMs")),
 
     UNSTORED_GROUP("Rejected commit to a new group; rejected JoinGroup to an empty group of another type", true, (d, run) ->
@@ -81,19 +83,27 @@ enum Tolerance {
     FAILED_UPGRADE("Classic group that cannot be upgraded", true, (d, run) ->
         d.in(Execution.PARKED) && run.current().is("ConsumerGroupHeartbeat")
             && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED")),
+    STALE_UPGRADE("Upgrade of a classic group with a member that lacks its last protocol, or owns a deleted partition", true, (d, run) ->
+        d.step().is("ConsumerGroupHeartbeat") && d.are("UNKNOWN_SERVER_ERROR", "NONE") && inGroup(d, run, Cause.UPGRADE)),
+    STATIC_UPGRADE("Static member that upgrades a classic group with unassigned partitions", true, (d, run) ->
+        inGroup(d, run, Cause.STATIC_UPGRADE) && d.in("memberEpoch", "groupEpoch") && d.ottla().asInt() == d.kafka().asInt() + 1),
     DOWNGRADE("Downgrade of a `consumer` group that is still reconciling", true, (d, run) -> inGroup(d, run, Cause.DOWNGRADE)
         && (d.in("leader", "skipAssignment", "assignment", "memberAssignment", "generationId") || d.are("Stable", "PreparingRebalance"))),
-    TOPOLOGY_COUNTS("Partition counts in StreamsGroupDescribe", false, (d, run) -> d.in("topology") && d.in("partitions")),
+    TOPOLOGY_COUNTS("Partition counts in StreamsGroupDescribe", false, (d, run) -> d.in("topology") && d.in("partitions")
+        && (d.kafka().asInt() == 0 || !run.isAfterHeartbeat())),
     FIRST_TASK_OFFSETS("Task offsets in the heartbeat that creates a streams group", false, (d, run) ->
-        d.in("taskOffsets", "taskEndOffsets") && d.kafka().isMissingNode()),
+        d.in("taskOffsets", "taskEndOffsets") && d.kafka().isMissingNode() && inGroup(d, run, Cause.FIRST_TASK_OFFSETS)),
     ENDPOINTS_NOT_READY("Endpoints of a streams group whose topics are missing or do not match", true, (d, run) ->
         d.are("UNKNOWN_SERVER_ERROR", "NONE") && (d.step().is(Step.STABILIZE) || !d.ottlaSibling("status").isEmpty())),
     DEPARTED_ENDPOINT("Streams member with an endpoint that leaves", false, (d, run) -> inGroup(d, run, Cause.DEPARTED_ENDPOINT)
         && (d.in("endpointInformationEpoch") || d.path().equals(List.of("partitionsByUserEndpoint")))),
+    REJECTED_INSTANCE("Streams member that is rejected for a duplicate instance id", true, (d, run) ->
+        inGroup(d, run, Cause.REJECTED_INSTANCE) && (d.in("groupEpoch", "memberEpoch") && d.kafka().asInt() > d.ottla().asInt()
+            || d.in("activeTasks", "standbyTasks") && d.kafka().isEmpty() || d.in("groupState") && d.involves("Reconciling"))),
     NOT_READY_FILTER("ListGroups with the state filter `NotReady`", false, (d, run) -> d.step().is("ListGroups")
         && d.ottla().path("groupState").asText().equals("NotReady") && d.step().body().toString().contains("NotReady")),
     REMOVED_TASK("Streams member that reports a task beyond the partition count", true, (d, run) ->
-        d.are("INVALID_REQUEST", "NONE") && d.sibling("errorMessage").asText().startsWith("Task ")),
+        onlyKafkaRejects(d, "^Task ")),
     CHAINED_REPARTITION("Repartition topic that is not co-partitioned, downstream of topics with different partition counts", true,
         (d, run) -> run.uncertainty.has(run.current().group(), Cause.CHAINED_REPARTITION)
             && (d.step().is("Metadata") && d.in("partitions") && d.kafka().isMissingNode() || d.in("status", "state", "assigned"))),
@@ -109,6 +119,14 @@ enum Tolerance {
         && d.ottlaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_ID") && d.are("UNKNOWN_SERVER_ERROR", "NONE")),
     SHARE_EPOCH("Altering or deleting a share group's offsets", false, (d, run) ->
         inGroup(d, run, Cause.SHARE_OFFSETS_CHANGED) && d.in("groupEpoch", "assignmentEpoch", "memberEpoch", "leaderEpoch")),
+    SHARE_NEGATIVE_PARTITION("Negative partition in AlterShareGroupOffsets", true, (d, run) ->
+        d.are("UNKNOWN_SERVER_ERROR", "NONE") && d.sibling("errorMessage").asText().contains("invalid partitionId")),
+    SHARE_LAG("Lag of a share partition that starts outside the log", false, (d, run) -> d.in("lag")
+        && (d.are("-.*", "0") && d.sibling("startOffset").asLong() > 0 || d.ottla().asLong() >= 0 && d.ottla().asLong() < d.kafka().asLong()
+            && run.uncertainty.has(d.path().get(3).replaceAll("[\\[\\]]", ""), Cause.DELETE_RECORDS, Cause.RETENTION))),
+    SHARE_NO_OFFSETS("DeleteShareGroupOffsets for a group that never had offsets", false, (d, run) ->
+        d.step().is("DeleteShareGroupOffsets") && d.kafkaResponse().path("responses").isEmpty()
+            && d.ottla().path("errorCode").asText().equals("UNKNOWN_TOPIC_OR_PARTITION")),
     SHARE_RESET("`share.auto.offset.reset=by_duration` without a record that recent", true, (d, run) ->
         d.step().is("ShareFetch") && d.are("OFFSET_NOT_AVAILABLE", "NONE")),
     SHARE_ACKNOWLEDGING("ShareFetch with acknowledgements", false, (d, run) -> d.in("waited") && d.are("true", "false") && acknowledges(d)),
@@ -145,10 +163,14 @@ enum Tolerance {
         inGroup(d, run, Cause.ASSIGNMENT_TIME) && d.in("groupEpoch", "assignmentEpoch", "groupState", "status")),
     STALE_EPOCH("Requests that depend on such an assignment", true, (d, run) ->
         inGroup(d, run, Cause.ASSIGNMENT, Cause.ASSIGNMENT_TIME, Cause.SHARE_OFFSETS_CHANGED)
-            && d.involves("FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION", "REBALANCE_IN_PROGRESS")
+            && (d.involves("FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION") && !hasCurrentEpoch(d.step())
+                || d.involves("REBALANCE_IN_PROGRESS") || d.involves("ILLEGAL_GENERATION") && inGroup(d, run, Cause.DOWNGRADE))
             || inGroup(d, run, Cause.ASSIGNMENT_TIME) && d.involves("GROUP_SUBSCRIBED_TO_TOPIC")),
     LISTED_STATE("Requests that depend on such an assignment", false, (d, run) -> d.step().is("ListGroups") && World.GROUPS.stream()
         .anyMatch(group -> d.in("[" + group + "]") && run.uncertainty.has(group, Cause.ASSIGNMENT, Cause.ASSIGNMENT_TIME))),
+    MIXED_FACTOR("Replication factor of added partitions, if the topic's partitions differ in it", true, (d, run) ->
+        d.step().is("CreatePartitions") && d.involves("INVALID_REPLICA_ASSIGNMENT") && d.involves("NONE")
+            && run.state().get(d.sibling("name").asText() + ".factors").asInt() > 1),
     PLACEMENT("Placement of coordinators and of automatically created topics", false, (d, run) -> run.nodes() > 1
         && (d.in("controllerId") || d.step().is("FindCoordinator") && !d.isErrorCode()
             || d.step().is("ListGroups", "ListTransactions") && d.isItem() && !d.path().get(1).contains(d.step().to().split(" ")[1])
@@ -181,6 +203,14 @@ enum Tolerance {
 
     private static boolean inGroup(Difference d, Execution run, Cause... any) {
         return run.uncertainty.has(d.step().group(), any);
+    }
+
+    private static boolean onlyKafkaRejects(Difference d, String message) {
+        return d.are("INVALID_.*", "NONE") && Pattern.compile(message).matcher(d.sibling("errorMessage").asText()).find();
+    }
+
+    private static boolean hasCurrentEpoch(Step step) {
+        return step.body().toString().contains(".memberEpoch\"");
     }
 
     private static boolean acknowledges(Difference d) {

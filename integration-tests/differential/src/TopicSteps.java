@@ -66,6 +66,7 @@ final class TopicSteps {
     void moveLeaders() {
         List<TopicPartition> partitions = world.partitions(3);
         if (draw.percent(80)) {
+            world.enlargeSegments(partitions);
             world.admin("AlterPartitionReassignments", world.anyNode(), "timeoutMs", timeout(),
                 "allowReplicationFactorChange", draw.percent(85),
                 "topics", World.byTopic(partitions, "name partitions", partition -> object(

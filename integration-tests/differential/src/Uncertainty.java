@@ -19,13 +19,12 @@ final class Uncertainty {
         RETENTION,
         /** Batch sizes depend on the compression library, or segment boundaries on the clock. */
         LAYOUT,
+        SMALL_SEGMENTS,
         APPEND_TIME,
         DELETE_RECORDS,
         TRANSACTIONS,
         /** A request had a list with spaces or without items. */
         UNTRIMMED_LIST,
-        /** Of a fetch session. */
-        SEVERAL_PARTITIONS,
         /** Records of a share group may be available behind acquired ones. */
         REDELIVERY,
         /** The final state of cleanup depends on when it ran. */
@@ -42,9 +41,16 @@ final class Uncertainty {
         DEPARTED_ENDPOINT,
         /** A consumer group became classic while it was reconciling, or through a static member's JoinGroup. */
         DOWNGRADE,
+        /** A streams group has rejected a second member with a known instance id. */
+        REJECTED_INSTANCE,
+        UPGRADE,
+        /** A member of the consumer protocol has replaced a static member of a classic group. */
+        STATIC_UPGRADE,
         /** A rejected request has created or removed an empty group in Kafka's memory. */
         UNSTORED_GROUP,
         SHARE_OFFSETS_CHANGED,
+        /** The heartbeat that created a streams group had task offsets. */
+        FIRST_TASK_OFFSETS,
         /** Repartition topics are co-partitioned only with each other, and another one has an explicit partition count. */
         UNRELATED_COUNT,
         RECORD_SIZE_LIMIT,
@@ -60,7 +66,6 @@ final class Uncertainty {
     private final Map<String, Long> retentionMs = new HashMap<>();
     /** The names that each fetch session and share group has used. */
     private final Map<String, Set<String>> sessions = new HashMap<>();
-    private final Map<String, Set<String>> sessionPartitions = new HashMap<>();
 
     boolean has(String name, Cause... any) {
         return Stream.of(any).anyMatch(causes.getOrDefault(name, Set.of())::contains);
@@ -87,10 +92,6 @@ final class Uncertainty {
         JsonNode body = step.body();
         if (step.is("ShareFetch", "ShareAcknowledge") || step.is("Fetch") && !step.isReadOnly()) {
             sessions.computeIfAbsent(session(step), key -> new HashSet<>()).addAll(step.names());
-            Set<String> partitions = sessionPartitions.computeIfAbsent(step.client(), key -> new HashSet<>());
-            body.path("topics").forEach(topic -> topic.findValues("partition")
-                .forEach(index -> partitions.add(Json.first(topic, "topic", "topicId") + "/" + index)));
-            add(step.client(), Cause.SEVERAL_PARTITIONS, partitions.size() > 1);
             add(step.group(), Cause.REDELIVERY, body.path("shareAcquireMode").asInt() == 1 || body.path("shareSessionEpoch").asInt() == -1
                 || body.findValues("acknowledgeTypes").toString().contains("2"));
         }
@@ -127,6 +128,7 @@ final class Uncertainty {
         add(topic, Cause.APPEND_TIME, values.path("message.timestamp.type").asText().equals("LogAppendTime"));
         add(topic, Cause.LAYOUT, !values.path("compression.type").asText().matches("producer|uncompressed")
             || values.path("segment.ms").asLong() < HISTORY_MS || values.path("segment.jitter.ms").asLong() > 1);
+        add(topic, Cause.SMALL_SEGMENTS, values.hasNonNull("internal.segment.bytes") || values.path("segment.bytes").asInt() < 1 << 24);
         add(topic, Cause.RECORD_SIZE_LIMIT, values.path("max.decompressed.message.bytes").asInt() < 1 << 24);
         boolean bySize = values.path("retention.bytes").asLong() >= 0;
         long ms = values.path("retention.ms").asLong();

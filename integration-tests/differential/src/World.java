@@ -5,6 +5,7 @@ import static differential.Json.object;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import differential.Uncertainty.Cause;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
@@ -76,6 +77,19 @@ final class World {
     void configureGroup(String group, Map<String, String> settings) {
         admin("IncrementalAlterConfigs", "node 1", "resources", array(
             object("resourceType", Settings.GROUP.type, "resourceName", group, "configs", Settings.configs(new TreeMap<>(settings)))));
+    }
+
+    /** Kafka cannot copy a replica if one read from the source exceeds the segment size, so a move is preceded by this. */
+    void enlargeSegments(List<TopicPartition> partitions) {
+        JsonNode configs = array(object("name", "internal.segment.bytes", "configOperation", 1, "value", null),
+            object("name", "segment.bytes", "value", "16777216"));
+        List<JsonNode> resources = partitions.stream()
+            .filter(partition -> execution.uncertainty.has(partition.topic(), Cause.SMALL_SEGMENTS))
+            .filter(partition -> state.get(ClientState.key(partition) + ".end").asLong() > 0).map(TopicPartition::topic).distinct()
+            .<JsonNode>map(topic -> object("resourceType", Settings.TOPIC.type, "resourceName", topic, "configs", configs)).toList();
+        if (!resources.isEmpty()) {
+            admin("IncrementalAlterConfigs", "node 1", "resources", resources);
+        }
     }
 
     void awaitExpiry() {
