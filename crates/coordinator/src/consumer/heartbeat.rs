@@ -613,7 +613,7 @@ impl Plan<'_> {
         let reads = !self.member.subscribed_topic_names.is_empty()
             || subscription::expression(self.member).is_some();
         let is_changed = match before {
-            None => reads || self.is_new,
+            None => reads,
             Some(_) => !is_same,
         };
         let assignor = config.assignor(preferred(members.iter().map(|(_, member)| *member)));
@@ -623,6 +623,8 @@ impl Plan<'_> {
             || assignor != config.assignor(self.group.preferred_assignor())
         {
             news.epoch = news.epoch.saturating_add(1);
+        }
+        if self.is_new || news.epoch != self.group.epoch {
             records.push(records::group(self.group_id, news.epoch, hash));
         }
         if news.epoch > news.assignment_epoch && is_due {

@@ -96,15 +96,16 @@ impl GroupShard {
             self.timers.set_if_absent(Timer::FirstTasks(group.clone()), at(millis));
         }
         let reported = (request.task_offsets.as_deref(), request.task_end_offsets.as_deref());
-        self.joining_offsets = (reported != (None, None)).then(|| {
-            let known =
-                self.streams.get(&group).and_then(|known| known.transient.offsets.get(&member));
-            let known = known.cloned().unwrap_or_default();
-            TaskOffsets {
-                positions: reported.0.map_or(known.positions, detach_offsets),
-                ends: reported.1.map_or(known.ends, detach_offsets),
-            }
-        });
+        self.joining_offsets =
+            (request.member_epoch >= JOINING && reported != (None, None)).then(|| {
+                let known =
+                    self.streams.get(&group).and_then(|known| known.transient.offsets.get(&member));
+                let known = known.cloned().unwrap_or_default();
+                TaskOffsets {
+                    positions: reported.0.map_or(known.positions, detach_offsets),
+                    ends: reported.1.map_or(known.ends, detach_offsets),
+                }
+            });
         if let Some(known) = self.streams.get_mut(&group) {
             if step.is_settled {
                 known.transient.seen = self.topics.changes();

@@ -29,17 +29,18 @@ impl MemberAssignment {
             MemberState::Stable | MemberState::Unreleased => self.epoch,
         };
         let Assignment { active, standby } = &self.assigned;
+        // As in Kafka, a task that the member has just revoked returns with its next heartbeat.
+        let is_free = |(id, p): Task<'_>| !self.revoking.has(id, p) && is_free(id, p);
         let revoking = Assignment {
             active: filter(active, |(id, p)| !target.runs(id, p)),
             standby: filter(standby, |(id, p)| !target.has(id, p)),
         };
         let is_revoking = !revoking.is_empty() && !has_revoked(&revoking);
         let next_active = filter(&target.active, |task| {
-            contains(active, task) || (!is_revoking && is_free(task.0, task.1))
+            contains(active, task) || (!is_revoking && is_free(task))
         });
         let standbys = each(&target.standby).filter(|&task| {
-            contains(standby, task)
-                || ((!is_revoking || contains(active, task)) && is_free(task.0, task.1))
+            contains(standby, task) || ((!is_revoking || contains(active, task)) && is_free(task))
         });
         let awaiting_promotion = each(standby)
             .filter(|&task| contains(&target.active, task) && !contains(&next_active, task));

@@ -34,7 +34,8 @@ impl TransactionFilter {
     pub fn new(request: &ListTransactionsRequest) -> Result<(Self, Vec<ByteString>), ErrorCode> {
         let mut unknown = Vec::new();
         let mut states = BTreeSet::new();
-        for name in BTreeSet::from_iter(&request.state_filters) {
+        let mut seen = BTreeSet::new();
+        for name in request.state_filters.iter().filter(|name| seen.insert(*name)) {
             match TransactionState::from_name(name) {
                 Some(state) => drop(states.insert(state)),
                 None => unknown.push(name.clone()),

@@ -33,6 +33,9 @@ const RECORD_LIMIT: i8 = 1;
 /// A session larger than this drops the partitions that do not exist, after their error is reported once.
 const UNCHECKED_PARTITIONS_MAX: usize = 1000;
 
+/// The longest delay of SHARE_SESSION_LIMIT_REACHED. Another session may end meanwhile.
+const SESSION_LIMIT_DELAY_MS: i32 = 500;
+
 pub(super) struct ShareFetch;
 
 /// Whether a partition's error completes the fetch immediately. With any other error, such as the one for a
@@ -49,7 +52,7 @@ impl Handler for ShareFetch {
     const RULE: Rule = Rule::Group(Operation::Read);
 
     fn handle(ctx: &Context<'_>, request: ShareFetchRequest) -> Reply<ShareFetchResponse> {
-        let deadline = ctx.deadline(request.max_wait_ms);
+        let deadline = ctx.deadline(request.max_wait_ms.min(SESSION_LIMIT_DELAY_MS));
         match begin(ctx, request) {
             Err(ErrorCode::ShareSessionLimitReached) => {
                 Reply::now_or_wait(ctx, SessionLimitWait(deadline), deadline <= ctx.now.monotonic)
@@ -63,7 +66,7 @@ impl Handler for ShareFetch {
     }
 }
 
-/// Delays SHARE_SESSION_LIMIT_REACHED until the request's deadline, because clients retry without a backoff.
+/// Delays SHARE_SESSION_LIMIT_REACHED, because clients retry without a backoff.
 struct SessionLimitWait(Monotonic);
 
 impl Wait<ShareFetchResponse> for SessionLimitWait {

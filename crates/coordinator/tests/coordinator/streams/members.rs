@@ -56,9 +56,9 @@ fn each_revocation_has_its_own_rebalance_timeout() {
     group.node.advance(6_000);
     group.beat(beat("a", 2, Some(&kept)));
     group.node.advance(9_999);
-    assert_eq!(group.beat(beat("a", 2, None)), "2 null ()");
+    assert_eq!(group.beat(beat("a", 3, None)), "3 null ()");
     group.node.advance(1);
-    assert_eq!(group.beat(beat("a", 2, None)), "error 25");
+    assert_eq!(group.beat(beat("a", 3, None)), "error 25");
 }
 
 #[test]
