@@ -85,6 +85,10 @@ final class Execution {
         return current().name().endsWith("GroupHeartbeat") && state().get(current().client() + ".joined").asBoolean();
     }
 
+    boolean hasRestarted() {
+        return steps.stream().anyMatch(step -> step.is(Step.RESTART));
+    }
+
     /** Whether a difference has left the sides in different states. Then only the final read still runs. */
     boolean hasDiverged() {
         return diverged;
@@ -130,6 +134,7 @@ final class Execution {
         }
         List<JsonNode> responses = round.share(step);
         if (step.is(Step.RESTART)) {
+            uncertainty.learnRestart();
             parked.clear();
             sides.forEach(Side::disconnect);
         }

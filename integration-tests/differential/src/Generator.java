@@ -46,6 +46,7 @@ final class Generator {
         for (int part = 0; part <= shared.size(); part++) {
             int count = part == shared.size() ? length : draw.below(length * 2 / 3 + 1);
             length -= count;
+            world.restartsLater = shared.stream().skip(part).anyMatch(step -> step.is(Step.RESTART));
             for (int i = 0; i < count; i++) {
                 draw.among(operations).run();
             }

@@ -4,6 +4,8 @@ import static differential.Json.array;
 import static differential.Json.object;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import differential.Uncertainty.Cause;
+import java.nio.file.Files;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.Map;
@@ -70,7 +72,11 @@ record LogObserver(Side side) {
         byPartition(request.get("topicData")).forEach((partition, data) -> {
             long previousEnd = side.state.get(ClientState.key(partition) + ".end").asLong();
             JsonNode result = results.getOrDefault(partition, object());
-            if (awaitEnd(partition) > previousEnd && request.get("acks").asInt() == 0) {
+            long end = awaitEnd(partition);
+            // Kafka rolls a segment before it finds that a batch is a duplicate or out of sequence.
+            side.uncertainty.add(partition.topic(), Cause.LAYOUT, end > 0 && end == previousEnd
+                && side.replicas(partition).stream().anyMatch(replica -> Files.exists(replica.resolve(String.format("%020d.log", end)))));
+            if (end > previousEnd && request.get("acks").asInt() == 0) {
                 result = object("errorCode", 0, "baseOffset", previousEnd, "logAppendTimeMs", -1);
             }
             if (result.path("errorCode").asInt(-1) != 0) {

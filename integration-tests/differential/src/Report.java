@@ -29,7 +29,7 @@ final class Report {
     void count(JsonNode setup, Execution execution) {
         counts.merge("histories", 1, Integer::sum);
         counts.merge("on three nodes", setup.get("nodes").asInt() == 3 ? 1 : 0, Integer::sum);
-        counts.merge("with a restart", execution.steps.stream().anyMatch(step -> step.is(Step.RESTART)) ? 1 : 0, Integer::sum);
+        counts.merge("with a restart", execution.hasRestarted() ? 1 : 0, Integer::sum);
         counts.merge("cut short by a difference", execution.hasDiverged() ? 1 : 0, Integer::sum);
         counts.merge("steps", execution.steps.size(), Integer::sum);
         execution.tolerated.forEach(tolerance -> tolerated.merge(tolerance, 1, Integer::sum));

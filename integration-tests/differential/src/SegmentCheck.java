@@ -26,8 +26,7 @@ record SegmentCheck(Side side) {
 
     void check() {
         for (TopicPartition partition : side.state.partitions()) {
-            List<Path> replicas = side.nodes.ids().stream().flatMap(id -> side.nodes.directories(id).stream())
-                .map(directory -> Path.of(directory, partition.toString().replace("~", side.prefix))).filter(Files::exists).toList();
+            List<Path> replicas = side.replicas(partition);
             if (replicas.isEmpty()) {
                 throw new Violation(side.nodes.kind, INVARIANT, partition + " has no directory");
             }

@@ -13,7 +13,7 @@ final class Setup {
         log.initial.task.delay.ms=0
         log.retention.check.interval.ms=100
         log.cleaner.backoff.ms=50
-        log.cleaner.dedupe.buffer.size=2097152
+        log.cleaner.dedupe.buffer.size=4194304
         log.segment.delete.delay.ms=5000
         log.index.size.max.bytes=65536
         auto.leader.rebalance.enable=false

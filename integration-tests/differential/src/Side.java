@@ -7,6 +7,8 @@ import static differential.Json.stream;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.node.TextNode;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -14,6 +16,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
+import org.apache.kafka.common.TopicPartition;
 
 /** One history's clients of one cluster. In its requests and responses, "~" stands for the history's prefix of names. */
 final class Side {
@@ -22,6 +25,7 @@ final class Side {
     final Nodes nodes;
     final String prefix;
     final ClientState state;
+    final Uncertainty uncertainty;
     final Ledger ledger;
     final Normalizer normalizer;
     private final Map<String, Connection> connections = new ConcurrentHashMap<>();
@@ -29,6 +33,7 @@ final class Side {
     Side(Nodes nodes, String prefix, long startMs, Uncertainty uncertainty) {
         this.nodes = nodes;
         this.prefix = prefix;
+        this.uncertainty = uncertainty;
         state = new ClientState(prefix, startMs);
         ledger = new Ledger(nodes.kind, state, uncertainty);
         normalizer = new Normalizer(nodes, state, startMs);
@@ -65,6 +70,12 @@ final class Side {
 
     JsonNode call(String api, String to, Object... fields) {
         return call(Step.probe(api, to, object(fields)));
+    }
+
+    /** The directories of a partition's replicas. */
+    List<Path> replicas(TopicPartition partition) {
+        return nodes.ids().stream().flatMap(id -> nodes.directories(id).stream())
+            .map(directory -> Path.of(directory, partition.toString().replace("~", prefix))).filter(Files::exists).toList();
     }
 
     void await(String invariant, BooleanSupplier condition) {

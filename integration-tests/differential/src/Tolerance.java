@@ -22,6 +22,7 @@ enum Tolerance {
             || d.step().name().endsWith("AlterConfigs") && (d.are("INVALID_.*", "UNKNOWN_TOPIC_OR_PARTITION")
                 || d.are("INVALID_.*", "INVALID_.*") && d.sibling("resourceName").asText().matches("|.* .*")
                     && d.sibling("resourceType").asInt() != Settings.BROKER.type)
+            || d.step().is("ConsumerGroupHeartbeat") && !d.step().body().has("memberId") && d.are("(?!NONE).+", "INVALID_REQUEST")
             || d.involves("OFFSET_METADATA_TOO_LARGE") && !d.involves("NONE")),
 
     CREATED_SETTINGS("Settings in a CreateTopics response", false, (d, run) -> d.step().is("CreateTopics") && d.in("value")
@@ -29,13 +30,16 @@ enum Tolerance {
             || d.kafka().asText().matches(" ?[-+.e\\d]+ ?") && d.kafka().asDouble() == d.ottla().asDouble()
             || d.are("delete,delete", "delete") || d.in("[retention.ms]") && d.are("-3600000", "-1"))),
     LIST_ITEMS("Spaces and empty items when appending to or subtracting from a list", true, (d, run) ->
-        run.uncertainty.affects(d.step(), Cause.UNTRIMMED_LIST) && (d.in("[cleanup.policy]") && d.in("value")
-            || d.are("INVALID_CONFIG", "NONE") && d.step().body().findValuesAsText("configOperation").contains("2"))),
+        run.uncertainty.affects(d.step(), Cause.UNTRIMMED_LIST)
+            && (d.in("value") && d.path().toString().matches(".*(policy|replicas)].*")
+                || d.are("INVALID_CONFIG", "NONE") && d.step().body().findValuesAsText("configOperation").contains("2"))),
     LOCAL_RETENTION("Dynamic `log.local.retention.*` or `log.remote.copy.lag.*` above the retention", false, (d, run) ->
         onlyKafkaRejects(d, "log.(local.retention|remote.copy.lag).*Value must not")),
     REMOTE_THREADS("Dynamic thread counts of tiered storage", false, (d, run) -> onlyKafkaRejects(d, "thread count .* remote.log")),
     GROUP_SPELLING("`share.auto.offset.reset` in upper case; repeated item in `streams.rack.aware.assignment.tags`", false, (d, run) ->
         onlyKafkaRejects(d, "Earliest for configuration share.auto.offset.reset|duplicate tag keys")),
+    LOST_CREDENTIAL("SCRAM user after another's deletion and a restart", true, (d, run) -> run.hasRestarted()
+        && d.step().name().contains("Scram") && (d.are("RESOURCE_NOT_FOUND", "NONE") || d.isItem() && d.kafka().isMissingNode())),
     REMOVED_ELR("Replica that a reassignment removes", false, (d, run) -> d.in("eligibleLeaderReplicas") && d.ottla().isEmpty()
         && stream(d.kafka()).noneMatch(stream(d.sibling("replicaNodes")).toList()::contains)),
     MIN_ISR_DEFAULT("Cluster-wide AlterConfigs without `min.insync.replicas`, with eligible leader replicas (ELR)", false, (d, run) ->
@@ -44,6 +48,9 @@ enum Tolerance {
     STABLE_OFFSET_BELOW_START("DeleteRecords inside an open transaction", false, (d, run) ->
         d.in("lastStableOffset") && d.kafka().asLong() < d.ottla().asLong() && run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS)
             && (d.ottla().equals(d.sibling("logStartOffset")) || d.step().version() < 5)),
+    LOST_PRODUCERS("Producer whose records were all deleted before a restart", true, (d, run) ->
+        inTopic(d, run, Cause.RELOADED_PRODUCERS) && (d.in("lastStableOffset", "offset") && d.kafka().asLong() > d.ottla().asLong()
+            || d.in("activeProducers") || d.are("NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER|INVALID_PRODUCER_EPOCH|INVALID_TXN_STATE"))),
     RECORD_ERRORS("Batch with many invalid records", false, (d, run) ->
         d.in("recordErrors") && d.path().get(d.path().size() - 1).matches("\\[\\d{3}]")),
     APPEND_TIME_FLAG("Produced batch with the LogAppendTime flag", true, (d, run) ->
@@ -80,6 +87,9 @@ enum Tolerance {
             && (group.equals(d.step().group()) || d.in("[" + group + "]")))),
     STATIC_REJOIN("Static member that rejoins with its own member id", true, (d, run) -> d.are("UNRELEASED_INSTANCE_ID", ".*")
         && d.sibling("errorMessage").asText().matches("Static member (\\S+) .* \\1 .*")),
+    REMOVED_SYNC("Waiting SyncGroup of a member that LeaveGroup removes", true, (d, run) ->
+        d.step().is("SyncGroup") && d.in(Execution.PARKED) && run.current().is("LeaveGroup")
+            && d.ottlaSibling("errorCode").asText().equals("UNKNOWN_MEMBER_ID")),
     FAILED_UPGRADE("Classic group that cannot be upgraded", true, (d, run) ->
         d.in(Execution.PARKED) && run.current().is("ConsumerGroupHeartbeat")
             && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED")),
@@ -114,8 +124,8 @@ enum Tolerance {
         d.in("endpointInformationEpoch") && d.are("1", "0") && d.sibling("memberEpoch").asInt() <= 2),
     SHARE_DELETED_TOPIC("Unknown or deleted topic in a share session", false, (d, run) -> d.step().is("ShareFetch")
         && d.ottlaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_ID")
-        && (d.are("(?!NONE).+", "UNKNOWN_TOPIC_ID") || d.in("waited"))),
-    SHARE_UNKNOWN_TOPIC("Unknown or deleted topic in a share session", true, (d, run) -> d.step().is("ShareFetch")
+        && (d.are("(?!NONE).+", "UNKNOWN_TOPIC_ID") || d.in("waited") || d.isItem() && d.path().get(1).contains("(deleted)"))),
+    SHARE_UNKNOWN_TOPIC("Unknown or deleted topic in a share session", true, (d, run) -> d.step().is("ShareFetch", "ShareAcknowledge")
         && d.ottlaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_ID") && d.are("UNKNOWN_SERVER_ERROR", "NONE")),
     SHARE_EPOCH("Altering or deleting a share group's offsets", false, (d, run) ->
         inGroup(d, run, Cause.SHARE_OFFSETS_CHANGED) && d.in("groupEpoch", "assignmentEpoch", "memberEpoch", "leaderEpoch")),
@@ -123,12 +133,16 @@ enum Tolerance {
         d.are("UNKNOWN_SERVER_ERROR", "NONE") && d.sibling("errorMessage").asText().contains("invalid partitionId")),
     SHARE_LAG("Lag of a share partition that starts outside the log", false, (d, run) -> d.in("lag")
         && (d.are("-.*", "0") && d.sibling("startOffset").asLong() > 0 || d.ottla().asLong() >= 0 && d.ottla().asLong() < d.kafka().asLong()
-            && run.uncertainty.has(d.path().get(3).replaceAll("[\\[\\]]", ""), Cause.DELETE_RECORDS, Cause.RETENTION))),
+            && inTopic(d, run, Cause.DELETE_RECORDS, Cause.RETENTION))),
+    SHARE_LOG_START("Share partition whose acquired records are deleted", true, (d, run) ->
+        run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS, Cause.RETENTION)
+            && (d.in("startOffset") && d.ottla().asLong() > d.kafka().asLong() || d.are("INVALID_RECORD_STATE", "NONE"))),
     SHARE_NO_OFFSETS("DeleteShareGroupOffsets for a group that never had offsets", false, (d, run) ->
         d.step().is("DeleteShareGroupOffsets") && d.kafkaResponse().path("responses").isEmpty()
             && d.ottla().path("errorCode").asText().equals("UNKNOWN_TOPIC_OR_PARTITION")),
     SHARE_RESET("`share.auto.offset.reset=by_duration` without a record that recent", true, (d, run) ->
-        d.step().is("ShareFetch") && d.are("OFFSET_NOT_AVAILABLE", "NONE")),
+        d.step().is("ShareFetch") && (d.are("OFFSET_NOT_AVAILABLE", "NONE")
+            || d.kafka().findValuesAsText("errorCode").contains("OFFSET_NOT_AVAILABLE"))),
     SHARE_ACKNOWLEDGING("ShareFetch with acknowledgements", false, (d, run) -> d.in("waited") && d.are("true", "false") && acknowledges(d)),
     SHARE_EMPTY_WAIT("ShareFetch whose first read acquires nothing", false, (d, run) ->
         d.step().is("ShareFetch") && d.in("waited") && d.are("false", "true") && !hasRecords(d.kafkaResponse())),
@@ -163,7 +177,8 @@ enum Tolerance {
         inGroup(d, run, Cause.ASSIGNMENT_TIME) && d.in("groupEpoch", "assignmentEpoch", "groupState", "status")),
     STALE_EPOCH("Requests that depend on such an assignment", true, (d, run) ->
         inGroup(d, run, Cause.ASSIGNMENT, Cause.ASSIGNMENT_TIME, Cause.SHARE_OFFSETS_CHANGED)
-            && (d.involves("FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION") && !hasCurrentEpoch(d.step())
+            && (d.involves("FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION", "INVALID_REQUEST")
+                && !hasCurrentEpoch(d.step())
                 || d.involves("REBALANCE_IN_PROGRESS") || d.involves("ILLEGAL_GENERATION") && inGroup(d, run, Cause.DOWNGRADE))
             || inGroup(d, run, Cause.ASSIGNMENT_TIME) && d.involves("GROUP_SUBSCRIBED_TO_TOPIC")),
     LISTED_STATE("Requests that depend on such an assignment", false, (d, run) -> d.step().is("ListGroups") && World.GROUPS.stream()
@@ -171,11 +186,9 @@ enum Tolerance {
     MIXED_FACTOR("Replication factor of added partitions, if the topic's partitions differ in it", true, (d, run) ->
         d.step().is("CreatePartitions") && d.involves("INVALID_REPLICA_ASSIGNMENT") && d.involves("NONE")
             && run.state().get(d.sibling("name").asText() + ".factors").asInt() > 1),
-    PLACEMENT("Placement of coordinators and of automatically created topics", false, (d, run) -> run.nodes() > 1
-        && (d.in("controllerId") || d.step().is("FindCoordinator") && !d.isErrorCode()
-            || d.step().is("ListGroups", "ListTransactions") && d.isItem() && !d.path().get(1).contains(d.step().to().split(" ")[1])
-            || d.path().toString().matches(".*-(repartition|changelog)-.*")
-                && d.in("leaderId", "leaderEpoch", "replicaNodes", "isrNodes")));
+    PLACEMENT("Reported controller, and placement of automatically created topics", false, (d, run) -> run.nodes() > 1
+        && (d.in("controllerId") || d.path().toString().matches(".*-(repartition|changelog)-.*")
+            && d.in("leaderId", "leaderEpoch", "replicaNodes", "isrNodes")));
 
     /** Whether the sides are in different states afterwards. */
     final boolean diverges;
@@ -203,6 +216,10 @@ enum Tolerance {
 
     private static boolean inGroup(Difference d, Execution run, Cause... any) {
         return run.uncertainty.has(d.step().group(), any);
+    }
+
+    private static boolean inTopic(Difference d, Execution run, Cause... any) {
+        return d.path().stream().anyMatch(item -> run.uncertainty.has(item.replaceAll("^\\[|(-\\d+)?]$", ""), any));
     }
 
     private static boolean onlyKafkaRejects(Difference d, String message) {

@@ -50,6 +50,11 @@ final class TopicSteps {
                     "topics", world.usually(array(item), array(item, item)));
             }
             default -> {
+                if (world.restartsLater) {
+                    // After a restart, Kafka would apply these settings to the next topic of this name.
+                    world.admin("AlterConfigs", "node 1",
+                        "resources", array(object("resourceType", Settings.TOPIC.type, "resourceName", topic)));
+                }
                 JsonNode byName = object("name", topic);
                 JsonNode byId = object("topicId", World.id(topic));
                 world.admin("DeleteTopics", world.anyNode(), "timeoutMs", timeout(),

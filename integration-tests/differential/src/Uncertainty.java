@@ -53,6 +53,8 @@ final class Uncertainty {
         FIRST_TASK_OFFSETS,
         /** Repartition topics are co-partitioned only with each other, and another one has an explicit partition count. */
         UNRELATED_COUNT,
+        /** A node restarted after the log start offset may have advanced. */
+        RELOADED_PRODUCERS,
         RECORD_SIZE_LIMIT,
         /** A subtopology reads a repartition topic and another topic, and writes a repartition topic. */
         CHAINED_REPARTITION
@@ -117,6 +119,10 @@ final class Uncertainty {
             add(step.group(), Cause.UNRELATED_COUNT, group.path("sourceTopics").isEmpty() && !indexes.isEmpty()
                 && stream(indexes).filter(index -> repartitioned.path(index.asInt()).path("partitions").asInt() > 0).count() < explicit);
         }
+    }
+
+    void learnRestart() {
+        settings.keySet().forEach(topic -> add(topic, Cause.RELOADED_PRODUCERS, has(topic, Cause.DELETE_RECORDS, Cause.RETENTION)));
     }
 
     /** Takes a topic's settings as a side describes them. */

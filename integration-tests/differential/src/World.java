@@ -32,6 +32,8 @@ final class World {
     final int nodes;
     /** The members that have sent a request, by group. */
     final Map<String, List<String>> members = new HashMap<>();
+    /** Whether a node will restart later in the history. */
+    boolean restartsLater;
     private final int oddPercent;
 
     World(Draw draw, JsonNode setup, Execution execution) {
