@@ -127,7 +127,7 @@ impl SharePartitionManager {
             let mut partitions = self.shared.lock();
             let existing = partitions.get(key);
             if let Some(existing) =
-                existing.filter(|existing| existing.epoch == epoch && !existing.has_failed())
+                existing.filter(|existing| !existing.is_stale() && !existing.has_failed())
             {
                 return Arc::clone(existing);
             }

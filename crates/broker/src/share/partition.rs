@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -36,11 +37,14 @@ const REMOTE_BYTES_MAX: u32 = 1 << 20;
 /// Bounds the decompression of a message set of format 0 or 1.
 const LEGACY_LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 128 << 20 };
 
-/// The delivery state of one partition for one share group, valid for one leader epoch.
+/// The delivery state of one partition for one share group, valid while this broker stays its leader.
 pub(crate) struct SharedPartition {
     pub(super) key: ShareKey,
     pub(super) partition: Arc<Partition>,
+    /// The leader epoch in which the state was read. The share coordinator fences it once another leader reads.
     pub(super) epoch: LeaderEpoch,
+    /// This broker has led the partition in every epoch from `epoch` to this one.
+    last_led_epoch: AtomicI32,
     state: Mutex<State>,
 }
 
@@ -128,6 +132,8 @@ pub(crate) struct AcquireRequest<'a> {
     pub(crate) member: &'a ByteString,
     pub(crate) acquire: Acquire,
     pub(crate) bytes_max: u32,
+    /// Whether to acquire the first batch even if it exceeds `bytes_max`.
+    pub(crate) at_least_one_batch: bool,
     /// How many more bytes the fetch waits for. While this is set, available bytes reduce it and nothing is acquired.
     pub(crate) missing_bytes: Option<&'a Cell<u32>>,
     /// The configuration of the member's group.
@@ -157,7 +163,13 @@ impl SharedPartition {
             last_fetch: now,
             reset_at: None,
         };
-        Self { key: key.clone(), partition: Arc::clone(partition), epoch, state: Mutex::new(state) }
+        Self {
+            key: key.clone(),
+            partition: Arc::clone(partition),
+            epoch,
+            last_led_epoch: AtomicI32::new(epoch.0),
+            state: Mutex::new(state),
+        }
     }
 
     pub(super) fn state_epoch(&self) -> i32 {
@@ -168,9 +180,16 @@ impl SharedPartition {
         matches!(self.state.lock().load_state, LoadState::Failed(_))
     }
 
-    /// Whether this broker lost the leadership, or the leader epoch changed.
+    /// Whether another broker may have led the partition since the state was read. A reassignment raises the leader
+    /// epoch under the same leader, and must not release the acquired records.
     pub(super) fn is_stale(&self) -> bool {
-        !self.partition.is_leader() || self.partition.leader_epoch() != self.epoch
+        let last = self.last_led_epoch.load(Ordering::Relaxed);
+        let leads = |epoch: &i32| self.partition.offsets(Some(LeaderEpoch(*epoch))).is_ok();
+        let Some(current) = [last, last.saturating_add(1)].into_iter().find(leads) else {
+            return true;
+        };
+        self.last_led_epoch.fetch_max(current, Ordering::Relaxed);
+        false
     }
 
     /// Whether no records are acquired and no member has fetched for [`IDLE_MS`].
@@ -371,8 +390,12 @@ impl SharedPartition {
         isolation: Isolation,
         waiter: &Arc<Waiter>,
     ) -> Result<Option<(Batches, Vec<AbortedTxn>)>, ErrorCode> {
-        let bytes_max = request.bytes_max;
-        let read = Read { waits: false, ..Read::blocking(offset, isolation, bytes_max) };
+        let &AcquireRequest { bytes_max, at_least_one_batch, .. } = request;
+        let read = Read {
+            waits: false,
+            at_least_one_batch,
+            ..Read::blocking(offset, isolation, bytes_max)
+        };
         match self.partition.read(&read) {
             Ok(outcome) => {
                 if let Some(cold) = outcome.cold {

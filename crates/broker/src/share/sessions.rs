@@ -28,6 +28,17 @@ pub(crate) struct ShareSession {
     /// The topic ids and partition indexes, in the order that the member added them.
     pub(crate) partitions: IndexSet<(Uuid, i32), crate::Hasher>,
     next_epoch: i32,
+    /// The position of the partition that the next fetch reads first.
+    first: usize,
+}
+
+impl ShareSession {
+    /// The partitions in the order for the next fetch. Each comes first in turn, so that none starves.
+    pub(crate) fn rotate(&mut self) -> impl Iterator<Item = (Uuid, i32)> {
+        let start = self.first % self.partitions.len().max(1);
+        self.first = start + 1;
+        self.partitions.iter().skip(start).chain(self.partitions.iter().take(start)).copied()
+    }
 }
 
 struct Entry {
@@ -56,7 +67,7 @@ impl ShareSessions {
         if sessions.len() >= sessions_max && !sessions.contains_key(&member) {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        let session = ShareSession { partitions: IndexSet::default(), next_epoch: 1 };
+        let session = ShareSession { partitions: IndexSet::default(), next_epoch: 1, first: 0 };
         let session = Arc::new(Mutex::new(session));
         sessions.insert(member, Entry { connection, session: Arc::clone(&session) });
         Ok(session)

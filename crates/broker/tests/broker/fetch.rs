@@ -316,6 +316,9 @@ fn a_batch_that_exceeds_a_limit_is_withheld_until_its_partition_comes_first() {
         let first = client.call(&node, 11, &FetchRequest { session_epoch: 0, ..limited(&[0, 0]) });
         assert_eq!(found(&first), [0]);
         let next = FetchRequest { session_id: first.session_id, session_epoch: 1, ..limited(&[1]) };
+        // As in Kafka, only incremental responses change the order.
+        assert_eq!(found(&client.call(&node, 11, &next)), [0]);
+        let next = FetchRequest { session_id: first.session_id, session_epoch: 2, ..limited(&[2]) };
         assert_eq!(found(&client.call(&node, 11, &next)), [1]);
     }
 }

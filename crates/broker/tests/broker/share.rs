@@ -294,3 +294,89 @@ fn a_share_fetch_is_charged_to_the_consumer_byte_rate() {
     client.ask(&node, 0, &m::ApiVersionsRequest::default());
     assert!(client.response().is_none(), "the connection is throttled");
 }
+
+/// Two partitions with four batches of one 800-byte record each. Returns the request that opens a session for both.
+fn backlog() -> (Node, m::ShareFetchRequest) {
+    use m::create_partitions_request::CreatePartitionsTopic;
+    use m::produce_request::{PartitionProduceData, TopicProduceData};
+    use m::share_fetch_request::{FetchPartition, FetchTopic};
+    let (node, topic_id) = start();
+    let topic = CreatePartitionsTopic {
+        name: "t".into(),
+        count: 2,
+        assignments: None,
+        ..Default::default()
+    };
+    ask(
+        &node,
+        3,
+        &m::CreatePartitionsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() },
+    );
+    configure(&node, (32, "g"), &[("share.auto.offset.reset", "earliest")]);
+    for index in [0, 1].repeat(4) {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.append(node.broker.env().now().wall, None, Some(&[0; 800])).unwrap();
+        let records = Some(Records::Bytes(batch.build().unwrap().into()));
+        let data = PartitionProduceData { index, records, ..Default::default() };
+        let topic =
+            TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
+        ask(
+            &node,
+            9,
+            &m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() },
+        );
+    }
+    join(&node);
+    let partitions =
+        [0, 1].map(|partition_index| FetchPartition { partition_index, ..Default::default() });
+    let request = m::ShareFetchRequest {
+        group_id: Some("g".into()),
+        member_id: Some("m".into()),
+        max_bytes: 1 << 20,
+        max_records: 1,
+        topics: vec![FetchTopic {
+            topic_id,
+            partitions: partitions.to_vec(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    (node, request)
+}
+
+fn partitions_with_records(response: &m::ShareFetchResponse) -> Vec<i32> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .filter(|data| !data.acquired_records.is_empty())
+        .map(|data| data.partition_index)
+        .collect()
+}
+
+#[test]
+fn a_member_that_acknowledges_between_its_fetches_starves_no_partition() {
+    let (node, request) = backlog();
+    let mut client = node.connect();
+    let served = [0, 2, 4, 6].map(|share_session_epoch| {
+        let response =
+            client.call(&node, 1, &m::ShareFetchRequest { share_session_epoch, ..request.clone() });
+        let acknowledge = m::ShareAcknowledgeRequest {
+            group_id: request.group_id.clone(),
+            member_id: request.member_id.clone(),
+            share_session_epoch: share_session_epoch + 1,
+            ..Default::default()
+        };
+        assert_eq!(client.call(&node, 1, &acknowledge).error_code, 0);
+        partitions_with_records(&response)
+    });
+    assert_eq!(served.concat(), [0, 1, 0, 1]);
+}
+
+#[test]
+fn only_the_first_batch_of_a_share_fetch_may_exceed_max_bytes() {
+    for max_bytes in [1, 1000] {
+        let (node, request) = backlog();
+        let response =
+            ask(&node, 1, &m::ShareFetchRequest { max_bytes, max_records: 10, ..request });
+        assert_eq!(partitions_with_records(&response), [0], "{max_bytes}");
+    }
+}

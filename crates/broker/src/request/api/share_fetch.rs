@@ -149,7 +149,8 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
     if epoch == FINAL_EPOCH {
         ctx.shares.release_session(&member, &session, ctx.now);
     }
-    let targets = if acquires { targets(ctx, &member, &session, epoch) } else { Vec::new() };
+    let target = |id| Target { id, found: find(ctx, &member, id) };
+    let targets = if acquires { session.rotate().map(target).collect() } else { Vec::new() };
     evict_unknown_partitions(ctx, &mut session);
     let bytes_max = request.max_bytes.min(ctx.cache.config().get(keys::FETCH_MAX_BYTES));
     let bytes_max = u32::try_from(bytes_max).unwrap_or(0).min(ctx.fetch_bytes_max());
@@ -182,14 +183,6 @@ fn evict_unknown_partitions(ctx: &Context<'_>, session: &mut ShareSession) {
     }
 }
 
-/// The session's partitions, rotated by the epoch so that none starves.
-fn targets(ctx: &Context<'_>, member: &Member, session: &ShareSession, epoch: i32) -> Vec<Target> {
-    let all = &session.partitions;
-    let start = usize::try_from(epoch).unwrap_or(0) % all.len().max(1);
-    let partitions = all.iter().skip(start).chain(all.iter().take(start));
-    partitions.map(|id| Target { id: *id, found: find(ctx, member, *id) }).collect()
-}
-
 fn find(
     ctx: &Context<'_>,
     member: &Member,
@@ -198,6 +191,8 @@ fn find(
     let topic = ctx.image.topic_by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
     ctx.check(Operation::Read, Resource::Topic(&topic.name))?;
     let found = ctx.partitions.find(topic, partition)?;
+    // Only the leader may load the state: loading fences earlier epochs and resumes dead letters.
+    found.offsets(None).map_err(|error| ErrorCode::from(&error))?;
     let key = ShareKey { group: member.group.clone(), topic_id, partition };
     Ok(ctx.shares.get_or_load(&key, &found))
 }
@@ -258,6 +253,7 @@ impl ShareFetchWait {
                 member: &self.member.id,
                 acquire: left,
                 bytes_max: bytes_left,
+                at_least_one_batch: taken.is_empty(),
                 missing_bytes,
                 settings: &self.settings,
                 retry_at: &retry_at,
