@@ -4,7 +4,9 @@ import static differential.Json.object;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import differential.Uncertainty.Cause;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.EnumSet;
 import java.util.List;
 import java.util.Map;
@@ -16,6 +18,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import org.apache.kafka.common.protocol.Errors;
 
 /** Runs one history on both clusters in lockstep, and compares each pair of responses. */
 final class Execution {
@@ -205,7 +208,9 @@ final class Execution {
             settleMetadata();
             probes.add(Step.probe("Metadata", "node 1", object("topics", null)));
         }
-        if (step.body().path("shareSessionEpoch").asInt() == -1) {
+        if (step.body().path("shareSessionEpoch").asInt() == -1 || step.body().has("shareSessionEpoch")
+            && kafkaResponse.path("errorCode").asInt() == 0 && state().get(step.client() + ".sessionEpoch").asInt() == 0) {
+            uncertainty.add(step.group(), Cause.REDELIVERY, true);
             // A consumer that closes its session also disconnects. Only then does Kafka drop the group's cached state.
             sides.forEach(side -> side.disconnect(step.client()));
             Tasks.sleep(PARK_MS);
@@ -245,7 +250,8 @@ final class Execution {
         if (!parked.isEmpty()) {
             Tasks.sleep(5);
         }
-        for (InFlight request : List.copyOf(parked.values())) {
+        // The current step's response comes first, since it may explain the others.
+        for (InFlight request : parked.values().stream().sorted(Comparator.comparing(each -> each.step != current())).toList()) {
             if (request.done() > 0 && !diverged) {
                 parked.remove(request.step.client());
                 Tasks.within(LAG_MS, () -> request.done() == sides.size());
@@ -266,6 +272,8 @@ final class Execution {
             Side.Exchange exchange = Tasks.join(request.sides.get(responses.size()));
             side.state.learn(request.step, exchange.request(), exchange.response());
             new LogObserver(side).observe(request.step, exchange.request(), exchange.response());
+            uncertainty.add(request.step.group(), Cause.GROUP_FULL,
+                exchange.response().path("errorCode").asInt() == Errors.GROUP_MAX_SIZE_REACHED.code());
             responses.add(exchange.response());
         }
         return responses;

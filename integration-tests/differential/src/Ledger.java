@@ -1,6 +1,7 @@
 package differential;
 
 import differential.Uncertainty.Cause;
+import java.util.BitSet;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.NavigableMap;
@@ -19,6 +20,8 @@ final class Ledger {
     private static final class Log {
         private final NavigableMap<Long, Entry> entries = new TreeMap<>();
         private long deletedBefore;
+        /** The offsets that the share group has ever acquired. */
+        private final BitSet acquired = new BitSet();
     }
 
     private final String kind;
@@ -74,6 +77,17 @@ final class Ledger {
         entries.subMap(from, Math.max(from, to)).forEach((offset, entry) -> require(
             received.containsKey(offset) || committedOnly && entry.outcome == Outcome.ABORTED || isCompactable(partition, offset, entry),
             "a read skips no record", partition, offset));
+    }
+
+    /** Checks that a share group that starts at the beginning of the log has acquired every record before this range. */
+    void checkAcquired(String group, TopicPartition partition, int first, int last) {
+        Log log = log(partition);
+        log.acquired.set(first, last + 1);
+        if (!uncertainty.has(group, Cause.SHARE_OFFSETS_CHANGED, Cause.SHARE_LATE_START)) {
+            log.entries.headMap((long) first).forEach((offset, entry) -> require(
+                log.acquired.get(offset.intValue()) || entry.outcome == Outcome.ABORTED || mayBeDeleted(partition, offset, entry),
+                "a share group skips no record", partition, offset));
+        }
     }
 
     /** Checks that a lookup by timestamp passed over no record that cleanup has to keep. */

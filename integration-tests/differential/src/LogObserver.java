@@ -21,8 +21,11 @@ record LogObserver(Side side) {
             case "Produce" -> produced(step, request, response);
             case "Fetch", "ShareFetch" -> {
                 Map<TopicPartition, JsonNode> requested = byPartition(request.path("topics"));
-                byPartition(response.path("responses")).forEach((partition, data) ->
-                    fetched(partition, requested.getOrDefault(partition, object()).path("fetchOffset").asLong(Long.MAX_VALUE), data));
+                byPartition(response.path("responses")).forEach((partition, data) -> {
+                    fetched(partition, requested.getOrDefault(partition, object()).path("fetchOffset").asLong(Long.MAX_VALUE), data);
+                    data.path("acquiredRecords").forEach(range -> side.ledger.checkAcquired(step.group(), partition,
+                        range.get("firstOffset").asInt(), range.get("lastOffset").asInt()));
+                });
                 if (step.is("Fetch") && response.findValues("records").stream().allMatch(found -> Batches.of(found).sizeInBytes() == 0)) {
                     fetchedNothing(request, response);
                 }

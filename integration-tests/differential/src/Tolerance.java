@@ -8,6 +8,7 @@ import java.util.List;
 import java.util.function.BiPredicate;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
+import org.apache.kafka.common.TopicPartition;
 
 /** The differences that do not fail a history. Each names its row in docs/COMPATIBILITY.md, which gives the reason. */
 enum Tolerance {
@@ -72,8 +73,10 @@ enum Tolerance {
             && d.step().body().findPath("partitionMaxBytes").asInt() < d.step().body().path("minBytes").asInt()),
     UNCHANGED_PARTITION("Partition without news in a share session's response", false, (d, run) -> d.isItem() && d.path().size() <= 4
         && d.step().is("ShareFetch", "ShareAcknowledge") && !acknowledges(d) && (isBlank(d.kafka()) || isBlank(d.ottla()))),
-    FIRST_SEQUENCE("Producer's first transactional batch on a partition with a sequence above 0, Produce v12+", true, (d, run) ->
-        d.are("NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER") && d.step().version() >= 12 && d.step().body().hasNonNull("transactionalId")
+    FIRST_SEQUENCE("Producer's first transactional batch on a partition with a sequence above 0", true, (d, run) ->
+        (d.step().version() >= 12 ? d.are("NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER") : d.are("OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE"))
+            && d.step().body().hasNonNull("transactionalId") && run.steps.stream().anyMatch(earlier -> earlier.is("Produce")
+                && earlier.body().hasNonNull("transactionalId") && earlier.version() >= 12 != d.step().version() >= 12)
             && d.step().body().findValuesAsText("sequence").stream().anyMatch(sequence -> sequence.matches(".* 1|[1-9]\\d*"))),
     ABORTABLE_VERSION("Write to a partition that is not in the transaction, beside clients of other versions", false, (d, run) ->
         d.involves("TRANSACTION_ABORTABLE") && d.involves("INVALID_TXN_STATE") && d.step().is("Produce", "TxnOffsetCommit")
@@ -90,6 +93,9 @@ enum Tolerance {
     REMOVED_SYNC("Waiting SyncGroup of a member that LeaveGroup removes", true, (d, run) ->
         d.step().is("SyncGroup") && d.in(Execution.PARKED) && run.current().is("LeaveGroup")
             && d.ottlaSibling("errorCode").asText().equals("UNKNOWN_MEMBER_ID")),
+    REJECTED_PENDING("New member that has its id when a classic group becomes full", true, (d, run) ->
+        inGroup(d, run, Cause.GROUP_FULL)
+            && (d.in(Execution.PARKED) && d.kafka().asBoolean() || d.are("PreparingRebalance", "CompletingRebalance"))),
     FAILED_UPGRADE("Classic group that cannot be upgraded", true, (d, run) ->
         d.in(Execution.PARKED) && run.current().is("ConsumerGroupHeartbeat")
             && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED")),
@@ -97,6 +103,8 @@ enum Tolerance {
         d.step().is("ConsumerGroupHeartbeat") && d.are("UNKNOWN_SERVER_ERROR", "NONE") && inGroup(d, run, Cause.UPGRADE)),
     STATIC_UPGRADE("Static member that upgrades a classic group with unassigned partitions", true, (d, run) ->
         inGroup(d, run, Cause.STATIC_UPGRADE) && d.in("memberEpoch", "groupEpoch") && d.ottla().asInt() == d.kafka().asInt() + 1),
+    FAILED_DOWNGRADE("Downgrade with a classic member whose subscription is malformed", true, (d, run) ->
+        d.isErrorCode() && d.sibling("errorMessage").asText().startsWith("Cannot downgrade")),
     DOWNGRADE("Downgrade of a `consumer` group that is still reconciling", true, (d, run) -> inGroup(d, run, Cause.DOWNGRADE)
         && (d.in("leader", "skipAssignment", "assignment", "memberAssignment", "generationId") || d.are("Stable", "PreparingRebalance"))),
     TOPOLOGY_COUNTS("Partition counts in StreamsGroupDescribe", false, (d, run) -> d.in("topology") && d.in("partitions")
@@ -106,7 +114,9 @@ enum Tolerance {
     ENDPOINTS_NOT_READY("Endpoints of a streams group whose topics are missing or do not match", true, (d, run) ->
         d.are("UNKNOWN_SERVER_ERROR", "NONE") && (d.step().is(Step.STABILIZE) || !d.ottlaSibling("status").isEmpty())),
     DEPARTED_ENDPOINT("Streams member with an endpoint that leaves", false, (d, run) -> inGroup(d, run, Cause.DEPARTED_ENDPOINT)
-        && (d.in("endpointInformationEpoch") || d.path().equals(List.of("partitionsByUserEndpoint")))),
+        && (d.in("endpointInformationEpoch") && d.ottla().asInt() > d.kafka().asInt()
+            || d.path().equals(List.of("partitionsByUserEndpoint")) && (d.kafka().isNull() || run.hasRestarted()
+                || !d.step().body().has("endpointInformationEpoch") || d.step().body().path("memberEpoch").asText().equals("0")))),
     REJECTED_INSTANCE("Streams member that is rejected for a duplicate instance id", true, (d, run) ->
         inGroup(d, run, Cause.REJECTED_INSTANCE) && (d.in("groupEpoch", "memberEpoch") && d.kafka().asInt() > d.ottla().asInt()
             || d.in("activeTasks", "standbyTasks") && d.kafka().isEmpty() || d.in("groupState") && d.involves("Reconciling"))),
@@ -124,9 +134,13 @@ enum Tolerance {
         d.in("endpointInformationEpoch") && d.are("1", "0") && d.sibling("memberEpoch").asInt() <= 2),
     SHARE_DELETED_TOPIC("Unknown or deleted topic in a share session", false, (d, run) -> d.step().is("ShareFetch")
         && d.ottlaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_ID")
-        && (d.are("(?!NONE).+", "UNKNOWN_TOPIC_ID") || d.in("waited") || d.isItem() && d.path().get(1).contains("(deleted)"))),
+        && (d.are("(?!NONE).+", "UNKNOWN_TOPIC_ID") || d.in("waited") && !namesLiveTopic(d, run)
+            || d.isItem() && d.path().get(1).contains("(deleted)"))),
     SHARE_UNKNOWN_TOPIC("Unknown or deleted topic in a share session", true, (d, run) -> d.step().is("ShareFetch", "ShareAcknowledge")
         && d.ottlaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_ID") && d.are("UNKNOWN_SERVER_ERROR", "NONE")),
+    SHARE_REMOVED_REPLICA("Acknowledgement to a broker that no longer has the replica", false, (d, run) ->
+        acknowledges(d) && (d.are("UNKNOWN_TOPIC_OR_PARTITION", "NOT_LEADER_OR_FOLLOWER") || d.in("nodeEndpoints")
+            && d.kafkaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_OR_PARTITION"))),
     SHARE_EPOCH("Altering or deleting a share group's offsets", false, (d, run) ->
         inGroup(d, run, Cause.SHARE_OFFSETS_CHANGED) && d.in("groupEpoch", "assignmentEpoch", "memberEpoch", "leaderEpoch")),
     SHARE_NEGATIVE_PARTITION("Negative partition in AlterShareGroupOffsets", true, (d, run) ->
@@ -145,9 +159,10 @@ enum Tolerance {
             || d.kafka().findValuesAsText("errorCode").contains("OFFSET_NOT_AVAILABLE"))),
     SHARE_ACKNOWLEDGING("ShareFetch with acknowledgements", false, (d, run) -> d.in("waited") && d.are("true", "false") && acknowledges(d)),
     SHARE_EMPTY_WAIT("ShareFetch whose first read acquires nothing", false, (d, run) ->
-        d.step().is("ShareFetch") && d.in("waited") && d.are("false", "true") && !hasRecords(d.kafkaResponse())),
+        d.step().is("ShareFetch") && d.in("waited") && d.are("false", "true") && !hasRecords(d.kafkaResponse())
+            && !d.kafkaResponse().findValuesAsText("errorCode").contains("NOT_LEADER_OR_FOLLOWER")),
     SHARE_EMPTY_READ("ShareFetch whose first read acquires nothing", true, (d, run) -> d.step().is("ShareFetch") && !d.isErrorCode()
-        && !hasRecords(d.kafkaResponse()) && hasRecords(d.ottlaResponse())
+        && !hasRecords(d.kafkaResponse()) && hasRecords(d.ottlaResponse()) && !d.kafkaResponse().path("waited").asBoolean()
         && run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS, Cause.TRANSACTIONS)),
     SHARE_REDELIVERY("Number of records per redelivery to a share consumer", true, (d, run) -> d.in("acquiredRecords")
         && (d.in("lastOffset") || d.isItem() && !d.path().get(d.path().size() - 1).equals("[0]"))
@@ -222,6 +237,15 @@ enum Tolerance {
         return d.path().stream().anyMatch(item -> run.uncertainty.has(item.replaceAll("^\\[|(-\\d+)?]$", ""), any));
     }
 
+    private static boolean namesLiveTopic(Difference d, Execution run) {
+        return stream(d.step().body().path("topics")).anyMatch(topic -> run.state().partitions().contains(new TopicPartition(
+            run.state().topicName(run.state().resolve(topic)), topic.findPath("partitionIndex").asInt())));
+    }
+
+    private static boolean hasErrors(JsonNode response) {
+        return !response.findValuesAsText("errorCode").stream().allMatch("NONE"::equals);
+    }
+
     private static boolean onlyKafkaRejects(Difference d, String message) {
         return d.are("INVALID_.*", "NONE") && Pattern.compile(message).matcher(d.sibling("errorMessage").asText()).find();
     }
@@ -245,7 +269,7 @@ enum Tolerance {
 
     /** Whether this is a topic or partition of a response, without records or errors. */
     private static boolean isBlank(JsonNode item) {
-        return item.isObject() && !hasRecords(item) && item.findValuesAsText("errorCode").stream().allMatch("NONE"::equals);
+        return item.isObject() && !hasRecords(item) && !hasErrors(item);
     }
 
     private static boolean isAmountRead(Difference d) {

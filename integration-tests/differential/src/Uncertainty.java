@@ -55,6 +55,10 @@ final class Uncertainty {
         UNRELATED_COUNT,
         /** A node restarted after the log start offset may have advanced. */
         RELOADED_PRODUCERS,
+        /** A classic group has rejected a member for its size. */
+        GROUP_FULL,
+        /** A share group has fetched with an offset reset other than "earliest". */
+        SHARE_LATE_START,
         RECORD_SIZE_LIMIT,
         /** A subtopology reads a repartition topic and another topic, and writes a repartition topic. */
         CHAINED_REPARTITION
@@ -66,6 +70,7 @@ final class Uncertainty {
     private final Map<String, Set<Cause>> causes = new HashMap<>();
     private final Map<String, JsonNode> settings = new HashMap<>();
     private final Map<String, Long> retentionMs = new HashMap<>();
+    private final Map<String, String> offsetResets = new HashMap<>();
     /** The names that each fetch session and share group has used. */
     private final Map<String, Set<String>> sessions = new HashMap<>();
 
@@ -94,7 +99,8 @@ final class Uncertainty {
         JsonNode body = step.body();
         if (step.is("ShareFetch", "ShareAcknowledge") || step.is("Fetch") && !step.isReadOnly()) {
             sessions.computeIfAbsent(session(step), key -> new HashSet<>()).addAll(step.names());
-            add(step.group(), Cause.REDELIVERY, body.path("shareAcquireMode").asInt() == 1 || body.path("shareSessionEpoch").asInt() == -1
+            add(step.group(), Cause.SHARE_LATE_START, !"earliest".equals(offsetResets.get(step.group())));
+            add(step.group(), Cause.REDELIVERY, body.path("shareAcquireMode").asInt() == 1
                 || body.findValues("acknowledgeTypes").toString().contains("2"));
         }
         add("~g", Cause.REDELIVERY, body.toString().contains("share.record.lock.duration.ms"));
@@ -134,7 +140,8 @@ final class Uncertainty {
         add(topic, Cause.APPEND_TIME, values.path("message.timestamp.type").asText().equals("LogAppendTime"));
         add(topic, Cause.LAYOUT, !values.path("compression.type").asText().matches("producer|uncompressed")
             || values.path("segment.ms").asLong() < HISTORY_MS || values.path("segment.jitter.ms").asLong() > 1);
-        add(topic, Cause.SMALL_SEGMENTS, values.hasNonNull("internal.segment.bytes") || values.path("segment.bytes").asInt() < 1 << 24);
+        add(topic, Cause.SMALL_SEGMENTS, values.hasNonNull("internal.segment.bytes") || values.path("segment.bytes").asInt() < 1 << 24
+            || values.path("segment.index.bytes").asInt() < 1 << 16);
         add(topic, Cause.RECORD_SIZE_LIMIT, values.path("max.decompressed.message.bytes").asInt() < 1 << 24);
         boolean bySize = values.path("retention.bytes").asLong() >= 0;
         long ms = values.path("retention.ms").asLong();
@@ -149,6 +156,7 @@ final class Uncertainty {
     }
 
     void learnGroup(String group, JsonNode values) {
+        offsetResets.put(group, values.path("share.auto.offset.reset").asText());
         values.properties().forEach(setting -> add(group, Cause.ASSIGNMENT_TIME,
             setting.getKey().matches(".*(assignment.interval|rebalance.delay).ms") && setting.getValue().asInt() > 0
                 || setting.getKey().endsWith("offload.enable") && setting.getValue().asBoolean()));

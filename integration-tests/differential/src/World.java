@@ -81,10 +81,10 @@ final class World {
             object("resourceType", Settings.GROUP.type, "resourceName", group, "configs", Settings.configs(new TreeMap<>(settings)))));
     }
 
-    /** Kafka cannot copy a replica if one read from the source exceeds the segment size, so a move is preceded by this. */
+    /** Kafka cannot copy a replica if one read from the source overflows a segment or its index, so this precedes a move. */
     void enlargeSegments(List<TopicPartition> partitions) {
         JsonNode configs = array(object("name", "internal.segment.bytes", "configOperation", 1, "value", null),
-            object("name", "segment.bytes", "value", "16777216"));
+            object("name", "segment.bytes", "value", "16777216"), object("name", "segment.index.bytes", "value", "65536"));
         List<JsonNode> resources = partitions.stream()
             .filter(partition -> execution.uncertainty.has(partition.topic(), Cause.SMALL_SEGMENTS))
             .filter(partition -> state.get(ClientState.key(partition) + ".end").asLong() > 0).map(TopicPartition::topic).distinct()
