@@ -47,9 +47,10 @@ def librdkafka() -> list[Test]:
     names = [name for name, flags in re.findall(r"_TEST\(\s*(\w+)\s*,(.*?)\),\n", table, re.DOTALL)
              if not re.search(r"TEST_F_(LOCAL|MANUAL|KNOWN_ISSUE)\b", flags)]
     env = {**client_install.librdkafka_env(), "TEST_KAFKA_VERSION": "4.0.0", "BROKERS": BOOTSTRAP, "KAFKA_PATH": kafka_tools(source.parent)}
+    # With Kafka's default delay, consumers that start together join the same generation, as the tests assume.
+    settings = {**ACLS, "super.users": "User:nobody", "num.partitions": "4", "group.initial.rebalance.delay.ms": "3000"}
     return as_tests("librdkafka", [
-        Invocation(name, ["./test-runner", "-L", "-Q", "-p1"], str(directory), {**env, "TESTS": name}, [1, 2, 3],
-                   {**ACLS, "super.users": "User:nobody", "num.partitions": "4"},
+        Invocation(name, ["./test-runner", "-L", "-Q", "-p1"], str(directory), {**env, "TESTS": name}, [1, 2, 3], settings,
                    passed=rf"\| {name} +\| +PASSED", skipped=rf"\| {name} +\| +SKIPPED", failure=r'^### Test ".*\n.*')
         for name in names])
 
