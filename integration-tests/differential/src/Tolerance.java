@@ -7,6 +7,7 @@ import differential.Uncertainty.Cause;
 import java.util.List;
 import java.util.function.BiPredicate;
 import java.util.regex.Pattern;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.apache.kafka.common.TopicPartition;
 
@@ -41,6 +42,8 @@ enum Tolerance {
         onlyKafkaRejects(d, "Earliest for configuration share.auto.offset.reset|duplicate tag keys")),
     LOST_CREDENTIAL("SCRAM user after another's deletion and a restart", true, (d, run) -> run.hasRestarted()
         && d.step().name().contains("Scram") && (d.are("RESOURCE_NOT_FOUND", "NONE") || d.isItem() && d.kafka().isMissingNode())),
+    EMPTY_REASSIGNMENT("`allow_replication_factor_change` in the response to an empty reassignment", false, (d, run) ->
+        d.in("allowReplicationFactorChange") && d.step().body().path("topics").isEmpty()),
     REMOVED_ELR("Replica that a reassignment removes", false, (d, run) -> d.in("eligibleLeaderReplicas") && d.ottla().isEmpty()
         && stream(d.kafka()).noneMatch(stream(d.sibling("replicaNodes")).toList()::contains)),
     MIN_ISR_DEFAULT("Cluster-wide AlterConfigs without `min.insync.replicas`, with eligible leader replicas (ELR)", false, (d, run) ->
@@ -139,8 +142,11 @@ enum Tolerance {
     SHARE_UNKNOWN_TOPIC("Unknown or deleted topic in a share session", true, (d, run) -> d.step().is("ShareFetch", "ShareAcknowledge")
         && d.ottlaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_ID") && d.are("UNKNOWN_SERVER_ERROR", "NONE")),
     SHARE_REMOVED_REPLICA("Acknowledgement to a broker that no longer has the replica", false, (d, run) ->
-        acknowledges(d) && (d.are("UNKNOWN_TOPIC_OR_PARTITION", "NOT_LEADER_OR_FOLLOWER") || d.in("nodeEndpoints")
-            && d.kafkaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_OR_PARTITION"))),
+        acknowledges(d) && !d.ottlaResponse().path("nodeEndpoints").isEmpty()
+            && (d.are("UNKNOWN_TOPIC_OR_PARTITION", "NOT_LEADER_OR_FOLLOWER")
+                || d.in("nodeEndpoints") && d.kafkaResponse().findValuesAsText("errorCode").contains("UNKNOWN_TOPIC_OR_PARTITION"))),
+    SHARE_OVERLAP("Record that one request renews and also acknowledges", true, (d, run) ->
+        d.are("NONE", "INVALID_RECORD_STATE") && d.step().body().path("isRenewAck").asBoolean() && hasOverlap(d.step())),
     SHARE_EPOCH("Altering or deleting a share group's offsets", false, (d, run) ->
         inGroup(d, run, Cause.SHARE_OFFSETS_CHANGED) && d.in("groupEpoch", "assignmentEpoch", "memberEpoch", "leaderEpoch")),
     SHARE_NEGATIVE_PARTITION("Negative partition in AlterShareGroupOffsets", true, (d, run) ->
@@ -173,6 +179,10 @@ enum Tolerance {
         (run.uncertainty.affects(d.step(), Cause.COMPACTION, Cause.RETENTION) || run.uncertainty.affects(d.step(), Cause.LAYOUT)
             && hasRecords(d.kafkaResponse()) == hasRecords(d.ottlaResponse()))
             && (d.in("acquiredRecords", "startOffset", "lag") || d.step().is("ShareFetch") && d.isItem() && !d.in("records"))),
+    SHARE_LOADING("First response of a share session", true, (d, run) -> d.step().is("ShareFetch")
+        && run.state().get(d.step().client() + ".sessionEpoch").asInt() == 1 && !hasErrors(d.ottlaResponse())
+        && (d.isItem() && d.kafkaResponse().path("responses").isEmpty()
+            || d.in("waited") && d.kafka().asBoolean() && hasRecords(d.kafkaResponse()) && d.step().body().path("minBytes").asInt() <= 1)),
     LAYOUT("Batch sizes and segment boundaries", false, (d, run) ->
         run.uncertainty.affects(d.step(), Cause.LAYOUT) && isAmountRead(d) && (hasRecords(d.ottlaResponse())
             || !hasRecords(d.kafkaResponse()) || d.step().body().path("minBytes").asInt() > 1)),
@@ -256,6 +266,12 @@ enum Tolerance {
 
     private static boolean acknowledges(Difference d) {
         return d.step().body().findValue("acknowledgeTypes") != null;
+    }
+
+    private static boolean hasOverlap(Step step) {
+        JsonNode batches = step.body().findPath("acknowledgementBatches");
+        return IntStream.range(1, batches.size())
+            .anyMatch(i -> batches.get(i).path("firstOffset").asLong() == batches.get(i - 1).path("lastOffset").asLong());
     }
 
     private static boolean hasRecords(JsonNode response) {
