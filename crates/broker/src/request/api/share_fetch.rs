@@ -102,10 +102,8 @@ struct ShareFetchWait {
 fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait, ErrorCode> {
     let member = member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
     let epoch = request.share_session_epoch;
-    let has_acks = |p: &ottla_protocol::messages::share_fetch_request::FetchPartition| {
-        !p.acknowledgement_batches.is_empty()
-    };
-    let acknowledges = request.topics.iter().flat_map(|topic| &topic.partitions).any(has_acks);
+    let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let acknowledges = partitions.any(|partition| !partition.acknowledgement_batches.is_empty());
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
     if (epoch == INITIAL_EPOCH && acknowledges) || (request.is_renew_ack && limits != [0; 4]) {
         return Err(ErrorCode::InvalidRequest);
