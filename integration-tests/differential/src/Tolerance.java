@@ -31,6 +31,9 @@ enum Tolerance {
         && (d.kafka().asText().replace(" ", "").equalsIgnoreCase(d.ottla().asText())
             || d.kafka().asText().matches(" ?[-+.e\\d]+ ?") && d.kafka().asDouble() == d.ottla().asDouble()
             || d.are("delete,delete", "delete") || d.in("[retention.ms]") && d.are("-3600000", "-1"))),
+    OVERRIDDEN_SYNONYM("Static `log.retention.hours` or `log.roll.hours` under a dynamic value in milliseconds", false, (d, run) ->
+        d.in("[log.retention.hours]", "[log.roll.hours]") && d.in("value") && d.are("168", ".*")
+            && run.steps.stream().anyMatch(step -> step.isShared() && step.body().toString().matches(".*log.(retention|roll).ms.*"))),
     LIST_ITEMS("Spaces and empty items when appending to or subtracting from a list", true, (d, run) ->
         run.uncertainty.affects(d.step(), Cause.UNTRIMMED_LIST)
             && (d.in("value") && d.path().toString().matches(".*(policy|replicas)].*")
