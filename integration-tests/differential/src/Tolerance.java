@@ -56,7 +56,8 @@ enum Tolerance {
         d.in("lastStableOffset") && d.kafka().asLong() < d.ottla().asLong() && run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS)
             && (d.ottla().equals(d.sibling("logStartOffset")) || d.step().version() < 5)),
     LOST_PRODUCERS("Producer whose records were all deleted before a restart", true, (d, run) ->
-        inTopic(d, run, Cause.RELOADED_PRODUCERS) && (d.in("lastStableOffset", "offset") && d.kafka().asLong() > d.ottla().asLong()
+        inTopic(d, run, Cause.RELOADED_PRODUCERS) && (d.kafka().asLong() > d.ottla().asLong()
+            && (d.in("lastStableOffset") || d.in("offset") && d.step().body().path("isolationLevel").asInt() == 1)
             || d.in("activeProducers") || d.are("NONE", "OUT_OF_ORDER_SEQUENCE_NUMBER|INVALID_PRODUCER_EPOCH|INVALID_TXN_STATE"))),
     RECORD_ERRORS("Batch with many invalid records", false, (d, run) ->
         d.in("recordErrors") && d.path().get(d.path().size() - 1).matches("\\[\\d{3}]")),
@@ -205,8 +206,9 @@ enum Tolerance {
         inGroup(d, run, Cause.ASSIGNMENT_TIME) && d.in("groupEpoch", "assignmentEpoch", "groupState", "status")),
     STALE_EPOCH("Requests that depend on such an assignment", true, (d, run) ->
         inGroup(d, run, Cause.ASSIGNMENT, Cause.ASSIGNMENT_TIME, Cause.SHARE_OFFSETS_CHANGED)
-            && (d.involves("FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION", "INVALID_REQUEST")
-                && !hasCurrentEpoch(d.step())
+            && (d.involves("FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH", "ILLEGAL_GENERATION") && !hasCurrentEpoch(d.step())
+                || d.involves("INVALID_REQUEST") && !hasCurrentEpoch(d.step())
+                    && Json.first(d.step().body(), "topicPartitions", "activeTasks").isTextual()
                 || d.involves("REBALANCE_IN_PROGRESS") || d.involves("ILLEGAL_GENERATION") && inGroup(d, run, Cause.DOWNGRADE))
             || inGroup(d, run, Cause.ASSIGNMENT_TIME) && d.involves("GROUP_SUBSCRIBED_TO_TOPIC")),
     LISTED_STATE("Requests that depend on such an assignment", false, (d, run) -> d.step().is("ListGroups") && World.GROUPS.stream()
