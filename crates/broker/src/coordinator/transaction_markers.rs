@@ -53,14 +53,12 @@ impl AppendedMarker {
     pub(crate) fn poll(&self, waiter: &Arc<Waiter>) -> Option<ErrorCode> {
         // Register first, so that a commit during the check is not missed.
         self.partition.on_commit(waiter);
-        match self.partition.offsets(Some(self.epoch)) {
+        match self.partition.offsets_if_led_since(self.epoch) {
             Ok(offsets) if offsets.high_watermark >= self.end => Some(ErrorCode::None),
             Ok(_) => {
                 let is_stuck = self.partition.check_in_sync().is_err();
                 is_stuck.then_some(ErrorCode::NotEnoughReplicasAfterAppend)
             }
-            // Translate the error: Kafka's transaction coordinator does not expect FENCED_LEADER_EPOCH.
-            Err(PartitionError::FencedLeaderEpoch { .. }) => Some(ErrorCode::NotLeaderOrFollower),
             Err(error) => Some(ErrorCode::from(&error)),
         }
     }

@@ -168,7 +168,7 @@ impl SharePartitionManager {
     }
 
     fn check_replication(&self, mut work: Box<DeadLetterWork>, appended: Appended, now: Now) {
-        match appended.partition.offsets(Some(appended.epoch)) {
+        match appended.partition.offsets_if_led_since(appended.epoch) {
             Ok(offsets) if offsets.high_watermark >= appended.end => {
                 self.dead_letters_written(work, appended.last);
             }

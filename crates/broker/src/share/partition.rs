@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -43,8 +42,6 @@ pub(crate) struct SharedPartition {
     pub(super) partition: Arc<Partition>,
     /// The leader epoch in which the state was read. The share coordinator fences it once another leader reads.
     pub(super) epoch: LeaderEpoch,
-    /// This broker has led the partition in every epoch from `epoch` to this one.
-    last_led_epoch: AtomicI32,
     state: Mutex<State>,
 }
 
@@ -163,13 +160,7 @@ impl SharedPartition {
             last_fetch: now,
             reset_at: None,
         };
-        Self {
-            key: key.clone(),
-            partition: Arc::clone(partition),
-            epoch,
-            last_led_epoch: AtomicI32::new(epoch.0),
-            state: Mutex::new(state),
-        }
+        Self { key: key.clone(), partition: Arc::clone(partition), epoch, state: Mutex::new(state) }
     }
 
     pub(super) fn state_epoch(&self) -> i32 {
@@ -180,16 +171,9 @@ impl SharedPartition {
         matches!(self.state.lock().load_state, LoadState::Failed(_))
     }
 
-    /// Whether another broker may have led the partition since the state was read. A reassignment raises the leader
-    /// epoch under the same leader, and must not release the acquired records.
+    /// Whether another broker may have led the partition since the state was read.
     pub(super) fn is_stale(&self) -> bool {
-        let last = self.last_led_epoch.load(Ordering::Relaxed);
-        let leads = |epoch: &i32| self.partition.offsets(Some(LeaderEpoch(*epoch))).is_ok();
-        let Some(current) = [last, last.saturating_add(1)].into_iter().find(leads) else {
-            return true;
-        };
-        self.last_led_epoch.fetch_max(current, Ordering::Relaxed);
-        false
+        self.partition.offsets_if_led_since(self.epoch).is_err()
     }
 
     /// Whether no records are acquired and no member has fetched for [`IDLE_MS`].

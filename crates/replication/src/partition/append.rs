@@ -12,7 +12,7 @@ use super::{APPENDS_PER_WAKE, Partition, PartitionError, State};
 pub struct AppendOutcome {
     /// The offsets that the log assigned to the batch.
     pub appended: Appended,
-    /// The leader epoch of the append. If the epoch has changed since, the batch may have been truncated.
+    /// The leader epoch of the append. If the leader has changed since, the batch may have been truncated.
     pub epoch: LeaderEpoch,
     /// Whether the high watermark has already passed the batch.
     pub committed: bool,

@@ -120,6 +120,8 @@ struct State {
     unsynced_since: Option<Monotonic>,
     leader_epoch: LeaderEpoch,
     is_leader: bool,
+    /// On a leader, the first of the consecutive leader epochs in which this broker has led.
+    first_led_epoch: LeaderEpoch,
     replicas: Replicas,
     /// The followers' progress, if this broker leads and the partition has other replicas.
     leader: Option<Leader>,
@@ -162,6 +164,7 @@ impl Partition {
             unsynced_since: None,
             leader_epoch: LeaderEpoch::NONE,
             is_leader: false,
+            first_led_epoch: LeaderEpoch::NONE,
             replicas: Replicas::SINGLE,
             leader: None,
             latest_time: Monotonic(0),

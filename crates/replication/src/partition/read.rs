@@ -161,6 +161,22 @@ impl Partition {
         self.with_log(leader_epoch, |_, offsets| offsets)
     }
 
+    /// Returns the leader's offsets, if this broker has led in every epoch since `epoch`. A reassignment raises the
+    /// leader epoch under the same leader, which invalidates neither appends nor acquired records.
+    ///
+    /// # Errors
+    /// Not the leader throughout, directory offline.
+    #[doc(hidden)]
+    pub fn offsets_if_led_since(&self, epoch: LeaderEpoch) -> Result<Offsets, PartitionError> {
+        self.check_online()?;
+        let state = self.state.lock();
+        state.check_leader(None)?;
+        if epoch < state.first_led_epoch {
+            return Err(PartitionError::NotLeader);
+        }
+        Ok(state.offsets())
+    }
+
     /// Runs `inspect` on the leader's log under the partition lock, after validating `leader_epoch`.
     ///
     /// # Errors

@@ -47,6 +47,10 @@ impl Partition {
             state.replicas = Replicas { assigned, in_sync };
             let changed = state.is_leader != is_leader || state.leader_epoch != leader_epoch;
             if changed {
+                // Another broker may have led in an epoch that the metadata skipped.
+                if !state.is_leader || leader_epoch.0 != state.leader_epoch.0.saturating_add(1) {
+                    state.first_led_epoch = leader_epoch;
+                }
                 state.is_leader = is_leader;
                 state.leader_epoch = leader_epoch;
                 if is_leader && state.log.log_end_offset() > Offset::ZERO {

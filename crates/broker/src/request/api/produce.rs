@@ -270,7 +270,7 @@ pub(super) fn partition_error(index: i32, error: ErrorCode) -> PartitionProduceR
 /// stored by the leader (`acks=1`).
 struct Pending {
     partition: Arc<Partition>,
-    /// The leader epoch of the append; in a later epoch the batch may have been truncated.
+    /// The leader epoch of the append; after a leader change the batch may have been truncated.
     epoch: LeaderEpoch,
     end: Offset,
     /// The index of the topic in the response, and the index of the partition within that topic.
@@ -518,7 +518,7 @@ impl AckWait {
             wait.partition.on_commit(ctx.waiter);
             let done = match self.acks_all {
                 true => {
-                    let offsets = wait.partition.offsets(Some(wait.epoch));
+                    let offsets = wait.partition.offsets_if_led_since(wait.epoch);
                     offsets.map(|offsets| offsets.high_watermark >= wait.end)
                 }
                 false => wait.partition.has_taken(wait.end),
@@ -527,7 +527,6 @@ impl AckWait {
                 Ok(true) => return false,
                 Ok(_) if expired => ErrorCode::RequestTimedOut,
                 Ok(_) => return true,
-                Err(PartitionError::FencedLeaderEpoch { .. }) => ErrorCode::NotLeaderOrFollower,
                 Err(error) => ErrorCode::from(&error),
             };
             let (topic, position) = wait.at;

@@ -492,3 +492,21 @@ fn a_fetch_session_repeats_the_high_watermark_for_a_new_leader_epoch() {
         session_id = response.session_id;
     }
 }
+
+#[test]
+fn a_waiting_produce_fails_only_if_a_reassignment_moves_the_leader() {
+    for (target, want) in [([1, 2], ErrorCode::None), ([2, 3], ErrorCode::NotLeaderOrFollower)] {
+        let mut cluster = Cluster::start(3);
+        cluster.create("t", &[1, 2, 3]);
+        cluster.silent.push(2); // Broker 3 holds back the high watermark.
+        let mut client = cluster.node(1).connect();
+        let request = m::ProduceRequest { acks: -1, timeout_ms: 30_000, ..crate::fetch::produce() };
+        client.ask(cluster.node(1), 9, &request);
+        assert!(client.response().is_none());
+        cluster.begin_reassignment("t", &target, true);
+        cluster.run_for(1500);
+        client.settle(cluster.node(1));
+        let response = client.answer::<m::ProduceRequest>(9).unwrap();
+        assert_eq!(response.responses[0].partition_responses[0].error_code, want.code());
+    }
+}
