@@ -203,7 +203,7 @@ fn apply_to_layer(
     checks::check(&candidate)
         .map_err(|e| AlterError::InvalidRequest(provided.redact_error(e).to_string()))?;
     check_threads(current, &candidate)?;
-    check_connections(current, &candidate)?;
+    check_connections(existing, &after)?;
     let mut delta = delta(existing, &after);
     // A rejected setting is stored but in no layer, and it must be possible to delete it.
     let is_rejected =
@@ -389,10 +389,11 @@ fn check_threads(current: &BrokerConfig, candidate: &BrokerConfig) -> Result<(),
 }
 
 /// A broker that admits no connection could not receive the request that lifts the limit, even after a restart.
-fn check_connections(current: &BrokerConfig, candidate: &BrokerConfig) -> Result<(), AlterError> {
+fn check_connections(before: &Settings, after: &Settings) -> Result<(), AlterError> {
     for name in ["max.connections", "max.connection.creation.rate"] {
-        let is_zero = |config: &BrokerConfig| matches!(config.value(name), Some(Value::Integer(0)));
-        if is_zero(candidate) && !is_zero(current) {
+        let is_zero =
+            |layer: &Settings| layer.get(name).is_some_and(|text| text.trim().parse() == Ok(0));
+        if is_zero(after) && !is_zero(before) {
             return Err(AlterError::InvalidRequest(format!(
                 "{name}=0 would reject every new client: set at least 1"
             )));
@@ -502,6 +503,20 @@ mod tests {
             let got = apply_broker(layer, &set, &broker()).map_err(|e| e.code());
             let want = vec![(name.to_owned(), Some(value.to_owned()))];
             assert_eq!(got, if accepted { Ok(want) } else { Err(42) }, "{layer:?} {name}={value}");
+        }
+    }
+
+    #[test]
+    fn an_override_does_not_hide_a_cluster_wide_connection_limit_of_zero() {
+        let (current, _) =
+            broker().with_dynamic(Settings::new(), settings(&[("max.connections", "9")]));
+        for (value, is_accepted) in [("1", true), ("0", false), (" +00", false)] {
+            let set = [change("max.connections", Operation::Set, Some(value))];
+            assert_eq!(
+                apply_broker(BrokerLayer::AllBrokers, &set, &current).is_ok(),
+                is_accepted,
+                "{value}"
+            );
         }
     }
 
