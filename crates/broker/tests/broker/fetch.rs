@@ -352,3 +352,16 @@ fn a_session_with_an_unknown_topic_sleeps_and_later_watches_that_topic() {
     consumer.settle(&node);
     assert_eq!(found(&consumer.answer::<FetchRequest>(11).unwrap()), [0]);
 }
+
+#[test]
+fn a_fetch_before_version_6_gets_a_retriable_error_for_a_failed_disk() {
+    use ottla_protocol::ErrorCode::{KafkaStorageError, NotLeaderOrFollower};
+    let node = Node::start(&formatted()).unwrap();
+    let mut client = node.connect();
+    let id = client.call(&node, 7, &create()).topics[0].topic_id;
+    node.broker.partitions.get(id, 0).unwrap().directory().take_offline("injected");
+    for (version, want) in [(6, KafkaStorageError), (5, NotLeaderOrFollower)] {
+        let response = client.call(&node, version, &fetch(&[0]));
+        assert_eq!(response.responses[0].partitions[0].error_code, want.code(), "v{version}");
+    }
+}

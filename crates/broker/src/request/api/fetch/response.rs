@@ -89,7 +89,11 @@ fn with_error(
 ) -> PartitionData {
     target.count_request(true);
     ctx.metrics.failed_fetch.add(1);
-    data.error_code = error.code();
+    data.error_code = match error {
+        // Clients of these versions do not know the error, and would not look for the new leader.
+        ErrorCode::KafkaStorageError if ctx.version() < 6 => ErrorCode::NotLeaderOrFollower.code(),
+        error => error.code(),
+    };
     if target.found.is_err() {
         data.aborted_transactions = Some(Vec::new());
     }
