@@ -341,7 +341,15 @@ impl SharedPartition {
             missing.set(if can_grow { missing.get().saturating_sub(found.bytes()) } else { 0 });
             return Ok((None, None));
         }
-        let batches = headers(&found).map_err(|error| {
+        // Only records beyond the in-flight window are certain to be available.
+        let mut missing = request.acquire.records_max;
+        let is_enough = |header: &BatchHeader| {
+            if header.base_offset.0 >= records.end() && !is_aborted(header, &transactions) {
+                missing -= i64::from(header.last_offset_delta) + 1;
+            }
+            missing <= 0
+        };
+        let batches = headers(&found, is_enough).map_err(|error| {
             tracing::warn!("failed to read {} for share groups: {error}", self.partition.name);
             ErrorCode::KafkaStorageError
         })?;
@@ -465,14 +473,20 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTxn]) -> bool {
         })
 }
 
-/// Returns the header and end position of each whole batch.
-fn headers(batches: &Batches) -> io::Result<Vec<(BatchHeader, u32)>> {
+/// Returns the header and end position of each whole batch, up to the first for which `is_enough` holds.
+fn headers(
+    batches: &Batches,
+    mut is_enough: impl FnMut(&BatchHeader) -> bool,
+) -> io::Result<Vec<(BatchHeader, u32)>> {
     let (mut found, mut at) = (Vec::new(), 0);
     while found.len() < BATCHES_MAX
         && at < batches.bytes()
         && let Some((header, end)) = batches.header_at(at)?
     {
         found.push((header, end));
+        if is_enough(&header) {
+            break;
+        }
         at = end;
     }
     Ok(found)

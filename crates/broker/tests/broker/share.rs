@@ -6,6 +6,7 @@ use ottla_protocol::codec::Request;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
 use ottla_protocol::{Records, Uuid, frame};
+use ottla_testkit::{MemDisk, OpKind};
 
 fn ask<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
     let mut client = node.connect();
@@ -16,8 +17,12 @@ fn ask<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
 
 /// A topic, and the one that the state of share groups is in.
 fn start() -> (Node, Uuid) {
+    start_on(&formatted())
+}
+
+fn start_on(disk: &MemDisk) -> (Node, Uuid) {
     let node = Node::start_with(
-        &formatted(),
+        disk,
         &[
             ("share.coordinator.state.topic.num.partitions", "1"),
             ("share.coordinator.state.topic.replication.factor", "1"),
@@ -295,12 +300,12 @@ fn a_share_fetch_is_charged_to_the_consumer_byte_rate() {
     assert!(client.response().is_none(), "the connection is throttled");
 }
 
-/// Two partitions with four batches of one 800-byte record each. Returns the request that opens a session for both.
-fn backlog() -> (Node, m::ShareFetchRequest) {
+/// Two partitions with batches of one 800-byte record each. Returns the request that opens a session for both.
+fn backlog(disk: &MemDisk, batches: usize) -> (Node, m::ShareFetchRequest) {
     use m::create_partitions_request::CreatePartitionsTopic;
     use m::produce_request::{PartitionProduceData, TopicProduceData};
     use m::share_fetch_request::{FetchPartition, FetchTopic};
-    let (node, topic_id) = start();
+    let (node, topic_id) = start_on(disk);
     let topic = CreatePartitionsTopic {
         name: "t".into(),
         count: 2,
@@ -313,7 +318,7 @@ fn backlog() -> (Node, m::ShareFetchRequest) {
         &m::CreatePartitionsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() },
     );
     configure(&node, (32, "g"), &[("share.auto.offset.reset", "earliest")]);
-    for index in [0, 1].repeat(4) {
+    for index in [0, 1].repeat(batches) {
         let mut batch = BatchBuilder::new(BatchOptions::default());
         batch.append(node.broker.env().now().wall, None, Some(&[0; 800])).unwrap();
         let records = Some(Records::Bytes(batch.build().unwrap().into()));
@@ -354,7 +359,7 @@ fn partitions_with_records(response: &m::ShareFetchResponse) -> Vec<i32> {
 
 #[test]
 fn a_member_that_acknowledges_between_its_fetches_starves_no_partition() {
-    let (node, request) = backlog();
+    let (node, request) = backlog(&formatted(), 4);
     let mut client = node.connect();
     let served = [0, 2, 4, 6].map(|share_session_epoch| {
         let response =
@@ -374,9 +379,21 @@ fn a_member_that_acknowledges_between_its_fetches_starves_no_partition() {
 #[test]
 fn only_the_first_batch_of_a_share_fetch_may_exceed_max_bytes() {
     for max_bytes in [1, 1000] {
-        let (node, request) = backlog();
+        let (node, request) = backlog(&formatted(), 4);
         let response =
             ask(&node, 1, &m::ShareFetchRequest { max_bytes, max_records: 10, ..request });
         assert_eq!(partitions_with_records(&response), [0], "{max_bytes}");
     }
+}
+
+#[test]
+fn the_reads_of_a_share_fetch_do_not_grow_with_the_backlog() {
+    let disk = formatted();
+    let (node, request) = backlog(&disk, 300);
+    let before = disk.count(OpKind::Read);
+    let response = ask(&node, 1, &m::ShareFetchRequest { max_records: 3, ..request });
+    let acquired = &response.responses[0].partitions[0].acquired_records;
+    assert_eq!(acquired.last().unwrap().last_offset, 2);
+    let reads = disk.count(OpKind::Read) - before;
+    assert!(reads < 30, "{reads} reads");
 }

@@ -181,6 +181,13 @@ impl SharePartition {
         self.start
     }
 
+    /// The offset after the in-flight window. No record from it on has been delivered.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn end(&self) -> i64 {
+        self.end
+    }
+
     /// From where on to read for the next one who asks. `None`: there is nothing to hand out until some of
     /// the window is done with.
     #[must_use]
