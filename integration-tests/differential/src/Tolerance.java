@@ -85,6 +85,10 @@ enum Tolerance {
             && d.step().body().hasNonNull("transactionalId") && run.steps.stream().anyMatch(earlier -> earlier.is("Produce")
                 && earlier.body().hasNonNull("transactionalId") && earlier.version() >= 12 != d.step().version() >= 12)
             && d.step().body().findValuesAsText("sequence").stream().anyMatch(sequence -> sequence.matches(".* 1|[1-9]\\d*"))),
+    STALE_VERIFICATION("Producer whose batch was rejected in an earlier epoch, once verification is disabled", true, (d, run) ->
+        d.are("OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") && d.step().version() < 12 && d.step().body().hasNonNull("transactionalId")
+            && d.step().body().findValuesAsText("sequence").stream().allMatch(sequence -> sequence.endsWith(".sequence"))
+            && run.steps.stream().anyMatch(step -> step.isShared() && step.body().toString().contains("verification.enable"))),
     ABORTABLE_VERSION("Write to a partition that is not in the transaction, beside clients of other versions", false, (d, run) ->
         d.involves("TRANSACTION_ABORTABLE") && d.involves("INVALID_TXN_STATE") && d.step().is("Produce", "TxnOffsetCommit")
             && d.are(".*", d.step().version() >= (d.step().is("Produce") ? 11 : 4) ? "TRANSACTION_ABORTABLE" : "INVALID_TXN_STATE")),

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -86,10 +87,14 @@ impl Batches {
         }
     }
 
-    fn truncate(&mut self, len: u32) {
+    /// Keeps the bytes in `range`, which starts with the batch at `base_offset`.
+    fn narrow(&mut self, range: Range<u32>, base_offset: Offset) {
         match self {
-            Self::Local(slice) => slice.len = len,
-            Self::Remote(bytes) => bytes.truncate(len as usize),
+            Self::Local(slice) => {
+                slice.position += u64::from(range.start);
+                (slice.len, slice.base_offset) = (range.end - range.start, base_offset);
+            }
+            Self::Remote(bytes) => *bytes = bytes.slice(range.start as usize..range.end as usize),
         }
     }
 
@@ -363,12 +368,11 @@ impl SharedPartition {
         let deliverable: Vec<_> = deliverable.iter().map(|(header, _)| range(header)).collect();
         let acquired =
             records.acquire(request.member, &request.acquire, &deliverable, now.monotonic);
-        let Some(last) = acquired.last().map(|acquired| acquired.last) else {
-            return Ok((None, change));
-        };
-        // End after the last batch that contains acquired records.
-        let end = batches.iter().find(|(header, _)| header.last_offset().0 >= last);
-        found.truncate(end.map_or(found.bytes(), |(_, end)| *end));
+        let batch_of = |offset| batches.iter().find(|(header, _)| header.last_offset().0 >= offset);
+        let first = acquired.first().and_then(|acquired| batch_of(acquired.first));
+        let last = acquired.last().and_then(|acquired| batch_of(acquired.last));
+        let Some(((header, first), (_, last))) = first.zip(last) else { return Ok((None, change)) };
+        found.narrow(first.start..last.end, header.base_offset);
         Ok((Some(AcquiredBatches { batches: found, acquired }), change))
     }
 
@@ -473,17 +477,17 @@ fn is_aborted(header: &BatchHeader, aborted: &[AbortedTxn]) -> bool {
         })
 }
 
-/// Returns the header and end position of each whole batch, up to the first for which `is_enough` holds.
+/// Returns the header and byte range of each whole batch, up to the first for which `is_enough` holds.
 fn headers(
     batches: &Batches,
     mut is_enough: impl FnMut(&BatchHeader) -> bool,
-) -> io::Result<Vec<(BatchHeader, u32)>> {
+) -> io::Result<Vec<(BatchHeader, Range<u32>)>> {
     let (mut found, mut at) = (Vec::new(), 0);
     while found.len() < BATCHES_MAX
         && at < batches.bytes()
         && let Some((header, end)) = batches.header_at(at)?
     {
-        found.push((header, end));
+        found.push((header, at..end));
         if is_enough(&header) {
             break;
         }
