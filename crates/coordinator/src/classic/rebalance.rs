@@ -16,6 +16,9 @@ use crate::timers::{Timer, Timers};
 /// JoinGroup is parked, and its client may be gone (KIP-394).
 pub(crate) const NEW_MEMBER_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
+/// The shortest extension of a join phase. A timer that restarted without a delay would never end its tick.
+const JOIN_RETRY_MS_MIN: i32 = 100;
+
 /// What a step on one group can use and change outside of it.
 pub(crate) struct Step<'a> {
     pub(crate) config: &'a GroupConfig,
@@ -208,7 +211,10 @@ impl ClassicGroup {
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
             // Only static members, none of which came back: they have until their session ends.
-            step.set_timer(Timer::Join(self.id.clone()), self.rebalance_ms());
+            step.set_timer(
+                Timer::Join(self.id.clone()),
+                self.rebalance_ms().max(JOIN_RETRY_MS_MIN),
+            );
             return;
         }
         self.next_generation(step.now);

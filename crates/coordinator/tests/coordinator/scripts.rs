@@ -44,7 +44,7 @@ macro_rules! stories {
     )*};
 }
 
-stories! { rebalance static_members error_matrix offsets retention failures transactions deleted_topics }
+stories! { rebalance static_members error_matrix offsets retention failures transactions deleted_topics zero_rebalance_timeout }
 
 #[derive(Debug, Clone, Default)]
 struct Known {
