@@ -99,8 +99,12 @@ fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Part
             }
         }
     }
+    // Take only the surplus first: a member that fell below its quota would be refilled from the others.
+    let quota = balance.owners.len() / members.len().max(1);
+    balance.even_out(quota + 1);
+    balance.even_out(quota);
     for _ in 0..PASSES_MAX {
-        if !balance.even_out() {
+        if !balance.even_out(0) {
             break;
         }
     }
@@ -160,15 +164,15 @@ impl Balance {
         *slot = load;
     }
 
-    /// Gives partitions of members that have many to members that have at least two fewer. Returns
-    /// whether there were any. The first partitions stay where they are.
-    fn even_out(&mut self) -> bool {
+    /// Moves partitions from members with more than `keep` to members with at least two fewer, starting with
+    /// the last partition. Returns whether any moved.
+    fn even_out(&mut self, keep: usize) -> bool {
         let keys: Vec<(Uuid, i32)> = self.owners.keys().rev().copied().collect();
         let mut moved = false;
         for key in keys {
             let Some(owner) = self.owners.get(&key).copied() else { continue };
             if let Some((load, least)) = self.least(key.0)
-                && load + 1 < self.load(owner)
+                && keep.max(load + 1) < self.load(owner)
             {
                 self.give(key, least);
                 moved = true;
@@ -176,38 +180,6 @@ impl Balance {
         }
         moved
     }
-}
-
-/// Gives every partition a reader, and every reader a partition: with more readers than partitions some
-/// are read by several, as only share groups may.
-pub(crate) fn share_out(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
-    let counts: BTreeMap<Uuid, i32> = partitions
-        .iter()
-        .map(|(topic, partitions)| (*topic, partitions.last().map_or(0, |last| last + 1)))
-        .collect();
-    let mut targets = uniform(members, &counts);
-    let mut readers: BTreeMap<(Uuid, i32), usize> = BTreeMap::new();
-    for target in &mut targets {
-        target.retain(|topic, given| {
-            given.retain(|partition| partitions.get(topic).is_some_and(|p| p.contains(partition)));
-            !given.is_empty()
-        });
-        for (topic, given) in &*target {
-            given
-                .iter()
-                .for_each(|partition| *readers.entry((*topic, *partition)).or_default() += 1);
-        }
-    }
-    for (member, target) in members.iter().zip(&mut targets).filter(|(_, t)| t.is_empty()) {
-        let topics = member.topics.iter().filter_map(|topic| Some((topic, partitions.get(topic)?)));
-        let all = topics.flat_map(|(topic, p)| p.iter().map(|partition| (*topic, *partition)));
-        let fewest = all.min_by_key(|key| (readers.get(key).copied().unwrap_or(0), *key));
-        if let Some((topic, partition)) = fewest {
-            *readers.entry((topic, partition)).or_default() += 1;
-            target.entry(topic).or_default().insert(partition);
-        }
-    }
-    targets
 }
 
 fn range(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitions> {
@@ -241,6 +213,7 @@ fn range(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partit
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::share::assignor::assign as assign_shared;
 
     fn check(how: Assignor, subscriptions: &[&[u128]], counts: &[(u128, i32)]) -> Vec<usize> {
         let ids: Vec<ByteString> =
@@ -288,6 +261,50 @@ mod tests {
         assert_eq!(uniform(&[&[], &[3]], &[(1, 4)]), [0, 0]);
         assert_eq!(check(Assignor::Range, &[&[1, 2], &[1, 2]], &[(1, 3), (2, 3)]), [4, 2]);
         assert_eq!(check(Assignor::Range, &[&[1], &[1], &[1]], &[(1, 2)]), [1, 1, 0]);
+    }
+
+    /// The target assignments after each of 20 members with the same subscription has joined.
+    fn grow(assign: impl Fn(&[MemberSpec<'_>]) -> Vec<Partitions>) -> Vec<Vec<BTreeSet<i32>>> {
+        let (id, mut targets) = (ByteString::new(), Vec::new());
+        let join = |count| {
+            let spec = |index| MemberSpec {
+                id: &id,
+                instance: None,
+                topics: Rc::new([Uuid::ZERO]),
+                target: targets.get(index),
+            };
+            targets = assign(&(0..count).map(spec).collect::<Vec<_>>());
+            targets.iter().map(|target| target.values().flatten().copied().collect()).collect()
+        };
+        (1..=20).map(join).collect()
+    }
+
+    #[test]
+    fn a_join_moves_only_the_partitions_that_the_new_member_needs() {
+        for count in 1..70 {
+            for step in grow(|members| uniform(members, &[(Uuid::ZERO, count)].into())).windows(2) {
+                let moved = step[0].iter().zip(&step[1]).flat_map(|(old, new)| old.difference(new));
+                assert_eq!(moved.count(), count as usize / step[1].len(), "{step:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn share_members_keep_a_partition_and_all_partitions_have_equally_many() {
+        for count in 1..12 {
+            let partitions = [(Uuid::ZERO, (0..count).collect())].into();
+            for step in grow(|members| assign_shared(members, &partitions)).windows(2) {
+                for partition in 0..count {
+                    let members = step[1].iter().filter(|target| target.contains(&partition));
+                    assert_eq!(members.count(), step[1].len().div_ceil(count as usize), "{step:?}");
+                }
+                assert!(step[1].iter().all(|target| !target.is_empty()), "{step:?}");
+                assert!(
+                    step[0].iter().zip(&step[1]).all(|(old, new)| !old.is_disjoint(new)),
+                    "{step:?}"
+                );
+            }
+        }
     }
 
     #[test]

@@ -21,7 +21,7 @@ use ottla_protocol::messages::ConsumerGroupMemberMetadataValue;
 use ottla_protocol::{ErrorCode, Uuid};
 
 pub use assignor::Assignor;
-pub(crate) use assignor::{MemberSpec, share_out};
+pub(crate) use assignor::MemberSpec;
 pub(crate) use describe::undescribed;
 pub(crate) use records::{Change, change, group_gone};
 pub use subscription::TopicFilter;

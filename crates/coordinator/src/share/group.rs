@@ -33,7 +33,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::state::ShareKey;
 use crate::command::{GroupAction, Output};
-use crate::consumer::{MemberSpec, Partitions, metadata_hash, share_out};
+use crate::consumer::{MemberSpec, Partitions, metadata_hash};
 use crate::heartbeat::{FIRST_EPOCH, JOINING, Rejection};
 use crate::machine::{CommandContext, LogRecord, detach, detach_bytes};
 use crate::records::{read_value, record, tombstone};
@@ -803,7 +803,7 @@ impl Step<'_> {
                 MemberSpec { id, instance: None, topics, target: group.targets.get(*id) }
             })
             .collect();
-        let targets = share_out(&readers, &group.initialized);
+        let targets = super::assignor::assign(&readers, &group.initialized);
         let mut found = None;
         for (reader, target) in readers.iter().zip(targets) {
             if reader.target != Some(&target) {

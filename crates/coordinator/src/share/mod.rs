@@ -4,6 +4,7 @@
 //! - [`SharePartition`]: what the leader of a partition knows about the records in flight.
 //! - [`ShareStateShard`]: the coordinator that keeps it.
 
+pub(crate) mod assignor;
 mod batch;
 mod group;
 mod partition;

@@ -1,0 +1,101 @@
+//! The assignor of share groups, like Kafka's `SimpleAssignor`.
+//!
+//! Every subscribed partition gets a member, and every member a partition. If that requires sharing, members with
+//! equal subscriptions are spread so that all partitions have equally many.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_protocol::Uuid;
+
+use crate::consumer::{Assignor, MemberSpec, Partitions};
+
+type PartitionId = (Uuid, i32);
+
+/// Returns the target assignments of `members`, in their order, over the initialized `partitions`.
+pub(crate) fn assign(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
+    let counts =
+        partitions.iter().filter_map(|(topic, indexes)| Some((*topic, indexes.last()? + 1)));
+    let mut targets = Assignor::Uniform.assign(members, &counts.collect());
+    for target in &mut targets {
+        target.retain(|topic, indexes| {
+            indexes.retain(|index| contains(partitions, (*topic, *index)));
+            !indexes.is_empty()
+        });
+    }
+    let mut idle = members.iter().zip(&targets).filter(|(_, target)| target.is_empty());
+    if idle.any(|(member, _)| subscribed(member, partitions).next().is_some()) {
+        return share(members, partitions);
+    }
+    targets
+}
+
+/// Assigns partitions to several members each.
+fn share(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
+    let mut vacancies = vacancies(members, partitions);
+    let mut assigned: Vec<_> = members.iter().map(|member| (member, BTreeSet::new())).collect();
+    // Each member gets one partition. Those that can keep a previous one choose first.
+    for must_keep in [true, false] {
+        for (member, own) in assigned.iter_mut().filter(|(_, own)| own.is_empty()) {
+            let open = |id: &PartitionId| vacancies.get(id).copied().unwrap_or(0);
+            let candidates = subscribed(member, partitions)
+                .filter(|id| !must_keep || (had(member, *id) && open(id) > 0));
+            if let Some(id) = candidates.max_by_key(open) {
+                own.insert(id);
+                vacancies.entry(id).and_modify(|open| *open = open.saturating_sub(1));
+            }
+        }
+    }
+    for (id, open) in vacancies {
+        let mut candidates: Vec<_> = assigned
+            .iter_mut()
+            .filter(|(member, own)| subscribes(member, id.0) && !own.contains(&id))
+            .collect();
+        candidates.sort_by_cached_key(|(member, own)| (own.len(), !had(member, id)));
+        for (_, own) in candidates.into_iter().take(open) {
+            own.insert(id);
+        }
+    }
+    let by_topic = |(_, own): (_, BTreeSet<PartitionId>)| {
+        let mut target = Partitions::new();
+        for (topic, index) in own {
+            target.entry(topic).or_default().insert(index);
+        }
+        target
+    };
+    assigned.into_iter().map(by_topic).collect()
+}
+
+/// Returns how many members each partition needs: its subscribers, divided by the fewest partitions that one of
+/// them subscribes to, rounded up.
+fn vacancies(members: &[MemberSpec<'_>], partitions: &Partitions) -> BTreeMap<PartitionId, usize> {
+    let sizes: Vec<_> =
+        members.iter().map(|member| (member, subscribed(member, partitions).count())).collect();
+    let mut vacancies = BTreeMap::new();
+    for (topic, indexes) in partitions {
+        let sizes =
+            sizes.iter().filter(|(member, _)| subscribes(member, *topic)).map(|(_, size)| *size);
+        let needed = sizes.clone().count().div_ceil(sizes.min().unwrap_or(0).max(1));
+        vacancies.extend(indexes.iter().map(|index| ((*topic, *index), needed)));
+    }
+    vacancies
+}
+
+fn subscribed(
+    member: &MemberSpec<'_>,
+    partitions: &Partitions,
+) -> impl Iterator<Item = PartitionId> {
+    let topics = member.topics.iter().filter_map(|topic| partitions.get_key_value(topic));
+    topics.flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)))
+}
+
+fn subscribes(member: &MemberSpec<'_>, topic: Uuid) -> bool {
+    member.topics.binary_search(&topic).is_ok()
+}
+
+fn had(member: &MemberSpec<'_>, id: PartitionId) -> bool {
+    member.target.is_some_and(|target| contains(target, id))
+}
+
+fn contains(partitions: &Partitions, (topic, index): PartitionId) -> bool {
+    partitions.get(&topic).is_some_and(|indexes| indexes.contains(&index))
+}
