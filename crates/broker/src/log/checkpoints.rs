@@ -69,27 +69,26 @@ impl LogManager {
             return;
         }
         let mut deleted = directory.checkpoints.lock();
-        let mut is_written = self.write_log_offsets(directory);
-        // Before startup has opened the logs, every cleaner offset would look stale.
-        is_written &= !self.is_serving() || self.write_cleaner_offsets(state);
+        let is_written = self.write_log_offsets(state);
         if is_written && !deleted.is_empty() && self.write_high_watermarks(directory) {
             deleted.clear();
         }
     }
 
-    /// Writes the recovery point and log start offset checkpoints if they changed. Returns whether both are up
-    /// to date.
-    pub(super) fn checkpoint_log_offsets(&self, directory: &Arc<Directory>) -> bool {
+    /// Writes the checkpoints that a truncation invalidates, if they changed. Returns whether they are up to date.
+    pub(super) fn checkpoint_log_offsets(&self, state: &DirectoryState) -> bool {
+        let directory = &state.directory;
         if directory.offline().is_some() {
             // A hung write may hold the lock forever.
             return false;
         }
         let _writing = directory.checkpoints.lock();
-        self.write_log_offsets(directory)
+        self.write_log_offsets(state)
     }
 
     /// Like [`LogManager::checkpoint_log_offsets`], for a caller that holds the directory's checkpoint lock.
-    fn write_log_offsets(&self, directory: &Arc<Directory>) -> bool {
+    fn write_log_offsets(&self, state: &DirectoryState) -> bool {
+        let directory = &state.directory;
         let mut is_written = true;
         if directory.changed.take_log_starts() {
             let start = Partition::log_start_to_checkpoint;
@@ -111,7 +110,8 @@ impl LogManager {
                 }
             }
         }
-        is_written
+        // Before startup has opened the logs, every cleaner offset would look stale.
+        (!self.is_serving() || self.write_cleaner_offsets(state)) && is_written
     }
 
     /// Removes a deleted partition's checkpoint entries before its name is reused. Otherwise crash recovery

@@ -201,6 +201,11 @@ impl LogManager {
 
     /// Ends startup: from now on, the metadata publisher opens the logs of new replicas.
     pub(crate) fn set_serving(&self) {
+        // Recovery may have truncated a log below its cleaner offset, which appends would hide.
+        for state in self.states.iter().filter(|state| state.directory.offline().is_none()) {
+            let _writing = state.directory.checkpoints.lock();
+            self.write_cleaner_offsets(state);
+        }
         self.is_serving.store(true, Ordering::Release);
     }
 
@@ -278,7 +283,7 @@ impl LocalLogs for LogManager {
     fn checkpoint_directory(&self, directory: &Directory) -> bool {
         let is_closed = self.is_closed.read();
         let state = self.state_of(directory).filter(|_| !*is_closed);
-        state.is_some_and(|state| self.checkpoint_log_offsets(&state.directory))
+        state.is_some_and(|state| self.checkpoint_log_offsets(state))
     }
 }
 

@@ -243,3 +243,18 @@ fn the_cleaners_metrics_describe_its_backlog_and_its_failures() {
     let issue = issues.iter().find(|issue| issue.cause_name() == "uncleanable-log").unwrap();
     assert!(issue.sentence.contains(SEGMENT) && !issue.is_critical(), "{issue:?}");
 }
+
+#[test]
+fn records_that_replace_those_lost_in_recovery_are_compacted() {
+    let (disk, node) = start(&COMPACTED);
+    write(&node, 0, 10);
+    let disk = disk.crash_keep_all();
+    disk.put("/data/cleaner-offset-checkpoint", b"0\n1\nt 0 25\n");
+    let node = Node::start_with(&disk, &COMPACTED).unwrap();
+    fill(&node, 0, 3);
+    let restarted = Node::start_with(&disk.crash_drop_all(), &COMPACTED).unwrap();
+    for node in [node, restarted] {
+        pass(&node, 2);
+        assert_eq!(megabytes(&node, 0), 1);
+    }
+}

@@ -31,7 +31,7 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::records::{Compression, TimestampType};
 use ottla_runtime::Counter;
 use ottla_runtime::wait::{WaitList, Waiter, Wakes, update_and_wake};
-use ottla_storage::{AppendError, Log, LogConfig, ProduceRules, StorageError};
+use ottla_storage::{AppendError, CleanProgress, Log, LogConfig, ProduceRules, StorageError};
 use parking_lot::Mutex;
 
 use self::flush::Flush;
@@ -327,6 +327,15 @@ impl Partition {
     pub fn recovery_point(&self) -> Offset {
         let state = self.state.lock();
         state.after_truncation(state.log.flushed_offset())
+    }
+
+    /// Whether `progress` describes the log, and no pending truncation removes compacted records.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_compacted_to(&self, progress: CleanProgress) -> bool {
+        let state = self.state.lock();
+        state.log.is_compacted_to(progress)
+            && state.truncating_to.is_none_or(|end| end >= progress.first_dirty)
     }
 
     /// Returns the log start offset if a restart could not derive it from the segment files. That is so if it

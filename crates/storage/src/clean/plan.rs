@@ -198,14 +198,17 @@ impl Log {
         ))
     }
 
-    /// What was noted of a log that was truncated since then counts no more.
+    /// Whether `progress` still describes this log: neither a truncation nor recovery has removed records since.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_compacted_to(&self, progress: CleanProgress) -> bool {
+        progress.truncations == self.truncations.load(Ordering::Acquire)
+            && progress.first_dirty <= self.next_offset
+    }
+
     fn first_dirty(&self, progress: Option<CleanProgress>) -> Offset {
-        let truncations = self.truncations.load(Ordering::Acquire);
-        progress
-            .filter(|progress| progress.truncations == truncations)
-            .map(|progress| progress.first_dirty)
-            .filter(|first| *first <= self.next_offset)
-            .map_or(self.log_start, |first| first.max(self.log_start))
+        let valid = progress.filter(|progress| self.is_compacted_to(*progress));
+        valid.map_or(self.log_start, |progress| progress.first_dirty.max(self.log_start))
     }
 
     /// Where the records begin that `min.compaction.lag.ms` protects.

@@ -1,4 +1,7 @@
 //! How far each log of a directory is compacted, and the `cleaner-offset-checkpoint` that stores it.
+//!
+//! An offset leaves the checkpoint before other records can replace those below it. The cleaner would take them for
+//! compacted, and expire their tombstones without removing the older values.
 
 use std::collections::BTreeMap;
 
@@ -52,16 +55,22 @@ impl LogManager {
         self.load_cleaner_offsets(state)
     }
 
-    /// Drops the offsets of replicas that have left the directory, and writes the checkpoint if it has changed.
+    /// Drops the offsets of truncated and removed replicas, and writes the checkpoint if it has changed.
     /// Returns whether the file is up to date. The caller holds the directory's checkpoint lock.
     pub(in crate::log) fn write_cleaner_offsets(&self, state: &DirectoryState) -> bool {
         if !self.load_cleaner_offsets(state) {
             return false;
         }
+        // Check a copy, because a hung write may hold a partition's lock.
+        let mut stale = state.cleaner_offsets.lock().progress.clone();
+        stale.retain(|log, progress| {
+            self.replica_in(&state.directory, *log)
+                .is_none_or(|log| !log.is_compacted_to(*progress))
+        });
         let progress = {
             let mut offsets = state.cleaner_offsets.lock();
             let before = offsets.progress.len();
-            offsets.progress.retain(|log, _| self.replica_in(&state.directory, *log).is_some());
+            offsets.progress.retain(|log, progress| stale.get(log) != Some(progress));
             if !std::mem::take(&mut offsets.is_changed) && offsets.progress.len() == before {
                 return true;
             }

@@ -510,3 +510,26 @@ fn a_waiting_produce_fails_only_if_a_reassignment_moves_the_leader() {
         assert_eq!(response.responses[0].partition_responses[0].error_code, want.code());
     }
 }
+
+#[test]
+fn a_truncation_removes_the_cleaner_offset_from_the_checkpoint() {
+    const FILE: &str = "/data/cleaner-offset-checkpoint";
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[2, 3]);
+    cluster.configure(
+        (2, "t"),
+        &[("unclean.leader.election.enable", "true"), ("flush.messages", "1")],
+    );
+    assert_eq!(cluster.produce(2, "t", "shared"), Some((0, 0)));
+    cluster.kill(3);
+    (1..4).for_each(|offset| assert_eq!(cluster.produce(2, "t", "lost"), Some((0, offset))));
+    cluster.kill(2);
+    cluster.disks[1].put(FILE, b"0\n1\nt 0 3\n");
+    cluster.start_node(3);
+    cluster.until(|cluster| cluster.leader("t") == 3, "led by broker 3");
+    cluster.run_for(100);
+    (1..6).for_each(|offset| assert_eq!(cluster.produce(3, "t", "new"), Some((0, offset))));
+    cluster.start_node(2);
+    cluster.until(|cluster| cluster.isr("t").len() == 2, "in sync");
+    assert_eq!(cluster.disks[1].crash_drop_all().get(FILE).unwrap(), b"0\n0\n");
+}
