@@ -72,6 +72,8 @@ final class Groups {
         int size = now.path("members").size();
         uncertainty.add(group, Cause.ELECTION, size > 1 && (!wasClassic || size < before.path("members").size()));
         uncertainty.add(group, Cause.DOWNGRADE, !wasClassic && !state.equals("Empty") && (!state.equals("Stable") || step.is("JoinGroup")));
+        uncertainty.add(group, Cause.PENDING_DOWNGRADE, !wasClassic && !state.equals("Empty")
+            && now.path("groupState").asText().equals("PreparingRebalance"));
         remember(group, now);
         return describe;
     }

@@ -118,6 +118,9 @@ enum Tolerance {
         d.isErrorCode() && d.sibling("errorMessage").asText().startsWith("Cannot downgrade")),
     DOWNGRADE("Downgrade of a `consumer` group that is still reconciling", true, (d, run) -> inGroup(d, run, Cause.DOWNGRADE)
         && (d.in("leader", "skipAssignment", "assignment", "memberAssignment", "generationId") || d.are("Stable", "PreparingRebalance"))),
+    PENDING_DOWNGRADE("First rebalance of a downgraded group", true, (d, run) -> inGroup(d, run, Cause.PENDING_DOWNGRADE)
+        && (d.in("leader") && d.are(".+", ".+") || run.hasRestarted()
+            && (d.are("Stable", "PreparingRebalance") || d.are("NONE", "REBALANCE_IN_PROGRESS")))),
     TOPOLOGY_COUNTS("Partition counts in StreamsGroupDescribe", false, (d, run) -> d.in("topology") && d.in("partitions")
         && (d.kafka().asInt() == 0 || !run.isAfterHeartbeat())),
     FIRST_TASK_OFFSETS("Task offsets in the heartbeat that creates a streams group", false, (d, run) ->

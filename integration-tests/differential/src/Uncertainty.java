@@ -59,6 +59,8 @@ final class Uncertainty {
         GROUP_FULL,
         /** A share group has fetched with an offset reset other than "earliest". */
         SHARE_LATE_START,
+        /** A consumer group became classic, and began its first rebalance. */
+        PENDING_DOWNGRADE,
         RECORD_SIZE_LIMIT,
         /** A subtopology reads a repartition topic and another topic, and writes a repartition topic. */
         CHAINED_REPARTITION

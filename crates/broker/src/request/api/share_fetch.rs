@@ -136,6 +136,9 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
             }
         }
     }
+    if epoch == FINAL_EPOCH {
+        ctx.shares.release_session(&member, &session, ctx.now);
+    }
     let forgotten = request
         .forgotten_topics_data
         .iter()
@@ -144,9 +147,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
     session.partitions.retain(|id| !forgotten.contains(id));
     let settings = settings(ctx.cache, &member.group);
     let acquires = epoch != FINAL_EPOCH && !request.is_renew_ack && request.max_records > 0;
-    if epoch == FINAL_EPOCH {
-        ctx.shares.release_session(&member, &session, ctx.now);
-    }
+
     let target = |id| Target { id, found: find(ctx, &member, id) };
     let targets = if acquires { session.rotate().map(target).collect() } else { Vec::new() };
     evict_unknown_partitions(ctx, &mut session);
