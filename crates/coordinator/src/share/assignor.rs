@@ -22,9 +22,16 @@ pub(crate) fn assign(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec
             !indexes.is_empty()
         });
     }
-    let mut idle = members.iter().zip(&targets).filter(|(_, target)| target.is_empty());
-    if idle.any(|(member, _)| subscribed(member, partitions).next().is_some()) {
-        return share(members, partitions);
+    let idle = members.iter().zip(&targets).filter(|(_, target)| target.is_empty());
+    let scarce_topics: BTreeSet<&Uuid> =
+        idle.flat_map(|(member, _)| member.topics.iter()).collect();
+    let scarce: Partitions = scarce_topics
+        .into_iter()
+        .filter_map(|topic| Some((*topic, partitions.get(topic)?.clone())))
+        .collect();
+    for (target, shared) in targets.iter_mut().zip(share(members, &scarce)) {
+        target.retain(|topic, _| !scarce.contains_key(topic));
+        target.extend(shared);
     }
     targets
 }
@@ -45,7 +52,7 @@ fn share(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions>
             }
         }
     }
-    for (id, open) in vacancies {
+    for (id, open) in vacancies.into_iter().filter(|(_, open)| *open > 0) {
         let mut candidates: Vec<_> = assigned
             .iter_mut()
             .filter(|(member, own)| subscribes(member, id.0) && !own.contains(&id))
@@ -98,4 +105,29 @@ fn had(member: &MemberSpec<'_>, id: PartitionId) -> bool {
 
 fn contains(partitions: &Partitions, (topic, index): PartitionId) -> bool {
     partitions.get(&topic).is_some_and(|indexes| indexes.contains(&index))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sharing_one_topic_moves_no_partition_of_another() {
+        let [large, small] = [1, 2].map(Uuid::from_u128);
+        let partitions = Partitions::from([(large, (0..60).collect()), (small, [0].into())]);
+        let mut targets: Vec<Partitions> =
+            (0..4).map(|n| [(large, (n * 15..n * 15 + 15).collect())].into()).collect();
+        let id = "m".into();
+        let spec = |(index, topic)| MemberSpec {
+            id: &id,
+            instance: None,
+            topics: [topic].into(),
+            target: targets.get(index),
+        };
+        let topics = [large, large, large, large, small, small];
+        let assigned =
+            assign(&topics.into_iter().enumerate().map(spec).collect::<Vec<_>>(), &partitions);
+        targets.resize(6, [(small, [0].into())].into());
+        assert_eq!(assigned, targets);
+    }
 }
