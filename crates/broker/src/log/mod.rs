@@ -201,11 +201,6 @@ impl LogManager {
 
     /// Ends startup: from now on, the metadata publisher opens the logs of new replicas.
     pub(crate) fn set_serving(&self) {
-        // Recovery may have truncated a log below its cleaner offset, which appends would hide.
-        for state in self.states.iter().filter(|state| state.directory.offline().is_none()) {
-            let _writing = state.directory.checkpoints.lock();
-            self.write_cleaner_offsets(state);
-        }
         self.is_serving.store(true, Ordering::Release);
     }
 

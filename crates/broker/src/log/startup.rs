@@ -89,6 +89,11 @@ impl LogManager {
         self.check_not_tiered(image)?;
         self.start_error.lock().take().map_or(Ok(()), Err)?;
         self.sync_recovered();
+        // Recovery may have truncated a log below its cleaner offset, which appends would hide.
+        for state in self.states.iter().filter(|state| state.directory.offline().is_none()) {
+            let _writing = state.directory.checkpoints.lock();
+            self.write_cleaner_offsets(state);
+        }
         Ok(())
     }
 

@@ -30,19 +30,21 @@ impl LogManager {
     /// leaves its directory; the next checkpoint then drops it. The caller holds the log's claim.
     pub(super) fn set_cleaner_offset(&self, log: &Partition, progress: Option<CleanProgress>) {
         let Some(state) = self.state_of(&log.directory()) else { return };
-        let mut offsets = state.cleaner_offsets.lock();
         let Some(progress) = progress else {
+            let mut offsets = state.cleaner_offsets.lock();
             offsets.is_changed |= offsets.progress.remove(&id(log)).is_some();
             return;
         };
+        // Lock first, so that a running checkpoint cannot write the offset unchecked.
+        let _writing = state.directory.checkpoints.lock();
+        let mut offsets = state.cleaner_offsets.lock();
         offsets.progress.insert(id(log), progress);
         offsets.is_changed = true;
         drop(offsets);
-        let _writing = state.directory.checkpoints.lock();
         self.write_cleaner_offsets(state);
     }
 
-    /// Loads the checkpoint on first use. Returns false if it cannot be read or the directory is offline.
+    /// Loads the checkpoint on first use. Returns false if the directory is offline.
     pub(super) fn ensure_cleaner_offsets(&self, state: &DirectoryState) -> bool {
         if state.directory.offline().is_some() {
             // A hung write may hold the checkpoint lock forever.
@@ -95,9 +97,12 @@ impl LogManager {
             Ok(found) => found,
             Err(error) if error.is_temporary() => {
                 tracing::warn!(
-                    "failed to read the cleaner checkpoint: {error}; compaction is postponed"
+                    "failed to read the cleaner checkpoint: {error}; compaction starts at the beginning of each log"
                 );
-                return false;
+                // After appends, a later read could not tell which offsets recovery has invalidated.
+                *state.cleaner_offsets.lock() =
+                    CleanerOffsets { is_loaded: true, is_changed: true, progress: BTreeMap::new() };
+                return true;
             }
             Err(error) => {
                 directory.take_offline(&error.to_string());
