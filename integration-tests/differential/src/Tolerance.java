@@ -24,7 +24,8 @@ enum Tolerance {
             || d.step().name().endsWith("AlterConfigs") && (d.are("INVALID_.*", "UNKNOWN_TOPIC_OR_PARTITION")
                 || d.are("INVALID_.*", "INVALID_.*") && d.sibling("resourceName").asText().matches("|.* .*")
                     && d.sibling("resourceType").asInt() != Settings.BROKER.type)
-            || d.step().is("ConsumerGroupHeartbeat") && !d.step().body().has("memberId") && d.are("(?!NONE).+", "INVALID_REQUEST")
+            || d.step().is("ConsumerGroupHeartbeat") && d.are("(?!NONE).+", "INVALID_REQUEST")
+                && run.state().resolve(d.step().body().path("memberId")).asText().isEmpty()
             || d.involves("OFFSET_METADATA_TOO_LARGE") && !d.involves("NONE")),
 
     CREATED_SETTINGS("Settings in a CreateTopics response", false, (d, run) -> d.step().is("CreateTopics") && d.in("value")
@@ -65,6 +66,9 @@ enum Tolerance {
         d.are("INVALID_TIMESTAMP", ".+") && d.step().body().findValuesAsText("defect").contains("appendTime")),
     STORED_RECORD_SIZE("Stored record above `max.decompressed.message.bytes`", false, (d, run) ->
         d.step().is("ListOffsets") && d.are("INVALID_RECORD", "NONE") && run.uncertainty.affects(d.step(), Cause.RECORD_SIZE_LIMIT)),
+    UNTIMED_SEGMENT("Timestamp lookup behind a segment without timestamps", false, (d, run) ->
+        d.step().is("ListOffsets") && !d.isErrorCode() && d.sibling("offset").asLong() == -1 && d.ottlaSibling("offset").asLong() > 0
+            && inTopic(d, run, Cause.NO_TIMESTAMPS) && inTopic(d, run, Cause.LAYOUT, Cause.SMALL_SEGMENTS)),
     OVERSIZED_DUPLICATE("Retry of a stored batch that exceeds the segment size", false, (d, run) ->
         d.are("RECORD_LIST_TOO_LARGE", "NONE") && d.ottlaSibling("logAppendTimeMs").asText().startsWith("start")),
     UNSTABLE_WAIT("`read_committed` Fetch beyond the last stable offset", false, (d, run) ->
@@ -75,6 +79,9 @@ enum Tolerance {
         d.step().is("Fetch") && d.step().parks() && hasRecords(d.kafkaResponse())
             && (d.in(Execution.PARKED) && d.ottla().asBoolean() || d.in("highWatermark", "lastStableOffset") && run.nodes() > 1)
             && d.kafkaResponse().findValues("bytes").stream().mapToInt(JsonNode::asInt).sum() < d.step().body().path("minBytes").asInt()),
+    DELETION_WAKES("Waiting Fetch whose offset DeleteRecords passes", false, (d, run) ->
+        d.step().is("Fetch") && d.in(Execution.PARKED) && run.current().is("DeleteRecords")
+            && d.ottlaResponse().findValuesAsText("errorCode").contains("OFFSET_OUT_OF_RANGE")),
     LARGE_BATCH_WAKES("Waiting Fetch whose `partition_max_bytes` is below `min_bytes`", false, (d, run) ->
         d.step().is("Fetch") && d.in(Execution.PARKED) && d.kafka().asBoolean()
             && d.step().body().findPath("partitionMaxBytes").asInt() < d.step().body().path("minBytes").asInt()),
@@ -109,7 +116,7 @@ enum Tolerance {
             && (d.in(Execution.PARKED) && d.kafka().asBoolean() || d.are("PreparingRebalance", "CompletingRebalance"))),
     FAILED_UPGRADE("Classic group that cannot be upgraded", true, (d, run) ->
         d.in(Execution.PARKED) && run.current().is("ConsumerGroupHeartbeat")
-            && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED")),
+            && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED", "INVALID_REGULAR_EXPRESSION")),
     STALE_UPGRADE("Upgrade of a classic group with a member that lacks its last protocol, or owns a deleted partition", true, (d, run) ->
         d.step().is("ConsumerGroupHeartbeat") && d.are("UNKNOWN_SERVER_ERROR", "NONE") && inGroup(d, run, Cause.UPGRADE)),
     STATIC_UPGRADE("Static member that upgrades a classic group with unassigned partitions", true, (d, run) ->
@@ -134,6 +141,9 @@ enum Tolerance {
     REJECTED_INSTANCE("Streams member that is rejected for a duplicate instance id", true, (d, run) ->
         inGroup(d, run, Cause.REJECTED_INSTANCE) && (d.in("groupEpoch", "memberEpoch") && d.kafka().asInt() > d.ottla().asInt()
             || d.in("activeTasks", "standbyTasks") && d.kafka().isEmpty() || d.in("groupState") && d.involves("Reconciling"))),
+    LOADED_ASSIGNMENT("Streams group that is `Assigning` when its coordinator loads it", true, (d, run) -> run.hasRestarted()
+        && (d.step().is("StreamsGroupDescribe") || d.sibling("groupType").asText().equals("streams"))
+        && d.are("Assigning", "Reconciling")),
     NOT_READY_FILTER("ListGroups with the state filter `NotReady`", false, (d, run) -> d.step().is("ListGroups")
         && d.ottla().path("groupState").asText().equals("NotReady") && d.step().body().toString().contains("NotReady")),
     REMOVED_TASK("Streams member that reports a task beyond the partition count", true, (d, run) ->

@@ -61,6 +61,8 @@ final class Uncertainty {
         SHARE_LATE_START,
         /** A consumer group became classic, and began its first rebalance. */
         PENDING_DOWNGRADE,
+        /** A segment may hold only records without a timestamp. */
+        NO_TIMESTAMPS,
         RECORD_SIZE_LIMIT,
         /** A subtopology reads a repartition topic and another topic, and writes a repartition topic. */
         CHAINED_REPARTITION
@@ -108,6 +110,7 @@ final class Uncertainty {
         add("~g", Cause.REDELIVERY, body.toString().contains("share.record.lock.duration.ms"));
         for (String topic : step.names()) {
             add(topic, Cause.RETENTION, body.findValuesAsText("time").contains("epoch"));
+            add(topic, Cause.NO_TIMESTAMPS, body.findValuesAsText("time").contains("none"));
             add(topic, Cause.TRANSACTIONS, body.findValuesAsText("transactional").contains("true"));
             add(topic, Cause.DELETE_RECORDS, step.is("DeleteRecords"));
             add(topic, Cause.UNTRIMMED_LIST, body.findValuesAsText("value").stream().anyMatch(value -> value.matches("|.*, .*")));
