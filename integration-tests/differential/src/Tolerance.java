@@ -108,6 +108,10 @@ enum Tolerance {
             && (group.equals(d.step().group()) || d.in("[" + group + "]")))),
     STATIC_REJOIN("Static member that rejoins with its own member id", true, (d, run) -> d.are("UNRELEASED_INSTANCE_ID", ".*")
         && d.sibling("errorMessage").asText().matches("Static member (\\S+) .* \\1 .*")),
+    DELETED_REVOCATION("Partitions of a deleted topic, when their owner changes its subscription", true, (d, run) ->
+        d.step().is("ConsumerGroupHeartbeat") && d.in("assignment") && d.ottla().isNull()
+            && d.step().body().hasNonNull("subscribedTopicNames") && !d.step().body().hasNonNull("topicPartitions")
+            && run.steps.stream().anyMatch(step -> step.is("DeleteTopics"))),
     REMOVED_SYNC("Waiting SyncGroup of a member that LeaveGroup removes", true, (d, run) ->
         d.step().is("SyncGroup") && d.in(Execution.PARKED) && run.current().is("LeaveGroup")
             && d.ottlaSibling("errorCode").asText().equals("UNKNOWN_MEMBER_ID")),
@@ -214,6 +218,9 @@ enum Tolerance {
             || d.step().is("ListOffsets") && !d.isErrorCode() && !asksOnlyForEnd(d) || d.in("logStartOffset", "lowWatermark"))
         || run.uncertainty.affects(d.step(), Cause.RETENTION) && (d.involves("OFFSET_OUT_OF_RANGE")
             || d.in("lastStableOffset", "divergingEpoch", "activeProducers") || d.step().is("OffsetForLeaderEpoch") && !d.isErrorCode())),
+    UNSAVED_LOG_START("Log start offset after a crash", true, (d, run) -> d.in("logStartOffset")
+        && d.kafka().asLong() < d.ottla().asLong() && inTopic(d, run, Cause.RELOADED_PRODUCERS)
+        && run.steps.stream().anyMatch(step -> step.body().path("kill").asBoolean())),
     ELECTION("New leader of a classic group, and a tie among protocols or assignors", true, (d, run) ->
         inGroup(d, run, Cause.ELECTION) && (d.in("leader", Execution.PARKED, "groupState", "skipAssignment"))
             || inGroup(d, run, Cause.TIE) && d.in("protocolName", "assignorName") && d.are("[a-z]+", "[a-z]+")),
