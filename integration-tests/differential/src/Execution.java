@@ -83,6 +83,12 @@ final class Execution {
         return Stream.of(errors).anyMatch(lastErrors::contains);
     }
 
+    /** Whether the setup or a step has set this broker setting. */
+    boolean hasSet(String name) {
+        return round.clusters.setup.path("settings").has(name)
+            || steps.stream().anyMatch(step -> step.isShared() && step.body().findValuesAsText("name").contains(name));
+    }
+
     /** Whether the current step is a successful heartbeat of a member that stays in its group. */
     boolean isAfterHeartbeat() {
         return current().name().endsWith("GroupHeartbeat") && state().get(current().client() + ".joined").asBoolean();

@@ -11,7 +11,7 @@ import java.util.function.Consumer;
  * for each other at those steps. So one slow restart of Kafka serves them all, and each history still replays alone.
  */
 final class Round extends Phaser {
-    private final Clusters clusters;
+    final Clusters clusters;
     private volatile Step next;
     private volatile CompletableFuture<List<JsonNode>> responses;
 

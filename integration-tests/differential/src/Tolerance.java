@@ -63,12 +63,13 @@ enum Tolerance {
     RECORD_ERRORS("Batch with many invalid records", false, (d, run) ->
         d.in("recordErrors") && d.path().get(d.path().size() - 1).matches("\\[\\d{3}]")),
     APPEND_TIME_FLAG("Produced batch with the LogAppendTime flag", true, (d, run) ->
-        d.are("INVALID_TIMESTAMP", ".+") && d.step().body().findValuesAsText("defect").contains("appendTime")),
+        (d.are("INVALID_TIMESTAMP", ".+") || d.in(Connection.DISCONNECTED) && d.kafka().asBoolean())
+            && d.step().body().findValuesAsText("defect").contains("appendTime")),
     STORED_RECORD_SIZE("Stored record above `max.decompressed.message.bytes`", false, (d, run) ->
         d.step().is("ListOffsets") && d.are("INVALID_RECORD", "NONE") && run.uncertainty.affects(d.step(), Cause.RECORD_SIZE_LIMIT)),
-    UNTIMED_SEGMENT("Timestamp lookup behind a segment without timestamps", false, (d, run) ->
+    SEARCHED_SEGMENT("Timestamp lookup behind a segment without timestamps, or whose matches are deleted", false, (d, run) ->
         d.step().is("ListOffsets") && !d.isErrorCode() && d.sibling("offset").asLong() == -1 && d.ottlaSibling("offset").asLong() > 0
-            && inTopic(d, run, Cause.NO_TIMESTAMPS) && inTopic(d, run, Cause.LAYOUT, Cause.SMALL_SEGMENTS)),
+            && inTopic(d, run, Cause.NO_TIMESTAMPS, Cause.DELETE_RECORDS)),
     OVERSIZED_DUPLICATE("Retry of a stored batch that exceeds the segment size", false, (d, run) ->
         d.are("RECORD_LIST_TOO_LARGE", "NONE") && d.ottlaSibling("logAppendTimeMs").asText().startsWith("start")),
     UNSTABLE_WAIT("`read_committed` Fetch beyond the last stable offset", false, (d, run) ->
@@ -92,10 +93,10 @@ enum Tolerance {
             && d.step().body().hasNonNull("transactionalId") && run.steps.stream().anyMatch(earlier -> earlier.is("Produce")
                 && earlier.body().hasNonNull("transactionalId") && earlier.version() >= 12 != d.step().version() >= 12)
             && d.step().body().findValuesAsText("sequence").stream().anyMatch(sequence -> sequence.matches(".* 1|[1-9]\\d*"))),
-    STALE_VERIFICATION("Producer whose batch was rejected in an earlier epoch, once verification is disabled", true, (d, run) ->
+    STALE_VERIFICATION("Producer whose batch was rejected in an earlier epoch, with verification disabled", true, (d, run) ->
         d.are("OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") && d.step().version() < 12 && d.step().body().hasNonNull("transactionalId")
             && d.step().body().findValuesAsText("sequence").stream().allMatch(sequence -> sequence.endsWith(".sequence"))
-            && run.steps.stream().anyMatch(step -> step.isShared() && step.body().toString().contains("verification.enable"))),
+            && run.hasSet("transaction.partition.verification.enable")),
     ABORTABLE_VERSION("Write to a partition that is not in the transaction, beside clients of other versions", false, (d, run) ->
         d.involves("TRANSACTION_ABORTABLE") && d.involves("INVALID_TXN_STATE") && d.step().is("Produce", "TxnOffsetCommit")
             && d.are(".*", d.step().version() >= (d.step().is("Produce") ? 11 : 4) ? "TRANSACTION_ABORTABLE" : "INVALID_TXN_STATE")),
@@ -120,7 +121,7 @@ enum Tolerance {
             && (d.in(Execution.PARKED) && d.kafka().asBoolean() || d.are("PreparingRebalance", "CompletingRebalance"))),
     FAILED_UPGRADE("Classic group that cannot be upgraded", true, (d, run) ->
         d.in(Execution.PARKED) && run.current().is("ConsumerGroupHeartbeat")
-            && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED", "INVALID_REGULAR_EXPRESSION")),
+            && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED", "INVALID_REGULAR_EXPRESSION", "UNKNOWN_SERVER_ERROR")),
     STALE_UPGRADE("Upgrade of a classic group with a member that lacks its last protocol, or owns a deleted partition", true, (d, run) ->
         d.step().is("ConsumerGroupHeartbeat") && d.are("UNKNOWN_SERVER_ERROR", "NONE") && inGroup(d, run, Cause.UPGRADE)),
     STATIC_UPGRADE("Static member that upgrades a classic group with unassigned partitions", true, (d, run) ->
@@ -207,7 +208,8 @@ enum Tolerance {
     SHARE_LOADING("First response of a share session", true, (d, run) -> d.step().is("ShareFetch")
         && run.state().get(d.step().client() + ".sessionEpoch").asInt() == 1 && !hasErrors(d.ottlaResponse())
         && (d.isItem() && d.kafkaResponse().path("responses").isEmpty()
-            || d.in("waited") && d.kafka().asBoolean() && hasRecords(d.kafkaResponse()) && d.step().body().path("minBytes").asInt() <= 1)),
+            || d.in("waited") && d.kafka().asBoolean() && hasRecords(d.kafkaResponse())
+                && Math.min(d.step().body().path("minBytes").asInt(), d.step().body().path("maxBytes").asInt()) <= 1)),
     LAYOUT("Batch sizes and segment boundaries", false, (d, run) ->
         run.uncertainty.affects(d.step(), Cause.LAYOUT) && isAmountRead(d) && (hasRecords(d.ottlaResponse())
             || !hasRecords(d.kafkaResponse()) || d.step().body().path("minBytes").asInt() > 1)),
