@@ -252,6 +252,13 @@ impl SharedPartition {
         (change, now.monotonic)
     }
 
+    /// Applies the group's current settings, as each fetch does.
+    pub(crate) fn configure(&self, config: &GroupConfig) {
+        if let LoadState::Ready(records) = &mut self.state.lock().load_state {
+            records.set_limits(limits(config));
+        }
+    }
+
     /// Applies a member's acknowledgements.
     ///
     /// # Errors

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use ottla_config::GroupConfig;
 use ottla_coordinator::{Acknowledge, ShareKey};
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::ids::PartitionIndex;
@@ -13,7 +14,7 @@ use ottla_security::Resource;
 
 use super::Operation;
 use crate::request::context::Context;
-use crate::share::{Member, settings};
+use crate::share::Member;
 
 /// The acknowledgement type that renews a record's acquisition lock.
 const RENEW: i8 = 4;
@@ -78,8 +79,9 @@ impl Acknowledgements {
         id: PartitionId,
         batches: &[Acknowledge],
         may_renew: bool,
+        settings: &GroupConfig,
     ) {
-        let done = acknowledge(ctx, member, id, batches, may_renew);
+        let done = acknowledge(ctx, member, id, batches, may_renew, settings);
         if done.is_ok() {
             for batch in batches {
                 // A batch has either one type for all its offsets or one type per offset.
@@ -138,6 +140,7 @@ fn acknowledge(
     (topic_id, partition): PartitionId,
     batches: &[Acknowledge],
     may_renew: bool,
+    settings: &GroupConfig,
 ) -> Result<Option<Arc<Promise<ErrorCode>>>, ErrorCode> {
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let topic = ctx.image.topic_by_id(topic_id).ok_or(ErrorCode::UnknownTopicId)?;
@@ -152,11 +155,11 @@ fn acknowledge(
     ctx.partitions.find(topic, partition)?;
     let key = ShareKey { group: member.group.clone(), topic_id, partition };
     let shared = ctx.shares.get(&key).ok_or(unknown)?;
-    if batches.iter().any(|batch| batch.types.contains(&RENEW))
-        && !settings(ctx.cache, &member.group).share_renew_acknowledge
+    if batches.iter().any(|batch| batch.types.contains(&RENEW)) && !settings.share_renew_acknowledge
     {
         return Err(ErrorCode::InvalidRecordState);
     }
+    shared.configure(settings);
     let change = shared.acknowledge(&member.id, batches, ctx.now)?;
     Ok(change.map(|change| ctx.shares.persist(&shared, change)))
 }

@@ -49,6 +49,7 @@ fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<PersistW
             None
         }
     };
+    let settings = settings(ctx.cache, &member.group);
     let mut acknowledged = Acknowledgements::default();
     for topic in request.topics {
         for partition in topic.partitions {
@@ -62,13 +63,13 @@ fn begin(ctx: &Context<'_>, request: ShareAcknowledgeRequest) -> Result<PersistW
                 })
                 .collect();
             let id = (topic.topic_id, partition.partition_index);
-            acknowledged.apply(ctx, &member, id, &batches, request.is_renew_ack);
+            acknowledged.apply(ctx, &member, id, &batches, request.is_renew_ack, &settings);
         }
     }
     if let Some(session) = ended {
         ctx.shares.release_session(&member, &session.lock(), ctx.now);
     }
-    let lock_ms = settings(ctx.cache, &member.group).share_record_lock_duration_ms;
+    let lock_ms = settings.share_record_lock_duration_ms;
     Ok(PersistWait { acknowledged, lock_ms })
 }
 

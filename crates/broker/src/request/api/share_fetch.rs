@@ -116,6 +116,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
         FINAL_EPOCH => sessions.end(&member)?,
         epoch => sessions.resume(&member, epoch)?,
     };
+    let settings = settings(ctx.cache, &member.group);
     let mut acknowledged = Acknowledgements::default();
     let mut session = session.lock();
     for topic in request.topics {
@@ -132,7 +133,7 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
                 })
                 .collect();
             if !batches.is_empty() {
-                acknowledged.apply(ctx, &member, id, &batches, request.is_renew_ack);
+                acknowledged.apply(ctx, &member, id, &batches, request.is_renew_ack, &settings);
             }
         }
     }
@@ -145,7 +146,6 @@ fn begin(ctx: &Context<'_>, request: ShareFetchRequest) -> Result<ShareFetchWait
         .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition)));
     let forgotten: std::collections::BTreeSet<_> = forgotten.collect();
     session.partitions.retain(|id| !forgotten.contains(id));
-    let settings = settings(ctx.cache, &member.group);
     let acquires = epoch != FINAL_EPOCH && !request.is_renew_ack && request.max_records > 0;
 
     let target = |id| Target { id, found: find(ctx, &member, id) };
