@@ -52,7 +52,8 @@ final class Groups {
         uncertainty.add(group, Cause.REJECTED_INSTANCE, step.is("StreamsGroupHeartbeat")
             && Errors.forCode(kafkaResponse.path("errorCode").shortValue()).name().endsWith("INSTANCE_ID"));
         uncertainty.add(group, Cause.UPGRADE, wasClassic && !before.path("members").isEmpty() && step.is("ConsumerGroupHeartbeat"));
-        uncertainty.add(group, Cause.STATIC_UPGRADE, before.findValues("groupInstanceId").contains(step.body().path("instanceId")));
+        uncertainty.add(group, Cause.STATIC_UPGRADE, before.findValues("groupInstanceId").contains(step.body().path("instanceId"))
+            || wasClassic && !before.path("members").isEmpty() && step.body().path("subscribedTopicNames").equals(array()));
         for (String type : TYPES) {
             Step describe = describe(type, group);
             JsonNode kafka = sides.get(0).call(describe).at("/groups/0");

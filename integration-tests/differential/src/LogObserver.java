@@ -40,6 +40,9 @@ record LogObserver(Side side) {
             case "DeleteRecords" -> byPartition(response.path("topics")).forEach((partition, result) -> {
                 long offset = byPartition(request.get("topics")).get(partition).get("offset").asLong();
                 side.ledger.deleteRecords(partition, Math.min(offset < 0 ? Long.MAX_VALUE : offset, result.get("lowWatermark").asLong()));
+                if (result.get("errorCode").asInt() == 0) {
+                    side.state.set(ClientState.key(partition) + ".start", result.get("lowWatermark"));
+                }
             });
             case "WriteTxnMarkers" -> byPartition(response.at("/markers/0/topics")).forEach((partition, result) -> {
                 if (result.get("errorCode").asInt() == 0) {

@@ -55,7 +55,12 @@ enum Tolerance {
 
     STABLE_OFFSET_BELOW_START("DeleteRecords inside an open transaction", false, (d, run) ->
         d.in("lastStableOffset") && d.kafka().asLong() < d.ottla().asLong() && run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS)
-            && (d.ottla().equals(d.sibling("logStartOffset")) || d.step().version() < 5)),
+            && (d.ottla().equals(d.sibling("logStartOffset")) || d.step().version() < 5)
+        || d.step().is("ListOffsets") && d.in("offset") && d.step().body().path("isolationLevel").asInt() == 1
+            && d.kafka().asLong() >= 0 && d.kafka().asLong() < d.ottla().asLong() && inTopic(d, run, Cause.DELETE_RECORDS)
+            && inTopic(d, run, Cause.TRANSACTIONS) && d.step().body().findValuesAsText("timestamp").contains("-1")
+            && d.ottla().asLong() == run.state().get(d.path().get(1).replaceAll("[\\[\\]]", "") + "/" + d.sibling("partitionIndex")
+                + ".start").asLong()),
     LOST_PRODUCERS("Producer whose records were all deleted before a restart", true, (d, run) ->
         inTopic(d, run, Cause.RELOADED_PRODUCERS) && (d.kafka().asLong() > d.ottla().asLong()
             && (d.in("lastStableOffset") || d.in("offset") && d.step().body().path("isolationLevel").asInt() == 1)
@@ -83,6 +88,12 @@ enum Tolerance {
     DELETION_WAKES("Waiting Fetch whose offset DeleteRecords passes", false, (d, run) ->
         d.step().is("Fetch") && d.in(Execution.PARKED) && run.current().is("DeleteRecords")
             && d.ottlaResponse().findValuesAsText("errorCode").contains("OFFSET_OUT_OF_RANGE")),
+    EPOCH_WAKES("Waiting Fetch when a reassignment raises the leader epoch", false, (d, run) ->
+        d.step().is("Fetch") && d.in(Execution.PARKED) && run.current().is("AlterPartitionReassignments")
+            && d.ottlaResponse().findValuesAsText("errorCode").contains("FENCED_LEADER_EPOCH")),
+    RECREATED_ELSEWHERE("Topic of a fetch session that is recreated on other brokers", false, (d, run) ->
+        d.step().is("Fetch") && (d.are("NOT_LEADER_OR_FOLLOWER", "INCONSISTENT_TOPIC_ID") && d.path().get(1).contains("(deleted)")
+            || d.in("nodeEndpoints") && d.ottlaResponse().findValuesAsText("errorCode").contains("INCONSISTENT_TOPIC_ID"))),
     LARGE_BATCH_WAKES("Waiting Fetch whose `partition_max_bytes` is below `min_bytes`", false, (d, run) ->
         d.step().is("Fetch") && d.in(Execution.PARKED) && d.kafka().asBoolean()
             && d.step().body().findPath("partitionMaxBytes").asInt() < d.step().body().path("minBytes").asInt()),
@@ -124,7 +135,7 @@ enum Tolerance {
             && run.failedWith("GROUP_ID_NOT_FOUND", "GROUP_MAX_SIZE_REACHED", "INVALID_REGULAR_EXPRESSION", "UNKNOWN_SERVER_ERROR")),
     STALE_UPGRADE("Upgrade of a classic group with a member that lacks its last protocol, or owns a deleted partition", true, (d, run) ->
         d.step().is("ConsumerGroupHeartbeat") && d.are("UNKNOWN_SERVER_ERROR", "NONE") && inGroup(d, run, Cause.UPGRADE)),
-    STATIC_UPGRADE("Static member that upgrades a classic group with unassigned partitions", true, (d, run) ->
+    STATIC_UPGRADE("Static or unsubscribed member that upgrades a classic group with unassigned partitions", true, (d, run) ->
         inGroup(d, run, Cause.STATIC_UPGRADE) && d.in("memberEpoch", "groupEpoch") && d.ottla().asInt() == d.kafka().asInt() + 1),
     FAILED_DOWNGRADE("Downgrade with a classic member whose subscription is malformed", true, (d, run) ->
         d.isErrorCode() && d.sibling("errorMessage").asText().startsWith("Cannot downgrade")),
@@ -178,7 +189,8 @@ enum Tolerance {
     SHARE_NEGATIVE_PARTITION("Negative partition in AlterShareGroupOffsets", true, (d, run) ->
         d.are("UNKNOWN_SERVER_ERROR", "NONE") && d.sibling("errorMessage").asText().contains("invalid partitionId")),
     SHARE_LAG("Lag of a share partition that starts outside the log", false, (d, run) -> d.in("lag")
-        && (d.are("-.*", "0") && d.sibling("startOffset").asLong() > 0 || d.ottla().asLong() >= 0 && d.ottla().asLong() < d.kafka().asLong()
+        && (d.are("-.*", "0") && d.sibling("startOffset").asLong() > 0 || d.are(".*", "-1") && d.sibling("startOffset").asLong() < -1
+            || d.ottla().asLong() >= 0 && d.ottla().asLong() < d.kafka().asLong()
             && inTopic(d, run, Cause.DELETE_RECORDS, Cause.RETENTION))),
     SHARE_LOG_START("Share partition whose acquired records are deleted", true, (d, run) ->
         run.uncertainty.affects(d.step(), Cause.DELETE_RECORDS, Cause.RETENTION)

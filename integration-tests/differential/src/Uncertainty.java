@@ -44,7 +44,7 @@ final class Uncertainty {
         /** A streams group has rejected a second member with a known instance id. */
         REJECTED_INSTANCE,
         UPGRADE,
-        /** A member of the consumer protocol has replaced a static member of a classic group. */
+        /** A member of the consumer protocol has replaced a static member of a classic group, or joined one without topics. */
         STATIC_UPGRADE,
         /** A rejected request has created or removed an empty group in Kafka's memory. */
         UNSTORED_GROUP,
