@@ -49,6 +49,8 @@ final class Groups {
                     && !sides.get(0).state.resolve(step.body().path("memberId")).asText().isEmpty());
         uncertainty.add(group, Cause.FIRST_TASK_OFFSETS,
             !before.has("topology") && (step.body().has("taskOffsets") || step.body().has("taskEndOffsets")));
+        uncertainty.add(group, Cause.RETURNED_MEMBER, stream(before.path("members")).anyMatch(member ->
+            member.path("memberEpoch").asInt() == -2 && member.path("memberId").equals(step.body().path("memberId"))));
         uncertainty.add(group, Cause.REJECTED_INSTANCE, step.is("StreamsGroupHeartbeat")
             && Errors.forCode(kafkaResponse.path("errorCode").shortValue()).name().endsWith("INSTANCE_ID"));
         uncertainty.add(group, Cause.UPGRADE, wasClassic && !before.path("members").isEmpty() && step.is("ConsumerGroupHeartbeat"));

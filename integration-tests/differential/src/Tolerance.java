@@ -148,6 +148,8 @@ enum Tolerance {
         && (d.kafka().asInt() == 0 || !run.isAfterHeartbeat())),
     FIRST_TASK_OFFSETS("Task offsets in the heartbeat that creates a streams group", false, (d, run) ->
         d.in("taskOffsets", "taskEndOffsets") && d.kafka().isMissingNode() && inGroup(d, run, Cause.FIRST_TASK_OFFSETS)),
+    RETURNED_TASK_OFFSETS("Task offsets of a static streams member that returns with its member id", false, (d, run) ->
+        d.in("taskOffsets", "taskEndOffsets") && d.kafka().isMissingNode() && inGroup(d, run, Cause.RETURNED_MEMBER)),
     ENDPOINTS_NOT_READY("Endpoints of a streams group whose topics are missing or do not match", true, (d, run) ->
         d.are("UNKNOWN_SERVER_ERROR", "NONE") && (d.step().is(Step.STABILIZE) || !d.ottlaSibling("status").isEmpty())),
     DEPARTED_ENDPOINT("Streams member with an endpoint that leaves", false, (d, run) -> inGroup(d, run, Cause.DEPARTED_ENDPOINT)

@@ -63,6 +63,8 @@ final class Uncertainty {
         PENDING_DOWNGRADE,
         /** A segment may hold only records without a timestamp. */
         NO_TIMESTAMPS,
+        /** A static member has left and rejoined with the same member id. */
+        RETURNED_MEMBER,
         RECORD_SIZE_LIMIT,
         /** A subtopology reads a repartition topic and another topic, and writes a repartition topic. */
         CHAINED_REPARTITION
