@@ -83,10 +83,11 @@ final class Execution {
         return Stream.of(errors).anyMatch(lastErrors::contains);
     }
 
-    /** Whether the setup or a step has set this broker setting. */
-    boolean hasSet(String name) {
-        return round.clusters.setup.path("settings").has(name)
-            || steps.stream().anyMatch(step -> step.isShared() && step.body().findValuesAsText("name").contains(name));
+    /** Whether the setup or a step has set this broker setting to false. */
+    boolean hasDisabled(String name) {
+        return round.clusters.setup.path("settings").path(name).asText().equals("false")
+            || steps.stream().filter(Step::isShared).flatMap(step -> step.body().findParents("name").stream())
+                .anyMatch(setting -> setting.get("name").asText().equals(name) && setting.path("value").asText().equals("false"));
     }
 
     /** Whether the current step is a successful heartbeat of a member that stays in its group. */

@@ -107,7 +107,7 @@ enum Tolerance {
     STALE_VERIFICATION("Producer whose batch was rejected in an earlier epoch, with verification disabled", true, (d, run) ->
         d.are("OUT_OF_ORDER_SEQUENCE_NUMBER", "NONE") && d.step().version() < 12 && d.step().body().hasNonNull("transactionalId")
             && d.step().body().findValuesAsText("sequence").stream().allMatch(sequence -> sequence.endsWith(".sequence"))
-            && run.hasSet("transaction.partition.verification.enable")),
+            && run.hasDisabled("transaction.partition.verification.enable")),
     ABORTABLE_VERSION("Write to a partition that is not in the transaction, beside clients of other versions", false, (d, run) ->
         d.involves("TRANSACTION_ABORTABLE") && d.involves("INVALID_TXN_STATE") && d.step().is("Produce", "TxnOffsetCommit")
             && d.are(".*", d.step().version() >= (d.step().is("Produce") ? 11 : 4) ? "TRANSACTION_ABORTABLE" : "INVALID_TXN_STATE")),
