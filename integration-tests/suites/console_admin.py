@@ -220,7 +220,8 @@ def a_secret_setting_is_never_shown():
 
 @scenario
 def a_group_is_deleted():
-    node.cli("group", "reset", HOSTILE, "--topic", "orders", "--to", "earliest", "--execute")
+    # The group has no lag, because a sample of it would raise the peak of the lag chart that a later scenario checks.
+    node.cli("group", "reset", HOSTILE, "--topic", "orders", "--to", "latest", "--execute")
     left = act(f"groups/{HOSTILE}", "Delete…", {}, "DELETE the GROUP", lambda: node.cli("group", "list"))
     expect(HOSTILE in left, False)
     browser.shows_row("billing")
