@@ -1,5 +1,7 @@
 //! A follower's incremental fetch session with one leader (KIP-227), with one request in flight at a time. A
 //! request lists only the partitions that changed, so its cost does not grow with the number of partitions.
+//!
+//! Kafka's counterparts are `FetchSessionHandler` and `PartitionFetchState`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -156,7 +158,8 @@ impl Fetcher {
     }
 
     fn remove_from_session(&mut self, key: PartitionKey) {
-        // Tell the leader only if a session exists, or if the request in flight may be creating one.
+        // The leader needs the removal only if a session exists, or if the request in flight may be
+        // creating one.
         if self.session_epoch != NEW_SESSION || self.in_flight {
             self.forgotten.insert(key);
         }

@@ -2,6 +2,8 @@
 //!
 //! Lock order: the ISR proposals or the fetchers, then a partition, then its directory's locks. The ISR
 //! proposals also stay locked during [`ControllerClient::send_command`]. The other locks are leaves.
+//!
+//! Kafka's counterpart is `ReplicaManager`, without its handling of client requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,8 +35,8 @@ pub trait LocalLogs: Send + Sync {
     fn flush(&self, partition: &Arc<Partition>);
     /// Writes the recovery point and log start offset checkpoints that are out of date. Blocks.
     fn checkpoint_recovery_points(&self);
-    /// Does the same for one log directory, without waiting for the others. Returns whether both
-    /// checkpoints are up to date. Blocks.
+    /// Writes the recovery point and log start offset checkpoints of one log directory. Returns
+    /// whether both are up to date. Blocks.
     fn checkpoint_directory(&self, _directory: &Directory) -> bool {
         self.checkpoint_recovery_points();
         true

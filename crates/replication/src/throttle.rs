@@ -1,5 +1,7 @@
 //! Replication quotas (KIP-73): limit the rates at which a broker serves and fetches out-of-sync replicas
 //! that are listed in `*.replication.throttled.replicas`. Without a rate, a fetch costs one config lookup.
+//!
+//! Kafka's counterpart is `ReplicationQuotaManager`.
 
 use std::sync::Arc;
 use std::time::Duration;

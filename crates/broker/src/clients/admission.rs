@@ -30,7 +30,7 @@ impl Admission {
         Arc::new(Self { plan, state: Mutex::default() })
     }
 
-    fn has_room(&self, state: &State) -> bool {
+    fn has_capacity(&self, state: &State) -> bool {
         state.running < self.plan.expensive_requests()
             && state.response_bytes < self.plan.response_bytes()
     }
@@ -39,7 +39,7 @@ impl Admission {
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
-        let first = state.queue.values().next().filter(|_| self.has_room(&state)).cloned();
+        let first = state.queue.values().next().filter(|_| self.has_capacity(&state)).cloned();
         drop(state);
         if let Some(first) = first {
             first.fire();
@@ -57,7 +57,7 @@ impl Admission {
             let number = ticket.take().unwrap_or(state.next_ticket);
             state.next_ticket += 1;
             let is_first = state.queue.keys().next().is_none_or(|first| *first >= number);
-            if is_first && self.has_room(state) {
+            if is_first && self.has_capacity(state) {
                 state.queue.remove(&number);
                 state.running += 1;
             } else {

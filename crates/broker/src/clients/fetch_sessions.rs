@@ -4,6 +4,8 @@
 //! The cache is bounded by `max.incremental.fetch.session.cache.slots` and by a memory budget. When it is
 //! full, a session idle for two minutes (`min.incremental.fetch.session.eviction.ms`) is evicted. Failing that,
 //! a follower evicts a consumer's session. Otherwise the client gets session id 0 and keeps sending full requests.
+//!
+//! Kafka's counterparts are `FetchSession` and `FetchSessionCache`.
 
 mod changes;
 
@@ -183,11 +185,11 @@ impl FetchSessions {
     /// Evicts sessions until the cache is within its partition limit, and returns whether it is. The caller
     /// must not hold a session's lock.
     pub(crate) fn is_within_limit(&self, for_follower: bool, now: Monotonic) -> bool {
-        self.make_room(&mut self.sessions.lock(), 0, for_follower, now)
+        self.evict_to_fit(&mut self.sessions.lock(), 0, for_follower, now)
     }
 
     /// Evicts sessions until `more` partitions fit. Returns whether they do.
-    fn make_room(
+    fn evict_to_fit(
         &self,
         sessions: &mut Sessions,
         more: usize,
@@ -241,7 +243,7 @@ impl FetchSessions {
     ) -> Option<(i32, Arc<Mutex<Session>>)> {
         let mut sessions = self.sessions.lock();
         if (sessions.by_id.len() >= self.slots && !sessions.evict(is_follower, now))
-            || !self.make_room(&mut sessions, partitions.len(), is_follower, now)
+            || !self.evict_to_fit(&mut sessions, partitions.len(), is_follower, now)
         {
             return None;
         }

@@ -1,8 +1,9 @@
 //! Per-client state that outlives a request: connections, quotas, fetch sessions and telemetry.
 //!
-//! Lock order: the fetch session map before one session before its change signal, and a stripe of [`Clients`] before a lock of one
-//! [`ConnectionStats`]. All other locks are leaves. `Admission` releases its lock before it wakes a request;
-//! [`telemetry::Telemetry::samples`] calls its callback under the telemetry lock.
+//! Lock order: the fetch session map, then a session, then its change signal; and a stripe of
+//! [`Clients`], then a lock of one [`ConnectionStats`]. All other locks are leaves. `Admission`
+//! releases its lock before it wakes a request; [`telemetry::Telemetry::samples`] calls its
+//! callback under the telemetry lock.
 
 pub(crate) mod admission;
 pub(crate) mod auto_topics;

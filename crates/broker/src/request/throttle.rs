@@ -1,4 +1,6 @@
 //! Charges a request to its client's quotas, and computes the connection's throttle time (KIP-219).
+//!
+//! Kafka's counterpart is `RequestHandlerHelper`.
 
 use ottla_metadata::MutationQuota;
 use ottla_protocol::codec::Message;

@@ -1,4 +1,4 @@
-//! Requests that arrive together end as they do one by one, with fewer writes.
+//! Produce requests that arrive together have the same results as single ones, with fewer writes.
 
 use bytes::Bytes;
 use ottla_broker::Env;
@@ -38,7 +38,7 @@ impl Side {
         Self { disk, node, client }
     }
 
-    /// Hands frames over as the network layer does, and gives their answers.
+    /// Passes frames to the connection as the network layer does, and returns the responses.
     fn receive(&mut self, frames: &[Bytes]) -> Vec<Bytes> {
         for (at, frame) in frames.iter().enumerate() {
             if !self.client.connection.ready_for_frame() {
@@ -75,7 +75,7 @@ impl Side {
         logs.map(|path| (path.clone(), self.disk.get(path).unwrap())).collect()
     }
 
-    fn leave_room(&self, bytes: u64) {
+    fn set_free_space(&self, bytes: u64) {
         let space = self.disk.space(DIR.as_ref()).unwrap();
         self.disk.set_capacity(Some(space.total - space.available + bytes));
     }
@@ -116,7 +116,8 @@ fn run(sequences: std::ops::Range<i32>, partitions: &[i32]) -> Vec<Bytes> {
     sequences.map(|n| frame(9, &produce(-1, to_all(n)))).collect()
 }
 
-/// Mostly the next batch of a producer, whose `sequences` are by partition.
+/// Builds a random request, usually a producer's next batch. `sequences` holds the next sequence
+/// number of each partition.
 fn any_request(rng: &mut Rng, sequences: &mut [i32; 3], millis: i64) -> Bytes {
     let index = *rng.pick(&[0, 0, 0, 0, 1, 1, 2]);
     let (next, len) = (&mut sequences[index as usize], rng.below(3000) as usize);
@@ -145,7 +146,7 @@ fn any_request(rng: &mut Rng, sequences: &mut [i32; 3], millis: i64) -> Bytes {
     frame(9, &request)
 }
 
-/// Gives one side all frames at once, and the other one by one.
+/// Sends the frames to one broker together and to the other one by one, and compares the results.
 fn compare([together, apart]: &mut [Side; 2], frames: &[Bytes], case: &str) {
     let answers: Vec<_> = frames.chunks(1).flat_map(|one| apart.receive(one)).collect();
     assert_eq!(together.receive(frames), answers, "{case}");
@@ -166,7 +167,7 @@ fn batches_that_arrive_together_take_one_write_for_each_partition_and_survive_as
 }
 
 #[test]
-fn answers_and_segments_are_those_of_the_same_requests_one_by_one() {
+fn a_burst_yields_the_same_responses_and_segments_as_single_requests() {
     let settings = [
         ("log.roll.ms", "25"),
         ("log.index.size.max.bytes", "60"),
@@ -191,7 +192,7 @@ fn a_disk_that_fills_up_takes_the_batches_that_fit() {
     for room in (0..6000).step_by(700) {
         let mut sides = [Side::new(&[]), Side::new(&[])];
         compare(&mut sides, &run(0..1, &[0]), "the first");
-        sides.iter().for_each(|side| side.leave_room(room));
+        sides.iter().for_each(|side| side.set_free_space(room));
         compare(&mut sides, &run(1..6, &[0]), &format!("room for {room} bytes"));
         sides.iter().for_each(|side| side.disk.set_capacity(None));
         compare(&mut sides, &run(1..6, &[0]), &format!("sent again after {room} bytes"));
@@ -199,7 +200,7 @@ fn a_disk_that_fills_up_takes_the_batches_that_fit() {
 }
 
 #[test]
-fn requests_before_one_that_closes_the_connection_are_answered_and_those_behind_it_dropped() {
+fn a_request_that_closes_the_connection_drops_only_later_requests() {
     let cut_short = run(9..10, &[0])[0].slice(..40);
     let refused = frame(9, &produce(0, vec![(0, vec![2; 100])]));
     for bad in [Bytes::from_static(&[0xff; 12]), cut_short, refused] {

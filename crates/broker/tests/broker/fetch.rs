@@ -1,4 +1,4 @@
-//! Fetches of many partitions: what one answer holds, and that every partition has its turn.
+//! Fetch requests for many partitions: response limits, fairness and fetch sessions.
 
 use std::collections::BTreeSet;
 
@@ -75,16 +75,16 @@ pub(super) fn fetch(offsets: &[i64]) -> FetchRequest {
     }
 }
 
-/// The partitions of which an answer holds records.
-fn found(answer: &FetchResponse) -> Vec<usize> {
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+/// Returns the partitions that have records in a response.
+fn found(response: &FetchResponse) -> Vec<usize> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let full = partitions
         .filter(|p| p.records.as_ref().and_then(Records::as_bytes).is_some_and(|r| !r.is_empty()));
     full.map(|p| p.partition_index as usize).collect()
 }
 
 #[test]
-fn an_answer_is_made_of_few_files_and_the_next_one_of_others() {
+fn a_response_opens_few_files_and_the_next_one_serves_other_partitions() {
     let node = Node::open_within(&formatted(), &[], 32).unwrap();
     node.run_jobs();
     let mut client = node.connect();
@@ -93,10 +93,10 @@ fn an_answer_is_made_of_few_files_and_the_next_one_of_others() {
     let mut offsets = [0; PARTITIONS as usize];
     let mut seen = BTreeSet::new();
     for _ in 0..5 {
-        // It answers at once, although a megabyte is not there.
-        let answer = client.call(&node, 11, &fetch(&offsets));
-        assert_eq!(answer.responses[0].partitions.len(), PARTITIONS as usize);
-        let found = found(&answer);
+        // The broker responds at once, although `min_bytes` is not reached.
+        let response = client.call(&node, 11, &fetch(&offsets));
+        assert_eq!(response.responses[0].partitions.len(), PARTITIONS as usize);
+        let found = found(&response);
         assert_eq!(found.len(), 4, "an eighth of the files that may be open");
         for index in found {
             offsets[index] += 1;
@@ -106,19 +106,19 @@ fn an_answer_is_made_of_few_files_and_the_next_one_of_others() {
     assert_eq!(seen.len(), PARTITIONS as usize);
 }
 
-/// Sends a request, of which only that is done which waits for no disk.
-fn ask_only<R: Request>(client: &mut Client, node: &Node, version: i16, request: &R) {
+/// Sends a request without running the jobs that it submits, such as disk reads.
+fn send_without_jobs<R: Request>(client: &mut Client, node: &Node, version: i16, request: &R) {
     let frame = encode_request(version, 5, None, request).unwrap().bytes;
     client.connection.frame(frame.slice(4..), node.world.now());
 }
 
 #[test]
-fn who_reads_old_records_waits_for_the_disk_and_nobody_else() {
+fn a_read_from_disk_does_not_block_other_requests() {
     let disk = formatted();
     let node = Node::start(&disk).unwrap();
     let (mut client, mut other) = (node.connect(), node.connect());
     assert_eq!(client.call(&node, 7, &create()).topics[0].error_code, 0);
-    // More than the log remembers the places of.
+    // Append more batches than the log caches the positions of.
     for _ in 0..40 {
         client.call(&node, 9, &produce());
     }
@@ -129,23 +129,23 @@ fn who_reads_old_records_waits_for_the_disk_and_nobody_else() {
     let lookup = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
 
     disk.evict("/data/t-0/*");
-    ask_only(&mut client, &node, 11, &at_once(0));
+    send_without_jobs(&mut client, &node, 11, &at_once(0));
     assert!(client.answer::<FetchRequest>(11).is_none(), "old records are on the disk");
-    ask_only(&mut other, &node, 11, &at_once(39));
+    send_without_jobs(&mut other, &node, 11, &at_once(39));
     assert_eq!(found(&other.answer::<FetchRequest>(11).unwrap()), [0], "the newest are not");
     client.settle(&node);
     assert_eq!(found(&client.answer::<FetchRequest>(11).unwrap()), [0]);
 
     disk.evict("/data/t-0/*");
-    ask_only(&mut client, &node, 7, &lookup);
+    send_without_jobs(&mut client, &node, 7, &lookup);
     assert!(client.answer::<ListOffsetsRequest>(7).is_none(), "so is their time");
     client.settle(&node);
-    let answer = client.answer::<ListOffsetsRequest>(7).unwrap();
-    assert_eq!(answer.topics[0].partitions[0].offset, 0);
+    let response = client.answer::<ListOffsetsRequest>(7).unwrap();
+    assert_eq!(response.topics[0].partitions[0].offset, 0);
 }
 
 #[test]
-fn a_consumer_that_keeps_up_is_listened_to_when_there_is_more() {
+fn a_caught_up_consumers_next_request_is_read_when_records_arrive() {
     let node = Node::start(&formatted()).unwrap();
     let (mut consumer, mut producer) = (node.connect(), node.connect());
     assert_eq!(consumer.call(&node, 7, &create()).topics[0].error_code, 0);
@@ -165,7 +165,7 @@ fn a_consumer_that_keeps_up_is_listened_to_when_there_is_more() {
     consumer.connection.poll(node.world.now());
     assert!(!consumer.connection.defers_read());
 
-    // There is more already: it is not left alone.
+    // More records are available, so the connection reads the next request at once.
     producer.call(&node, 9, &produce());
     let mut small = next(20);
     small.topics[0].partitions[0].partition_max_bytes = 1;
@@ -173,7 +173,7 @@ fn a_consumer_that_keeps_up_is_listened_to_when_there_is_more() {
     assert!(!consumer.connection.defers_read(), "the next records are there");
     assert_eq!(found(&consumer.call(&node, 11, &next(21))), [0]);
     assert!(consumer.connection.defers_read());
-    // Who asks for something else is listened to.
+    // A request of another API ends the deferred reads.
     consumer.call(&node, 7, &create());
     consumer.ask(&node, 11, &next(22));
     producer.call(&node, 9, &produce());
@@ -183,7 +183,7 @@ fn a_consumer_that_keeps_up_is_listened_to_when_there_is_more() {
 }
 
 #[test]
-fn a_consumer_that_keeps_up_is_answered_without_a_read_of_the_file() {
+fn a_caught_up_consumer_is_served_from_the_tail_cache() {
     let disk = formatted();
     let node = Node::start(&disk).unwrap();
     let mut client = node.connect();
@@ -224,7 +224,8 @@ impl SessionConsumer {
         Self { client, session: (id.session_id, 1) }
     }
 
-    /// Sends an incremental request that lists `moved`, a partition and its offset, and has room for one batch.
+    /// Sends an incremental request for at most one batch. `moved` is a partition with its new
+    /// fetch offset.
     fn ask(&mut self, node: &Node, moved: Option<(usize, i64)>) {
         let (session_id, session_epoch) = self.session;
         self.session.1 += 1;

@@ -1,4 +1,4 @@
-//! Client quotas on a connection: what the answers say, and what starts when.
+//! Client quotas: the throttle times in responses, and the muting of throttled connections.
 
 use crate::support::{Client, Node, formatted};
 use bytes::Bytes;
@@ -36,7 +36,7 @@ impl Bench {
 
     fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         self.send(version, request);
-        self.receive::<R>(version).expect("an answer at once")
+        self.receive::<R>(version).expect("a response at once")
     }
 
     /// Sets a quota of client id `c`.
@@ -64,8 +64,8 @@ impl Bench {
         };
         let topics = vec![topic];
         let request = CreateTopicsRequest { topics, timeout_ms: 1000, ..Default::default() };
-        let answer = self.call(version, &request);
-        (answer.topics[0].error_code, answer.throttle_time_ms)
+        let response = self.call(version, &request);
+        (response.topics[0].error_code, response.throttle_time_ms)
     }
 
     fn pass(&mut self, millis: i64) {
@@ -114,21 +114,21 @@ fn fetch(session_id: i32, session_epoch: i32) -> FetchRequest {
     }
 }
 
-fn size(answer: &FetchResponse) -> usize {
-    let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+fn size(response: &FetchResponse) -> usize {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|p| p.records.as_ref().and_then(Records::as_bytes).map_or(0, Bytes::len)).sum()
 }
 
 #[test]
-fn a_producer_over_its_quota_is_answered_at_once_and_then_nothing_starts_until_its_pause_ends() {
+fn a_producer_over_its_quota_gets_its_response_and_is_then_muted() {
     let mut bench = Bench::new();
     bench.create(7, "t", 1);
     bench.limit("producer_byte_rate", 1000.0);
     assert_eq!(bench.call(9, &produce(9000, 1)).throttle_time_ms, 0);
-    let answer = bench.call(9, &produce(5000, 1));
-    assert_eq!(answer.responses[0].partition_responses[0].error_code, 0);
-    // 14,000 bytes are those of 14 s, of which 10 count as past.
-    let pause = i64::from(answer.throttle_time_ms);
+    let response = bench.call(9, &produce(5000, 1));
+    assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+    // 14,000 bytes use 14 s of the quota, of which the burst allowance covers 10 s.
+    let pause = i64::from(response.throttle_time_ms);
     assert!((4000..4400).contains(&pause), "{pause}");
     assert!(!bench.client.connection.ready_for_frame());
     bench.send(
@@ -148,7 +148,7 @@ fn a_producer_over_its_quota_is_answered_at_once_and_then_nothing_starts_until_i
 }
 
 #[test]
-fn a_producer_that_wants_no_answer_pauses_too() {
+fn a_producer_with_acks_0_is_throttled() {
     let mut bench = Bench::new();
     bench.create(7, "t", 1);
     bench.limit("producer_byte_rate", 1000.0);
@@ -160,7 +160,7 @@ fn a_producer_that_wants_no_answer_pauses_too() {
 }
 
 #[test]
-fn a_request_that_wants_no_answer_has_a_latency() {
+fn a_request_with_acks_0_records_its_latency() {
     let mut bench = Bench::new();
     bench.create(7, "t", 1);
     for acks in [0, 1, 0] {
@@ -179,11 +179,11 @@ fn a_consumer_over_its_quota_gets_no_records_until_its_pause_is_over() {
         bench.call(9, &produce(500, 1));
     }
     bench.limit("consumer_byte_rate", 1000.0);
-    // What the quota lets through at once, and no more, or it would never be let through.
+    // The response is capped at the burst allowance: a larger one would always be throttled.
     let first = bench.call(12, &fetch(0, 0));
     assert_eq!(size(&first), 10_000);
     assert_ne!(first.session_id, 0);
-    // No more than comes in a second, and for that it has to wait.
+    // The next response holds one second of the quota, so the client is throttled for that long.
     let throttled = bench.call(12, &fetch(0, 0));
     assert_eq!((size(&throttled), throttled.responses.len(), throttled.session_id), (0, 0, 0));
     let pause = throttled.throttle_time_ms;
@@ -199,7 +199,7 @@ fn a_consumer_over_its_quota_gets_no_records_until_its_pause_is_over() {
 }
 
 #[test]
-fn another_client_is_not_held_back() {
+fn another_client_is_not_throttled() {
     let mut bench = Bench::new();
     bench.create(7, "t", 1);
     bench.limit("producer_byte_rate", 1000.0);
@@ -208,21 +208,21 @@ fn another_client_is_not_held_back() {
     let frame = frame::encode_request(9, 7, Some(&"other".into()), &produce(50_000, 1)).unwrap();
     other.send(&bench.node, frame.bytes.slice(4..));
     let bytes = other.response().unwrap().slice(4..);
-    let (_, answer) = frame::decode_response::<ProduceRequest>(bytes, 9).unwrap();
-    assert_eq!(answer.throttle_time_ms, 0);
+    let (_, response) = frame::decode_response::<ProduceRequest>(bytes, 9).unwrap();
+    assert_eq!(response.throttle_time_ms, 0);
     assert!(other.connection.ready_for_frame());
 }
 
 #[test]
-fn partitions_over_the_quota_are_refused_with_the_time_to_wait() {
+fn mutations_over_the_quota_are_rejected_with_a_throttle_time() {
     let mut bench = Bench::new();
     bench.limit("controller_mutation_rate", 1.0);
-    let refused = ErrorCode::ThrottlingQuotaExceeded.code();
+    let rejected = ErrorCode::ThrottlingQuotaExceeded.code();
     assert_eq!(bench.create(7, "a", 15), (0, 0));
-    assert_eq!(bench.create(7, "b", 1), (refused, 4000));
+    assert_eq!(bench.create(7, "b", 1), (rejected, 4000));
     assert!(!bench.client.connection.ready_for_frame());
     bench.pass(4000);
-    // Clients of before KIP-599 know no such error: they are let pass and pause.
+    // Versions before KIP-599 lack that error, so the request succeeds and the client is throttled.
     assert_eq!(bench.create(5, "b", 3), (0, 3000));
     bench.pass(3000);
     let state = |name: &str| delete_topics_request::DeleteTopicState {
@@ -232,7 +232,7 @@ fn partitions_over_the_quota_are_refused_with_the_time_to_wait() {
     };
     let topics = vec![state("a"), state("b")];
     let request = DeleteTopicsRequest { topics, timeout_ms: 1000, ..Default::default() };
-    let answer = bench.call(6, &request);
-    let codes: Vec<_> = answer.responses.iter().map(|topic| topic.error_code).collect();
-    assert_eq!((codes, answer.throttle_time_ms), (vec![0, refused], 15_000));
+    let response = bench.call(6, &request);
+    let codes: Vec<_> = response.responses.iter().map(|topic| topic.error_code).collect();
+    assert_eq!((codes, response.throttle_time_ms), (vec![0, rejected], 15_000));
 }

@@ -3,6 +3,8 @@
 //! A job *claims* a partition before it changes the log. A claimed partition is neither fetched nor moved to
 //! another fetcher, so the response of a previous fetcher can never truncate records that the next one appended.
 //! A claim outlasts a leader change, so that only one job at a time changes a log.
+//!
+//! Kafka's counterpart is `ReplicaFetcherManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +26,8 @@ pub(super) struct Assignment {
 
 pub(super) struct Followed {
     pub(super) assignment: Assignment,
-    /// The group that the partition belongs in. It differs from the fetcher's while a move is pending.
+    /// The fetcher group that the partition belongs in. It differs from the group of the assigned
+    /// fetcher while a move is pending.
     group: FetcherGroup,
 }
 

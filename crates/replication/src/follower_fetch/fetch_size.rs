@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::PartitionKey;
 
-/// On a shorter link, larger fetches gain no throughput.
+/// Below this round-trip time, larger fetches gain no throughput.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(2);
 
 /// The bytes that lagging partitions may request beyond `replica.fetch.max.bytes`.

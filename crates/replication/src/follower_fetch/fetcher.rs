@@ -22,7 +22,8 @@ const HOLD_CHECK_MS: i64 = 100;
 /// How long a fetcher of synced partitions waits for an fsync before it fetches without an acknowledgement.
 const SYNC_WAIT_MS: i64 = 5;
 
-/// The shortest `max_wait_ms` of the other fetchers while a partition is held.
+/// The shortest `max_wait_ms` while a partition is held, for fetchers of partitions without
+/// `flush.messages=1`.
 const HELD_WAIT_MS_MIN: i32 = 2;
 
 /// A parked fetch delays a held partition's acknowledgement by at most the hold's duration divided by this.
@@ -151,7 +152,8 @@ impl ReplicaFetcher {
         i32::try_from(wait_ms).unwrap_or(i32::MAX).max(min).min(configured)
     }
 
-    /// Measures a response that arrived at `received`, and in which the partitions `lagging` were large.
+    /// Updates the round-trip time and the fetch sizes from a response that arrived at `received`.
+    /// `lagging` lists the partitions that used at least half of their size limit.
     pub(super) fn on_response(
         &mut self,
         received: Monotonic,

@@ -2,6 +2,8 @@
 //!
 //! A fetcher holds one response at a time, so the responses take at most the number of fetchers times
 //! `replica.fetch.response.max.bytes`, plus one partition's records for each segment roll that awaits an fsync.
+//!
+//! Kafka's counterparts are `ReplicaFetcherThread` and `RemoteLeaderEndPoint`.
 
 mod assignment;
 mod fetch_size;

@@ -8,6 +8,8 @@
 //! 5. A job empties the log, installs them, and restarts fetching after the segment.
 //!
 //! Only the last step claims the partition. A rebuild always ends in that job, also after a failure.
+//!
+//! Kafka's counterpart is `TierStateMachine`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -82,7 +84,7 @@ pub(super) struct RebuildStatus {
     copies_local: bool,
 }
 
-/// The result of the steps that precede the job.
+/// The result of a rebuild's lookups and download, which its final job applies.
 pub(super) enum Rebuilt {
     /// The state to install.
     State(Box<RemoteState>),
@@ -113,7 +115,8 @@ struct Rebuild {
 struct LeaderTiers {
     log_start: Offset,
     local_start: Offset,
-    /// -1 if nothing is uploaded, or if the follower did not ask.
+    /// The highest offset in remote storage; -1 if nothing is uploaded, or if the follower did not
+    /// request it.
     highest_remote: Offset,
 }
 
@@ -219,7 +222,8 @@ impl ReplicaManager {
             );
             return self.submit_rebuilt(rebuild, Rebuilt::Failed(cause));
         }
-        // The leader cannot confirm a segment that ends below its log start offset, where its lineage is cut.
+        // The leader cannot confirm a segment that ends below its log start offset, where its
+        // leader epoch cache is truncated.
         let from = local_start.plus(-1).max(log_start).max(rebuild.log_end);
         if local_start <= rebuild.log_end.max(log_start) && highest_remote < from {
             return self.submit_rebuilt(rebuild, Rebuilt::Unneeded);
@@ -244,7 +248,8 @@ impl ReplicaManager {
         self.confirm_candidate(rebuild);
     }
 
-    /// Downloads the best candidate that the leader has confirmed, or asks the leader about the next epoch.
+    /// Downloads the state of the best segment that the leader has confirmed, or requests the end
+    /// offset of the next candidate's epoch.
     fn confirm_candidate(&self, mut rebuild: Rebuild) {
         while let Some(candidate) = rebuild.candidates.front().copied() {
             let known = rebuild.epoch_ends.iter().find(|(epoch, _)| *epoch == candidate.last_epoch);

@@ -2,6 +2,8 @@
 //!
 //! The job that applies a response never syncs, because the fetcher's next request waits for it. It submits
 //! flushes as jobs, and leaves the changes that sync under the partition lock to a second job.
+//!
+//! Kafka's counterpart is `AbstractFetcherThread.processFetchRequest`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +30,7 @@ enum Work {
     Failure,
     /// A response and the time of its arrival.
     Response(Box<FetchResponse>, Monotonic),
-    /// The changes of a response that may sync.
+    /// The truncations and appends of a response that may wait for an fsync.
     Syncing(Vec<Change>),
 }
 
@@ -113,7 +115,8 @@ impl ReplicaManager {
                 let key = PartitionKey { topic_id: topic.topic_id, index };
                 let Some(mut change) = self.claim_change(id, key, data, now) else { continue };
                 if change.may_sync(now) {
-                    // A listed partition is held, and so leaves the session, while it is claimed.
+                    // Mark the partition as changed, so that the next fetch finds it claimed and
+                    // removes it from the session.
                     self.fetchers.with(id, |fetcher| fetcher.session.resend(key));
                     // Copy the records, or they would keep the whole response in memory.
                     change.data.records =

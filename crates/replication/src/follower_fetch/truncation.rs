@@ -1,4 +1,6 @@
 //! Truncates a follower's log after OFFSET_OUT_OF_RANGE, and logs the offsets that any truncation removes.
+//!
+//! Kafka's counterpart is `AbstractFetcherThread.fetchOffsetAndTruncate`.
 
 use std::sync::Arc;
 
@@ -30,9 +32,10 @@ pub struct FitReplica {
 
 /// How the replica's log changes.
 pub(super) enum Fit {
-    /// It is truncated into the leader's log start and end offsets; `None` if a ListOffsets request failed.
+    /// Truncate the log to the range between the leader's log start and end offsets; `None` if a
+    /// ListOffsets request failed.
     Range(Option<(Offset, Offset)>),
-    /// It is rebuilt from remote storage.
+    /// Rebuild the log from remote storage.
     Rebuild(Rebuilt),
 }
 

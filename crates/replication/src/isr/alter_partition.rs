@@ -2,6 +2,8 @@
 //!
 //! A proposal stays in the leader's maximal ISR until the controller definitely rejects it or the metadata
 //! brings a newer partition epoch. A proposal with an unknown outcome is resent unchanged, indefinitely.
+//!
+//! Kafka's counterpart is `AlterPartitionManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

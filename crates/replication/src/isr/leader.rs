@@ -1,4 +1,8 @@
 //! A leader's view of its followers' progress, and the high and low watermarks that follow from it.
+//!
+//! The high watermark never decreases, and never advances past a member of the maximal ISR: the
+//! committed ISR plus a pending proposal. Kafka's counterparts are `Replica` and
+//! `Partition.maybeIncrementLeaderHW`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! The rules by which a leader shrinks and expands the ISR, and the checks that apply them.
+//!
+//! A partition has at most one pending proposal. Kafka's counterparts are
+//! `Partition.maybeShrinkIsr` and `maybeExpandIsr`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

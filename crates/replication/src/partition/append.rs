@@ -1,4 +1,6 @@
 //! Appends on the leader, and the wake-ups that they cause.
+//!
+//! Kafka's counterpart is `Partition.appendRecordsToLeader`.
 
 use ottla_protocol::ids::{LeaderEpoch, Now};
 use ottla_runtime::wait::Wakes;

@@ -1,4 +1,7 @@
 //! A replica as follower: appends the leader's batches and truncates the log.
+//!
+//! Every change names the leader epoch of its fetch, and fails in any other epoch. Kafka's
+//! counterparts are `Partition.appendRecordsToFollowerOrFutureReplica` and `truncateTo`.
 
 use std::sync::Arc;
 

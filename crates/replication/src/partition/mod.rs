@@ -2,6 +2,8 @@
 //!
 //! The role, leader epoch and configuration are checked under that lock; the metadata image only routes
 //! requests. The lock is never held while a request is parked, and waiters are woken after it is released.
+//!
+//! Kafka's counterpart is `Partition`.
 
 mod append;
 mod directory;
@@ -69,7 +71,7 @@ pub struct Traffic {
     pub bytes_out: Counter,
 }
 
-/// The requests that named a partition since its log was opened.
+/// A partition's request counters since its log was opened.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct RequestCounts {
@@ -430,7 +432,8 @@ impl Partition {
             state.take_waiters(wakes);
             state.log.leave_directory_later()
         });
-        // This waits for a running flush or rename, so request threads must not wait for the lock meanwhile.
+        // Leaving the directory waits for a running flush or rename, so it runs outside the
+        // partition lock.
         leave_directory();
     }
 

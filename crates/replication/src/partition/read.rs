@@ -1,4 +1,6 @@
 //! Reads from a replica's log.
+//!
+//! Kafka's counterpart is `Partition.fetchRecords`.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,6 @@
 //! Applies the metadata to a replica: makes it leader or follower and updates its ISR.
+//!
+//! Kafka's counterparts are `Partition.makeLeader` and `makeFollower`.
 
 use std::time::Duration;
 

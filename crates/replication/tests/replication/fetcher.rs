@@ -1,4 +1,4 @@
-//! What a follower asks for.
+//! A follower's fetch session: the contents and timing of its requests.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn key(index: i32) -> PartitionKey {
     PartitionKey { topic_id: Uuid::from_u128(7), index: PartitionIndex(index) }
 }
 
-fn wish(offset: i64) -> FetchWish {
+fn position(offset: i64) -> FetchWish {
     let epoch = LeaderEpoch(3);
     FetchWish {
         offset: Offset(offset),
@@ -26,13 +26,13 @@ fn wish(offset: i64) -> FetchWish {
 
 fn fetcher(partitions: i32) -> Fetcher {
     let mut fetcher = Fetcher::new(BACKOFF);
-    (0..partitions).for_each(|index| fetcher.follow(key(index), wish(0)));
+    (0..partitions).for_each(|index| fetcher.follow(key(index), position(0)));
     fetcher
 }
 
-/// Partitions and offsets that a request names.
-fn named(plan: &FetchPlan) -> Vec<(i32, i64)> {
-    plan.partitions.iter().map(|(key, wish)| (key.index.0, wish.offset.0)).collect()
+/// Returns the partitions and fetch offsets that a request lists.
+fn listed(plan: &FetchPlan) -> Vec<(i32, i64)> {
+    plan.partitions.iter().map(|(key, position)| (key.index.0, position.offset.0)).collect()
 }
 
 fn at(millis: u64) -> Monotonic {
@@ -44,7 +44,7 @@ fn a_request_names_what_changed() {
     let mut fetcher = fetcher(3);
     let plan = fetcher.plan(at(0)).unwrap();
     assert_eq!((plan.session_id, plan.session_epoch), (0, 0));
-    assert_eq!(named(&plan), [(0, 0), (1, 0), (2, 0)]);
+    assert_eq!(listed(&plan), [(0, 0), (1, 0), (2, 0)]);
     assert_eq!(fetcher.plan(at(0)), None, "one at a time");
     assert!(fetcher.answered(77, ErrorCode::None, at(1)));
     assert_eq!(fetcher.step(key(1), &FOUND, at(1)), FollowerStep::Append);
@@ -52,17 +52,17 @@ fn a_request_names_what_changed() {
     fetcher.taken_in();
     let plan = fetcher.plan(at(1)).unwrap();
     assert_eq!((plan.session_id, plan.session_epoch), (77, 1));
-    assert_eq!(named(&plan), [(1, 5)]);
+    assert_eq!(listed(&plan), [(1, 5)]);
     assert!(fetcher.answered(77, ErrorCode::None, at(2)));
     fetcher.forget(key(0));
     fetcher.taken_in();
     let plan = fetcher.plan(at(2)).unwrap();
-    assert_eq!((named(&plan), plan.session_epoch), (vec![], 2));
+    assert_eq!((listed(&plan), plan.session_epoch), (vec![], 2));
     assert_eq!(plan.forgotten, [key(0)]);
 }
 
 #[test]
-fn a_lost_session_begins_anew_with_everything() {
+fn a_lost_session_restarts_with_a_full_fetch() {
     for error in [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch] {
         let mut fetcher = fetcher(2);
         fetcher.plan(at(0)).unwrap();
@@ -73,12 +73,12 @@ fn a_lost_session_begins_anew_with_everything() {
         assert!(!fetcher.answered(0, error, at(2)));
         let plan = fetcher.plan(at(2)).unwrap();
         assert_eq!((plan.session_id, plan.session_epoch), (0, 0));
-        assert_eq!(named(&plan), [(0, 0), (1, 5)]);
-        // Nobody answers: the same after a pause.
+        assert_eq!(listed(&plan), [(0, 0), (1, 5)]);
+        // A request without a response also leads to a full fetch, after the backoff.
         fetcher.failed(at(3));
         assert_eq!(fetcher.plan(at(1002)), None);
         assert_eq!(fetcher.next_deadline(), at(1003));
-        assert_eq!(named(&fetcher.plan(at(1003)).unwrap()), [(0, 0), (1, 5)]);
+        assert_eq!(listed(&fetcher.plan(at(1003)).unwrap()), [(0, 0), (1, 5)]);
     }
 }
 
@@ -92,56 +92,57 @@ fn the_request_after_a_failure_closes_the_old_session() {
     fetcher.failed(at(2));
     let plan = fetcher.plan(at(1002)).unwrap();
     assert_eq!((plan.session_id, plan.session_epoch), (77, 0));
-    assert_eq!(named(&plan), [(0, 0), (1, 0)]);
+    assert_eq!(listed(&plan), [(0, 0), (1, 0)]);
     assert!(fetcher.answered(0, ErrorCode::None, at(1003)));
     fetcher.taken_in();
     assert_eq!(fetcher.plan(at(1003)).unwrap().session_id, 0);
 }
 
 #[test]
-fn an_answer_for_an_earlier_state_changes_nothing() {
+fn a_stale_response_is_ignored() {
     let mut fetcher = fetcher(1);
     fetcher.plan(at(0)).unwrap();
-    // The leader changed to one of a later epoch, and back to this broker, while the request was away.
-    fetcher.follow(key(0), FetchWish { leader_epoch: LeaderEpoch(5), ..wish(0) });
+    // Leadership moved away and back, in a later epoch, while the request was in flight.
+    fetcher.follow(key(0), FetchWish { leader_epoch: LeaderEpoch(5), ..position(0) });
     assert!(fetcher.answered(77, ErrorCode::None, at(1)));
     assert_eq!(fetcher.step(key(0), &FOUND, at(1)), FollowerStep::Nothing);
     assert_eq!(fetcher.step(key(9), &FOUND, at(1)), FollowerStep::Nothing);
 }
 
 #[test]
-fn a_refused_partition_is_left_out_for_a_while() {
+fn a_partition_with_an_error_backs_off() {
     let mut fetcher = fetcher(2);
     fetcher.taken_in();
     fetcher.plan(at(0)).unwrap();
     assert!(fetcher.answered(77, ErrorCode::None, at(1)));
-    let refused = FetchFound {
+    let rejected = FetchFound {
         error: ErrorCode::NotLeaderOrFollower,
         diverging: None,
         high_watermark: Offset(5),
     };
-    assert_eq!(fetcher.step(key(0), &refused, at(1)), FollowerStep::Nothing);
+    assert_eq!(fetcher.step(key(0), &rejected, at(1)), FollowerStep::Nothing);
     fetcher.taken_in();
     let plan = fetcher.plan(at(1)).unwrap();
-    assert_eq!((named(&plan), plan.forgotten), (vec![], vec![key(0)]));
+    assert_eq!((listed(&plan), plan.forgotten), (vec![], vec![key(0)]));
     assert!(fetcher.answered(77, ErrorCode::None, at(2)));
     fetcher.taken_in();
-    // The next one is soon, for the leader may not know yet; later ones are rare.
+    // The first retry is quick, because the leader may not know of its election yet. The backoff
+    // then doubles.
     let mut now = 1;
     for wait in [5, 10, 20, 40, 80, 160, 320, 640, 1000, 1000] {
         now += wait;
-        assert_eq!(named(&fetcher.plan(at(now)).unwrap()), [(0, 0)], "after {wait} ms");
+        assert_eq!(listed(&fetcher.plan(at(now)).unwrap()), [(0, 0)], "after {wait} ms");
         assert!(fetcher.answered(77, ErrorCode::None, at(now)));
-        assert_eq!(fetcher.step(key(0), &refused, at(now)), FollowerStep::Nothing);
+        assert_eq!(fetcher.step(key(0), &rejected, at(now)), FollowerStep::Nothing);
         fetcher.taken_in();
-        assert_eq!(named(&fetcher.plan(at(now)).unwrap()), []);
+        assert_eq!(listed(&fetcher.plan(at(now)).unwrap()), []);
         assert!(fetcher.answered(77, ErrorCode::None, at(now)));
         fetcher.taken_in();
     }
 }
 
 #[test]
-fn a_log_that_differs_is_cut_or_compared() {
+fn divergence_truncates_and_out_of_range_requests_offsets() {
     let mut fetcher = fetcher(1);
     fetcher.plan(at(0)).unwrap();
     assert!(fetcher.answered(77, ErrorCode::None, at(1)));
@@ -157,20 +158,20 @@ fn a_log_that_differs_is_cut_or_compared() {
 }
 
 #[test]
-fn nothing_is_asked_while_nothing_is_followed() {
+fn no_request_is_sent_without_a_fetchable_partition() {
     let mut fetcher = fetcher(1);
     fetcher.delay(key(0), at(50));
     fetcher.taken_in();
     assert_eq!(fetcher.plan(at(10)), None);
     assert_eq!(fetcher.next_deadline(), at(50));
-    assert_eq!(named(&fetcher.plan(at(50)).unwrap()), [(0, 0)]);
+    assert_eq!(listed(&fetcher.plan(at(50)).unwrap()), [(0, 0)]);
     let mut empty = Fetcher::new(BACKOFF);
     assert!(empty.is_empty());
     assert_eq!((empty.plan(at(0)), empty.next_deadline()), (None, Monotonic::NEVER));
 }
 
 #[test]
-fn a_partition_that_comes_back_waits_for_a_leader_that_cannot_be_reached() {
+fn the_end_of_a_partitions_delay_does_not_shorten_the_fetchers_backoff() {
     let mut fetcher = fetcher(1);
     fetcher.delay(key(0), at(50));
     fetcher.failed(at(20));
@@ -180,7 +181,7 @@ fn a_partition_that_comes_back_waits_for_a_leader_that_cannot_be_reached() {
 }
 
 #[test]
-fn nothing_is_asked_for_while_an_answer_is_taken_in() {
+fn no_request_is_sent_while_a_response_is_applied() {
     let mut fetcher = fetcher(2);
     fetcher.plan(at(0)).unwrap();
     let mut end = 0;
@@ -191,12 +192,12 @@ fn nothing_is_asked_for_while_an_answer_is_taken_in() {
         end += 5;
         fetcher.moved(key(0), Offset(end), LeaderEpoch(3), Offset(0));
         fetcher.taken_in();
-        assert!(named(&fetcher.plan(at(1)).unwrap()).contains(&(0, end)));
+        assert!(listed(&fetcher.plan(at(1)).unwrap()).contains(&(0, end)));
     }
 }
 
 #[test]
-fn what_is_asked_for_again_is_not_forgotten() {
+fn a_resumed_partition_stays_in_the_session() {
     let mut fetcher = fetcher(2);
     fetcher.plan(at(0)).unwrap();
     assert!(fetcher.answered(77, ErrorCode::None, at(1)));
@@ -204,11 +205,11 @@ fn what_is_asked_for_again_is_not_forgotten() {
     fetcher.resume(key(0));
     fetcher.taken_in();
     let plan = fetcher.plan(at(1)).unwrap();
-    assert_eq!((named(&plan), plan.forgotten), (vec![(0, 0)], vec![]));
+    assert_eq!((listed(&plan), plan.forgotten), (vec![(0, 0)], vec![]));
 }
 
 #[test]
-fn what_is_left_out_twice_comes_back_once() {
+fn a_second_delay_replaces_the_first() {
     let mut fetcher = fetcher(2);
     fetcher.plan(at(0)).unwrap();
     assert!(fetcher.answered(77, ErrorCode::None, at(1)));
@@ -216,14 +217,14 @@ fn what_is_left_out_twice_comes_back_once() {
     fetcher.delay(key(0), at(90));
     fetcher.taken_in();
     let plan = fetcher.plan(at(60)).unwrap();
-    assert_eq!((named(&plan), plan.forgotten), (vec![], vec![key(0)]));
+    assert_eq!((listed(&plan), plan.forgotten), (vec![], vec![key(0)]));
     assert!(fetcher.answered(77, ErrorCode::None, at(61)));
     fetcher.taken_in();
-    assert_eq!(named(&fetcher.plan(at(90)).unwrap()), [(0, 0)]);
+    assert_eq!(listed(&fetcher.plan(at(90)).unwrap()), [(0, 0)]);
 }
 
 #[test]
-fn who_has_all_that_is_committed_does_not_lag() {
+fn a_partition_at_the_high_watermark_does_not_lag() {
     let mut fetcher = fetcher(2);
     let lagging = |fetcher: &Fetcher| fetcher.lagging().collect::<Vec<_>>();
     assert_eq!(lagging(&fetcher), [key(0), key(1)], "nothing is known");

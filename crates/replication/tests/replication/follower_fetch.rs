@@ -103,7 +103,7 @@ impl Follower {
         Self { deps, logs, manager, in_flight: BTreeMap::new(), session_id: 7, round_trip_ms: 0 }
     }
 
-    /// Starts fetching, and answers each fetcher's first request.
+    /// Starts fetching, and responds to each fetcher's first request.
     fn start(&mut self) {
         self.manager.on_topics_changed(&self.deps.cache.image(), &[TOPIC_ID].into());
         for channel in self.channels() {
@@ -303,7 +303,7 @@ fn a_truncation_into_the_leaders_range_checkpoints_the_recovery_point() {
     let partitions = vec![ListOffsetsPartitionResponse { offset: 0, ..Default::default() }];
     let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
     let empty_log = ListOffsetsResponse { topics, ..Default::default() };
-    // The follower asks for the latest offset, then for the earliest.
+    // The follower requests the latest offset, then the earliest.
     for _ in 0..2 {
         let sent = follower.deps.runtime.take_requests().remove(0);
         sent.respond::<ListOffsetsRequest, _>(&follower.manager, &empty_log);
@@ -443,7 +443,7 @@ fn a_roll_that_syncs_does_not_delay_the_other_partitions() {
 }
 
 #[test]
-fn a_lagging_partition_fetches_more_while_a_long_link_has_room() {
+fn a_lagging_partition_fetches_more_while_a_long_link_has_spare_bandwidth() {
     let mut follower = Follower::new(2, &[]);
     follower.round_trip_ms = 80;
     follower.start();

@@ -1,4 +1,4 @@
-//! What a leader commits, and whom it takes for in sync.
+//! A leader's rules for the high watermark, the ISR and the preferred read replica.
 
 use std::time::Duration;
 
@@ -31,9 +31,9 @@ fn fetch(leader: &mut Leader, from: i32, offset: i64, end: i64, seconds: u64) {
     leader.fetched(BrokerId(from), fetch, Offset(end), at(seconds));
 }
 
-fn wish(leader: &mut Leader, (committed, end): (i64, i64), seconds: u64) -> Option<Vec<i32>> {
-    let wish = leader.wish((Offset(committed), Offset(end)), (LAG_MAX, at(seconds)), |_| true);
-    wish.map(|wish| wish.isr.iter().map(|member| member.id.0).collect())
+fn propose(leader: &mut Leader, (committed, end): (i64, i64), seconds: u64) -> Option<Vec<i32>> {
+    let proposal = leader.wish((Offset(committed), Offset(end)), (LAG_MAX, at(seconds)), |_| true);
+    proposal.map(|proposal| proposal.isr.iter().map(|member| member.id.0).collect())
 }
 
 #[test]
@@ -50,14 +50,14 @@ fn high_watermark_follows_the_slowest_in_sync_replica() {
 }
 
 #[test]
-fn nothing_is_committed_while_too_few_are_in_sync() {
+fn the_high_watermark_does_not_advance_below_min_isr() {
     let mut leader = Leader::new(state(&[1], 0), Offset(0), at(0));
     let committed = |leader: &Leader, min_isr| {
         leader.high_watermark((Offset(3), Offset(10)), min_isr, (LAG_MAX, at(1)))
     };
     assert_eq!(committed(&leader, 2), Offset(3));
     assert_eq!(committed(&leader, 1), Offset(10));
-    // More than there are replicas cannot be asked for.
+    // `min.insync.replicas` is capped at the replication factor.
     leader.replace(state(&[1, 2, 3], 1));
     fetch(&mut leader, 2, 10, 10, 1);
     fetch(&mut leader, 3, 10, 10, 1);
@@ -65,7 +65,7 @@ fn nothing_is_committed_while_too_few_are_in_sync() {
 }
 
 #[test]
-fn who_is_about_to_join_is_waited_for() {
+fn a_follower_about_to_join_the_isr_holds_back_the_high_watermark() {
     let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
     fetch(&mut leader, 2, 10, 10, 1);
     fetch(&mut leader, 3, 5, 5, 1);
@@ -77,7 +77,7 @@ fn who_is_about_to_join_is_waited_for() {
 }
 
 #[test]
-fn who_left_is_waited_for_only_after_another_fetch() {
+fn a_former_isr_member_holds_back_the_high_watermark_only_after_another_fetch() {
     let mut leader = Leader::new(state(&[1, 2, 3], 0), Offset(0), at(0));
     for follower in [2, 3] {
         fetch(&mut leader, follower, 5, 5, 1);
@@ -95,52 +95,52 @@ fn who_left_is_waited_for_only_after_another_fetch() {
 }
 
 #[test]
-fn a_follower_joins_with_all_that_is_committed_and_all_earlier_epochs() {
+fn a_follower_joins_the_isr_at_the_high_watermark_and_the_epoch_start() {
     let mut leader = Leader::new(state(&[1, 2], 4), Offset(8), at(0));
     fetch(&mut leader, 2, 10, 10, 1);
     for (offset, want) in [(5, None), (7, None), (8, Some(vec![1, 2, 3]))] {
         fetch(&mut leader, 3, offset, 10, 1);
-        assert_eq!(wish(&mut leader, (6, 10), 1), want, "it fetched {offset}");
+        assert_eq!(propose(&mut leader, (6, 10), 1), want, "it fetched {offset}");
     }
-    assert_eq!(wish(&mut leader, (6, 10), 1), None, "one proposal at a time");
-    // Proposed, it counts: the controller may have taken it in.
+    assert_eq!(propose(&mut leader, (6, 10), 1), None, "one proposal at a time");
+    // A proposed ISR member holds back the high watermark: the controller may have added it.
     let committed = leader.high_watermark((Offset(6), Offset(10)), 1, (LAG_MAX, at(100)));
     assert_eq!(committed, Offset(8));
     leader.refused();
-    assert_eq!(wish(&mut leader, (6, 10), 1), Some(vec![1, 2, 3]));
+    assert_eq!(propose(&mut leader, (6, 10), 1), Some(vec![1, 2, 3]));
     leader.replace(state(&[1, 2, 3], 5));
-    assert_eq!(wish(&mut leader, (6, 10), 1), None);
+    assert_eq!(propose(&mut leader, (6, 10), 1), None);
 }
 
 #[test]
-fn a_follower_leaves_that_has_not_caught_up_for_long() {
+fn a_follower_leaves_the_isr_after_the_maximum_lag_time() {
     let mut leader = Leader::new(state(&[1, 2, 3], 0), Offset(0), at(0));
     fetch(&mut leader, 2, 10, 10, 20);
     fetch(&mut leader, 3, 4, 10, 20);
-    assert_eq!(wish(&mut leader, (4, 10), 30), None, "it had 30 s from the beginning");
-    assert_eq!(wish(&mut leader, (4, 10), 31), Some(vec![1, 2]));
+    assert_eq!(propose(&mut leader, (4, 10), 30), None, "it had 30 s from the beginning");
+    assert_eq!(propose(&mut leader, (4, 10), 31), Some(vec![1, 2]));
     leader.refused();
-    // Who has everything stays, however long nothing was written.
+    // A follower at the log end stays in the ISR, however long the partition is idle.
     fetch(&mut leader, 2, 10, 10, 32);
     fetch(&mut leader, 3, 10, 10, 32);
-    assert_eq!(wish(&mut leader, (10, 10), 500), None);
-    // What the leader wrote a moment ago is no lag.
-    assert_eq!(wish(&mut leader, (10, 11), 60), None);
-    assert_eq!(wish(&mut leader, (10, 11), 63), Some(vec![1]));
+    assert_eq!(propose(&mut leader, (10, 10), 500), None);
+    // A follower that lacks a record stays until 30 s after it was last caught up.
+    assert_eq!(propose(&mut leader, (10, 11), 60), None);
+    assert_eq!(propose(&mut leader, (10, 11), 63), Some(vec![1]));
 }
 
 #[test]
 fn a_follower_that_keeps_up_with_a_busy_leader_stays() {
     let mut leader = Leader::new(state(&[1, 2], 0), Offset(0), at(0));
     for second in 1..100 {
-        // It always has what the leader had at its last fetch.
+        // The follower always reaches the log end offset that the leader had at its previous fetch.
         fetch(&mut leader, 2, (second as i64 - 1) * 10, second as i64 * 10, second);
     }
-    assert_eq!(wish(&mut leader, (980, 990), 99), None);
+    assert_eq!(propose(&mut leader, (980, 990), 99), None);
 }
 
 #[test]
-fn a_consumer_is_sent_to_the_close_follower_that_has_most() {
+fn the_preferred_read_replica_is_the_most_caught_up_follower_in_the_rack() {
     let mut leader = Leader::new(state(&[1, 2, 3], 0), Offset(0), at(0));
     fetch(&mut leader, 2, 7, 10, 1);
     fetch(&mut leader, 3, 9, 10, 1);
@@ -161,10 +161,10 @@ fn a_follower_rejoins_only_on_a_new_fetch() {
     fetch(&mut leader, 2, 5, 5, 1);
     leader.replace(state(&[1], 1));
     assert_eq!(
-        wish(&mut leader, (5, 6), 40),
+        propose(&mut leader, (5, 6), 40),
         None,
         "below min ISR it still has all that is committed"
     );
     fetch(&mut leader, 2, 5, 6, 41);
-    assert_eq!(wish(&mut leader, (5, 6), 41), Some(vec![1, 2]));
+    assert_eq!(propose(&mut leader, (5, 6), 41), Some(vec![1, 2]));
 }

@@ -25,13 +25,13 @@ pub(super) struct Changes {
     slots: Vec<Slot>,
     pending: IndexSet<FetchKey, crate::Hasher>,
     signal: Arc<Mutex<Signal>>,
-    /// The last value of a [`Slot::turn`].
+    /// The highest [`Slot::turn`] assigned so far.
     turn: u64,
     /// The number of the current request.
     request: u64,
     /// The time of the last sweep, and the offset of the metadata image that it saw.
     swept: Option<(Monotonic, Offset)>,
-    /// Whether the last response had no room for any replica that is catching up.
+    /// Whether the last response had no records for any of the follower's replicas outside the ISR.
     has_skipped_catch_up: bool,
 }
 

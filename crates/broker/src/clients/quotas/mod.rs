@@ -4,6 +4,9 @@
 //! user, a client id or a pair of both. A client over its quota gets a throttle time in the response, and its
 //! connection starts no request until that time has passed. With no quota set, a request costs one atomic
 //! load.
+//!
+//! Kafka's counterparts are `ClientQuotaManager`, `ClientRequestQuotaManager` and
+//! `ControllerMutationQuotaManager`.
 
 mod clients;
 mod health;
@@ -111,7 +114,7 @@ impl Quotas {
         };
         let mut meters = self.meters_of(Quota::Fetch).lock();
         let meter = meters.meter(requester, scope, now, self.span);
-        match meter.bucket.try_take(bytes as f64, self.supply(bound), now) {
+        match meter.bucket.try_take(bytes as f64, self.token_rate(bound), now) {
             Ok(()) => {
                 meter.rate.record(bytes as f64, now, self.span);
                 0
@@ -148,7 +151,7 @@ impl Quotas {
         let (scope, bound) = self.limits.load().find(Quota::Fetch, requester)?;
         let mut meters = self.meters_of(Quota::Fetch).lock();
         let meter = meters.meter(requester, scope, now, self.span);
-        let tokens = meter.bucket.tokens(self.supply(bound), now);
+        let tokens = meter.bucket.tokens(self.token_rate(bound), now);
         Some(tokens.max(bound * self.span.window_seconds()) as u64)
     }
 
@@ -201,13 +204,13 @@ impl Quotas {
         let mut meters = self.meters_of(quota).lock();
         let meter = meters.meter(requester, scope, now, self.span);
         meter.rate.record(amount, now, self.span);
-        let throttle = meter.bucket.take(amount, self.supply(bound), now) * 1e3;
+        let throttle = meter.bucket.take(amount, self.token_rate(bound), now) * 1e3;
         meter.throttle(throttle.min(throttle_max_ms), now, self.span)
     }
 
     /// Returns the refill rate and burst size for a byte or time quota. As in Kafka, an idle client may use
     /// the allowance of `quota.window.num` - 1 windows at once.
-    fn supply(&self, per_second: f64) -> TokenRate {
+    fn token_rate(&self, per_second: f64) -> TokenRate {
         TokenRate { per_second, burst: per_second * self.span.seconds_min() }
     }
 
@@ -235,17 +238,17 @@ struct Mutations<'a> {
 impl MutationQuota for Mutations<'_> {
     fn record(&mut self, partitions: usize) -> Result<(), QuotaExceeded> {
         let (now, span) = (self.now, self.quotas.mutation_span);
-        let supply = TokenRate { per_second: self.bound, burst: self.bound * span.seconds() };
+        let token_rate = TokenRate { per_second: self.bound, burst: self.bound * span.seconds() };
         let mut meters = self.quotas.meters_of(Quota::Mutation).lock();
         let meter = meters.meter(self.requester, self.scope, now, span);
         if self.strict {
-            let seconds = meter.bucket.debt_seconds(supply, now);
+            let seconds = meter.bucket.debt_seconds(token_rate, now);
             if seconds > 0.0 {
                 self.throttle_ms = meter.throttle(seconds * 1e3, now, span);
                 return Err(QuotaExceeded);
             }
         }
-        let seconds = meter.bucket.take(partitions as f64, supply, now);
+        let seconds = meter.bucket.take(partitions as f64, token_rate, now);
         meter.rate.record(partitions as f64, now, span);
         if !self.strict {
             self.throttle_ms = meter.throttle(seconds * 1e3, now, span);

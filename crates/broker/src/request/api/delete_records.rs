@@ -1,4 +1,6 @@
 //! DeleteRecords (KIP-107): advances the log start offset, and responds once all live replicas have advanced.
+//!
+//! Kafka's counterparts are `ReplicaManager.deleteRecords` and `DelayedDeleteRecords`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Fetch (KIP-74, 227, 320, 405, 516): reads record batches from partitions, and waits for `min_bytes`.
+//!
+//! Kafka's counterparts are `KafkaApis.handleFetchRequest`, `ReplicaManager.readFromLog` and
+//! `DelayedFetch`.
 
 mod remote;
 mod response;
@@ -98,7 +101,7 @@ impl Handler for Fetch {
             session,
             isolation: if follower.is_some() { Isolation::Replica } else { isolation },
             follower,
-            throttles: false,
+            is_quota_exceeded: false,
             rack: rack(ctx, &request).filter(|_| follower.is_none()),
             bytes_min: i64::from(request.min_bytes).min(i64::from(bytes_max)),
             bytes_max,
@@ -152,7 +155,7 @@ struct Target {
     reported: Told,
     /// Whether the follower is outside the ISR; `None` until its fetch is recorded. Once this is set, later
     /// polls of the request neither record the fetch nor check for divergence again.
-    may_join: Cell<Option<bool>>,
+    is_outside_isr: Cell<Option<bool>>,
     /// The error of a remote read, which the request does not repeat.
     remote_error: Cell<Option<ErrorCode>>,
     /// The place in the session's read order.
@@ -175,7 +178,7 @@ impl Target {
             found,
             want: partition.want,
             reported: partition.told,
-            may_join: Cell::new(None),
+            is_outside_isr: Cell::new(None),
             remote_error: Cell::new(None),
             rank: (false, 0),
             has_records: false,
@@ -190,10 +193,11 @@ impl Target {
         match isolation {
             Isolation::Uncommitted => offset >= offsets.high_watermark,
             Isolation::Committed => offset >= offsets.last_stable,
-            // A new high watermark wakes no follower, and every fetch may be due to change the ISR.
+            // Keep reading the partition while its high watermark may advance, which wakes no
+            // follower, or while a fetch may change its ISR.
             Isolation::Replica => {
                 offset.min(offsets.high_watermark) >= offsets.log_end
-                    && self.may_join.get() == Some(false)
+                    && self.is_outside_isr.get() == Some(false)
                     && self.want.bytes_max != STALLED_FETCH_BYTES
             }
         }
@@ -207,7 +211,7 @@ impl Target {
             has_records: self.has_records,
             is_unreadable: is_unreadable(&self.found),
             is_settled: self.is_settled,
-            is_catching_up: self.may_join.get() == Some(true),
+            is_catching_up: self.is_outside_isr.get() == Some(true),
         }
     }
 
@@ -288,7 +292,7 @@ struct FetchWait {
     follower: Option<(BrokerId, i64)>,
     /// Whether the leader's replication quota is exceeded. Throttled partitions then return no records to a
     /// follower outside the ISR.
-    throttles: bool,
+    is_quota_exceeded: bool,
     /// The consumer's rack, if it should be redirected to a follower there.
     rack: Option<ByteString>,
     bytes_min: i64,
@@ -362,7 +366,12 @@ impl FetchWait {
     }
 
     /// Adds a session's pending partitions to the targets, and registers their waiters.
-    fn add_targets(&mut self, ctx: &Context<'_>, pending: Vec<Pending>, may_join: Option<bool>) {
+    fn add_targets(
+        &mut self,
+        ctx: &Context<'_>,
+        pending: Vec<Pending>,
+        is_outside_isr: Option<bool>,
+    ) {
         self.targets.reserve(pending.len());
         let mut failed = BTreeMap::new();
         for Pending { key, partition, rank, is_repeated, waiter } in pending {
@@ -377,8 +386,12 @@ impl FetchWait {
                 (_, None) => {}
             }
             if !is_repeated {
-                let may_join = Cell::new(may_join);
-                self.targets.push(Target { rank, may_join, ..Target::new(key, &partition, found) });
+                let is_outside_isr = Cell::new(is_outside_isr);
+                self.targets.push(Target {
+                    rank,
+                    is_outside_isr,
+                    ..Target::new(key, &partition, found)
+                });
             } else if found.is_err() {
                 failed.insert(key, found);
             }
@@ -410,7 +423,8 @@ impl FetchWait {
         if pending.is_empty() {
             return false;
         }
-        // A new target had settled, so its follower is in the ISR and its fetch offset is already recorded.
+        // A partition that joins a parked request had nothing to report before, so its follower is
+        // in the ISR and its fetch offset is already recorded.
         self.add_targets(ctx, pending, self.follower.map(|_| false));
         true
     }
@@ -436,7 +450,7 @@ impl FetchWait {
     /// Reads every target once, within the byte limits. The first batch is returned even if it exceeds
     /// them, so that the client always makes progress.
     fn read(&mut self, ctx: &Context<'_>) -> ReadPass {
-        self.throttles =
+        self.is_quota_exceeded =
             self.follower.is_some() && ctx.replicas.is_leader_quota_exceeded(ctx.now.monotonic);
         let results = Vec::with_capacity(self.targets.len());
         let has_no_partitions = self.targets.iter().all(|target| is_unreadable(&target.found))
@@ -509,7 +523,7 @@ impl FetchWait {
     /// Whether the partition has records, but its next batch exceeds a size limit.
     fn is_withheld(&self, target: &Target, outcome: &ReadOutcome) -> bool {
         let has_records = target.want.offset < self.isolation.upper_bound(&outcome.offsets).0;
-        has_records && outcome.slice.is_none() && outcome.cold.is_none() && !self.throttles
+        has_records && outcome.slice.is_none() && outcome.cold.is_none() && !self.is_quota_exceeded
     }
 
     fn read_one(
@@ -528,23 +542,24 @@ impl FetchWait {
             let offsets = partition.offsets(leader_epoch).map_err(to_error)?;
             return Ok(Fetched::Redirect(ReadOutcome::nothing(offsets), replica));
         }
-        if target.may_join.get().is_none()
+        if target.is_outside_isr.get().is_none()
             && let Some(result) = self.divergence(partition, want, leader_epoch).transpose()
         {
             return self.non_replica_error(ctx, partition, leader_epoch).map_or(result, Err);
         }
         if let Some(follower) = self.follower {
-            let may_join = match target.may_join.get() {
-                Some(may_join) => may_join,
+            let is_outside_isr = match target.is_outside_isr.get() {
+                Some(is_outside_isr) => is_outside_isr,
                 None => record_follower_fetch(ctx, follower, partition, want).map_err(|error| {
                     self.non_replica_error(ctx, partition, leader_epoch)
                         .unwrap_or_else(|| to_error(error))
                 })?,
             };
-            target.may_join.set(Some(may_join));
-            let is_throttled =
-                may_join && self.throttles && ctx.replicas.is_throttled(Side::Leader, partition);
-            if is_throttled || (may_join && want.bytes_max == STALLED_FETCH_BYTES) {
+            target.is_outside_isr.set(Some(is_outside_isr));
+            let is_throttled = is_outside_isr
+                && self.is_quota_exceeded
+                && ctx.replicas.is_throttled(Side::Leader, partition);
+            if is_throttled || (is_outside_isr && want.bytes_max == STALLED_FETCH_BYTES) {
                 let offsets = partition.offsets(leader_epoch).map_err(to_error)?;
                 return Ok(Fetched::Data(ReadOutcome::nothing(offsets)));
             }
@@ -744,11 +759,11 @@ fn record_follower_fetch(
     };
     let leader_epoch = (want.leader_epoch >= 0).then_some(LeaderEpoch(want.leader_epoch));
     let is_stalled = want.bytes_max == STALLED_FETCH_BYTES;
-    let may_join =
+    let is_outside_isr =
         partition.record_follower_fetch(follower, fetch, leader_epoch, is_stalled, ctx.now)?;
     // Update the ISR if the follower is healthy but outside it, or is inside it but cannot store records.
-    if may_join != is_stalled {
+    if is_outside_isr != is_stalled {
         ctx.replicas.maybe_update_isr(id, ctx.now);
     }
-    Ok(may_join)
+    Ok(is_outside_isr)
 }

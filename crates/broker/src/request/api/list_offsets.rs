@@ -1,6 +1,7 @@
 //! ListOffsets (KIP-79, 207, 734, 405, 1005, 1023, 1075): looks up offsets by timestamp.
 //!
-//! A group coordinator on another broker also asks for the timestamps of offsets: see [`crate::coordinator::lag`].
+//! A group coordinator on another broker also requests the timestamps of offsets: see
+//! [`crate::coordinator::lag`]. Kafka's counterpart is `ReplicaManager.fetchOffset`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -190,7 +191,8 @@ impl Lookup {
     }
 }
 
-/// Adds the timestamps that a group coordinator asks for to its response, once they are read or time is up.
+/// Adds the record timestamps that a group coordinator requested to the response, once they are
+/// read or the timeout expires.
 fn add_timestamps(
     ctx: &Context<'_>,
     request: &ListOffsetsRequest,

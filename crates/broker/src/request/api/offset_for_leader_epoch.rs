@@ -1,4 +1,6 @@
 //! OffsetForLeaderEpoch (KIP-101, 320): returns the end offset of a leader epoch in the local log.
+//!
+//! Kafka's counterpart is `ReplicaManager.lastOffsetForLeaderEpoch`.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::LeaderEpoch;

@@ -1,4 +1,7 @@
 //! Produce (KIP-98, 516, 890, 951): appends one batch to each partition of the request.
+//!
+//! An `acks=all` batch is acknowledged only if this broker has led since the append. Kafka's
+//! counterparts are `KafkaApis.handleProduceRequest` and `DelayedProduce`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

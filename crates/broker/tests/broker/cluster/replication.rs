@@ -3,15 +3,15 @@
 use super::*;
 
 #[test]
-fn a_client_that_lost_its_leader_is_told_of_the_next_one() {
+fn metadata_names_the_new_leader_right_after_a_crash() {
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[3, 2, 1]);
     cluster.step(10);
     cluster.kill(3);
     let topic = MetadataRequestTopic { name: Some("t".into()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
-    let answer = cluster.ask(2, 12, &request).expect("an answer");
-    assert_eq!(answer.topics[0].partitions[0].leader_id, 2);
+    let response = cluster.ask(2, 12, &request).expect("a response");
+    assert_eq!(response.topics[0].partitions[0].leader_id, 2);
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn an_acknowledged_record_is_on_every_replica_in_sync() {
 }
 
 #[test]
-fn a_follower_answers_consumers_that_know_of_it_and_names_the_leader_to_others() {
+fn a_follower_serves_fetch_v11_and_redirects_producers() {
     let mut cluster = Cluster::start(2);
     cluster.create("t", &[1, 2]);
     assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
@@ -49,16 +49,16 @@ fn a_follower_answers_consumers_that_know_of_it_and_names_the_leader_to_others()
     let partition = FetchPartition { partition_max_bytes: 1000, ..Default::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..Default::default() };
     let request = FetchRequest { max_bytes: 1000, topics: vec![topic], ..Default::default() };
-    let refused = ErrorCode::NotLeaderOrFollower.code();
-    for (version, want) in [(11, (0, 1)), (10, (refused, -1))] {
-        let answer = cluster.ask(2, version, &request).unwrap();
-        let part = &answer.responses[0].partitions[0];
+    let rejected = ErrorCode::NotLeaderOrFollower.code();
+    for (version, want) in [(11, (0, 1)), (10, (rejected, -1))] {
+        let response = cluster.ask(2, version, &request).unwrap();
+        let part = &response.responses[0].partitions[0];
         assert_eq!((part.error_code, part.high_watermark), want, "version {version}");
     }
-    let answer = cluster.ask(2, 10, &produce_request("t", "y")).unwrap();
-    let part = &answer.responses[0].partition_responses[0];
-    assert_eq!((part.error_code, part.current_leader.leader_id), (refused, 1));
-    let named: Vec<_> = answer.node_endpoints.iter().map(|node| node.node_id).collect();
+    let response = cluster.ask(2, 10, &produce_request("t", "y")).unwrap();
+    let part = &response.responses[0].partition_responses[0];
+    assert_eq!((part.error_code, part.current_leader.leader_id), (rejected, 1));
+    let named: Vec<_> = response.node_endpoints.iter().map(|node| node.node_id).collect();
     assert_eq!(named, [1], "with its address");
 }
 
@@ -87,26 +87,26 @@ fn a_leader_that_dies_is_followed_by_one_with_all_acknowledged_records() {
         |cluster| cluster.isr("t") == [1, 2] || cluster.isr("t") == [2, 1],
         "led by another",
     );
-    let refused = ErrorCode::NotLeaderOrFollower.code();
-    assert_eq!(cluster.produce(1, "t", "x").unwrap().0, refused);
+    let rejected = ErrorCode::NotLeaderOrFollower.code();
+    assert_eq!(cluster.produce(1, "t", "x").unwrap().0, rejected);
     assert_eq!(cluster.produce(2, "t", "x"), Some((0, 3)));
     cluster.start_node(3);
     cluster.until(|cluster| cluster.isr("t").len() == 3, "whole again");
     assert_eq!(cluster.log_end(3, "t"), Offset(4));
 }
 
-/// What a member of share group "g" does with topic "t", which node `id` leads, in a session's `epoch`-th
-/// request: it rejects these records. Returns how many it got.
+/// Sends a ShareFetch of group "g" for topic "t" to broker `id`, with session epoch `epoch`, that
+/// rejects the offsets `rejected`. Returns the number of acquired records.
 fn share(cluster: &mut Cluster, id: i32, epoch: i32, rejected: Option<(i64, i64)>) -> usize {
     let topic_id = cluster.node(1).broker.image().topic("t").unwrap().id;
-    let said = rejected.map(|(first_offset, last_offset)| AcknowledgementBatch {
+    let acknowledgement = rejected.map(|(first_offset, last_offset)| AcknowledgementBatch {
         first_offset,
         last_offset,
         acknowledge_types: vec![3],
         ..Default::default()
     });
     let partition = share_fetch_request::FetchPartition {
-        acknowledgement_batches: said.into_iter().collect(),
+        acknowledgement_batches: acknowledgement.into_iter().collect(),
         ..Default::default()
     };
     let topic = share_fetch_request::FetchTopic {
@@ -125,9 +125,9 @@ fn share(cluster: &mut Cluster, id: i32, epoch: i32, rejected: Option<(i64, i64)
         topics: vec![topic],
         ..Default::default()
     };
-    let answer = cluster.ask(id, 1, &request).unwrap();
-    assert_eq!(answer.error_code, 0, "{answer:?}");
-    let parts = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    let response = cluster.ask(id, 1, &request).unwrap();
+    assert_eq!(response.error_code, 0, "{response:?}");
+    let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
     let acquired = parts.map(|part| {
         assert_eq!((part.error_code, part.acknowledge_error_code), (0, 0), "{part:?}");
         part.acquired_records.iter().map(|a| a.last_offset - a.first_offset + 1).sum::<i64>()
@@ -192,7 +192,7 @@ fn offsets_outlive_the_coordinator_that_took_them() {
 }
 
 #[test]
-fn a_commit_is_answered_once_a_dead_replica_has_left() {
+fn an_offset_commit_completes_once_a_dead_replica_leaves_the_isr() {
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[1]);
     cluster.create("__consumer_offsets", &[1, 2, 3]);
@@ -203,13 +203,13 @@ fn a_commit_is_answered_once_a_dead_replica_has_left() {
 }
 
 #[test]
-fn a_replica_that_moves_away_is_given_up_with_its_leadership() {
+fn a_reassignment_deletes_the_former_leaders_replica() {
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[2, 3]);
     assert_eq!(cluster.produce(2, "t", "x"), Some((0, 0)));
     cluster.reassign("t", &[3, 1]);
-    let refused = ErrorCode::NotLeaderOrFollower.code();
-    assert_eq!(cluster.produce(2, "t", "y").unwrap().0, refused);
+    let rejected = ErrorCode::NotLeaderOrFollower.code();
+    assert_eq!(cluster.produce(2, "t", "y").unwrap().0, rejected);
     let left = cluster.directories(2, "t");
     assert!(left.iter().all(|name| name.ends_with("-delete")), "{left:?}");
     assert_eq!(cluster.produce(3, "t", "y"), Some((0, 1)));
@@ -229,7 +229,7 @@ fn a_coordinator_moves_with_its_partition() {
 }
 
 #[test]
-fn what_moved_away_while_the_broker_was_down_is_set_aside() {
+fn a_replica_reassigned_while_its_broker_was_down_becomes_stray() {
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[2, 3]);
     assert_eq!(cluster.produce(2, "t", "x"), Some((0, 0)));
@@ -245,25 +245,25 @@ fn what_moved_away_while_the_broker_was_down_is_set_aside() {
 fn a_replica_that_led_the_empty_log_may_follow() {
     let mut cluster = Cluster::start(2);
     cluster.create("t", &[1, 2]);
-    // It is led in epoch 0.
+    // The partition's leader epoch is 0.
     for (last_fetched_epoch, want) in [(0, ErrorCode::None), (1, ErrorCode::OffsetOutOfRange)] {
         let partition =
             FetchPartition { last_fetched_epoch, partition_max_bytes: 1000, ..Default::default() };
         let topic =
             FetchTopic { topic: "t".into(), partitions: vec![partition], ..Default::default() };
         let request = FetchRequest { topics: vec![topic], session_epoch: -1, ..Default::default() };
-        let answer = cluster.ask(1, 12, &request).expect("an answer");
-        let found = &answer.responses[0].partitions[0];
+        let response = cluster.ask(1, 12, &request).expect("a response");
+        let found = &response.responses[0].partitions[0];
         assert_eq!(
             (found.error_code, found.diverging_epoch.epoch),
             (want.code(), -1),
-            "{answer:?}"
+            "{response:?}"
         );
     }
 }
 
 #[test]
-fn a_young_leader_does_not_tell_an_end_that_may_be_too_low() {
+fn a_new_leader_lists_no_latest_offset_until_its_high_watermark_catches_up() {
     let mut cluster = Cluster::start(3);
     cluster.create("t", &[3, 2, 1]);
     assert_eq!(cluster.produce(3, "t", "x"), Some((0, 0)));
@@ -272,21 +272,21 @@ fn a_young_leader_does_not_tell_an_end_that_may_be_too_low() {
     let topic =
         ListOffsetsTopic { name: "t".into(), partitions: vec![latest], ..Default::default() };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-    let mut answers = Vec::new();
-    while answers.last() != Some(&(0, 1)) {
+    let mut responses = Vec::new();
+    while responses.last() != Some(&(0, 1)) {
         for node in cluster.nodes.iter().flatten() {
             node.pass(1);
         }
         cluster.carry();
-        let answer = cluster.node(2).connect().call(cluster.node(2), 5, &request);
-        let part = &answer.topics[0].partitions[0];
-        answers.push((part.error_code, part.offset));
-        answers.dedup();
-        assert!(answers.len() < 5, "{answers:?}");
+        let response = cluster.node(2).connect().call(cluster.node(2), 5, &request);
+        let part = &response.topics[0].partitions[0];
+        responses.push((part.error_code, part.offset));
+        responses.dedup();
+        assert!(responses.len() < 5, "{responses:?}");
     }
-    let refused = ErrorCode::NotLeaderOrFollower.code();
+    let rejected = ErrorCode::NotLeaderOrFollower.code();
     let unknown = ErrorCode::OffsetNotAvailable.code();
-    assert_eq!(answers, [(refused, -1), (unknown, -1), (0, 1)]);
+    assert_eq!(responses, [(rejected, -1), (unknown, -1), (0, 1)]);
 }
 
 #[test]
@@ -307,8 +307,8 @@ fn a_consumer_is_sent_to_the_replica_in_its_rack() {
             topics: vec![topic],
             ..Default::default()
         };
-        let answer = cluster.node(1).connect().call(cluster.node(1), 11, &request);
-        let part = &answer.responses[0].partitions[0];
+        let response = cluster.node(1).connect().call(cluster.node(1), 11, &request);
+        let part = &response.responses[0].partitions[0];
         let records = i32::from(part.records.as_ref().is_some_and(|records| !records.is_empty()));
         assert_eq!((part.preferred_read_replica, records), want, "rack {rack}");
         assert_eq!((part.error_code, part.high_watermark), (0, 1), "rack {rack}");
@@ -366,10 +366,10 @@ fn a_throttled_replica_joins_as_soon_as_it_has_everything_and_is_not_throttled_t
 }
 
 #[test]
-fn a_replica_that_a_full_disk_refused_follows_when_there_is_room() {
+fn a_replica_that_a_full_disk_postponed_is_created_once_space_is_free() {
     let mut cluster = Cluster::start(3);
-    let refused = Fault::on(OpKind::Write).path("*/t-0/*").error(Errno::NoSpace);
-    cluster.disks[1].fail(refused);
+    let rejected = Fault::on(OpKind::Write).path("*/t-0/*").error(Errno::NoSpace);
+    cluster.disks[1].fail(rejected);
     cluster.create("t", &[1, 2]);
     let is_open = |cluster: &Cluster| !cluster.node(2).broker.partitions.all().is_empty();
     assert!(!is_open(&cluster));

@@ -59,8 +59,8 @@ struct Tiered {
     /// The leader's local log start offset and highest remote offset.
     local_start: i64,
     highest_remote: i64,
-    /// The epochs that the follower has asked the leader about.
-    asked: Vec<i32>,
+    /// The epochs in the follower's OffsetForLeaderEpoch requests.
+    requested: Vec<i32>,
 }
 
 impl Tiered {
@@ -85,7 +85,7 @@ impl Tiered {
             topic.clone_from(&config);
         });
         follower.start();
-        Self { follower, remote, local_start: 20, highest_remote: 49, asked: Vec::new() }
+        Self { follower, remote, local_start: 20, highest_remote: 49, requested: Vec::new() }
     }
 
     /// Responds to the fetch in flight, and then serves the follower until it waits.
@@ -135,9 +135,9 @@ impl Tiered {
 
     fn end_of_epoch(&mut self, sent: SentRequest) {
         let request: OffsetForLeaderEpochRequest = sent.decode();
-        let asked = only(only(request.topics).partitions).leader_epoch;
-        self.asked.push(asked);
-        let (epoch, end) = epochs(&LINEAGE).end_offset_for(LeaderEpoch(asked), Offset(LOG_END));
+        let requested = only(only(request.topics).partitions).leader_epoch;
+        self.requested.push(requested);
+        let (epoch, end) = epochs(&LINEAGE).end_offset_for(LeaderEpoch(requested), Offset(LOG_END));
         let found =
             EpochEndOffset { leader_epoch: epoch.0, end_offset: end.0, ..Default::default() };
         let topics =
@@ -233,7 +233,7 @@ fn segments_of_a_discarded_branch_are_skipped() {
     let mut tiered = Tiered::new(&[], &[(25, 0), (27, 0), (29, 1), (39, 2)]);
     tiered.moved();
     assert_eq!((tiered.download(), tiered.log_end()), (39, 40));
-    assert_eq!(tiered.asked, [0, 1, 2]);
+    assert_eq!(tiered.requested, [0, 1, 2]);
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! A request that has nothing else to return waits for its downloads for up to `remote.fetch.max.wait.ms`,
 //! whatever its `max_wait_ms`. It waits in the same way after throttling or an error, which the client would
 //! otherwise retry in a busy loop. Downloads outlive the request, so the next one finds their results.
+//!
+//! Kafka's counterpart is `DelayedRemoteFetch`.
 
 use std::sync::Arc;
 

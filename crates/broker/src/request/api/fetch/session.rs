@@ -1,4 +1,6 @@
 //! Opens or resumes a Fetch request's session, and resolves its partitions to local replicas.
+//!
+//! Kafka's counterparts are `FetchManager` and `FetchContext`.
 
 use std::sync::Arc;
 
