@@ -556,20 +556,22 @@ impl FetchWait {
                 })?,
             };
             target.is_outside_isr.set(Some(is_outside_isr));
-            let is_throttled = is_outside_isr
-                && self.is_quota_exceeded
-                && ctx.replicas.is_throttled(Side::Leader, partition);
-            if is_throttled || (is_outside_isr && want.bytes_max == STALLED_FETCH_BYTES) {
+            if is_outside_isr && want.bytes_max == STALLED_FETCH_BYTES {
                 let offsets = partition.offsets(leader_epoch).map_err(to_error)?;
                 return Ok(Fetched::Data(ReadOutcome::nothing(offsets)));
             }
         }
+        // A throttled follower reads nothing, but its offset is still checked: Kafka's fetcher
+        // fails the partition on a successful response with a log start offset beyond its log.
+        let is_throttled = self.is_quota_exceeded
+            && target.is_outside_isr.get() == Some(true)
+            && ctx.replicas.is_throttled(Side::Leader, partition);
         let read = Read {
             offset: Offset(want.offset),
             leader_epoch,
             isolation: self.isolation,
-            bytes_max,
-            at_least_one_batch: first,
+            bytes_max: if is_throttled { 0 } else { bytes_max },
+            at_least_one_batch: first && !is_throttled,
             waits: self.cold_loads >= self.targets.len().saturating_mul(COLD_LOADS_MAX),
             // From version 11, consumers may fetch from followers (KIP-392).
             leader_only: self.follower.is_some() || ctx.version() < 11,

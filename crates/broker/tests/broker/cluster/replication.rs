@@ -533,3 +533,29 @@ fn a_truncation_removes_the_cleaner_offset_from_the_checkpoint() {
     cluster.until(|cluster| cluster.isr("t").len() == 2, "in sync");
     assert_eq!(cluster.disks[1].crash_drop_all().get(FILE).unwrap(), b"0\n0\n");
 }
+
+/// Builds a Fetch request for topic "t" from offset 0.
+fn fetch_request() -> FetchRequest {
+    FetchRequest { max_wait_ms: 0, ..crate::fetch::fetch(&[0]) }
+}
+
+#[test]
+fn a_throttled_follower_below_the_log_start_gets_offset_out_of_range() {
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[1, 2, 3]);
+    cluster.kill(3);
+    cluster.configure((2, "t"), &[("leader.replication.throttled.replicas", "*")]);
+    cluster.configure((4, "1"), &[("leader.replication.throttled.rate", "1000")]);
+    for offset in 0..2 {
+        assert_eq!(cluster.produce(1, "t", &"x".repeat(10_000)), Some((0, offset)));
+    }
+    assert_eq!(cluster.delete_records(1, "t", 1), (0, 1));
+    for (offset, want) in [(1, ErrorCode::None), (0, ErrorCode::OffsetOutOfRange)] {
+        let mut request = FetchRequest { replica_id: 3, ..fetch_request() };
+        request.topics[0].partitions[0].fetch_offset = offset;
+        let response = cluster.ask(1, 12, &request).unwrap();
+        let data = &response.responses[0].partitions[0];
+        assert_eq!(data.error_code, want.code(), "offset {offset}");
+        assert!(data.records.as_ref().is_none_or(Records::is_empty), "offset {offset}");
+    }
+}
