@@ -17,6 +17,10 @@ use parking_lot::Mutex;
 use crate::partition::Partition;
 use crate::{PartitionKey, ReplicaManager};
 
+/// How long past traffic may pause out-of-sync replicas, beyond the time for one fetch response.
+/// ISR members use the quota but never pause, so their debt would otherwise grow without bound.
+const DEBT_SECONDS_MAX: f64 = 10.0;
+
 /// This broker's role in a follower fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
@@ -71,7 +75,11 @@ impl ReplicaManager {
             Side::Leader => &self.throttles.leader,
             Side::Follower => &self.throttles.follower,
         };
-        let seconds = bucket.lock().take(bytes, rate, now);
+        let response_bytes = self.cache.config().get(keys::REPLICA_FETCH_RESPONSE_MAX_BYTES);
+        let seconds_max = DEBT_SECONDS_MAX + f64::from(response_bytes) / rate.per_second;
+        let mut bucket = bucket.lock();
+        let seconds = bucket.take(bytes, rate, now).min(seconds_max);
+        bucket.limit_debt(seconds_max, rate, now);
         (seconds > 0.0).then(|| Duration::from_secs_f64(seconds.min(1e9)))
     }
 

@@ -62,6 +62,13 @@ impl TokenBucket {
         if debt <= ROUNDING { 0.0 } else { debt / rate.per_second }
     }
 
+    /// Forgives the debt that would take longer than `seconds` to repay.
+    #[doc(hidden)]
+    pub fn limit_debt(&mut self, seconds: f64, rate: TokenRate, now: Monotonic) {
+        self.refill(rate, now);
+        self.set_missing(self.missing.min(rate.burst + seconds * rate.per_second), rate, now);
+    }
+
     /// Whether the bucket is full at `now`, so that it can be dropped without losing state.
     pub fn is_full(&self, now: Monotonic) -> bool {
         self.full_at <= now

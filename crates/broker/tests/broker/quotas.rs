@@ -1,5 +1,8 @@
 //! Client quotas: the throttle times in responses, and the muting of throttled connections.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use crate::support::{Client, Node, formatted};
 use bytes::Bytes;
 use ottla_broker::Env;
@@ -235,4 +238,23 @@ fn mutations_over_the_quota_are_rejected_with_a_throttle_time() {
     let response = bench.call(6, &request);
     let codes: Vec<_> = response.responses.iter().map(|topic| topic.error_code).collect();
     assert_eq!((codes, response.throttle_time_ms), (vec![0, rejected], 15_000));
+}
+
+#[test]
+fn request_time_counts_only_within_the_quota_windows() {
+    let mut bench = Bench::new();
+    bench.create(7, "t", 1);
+    bench.limit("request_percentage", 0.1);
+    // Each reading advances the clock by `step_ms`, so that the handler takes time.
+    let step_ms = Arc::new(AtomicI64::new(100));
+    let (step, elapsed) = (Arc::clone(&step_ms), AtomicI64::new(0));
+    let clock = move || elapsed.fetch_add(step.load(Ordering::Relaxed), Ordering::Relaxed);
+    assert!(bench.node.world.extra_millis.set(Box::new(clock)).is_ok());
+    assert_eq!(bench.call(9, &produce(100, 1)).throttle_time_ms, 1000);
+
+    step_ms.store(0, Ordering::Relaxed);
+    bench.pass(12_000);
+    let response = bench.call(12, &fetch(0, 0));
+    assert_eq!(response.throttle_time_ms, 0);
+    assert!(size(&response) > 0);
 }

@@ -205,6 +205,10 @@ impl Quotas {
         let meter = meters.meter(requester, scope, now, self.span);
         meter.rate.record(amount, now, self.span);
         let throttle = meter.bucket.take(amount, self.token_rate(bound), now) * 1e3;
+        if throttle > throttle_max_ms {
+            // A capped throttle does not repay the debt, so the debt expires with the quota windows.
+            meter.bucket.limit_debt(self.span.seconds(), self.token_rate(bound), now);
+        }
         meter.throttle(throttle.min(throttle_max_ms), now, self.span)
     }
 

@@ -559,3 +559,24 @@ fn a_throttled_follower_below_the_log_start_gets_offset_out_of_range() {
         assert!(data.records.as_ref().is_none_or(Records::is_empty), "offset {offset}");
     }
 }
+
+#[test]
+fn past_traffic_of_in_sync_replicas_does_not_stall_a_throttled_replica() {
+    for (side, broker) in [("leader", "1"), ("follower", "2")] {
+        let mut cluster = Cluster::start(2);
+        cluster.create("busy", &[1, 2]);
+        cluster.create("t", &[1]);
+        cluster.configure((4, broker), &[(&format!("{side}.replication.throttled.rate"), "1000")]);
+        // The in-sync replica of "busy" uses 200 s of the quota.
+        for (topic, bytes) in [("t", 900), ("busy", 100_000)] {
+            let replicas = format!("{side}.replication.throttled.replicas");
+            cluster.configure((2, topic), &[(&replicas, "*")]);
+            for offset in 0..2 {
+                assert_eq!(cluster.produce(1, topic, &"x".repeat(bytes)), Some((0, offset)));
+            }
+        }
+        cluster.begin_reassignment("t", &[1, 2], true);
+        cluster.run_for(15_000);
+        assert_eq!(cluster.isr("t"), [1, 2], "{side}");
+    }
+}
