@@ -377,6 +377,14 @@ impl Fetcher {
         }
     }
 
+    /// Reports a partition's log start offset in the next fetch. A response in flight stays valid.
+    pub(crate) fn set_log_start(&mut self, key: PartitionKey, log_start: Offset) {
+        let Some(state) = self.partitions.get_mut(&key) else { return };
+        state.position.log_start = log_start;
+        state.sent = state.sent.map(|sent| FetchWish { log_start, ..sent });
+        self.resend(key);
+    }
+
     /// Ends a partition's delay early.
     pub fn resume(&mut self, key: PartitionKey) {
         let Some(state) = self.partitions.get_mut(&key) else { return };

@@ -197,6 +197,25 @@ impl ReplicaManager {
         lost.into_iter().for_each(|key| state.forget(key));
     }
 
+    /// Lists the partitions whose log start offset changed locally, as by retention, in the next
+    /// fetch. Otherwise the leader would redirect consumers here for deleted records (KIP-392).
+    fn report_log_starts(&self, state: &mut Assignments) {
+        for directory in self.logs.directories() {
+            let unreported = std::mem::take(&mut *directory.unreported_log_starts.lock());
+            for (topic_id, index) in unreported {
+                let key = PartitionKey { topic_id, index };
+                if state.claimed.contains(&key) {
+                    // The running job may still record an older log start offset.
+                    directory.unreported_log_starts.lock().insert((topic_id, index));
+                } else if let Some(fetcher) = state.fetcher_of(key)
+                    && let Some(local) = self.partitions.get(topic_id, index.0)
+                {
+                    fetcher.session.set_log_start(key, local.follower_log().start);
+                }
+            }
+        }
+    }
+
     /// Sends the fetches that are due. Returns the next deadline.
     pub(crate) fn fetch_from_leaders(&self, now: Now) -> Monotonic {
         self.send_due(.., now.monotonic)
@@ -214,6 +233,7 @@ impl ReplicaManager {
         let (mut requests, mut unsynced, mut next) = (Vec::new(), Vec::new(), Monotonic::NEVER);
         let mut state = self.fetchers.state.lock();
         self.check_directories(&mut state);
+        self.report_log_starts(&mut state);
         let Assignments { fetchers, claimed, unopened, .. } = &mut *state;
         for (id, fetcher) in fetchers.range_mut(ids) {
             let plan = fetcher.plan(now, |key| {

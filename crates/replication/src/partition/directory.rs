@@ -34,6 +34,8 @@ pub struct Directory {
     deferred_flushes: Mutex<BTreeSet<PartitionId>>,
     /// Partitions that await a background flush, each listed once.
     unsynced: Mutex<Vec<PartitionId>>,
+    /// Followers whose log start offset changed outside a fetch, until their fetchers read it.
+    pub(crate) unreported_log_starts: Mutex<BTreeSet<PartitionId>>,
     /// Locked while checkpoints are written. The set holds the deleted partitions that a checkpoint file may
     /// still list.
     pub checkpoints: Mutex<BTreeSet<(ByteString, PartitionIndex)>>,
@@ -156,6 +158,7 @@ impl Directory {
             unclean: AtomicBool::new(false),
             deferred_flushes: Mutex::default(),
             unsynced: Mutex::default(),
+            unreported_log_starts: Mutex::default(),
             checkpoints: Mutex::default(),
             changed: DirtyFlags::default(),
         })

@@ -102,7 +102,7 @@ impl Partition {
         let is_lowered = epochs.is_some_and(|epochs| is_remote(&state.log, start, &epochs))
             && state.log.lower_log_start_offset(start, earlier);
         if is_lowered {
-            self.directory.load().changed.everything();
+            self.log_start_changed(&state);
         }
         is_lowered
     }

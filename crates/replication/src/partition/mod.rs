@@ -219,7 +219,7 @@ impl Partition {
             let log_start = state.log.log_start_offset();
             state.high_watermark = state.high_watermark.max(log_start);
             if log_start != offsets.log_start {
-                self.directory.load().changed.everything();
+                self.log_start_changed(state);
             }
             state.take_waiters(wakes);
             Ok(result)
@@ -274,7 +274,7 @@ impl Partition {
                 // Disabling raises the log start offset to the local one.
                 state.high_watermark = state.high_watermark.max(state.log.log_start_offset());
                 state.take_waiters(&mut wakes);
-                self.directory.load().changed.everything();
+                self.log_start_changed(&state);
             }
             state.min_isr = min_isr(&config);
             state.advance_high_watermark(&mut wakes);
@@ -469,6 +469,15 @@ impl Partition {
             state.take_waiters(wakes);
             Ok(true)
         })
+    }
+
+    /// Queues a new log start offset for the checkpoints and, on a follower, for its next fetch.
+    fn log_start_changed(&self, state: &State) {
+        let directory = self.directory.load();
+        directory.changed.everything();
+        if !state.is_leader {
+            directory.unreported_log_starts.lock().insert((self.name.topic_id, self.name.index));
+        }
     }
 
     fn check_online(&self) -> Result<(), PartitionError> {

@@ -505,3 +505,23 @@ fn a_log_that_diverged_below_the_leaders_log_start_restarts_at_the_leaders_first
     follower.run(restart);
     assert_eq!(range(), (2, 4));
 }
+
+#[test]
+fn an_idle_follower_reports_the_log_start_offset_after_its_own_retention() {
+    let mut follower = Follower::new(1, &[]);
+    follower.start();
+    follower.respond(0, vec![follower.record(0, 10)]);
+    follower.respond(0, vec![follower.record(0, 10)]);
+    let partition = follower.partition(0);
+    let retain_from = |start| {
+        partition.update_log(|log, _| Ok(log.increase_log_start_offset(Offset(start)))).unwrap()
+    };
+    retain_from(1);
+    follower.respond(0, Vec::new());
+    assert_eq!(only(only(follower.request(0).topics).partitions).log_start_offset, 1);
+
+    retain_from(2);
+    follower.pass(0);
+    follower.respond(0, vec![follower.record(0, 10)]);
+    assert_eq!(follower.listed(0), [(0, 3)], "the response in flight stays valid");
+}
