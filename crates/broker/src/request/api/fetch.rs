@@ -632,7 +632,8 @@ impl FetchWait {
         Some(leader_epoch.map_or(ErrorCode::NotLeaderOrFollower, |_| ErrorCode::UnknownLeaderEpoch))
     }
 
-    /// The preferred read replica: a follower in the consumer's rack.
+    /// The preferred read replica: a follower in the consumer's rack that has the consumer's
+    /// listener.
     fn preferred_replica(
         &self,
         ctx: &Context<'_>,
@@ -642,7 +643,11 @@ impl FetchWait {
         let rack = self.rack.as_deref()?;
         partition.closest_replica(offset, |id| {
             let broker = ctx.image.broker(id);
-            broker.is_some_and(|broker| !broker.fenced && broker.rack.as_deref() == Some(rack))
+            broker.is_some_and(|broker| {
+                !broker.fenced
+                    && broker.rack.as_deref() == Some(rack)
+                    && broker.listener(&ctx.connection.listener.name).is_some()
+            })
         })
     }
 

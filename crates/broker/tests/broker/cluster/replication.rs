@@ -580,3 +580,16 @@ fn past_traffic_of_in_sync_replicas_does_not_stall_a_throttled_replica() {
         assert_eq!(cluster.isr("t"), [1, 2], "{side}");
     }
 }
+
+#[test]
+fn a_consumer_is_not_sent_to_a_replica_that_lacks_its_listener() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[1, 2]);
+    assert_eq!(cluster.produce(1, "t", "x"), Some((0, 0)));
+    let request = FetchRequest { rack_id: "r2".into(), ..fetch_request() };
+    for (listener, want) in [("PLAINTEXT", 2), ("EXTERNAL", -1)] {
+        let mut client = cluster.node(1).connect_to(listener, ListenerKind::Broker, 9092);
+        let response = client.call(cluster.node(1), 11, &request);
+        assert_eq!(response.responses[0].partitions[0].preferred_read_replica, want, "{listener}");
+    }
+}
