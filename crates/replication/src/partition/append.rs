@@ -96,7 +96,7 @@ impl Partition {
         self.as_leader(|state, wakes| {
             let all = state.log.append_together(batches, state.leader_epoch, now)?;
             let mut all: Vec<_> =
-                all.into_iter().map(|one| state.complete_append(one, wakes)).collect();
+                all.into_iter().map(|one| self.complete_append(state, one, wakes)).collect();
             // Request a flush only in the first outcome: one flush covers all the batches.
             if let Some(first) = all.first_mut() {
                 first.flush = self.after_append(state, false, now);
@@ -112,7 +112,7 @@ impl Partition {
     ) -> Result<AppendOutcome, PartitionError> {
         self.as_leader(|state, wakes| {
             let appended = append(&mut state.log, state.leader_epoch)?;
-            let outcome = state.complete_append(appended, wakes);
+            let outcome = self.complete_append(state, appended, wakes);
             Ok(AppendOutcome { flush: self.after_append(state, appended.rolled, now), ..outcome })
         })
     }
@@ -128,7 +128,6 @@ impl Partition {
             state.check_leader(None)?;
             append(&mut state, &mut wakes).map_err(|error| self.append_failed(error))?
         };
-        self.directory.load().changed.high_watermark();
         wakes.deliver();
         Ok(outcome)
     }
@@ -145,20 +144,23 @@ impl Partition {
         }
         flush
     }
-}
 
-impl State {
     /// Advances the high watermark after an append and collects the waiters to wake.
-    fn complete_append(&mut self, appended: Appended, wakes: &mut Wakes) -> AppendOutcome {
-        self.advance_high_watermark(wakes);
-        self.append_waiters.take_into(wakes);
-        self.appends_since_wake += 1;
-        if self.appends_since_wake >= APPENDS_PER_WAKE {
-            self.appends_since_wake = 0;
-            self.batch_waiters.take_into(wakes);
+    fn complete_append(
+        &self,
+        state: &mut State,
+        appended: Appended,
+        wakes: &mut Wakes,
+    ) -> AppendOutcome {
+        self.advance_high_watermark(state, wakes);
+        state.append_waiters.take_into(wakes);
+        state.appends_since_wake += 1;
+        if state.appends_since_wake >= APPENDS_PER_WAKE {
+            state.appends_since_wake = 0;
+            state.batch_waiters.take_into(wakes);
         }
-        let committed = self.high_watermark > appended.last_offset;
-        let taken = committed || !self.synced_acks;
-        AppendOutcome { appended, epoch: self.leader_epoch, committed, taken, flush: false }
+        let committed = state.high_watermark > appended.last_offset;
+        let taken = committed || !state.synced_acks;
+        AppendOutcome { appended, epoch: state.leader_epoch, committed, taken, flush: false }
     }
 }

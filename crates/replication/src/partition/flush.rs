@@ -103,7 +103,7 @@ impl Partition {
                 return false;
             }
             state.log.flushed(flushed, now);
-            state.advance_high_watermark(&mut wakes);
+            self.advance_high_watermark(&mut state, &mut wakes);
             if state.commit_needs_others() {
                 // Wake even if the high watermark did not move: `acks=1` waits only for the local sync.
                 state.commit_waiters.take_into(&mut wakes);

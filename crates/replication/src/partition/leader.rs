@@ -39,7 +39,7 @@ impl Partition {
                 // Wake DeleteRecords requests: they wait for the low watermark, which may have moved.
                 state.commit_waiters.take_into(wakes);
             }
-            state.advance_high_watermark(wakes);
+            self.advance_high_watermark(state, wakes);
             Ok(is_outside_isr)
         })
     }
@@ -84,7 +84,7 @@ impl Partition {
             if let Some(leader) = state.proposing_leader(leader_epoch, partition_epoch) {
                 leader.refused();
                 leader.await_fetches();
-                state.advance_high_watermark(wakes);
+                self.advance_high_watermark(state, wakes);
             }
         });
     }
@@ -118,7 +118,7 @@ impl Partition {
                 return false;
             }
             state.latest_time = state.latest_time.max(now);
-            state.advance_high_watermark(wakes);
+            self.advance_high_watermark(state, wakes);
             true
         })
     }

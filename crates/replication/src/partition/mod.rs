@@ -277,7 +277,7 @@ impl Partition {
                 self.log_start_changed(&state);
             }
             state.min_isr = min_isr(&config);
-            state.advance_high_watermark(&mut wakes);
+            self.advance_high_watermark(&mut state, &mut wakes);
         }
         self.config.store(config);
         wakes.deliver();
@@ -471,6 +471,30 @@ impl Partition {
         })
     }
 
+    /// Advances a leader's high watermark, at most to its log end offset or, if acknowledgements wait for
+    /// fsync, to its recovery point. Does nothing on a follower, which gets the value from the leader.
+    fn advance_high_watermark(&self, state: &mut State, wakes: &mut Wakes) {
+        if !state.is_leader && state.replicas.assigned > 1 {
+            return;
+        }
+        let end = state.log.log_end_offset();
+        let local_end = if state.synced_acks { state.log.flushed_offset().min(end) } else { end };
+        let committed = match &state.leader {
+            Some(leader) => {
+                let offsets = (state.high_watermark, local_end);
+                leader.high_watermark(offsets, state.min_isr, (state.lag_max, state.latest_time))
+            }
+            None if state.replicas.has_min_isr(state.min_isr) => local_end,
+            None => return,
+        };
+        if committed > state.high_watermark {
+            state.high_watermark = committed;
+            state.log.on_high_watermark(committed);
+            state.commit_waiters.take_into(wakes);
+            self.directory.load().changed.high_watermark();
+        }
+    }
+
     /// Queues a new log start offset for the checkpoints and, on a follower, for its next fetch.
     fn log_start_changed(&self, state: &State) {
         let directory = self.directory.load();
@@ -552,29 +576,6 @@ impl State {
             log_end: self.log.log_end_offset(),
             is_young: (self.leader.as_ref())
                 .is_some_and(|leader| leader.epoch_start() > self.high_watermark),
-        }
-    }
-
-    /// Advances a leader's high watermark, at most to its log end offset or, if acknowledgements wait for
-    /// fsync, to its recovery point. Does nothing on a follower, which gets the value from the leader.
-    fn advance_high_watermark(&mut self, wakes: &mut Wakes) {
-        if !self.is_leader && self.replicas.assigned > 1 {
-            return;
-        }
-        let end = self.log.log_end_offset();
-        let local_end = if self.synced_acks { self.log.flushed_offset().min(end) } else { end };
-        let committed = match &self.leader {
-            Some(leader) => {
-                let offsets = (self.high_watermark, local_end);
-                leader.high_watermark(offsets, self.min_isr, (self.lag_max, self.latest_time))
-            }
-            None if self.replicas.has_min_isr(self.min_isr) => local_end,
-            None => return,
-        };
-        if committed > self.high_watermark {
-            self.high_watermark = committed;
-            self.log.on_high_watermark(committed);
-            self.commit_waiters.take_into(wakes);
         }
     }
 

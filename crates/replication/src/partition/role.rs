@@ -66,7 +66,7 @@ impl Partition {
                 Some(leader) if !changed => leader.replace(replicas),
                 leader => *leader = Some(Leader::new(replicas, end, now.monotonic)),
             }
-            state.advance_high_watermark(wakes);
+            self.advance_high_watermark(state, wakes);
         });
     }
 

@@ -174,3 +174,13 @@ fn a_diverging_epoch_truncates_the_follower() {
     let (_, next) = fixture.take_fetch();
     assert_eq!((next.fetch_offset, next.last_fetched_epoch), (1, 0));
 }
+
+#[test]
+fn a_high_watermark_that_a_follower_advances_is_checkpointed() {
+    let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
+    let directory = partition.directory();
+    directory.changed.take_high_watermarks();
+    deps.follower_fetch(&partition, 3, Offset(1));
+    assert_eq!(partition.high_watermark(), Offset(1));
+    assert!(directory.changed.has_high_watermarks());
+}
