@@ -409,7 +409,8 @@ impl Partition {
     /// Checks that the ISR is large enough for a produce with `acks=all`.
     ///
     /// # Errors
-    /// The ISR is smaller than both `min.insync.replicas` and the replica count.
+    /// The ISR is smaller than both `min.insync.replicas` and the replica count. A follower then
+    /// reports that it is not the leader, so that the client refreshes its metadata.
     pub fn check_in_sync(&self) -> Result<(), PartitionError> {
         if self.config.load().min_insync_replicas <= 1 {
             return Ok(()); // The leader is in sync.
@@ -418,6 +419,7 @@ impl Partition {
         if state.replicas.has_min_isr(state.min_isr) {
             return Ok(());
         }
+        state.check_leader(None)?;
         Err(PartitionError::NotEnoughReplicas {
             in_sync: state.replicas.in_sync,
             wanted: state.min_isr,

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use crate::fake::{BROKER_EPOCH, Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
+use ottla_config::TopicConfig;
 use ottla_metadata::Command;
-use ottla_protocol::ids::{LeaderEpoch, Offset};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, PartitionData,
@@ -183,4 +184,20 @@ fn a_high_watermark_that_a_follower_advances_is_checkpointed() {
     deps.follower_fetch(&partition, 3, Offset(1));
     assert_eq!(partition.high_watermark(), Offset(1));
     assert!(directory.changed.has_high_watermarks());
+}
+
+#[test]
+fn below_min_isr_only_the_leader_reports_not_enough_replicas() {
+    let Fixture { deps, partition, .. } = Fixture::new();
+    let config = TopicConfig { min_insync_replicas: 2, ..(*partition.topic_config()).clone() };
+    partition.configure(partition.log_config(), Arc::new(config));
+    let mut state = deps.cache.image().partition(TOPIC_ID, partition.name.index).unwrap().clone();
+    for (leader, want) in
+        [(LOCAL, ErrorCode::NotEnoughReplicas), (2, ErrorCode::NotLeaderOrFollower)]
+    {
+        state.leader = BrokerId(leader);
+        state.isr = std::iter::once(state.leader).collect();
+        partition.apply_metadata(&state, &deps.cache, deps.runtime.now());
+        assert_eq!(ErrorCode::from(&partition.check_in_sync().unwrap_err()), want);
+    }
 }
