@@ -66,12 +66,22 @@ impl ReplicaManager {
     pub fn truncate_to_leader(&self, job: FitReplica) {
         let FitReplica { assignment, partition, fit } = job;
         match fit {
-            Fit::Range(None) => return,
+            Fit::Range(None) => self.back_off(assignment),
             Fit::Range(Some(range)) => self.truncate_to_range(assignment, &partition, range),
             Fit::Rebuild(rebuilt) => self.end_rebuild(assignment, &partition, rebuilt),
         }
         let next = self.fetch_from_leaders(self.runtime.now());
         self.runtime.schedule(next);
+    }
+
+    /// Fetches the partition again after `replica.fetch.backoff.ms`, unless `assignment` is stale.
+    fn back_off(&self, assignment: Assignment) {
+        let mut state = self.fetchers.state.lock();
+        if state.get(assignment.key) == Some(assignment)
+            && let Some(fetcher) = state.fetcher_of(assignment.key)
+        {
+            fetcher.session.delay(assignment.key, self.retry_at());
+        }
     }
 
     fn truncate_to_range(
@@ -98,6 +108,7 @@ impl ReplicaManager {
             }
             Err(error) => {
                 self.fetchers.state.lock().end_claim(assignment, |_| {});
+                self.back_off(assignment);
                 let now = self.runtime.monotonic();
                 self.fetchers.log_failure(partition, fetcher.group.leader, &error, now);
             }

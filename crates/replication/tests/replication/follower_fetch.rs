@@ -525,3 +525,22 @@ fn an_idle_follower_reports_the_log_start_offset_after_its_own_retention() {
     follower.respond(0, vec![follower.record(0, 10)]);
     assert_eq!(follower.listed(0), [(0, 3)], "the response in flight stays valid");
 }
+
+#[test]
+fn a_failed_lookup_of_the_leaders_range_is_retried_after_the_fetch_backoff() {
+    let mut follower = Follower::new(1, &[]);
+    follower.start();
+    let error_code = ErrorCode::OffsetOutOfRange.code();
+    follower.respond(0, vec![PartitionData { error_code, ..Default::default() }]);
+    let mut sent = follower.deps.runtime.take_requests();
+    follower.in_flight.insert(0, sent.pop().unwrap());
+    let failed = ListOffsetsResponse::default();
+    only(sent).respond::<ListOffsetsRequest, _>(&follower.manager, &failed);
+    only(follower.deps.runtime.take_requests())
+        .respond::<ListOffsetsRequest, _>(&follower.manager, &failed);
+    follower.run(only(follower.deps.runtime.take_jobs()));
+    follower.respond(0, Vec::new());
+    follower.pass(1000);
+    assert_eq!(follower.channels(), [0]);
+    assert_eq!(follower.listed(0), [(0, 0)]);
+}
