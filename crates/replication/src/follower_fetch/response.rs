@@ -176,6 +176,10 @@ impl ReplicaManager {
                 .then_some((LeaderEpoch(diverging.epoch), Offset(diverging.end_offset))),
             high_watermark: Offset(data.high_watermark),
         };
+        if !is_expected(status.error) {
+            let cause = format!("the leader returned {}; retrying", status.error);
+            self.fetchers.log_failure(&partition, id.group.leader, &cause, now.monotonic);
+        }
         let mut state = self.fetchers.state.lock();
         // The session must also see the response for a partition that has left it, which may return.
         let step = state.fetchers.get_mut(&id)?.session.step(key, &status, now.monotonic);
@@ -278,4 +282,21 @@ fn records(data: &PartitionData) -> &[u8] {
 
 fn error_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
+}
+
+/// Whether a partition's error code is part of normal operation: the follower handles it, or it
+/// ends once both brokers have the same metadata.
+fn is_expected(error: ErrorCode) -> bool {
+    matches!(
+        error,
+        ErrorCode::None
+            | ErrorCode::OffsetOutOfRange
+            | ErrorCode::OffsetMovedToTieredStorage
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::FencedLeaderEpoch
+            | ErrorCode::UnknownLeaderEpoch
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::UnknownTopicId
+            | ErrorCode::InconsistentTopicId
+    )
 }
