@@ -64,7 +64,8 @@ impl Network {
             }
             None => (broker.clone(), Vec::new()),
         };
-        let advertised_controller = replace_advertised(&controller, &advertised_controller);
+        let advertised_controller =
+            controller_endpoints(&controller_names, &controller, &advertised_controller);
         let inter_broker = inter_broker_name(input)?;
         let network = Self {
             broker,
@@ -246,12 +247,25 @@ fn check_roles(
     Ok(())
 }
 
-/// A controller's listener is advertised as it is bound, unless `advertised.listeners` has its name.
-fn replace_advertised(bound: &[Listener], advertised: &[Listener]) -> Vec<Listener> {
-    bound
-        .iter()
-        .map(|one| advertised.iter().find(|other| other.name == one.name).unwrap_or(one).clone())
-        .collect()
+/// Returns the endpoints that a controller advertises, in the order of `controller.listener.names`:
+/// other nodes connect to the first endpoint with the protocol of the first name. An entry of
+/// `advertised.listeners` replaces the bound address.
+fn controller_endpoints(
+    names: &[String],
+    bound: &[Listener],
+    advertised: &[Listener],
+) -> Vec<Listener> {
+    let endpoint = |one: &Listener| {
+        let mut one = advertised.iter().find(|other| other.name == one.name).unwrap_or(one).clone();
+        // Other machines cannot reach the wildcard address. An empty host selects the host name.
+        if one.server.host == "0.0.0.0" {
+            one.server.host.clear();
+        }
+        one
+    };
+    let mut endpoints: Vec<_> = bound.iter().map(endpoint).collect();
+    endpoints.sort_by_key(|one| names.iter().position(|name| *name == one.name));
+    endpoints
 }
 
 fn inter_broker_name(input: &Input<'_>) -> Result<String, ConfigError> {

@@ -8,8 +8,9 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "controller.listener.names",
         Required,
-        "Names of the controller listeners, in order of preference. Other nodes connect to the \
-         first one that a controller has.",
+        "Names of the controller listeners. Nodes connect to the controllers through the first \
+         one. A listener on `0.0.0.0` advertises the host name unless `advertised.listeners` \
+         gives it an address.",
     )
     .high()
     .read(),

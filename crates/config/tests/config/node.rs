@@ -294,6 +294,25 @@ fn passwords_are_in_no_error_and_no_description() {
     }
 }
 
+#[test]
+fn a_controller_advertises_reachable_endpoints_in_the_order_of_its_listener_names() {
+    for (lines, want) in [
+        ("listeners=PLAINTEXT://h:1,C://0.0.0.0:2", "C://:2"),
+        (
+            "listeners=PLAINTEXT://h:1,C://0.0.0.0:2\nadvertised.listeners=PLAINTEXT://h:1,C://a:4",
+            "C://a:4",
+        ),
+        (
+            "listeners=PLAINTEXT://h:1,C://h:2,D://h:3\ncontroller.listener.names=D,C",
+            "D://h:3,C://h:2",
+        ),
+    ] {
+        let config = load(lines).unwrap();
+        let got = config.advertised_controller_listeners().iter().map(ToString::to_string);
+        assert_eq!(got.collect::<Vec<_>>().join(","), want, "{lines}");
+    }
+}
+
 proptest! {
     #[test]
     fn no_file_and_no_dynamic_setting_panics(
