@@ -11,7 +11,7 @@ use crate::def::{Default, KeyDef, UpdateMode};
 use crate::error::{ConfigError, Warning};
 use crate::key::{Key, KeyType};
 use crate::keys::{self, Kind, find_broker};
-use crate::listener::{Listener, SecurityProtocol, Server, Voter, server, voter};
+use crate::listener::{Listener, SecurityProtocol, Server, Voter, controller, voter};
 use crate::network::{Input, Network};
 use crate::providers::{self, Host};
 use crate::remote_storage::{self, PluginNames};
@@ -417,7 +417,7 @@ impl BrokerConfig {
         if texts.is_empty() {
             return self.quorum_voters().into_iter().map(|voter| voter.server).collect();
         }
-        texts.iter().filter_map(|text| server(text)).collect()
+        texts.iter().filter_map(|text| controller(text)).collect()
     }
 
     /// Retention time: milliseconds win over minutes over hours; -1 is for ever.

@@ -114,11 +114,16 @@ pub(crate) fn server(text: &str) -> Option<Server> {
     host_port(text.trim()).filter(|server| !server.host.is_empty())
 }
 
+/// A controller's `host:port`. As in Kafka, a `NAME://` prefix is allowed and has no meaning.
+pub(crate) fn controller(text: &str) -> Option<Server> {
+    server(text.split_once("://").map_or(text, |(_, address)| address))
+}
+
 /// `id@host:port`.
 pub(crate) fn voter(text: &str) -> Option<Voter> {
     let (id, rest) = text.trim().split_once('@')?;
     let id = id.parse::<i32>().ok().filter(|id| *id >= 0)?;
-    Some(Voter { id, server: server(rest)? })
+    Some(Voter { id, server: controller(rest)? })
 }
 
 /// `NAME://host:port`; the name in upper case.

@@ -155,10 +155,12 @@ impl KeyDef {
                 Some(bad) => fail(format!("expected id@host:port, got {bad}")),
                 None => Ok(()),
             },
-            Valid::Servers => match items.iter().find(|item| listener::server(item).is_none()) {
-                Some(bad) => fail(format!("expected host:port, got {bad}")),
-                None => Ok(()),
-            },
+            Valid::Servers => {
+                match items.iter().find(|item| listener::controller(item).is_none()) {
+                    Some(bad) => fail(format!("expected host:port, got {bad}")),
+                    None => Ok(()),
+                }
+            }
             Valid::ThrottledReplicas if !throttled_replicas(items) => {
                 fail("expected * or comma-separated partition:broker pairs".to_owned())
             }

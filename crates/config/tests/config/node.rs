@@ -313,6 +313,14 @@ fn a_controller_advertises_reachable_endpoints_in_the_order_of_its_listener_name
     }
 }
 
+#[test]
+fn a_controller_address_may_begin_with_a_listener_name() {
+    let config = load("controller.quorum.bootstrap.servers=C://a:2").unwrap();
+    assert_eq!(config.bootstrap_servers()[0].to_string(), "a:2");
+    let config = load("controller.quorum.voters=1@C://[::1]:2").unwrap();
+    assert_eq!(config.quorum_voters()[0].server.to_string(), "[::1]:2");
+}
+
 proptest! {
     #[test]
     fn no_file_and_no_dynamic_setting_panics(
