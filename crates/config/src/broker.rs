@@ -11,6 +11,7 @@ use crate::def::{Default, KeyDef, UpdateMode};
 use crate::error::{ConfigError, Warning};
 use crate::key::{Key, KeyType};
 use crate::keys::{self, Kind, find_broker};
+use crate::lint;
 use crate::listener::{Listener, SecurityProtocol, Server, Voter, controller, voter};
 use crate::network::{Input, Network};
 use crate::providers::{self, Host};
@@ -134,11 +135,15 @@ impl BrokerConfig {
         given.extend(owned(overrides));
         let provided = host.map(|host| Provided::resolve(&mut given, host)).transpose()?;
         let provided = provided.unwrap_or_default();
-        let warnings = stray.into_iter().chain(advice::about(&given, &provided)).collect();
+        let mut warnings: Vec<_> =
+            stray.into_iter().chain(advice::about(&given, &provided)).collect();
         let mut settings = if file.is_some() { Settings::new() } else { owned(PACKAGED) };
         settings.append(&mut given);
         match Self::new(settings) {
-            Ok(config) => Ok((Self { provided, ..config }, warnings)),
+            Ok(config) => {
+                warnings.extend(lint::warnings(&config));
+                Ok((Self { provided, ..config }, warnings))
+            }
             Err(error) => Err(provided.redact_error(error)),
         }
     }
@@ -207,6 +212,7 @@ impl BrokerConfig {
         };
         let (use_cluster, use_broker) = (usable(cluster, false), usable(broker, true));
         let stored = use_cluster.keys().chain(use_broker.keys());
+        warnings.extend(stored.clone().filter_map(|name| lint::ignored_override(name)));
         warnings.extend(stored.filter(|name| self.is_plugin_setting(name)).map(|name| {
             Warning(format!(
                 "the dynamic setting {name} is ignored: the key is read only at startup"

@@ -183,13 +183,8 @@ fn check_replication(config: &BrokerConfig) -> Result<(), ConfigError> {
             return fail(format!("replica.fetch.wait.max.ms={wait} is greater than {key}={bound}"));
         }
     }
-    let heartbeat = i64::from(config.get(keys::BROKER_HEARTBEAT_INTERVAL_MS));
-    let session = i64::from(config.get(keys::BROKER_SESSION_TIMEOUT_MS));
-    if heartbeat * 2 > session {
-        return fail(format!(
-            "broker.heartbeat.interval.ms={heartbeat} is more than half of \
-             broker.session.timeout.ms={session}: one lost heartbeat would fence the broker"
-        ));
+    if config.get(keys::BROKER_SESSION_TIMEOUT_MS) < 1 {
+        return fail("broker.session.timeout.ms: must be at least 1");
     }
     Ok(())
 }

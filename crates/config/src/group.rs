@@ -303,10 +303,22 @@ fn bounded_value(bounded: Bounded, overrides: &Settings, broker: &BrokerConfig) 
     own.map_or(broker.get(default), |v| v.min(broker.get(max)).max(broker.get(min)))
 }
 
+/// The name of an assignor that a setting gives by its name or by Kafka's class.
+pub(crate) fn assignor_name(entry: &str) -> &str {
+    match entry.rsplit('.').next() {
+        Some("UniformAssignor") => "uniform",
+        Some("RangeAssignor") => "range",
+        Some("SimpleAssignor") => "simple",
+        Some("StickyTaskAssignor") => "sticky",
+        _ => entry,
+    }
+}
+
 fn validate_assignor(overrides: &Settings, broker: &BrokerConfig) -> Result<(), ConfigError> {
     let known = broker.get(keys::GROUP_STREAMS_ASSIGNORS);
+    let is_known = |name: &str| known.iter().any(|one| one == name || assignor_name(one) == name);
     match overrides.get("streams.assignor.name") {
-        Some(name) if !known.contains(name) => Err(ConfigError::Value {
+        Some(name) if !is_known(name.trim()) => Err(ConfigError::Value {
             key: "streams.assignor.name".to_owned(),
             value: name.clone(),
             allowed: format!("must be one of {}", known.join(", ")),

@@ -15,6 +15,7 @@ mod error;
 mod group;
 mod key;
 pub mod keys;
+mod lint;
 mod listener;
 mod log_level;
 mod network;

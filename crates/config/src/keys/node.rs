@@ -40,8 +40,9 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "broker.heartbeat.interval.ms",
         Is("2000"),
-        "Interval between a broker's heartbeats to the active controller. Must be at most half of \
-         `broker.session.timeout.ms`, so that one lost heartbeat does not fence the broker.",
+        "Interval between a broker's heartbeats to the active controller. Keep it at most half of \
+         the controllers' `broker.session.timeout.ms`, so that one lost heartbeat does not fence \
+         the broker.",
     )
     .read(),
     KeyDef::int(

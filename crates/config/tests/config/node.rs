@@ -109,7 +109,7 @@ fn a_node_that_cannot_run_says_why_in_one_sentence() {
             "max.connections.per.ip.overrides contains h: expected host:count",
         ),
         ("replica.fetch.wait.max.ms=40000", "replica.fetch.wait.max.ms=40000 is greater than"),
-        ("broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=2000 is more than half"),
+        ("broker.session.timeout.ms=0", "broker.session.timeout.ms: must be at least 1"),
         (
             "group.consumer.session.timeout.ms=1",
             "group.consumer.session.timeout.ms=1 is not between",
@@ -319,6 +319,41 @@ fn a_controller_address_may_begin_with_a_listener_name() {
     assert_eq!(config.bootstrap_servers()[0].to_string(), "a:2");
     let config = load("controller.quorum.voters=1@C://[::1]:2").unwrap();
     assert_eq!(config.quorum_voters()[0].server.to_string(), "[::1]:2");
+}
+
+#[test]
+fn a_value_without_the_intended_effect_starts_with_a_warning() {
+    for (lines, want) in [
+        ("broker.session.timeout.ms=3000", Some("more than half")),
+        ("broker.session.timeout.ms=4000", None),
+        ("group.consumer.assignors=a.Custom,range", Some("use uniform or range")),
+        ("group.consumer.assignors=a.RangeAssignor", None),
+        ("group.share.assignors=a.Custom", Some("use simple")),
+        ("group.streams.assignors=a.Custom", Some("use sticky")),
+        ("replica.selector.class=a.Custom", Some("fetch from the leader")),
+        ("replica.selector.class=a.RackAwareReplicaSelector", None),
+        ("group.coordinator.rebalance.protocols=consumer", Some("lacks classic")),
+        ("group.consumer.regex.refresh.interval.ms=10000", Some("no effect")),
+        ("share.coordinator.state.topic.compression.codec=5", Some("not compressed")),
+        ("listener.name.c.max.connections.per.ip=1", Some("cannot be set per listener")),
+        ("listener.name.C.ssl.client.auth=required", Some("as listener.name.c.ssl.client.auth")),
+        ("listener.name.c.max.connections=1", None),
+        (
+            "process.roles=broker\nlisteners=SSL://h:1\ninter.broker.listener.name=SSL",
+            Some("use PLAINTEXT"),
+        ),
+    ] {
+        let (_, got) = BrokerConfig::load(Some(&format!("{BASE}{lines}")), &[]).unwrap();
+        assert_eq!(got.len(), usize::from(want.is_some()), "{lines}: {got:?}");
+        assert!(want.is_none_or(|want| got[0].0.contains(want)), "{lines}: {got:?}");
+    }
+}
+
+#[test]
+fn a_group_selects_by_name_an_assignor_that_the_broker_lists_by_class() {
+    let config = load("group.streams.assignors=a.StickyTaskAssignor").unwrap();
+    let overrides = settings(&[("streams.assignor.name", " sticky")]);
+    assert_eq!(ottla_config::validate_group(&overrides, &config), Ok(()));
 }
 
 proptest! {
