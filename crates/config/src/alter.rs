@@ -7,7 +7,7 @@ use crate::broker::{BrokerConfig, Settings, parse_dynamic, rejected_dynamic};
 use crate::checks;
 use crate::client_metrics::ClientMetricsConfig;
 use crate::def::{KeyDef, Type, UpdateMode};
-use crate::error::{AlterError, ConfigError};
+use crate::error::{AlterError, ConfigError, shorten};
 use crate::group::validate_group;
 use crate::keys::{Kind, find_broker};
 use crate::tiering;
@@ -203,7 +203,8 @@ fn apply_to_layer(
     checks::check(&candidate)
         .map_err(|e| AlterError::InvalidRequest(provided.redact_error(e).to_string()))?;
     check_threads(current, &candidate)?;
-    check_connections(existing, &after)?;
+    check_connections(layer, existing, &after)?;
+    check_throttles(existing, &after)?;
     let mut delta = delta(existing, &after);
     // A rejected setting is stored but in no layer, and it must be possible to delete it.
     let is_rejected =
@@ -285,10 +286,7 @@ fn list_operation(
     if row.ty != Type::List {
         let sentence =
             format!("{} is not a list, so it does not support append or subtract", change.name);
-        return Err(match kind {
-            Kind::Broker => AlterError::InvalidRequest(sentence),
-            _ => AlterError::InvalidConfig(sentence),
-        });
+        return Err(AlterError::InvalidConfig(sentence));
     }
     let current = existing.get(change.name).map(String::as_str).or(row.default.text());
     let items = |text: &str| -> Vec<String> {
@@ -328,7 +326,12 @@ fn check_update_modes(layer: BrokerLayer, settings: &Settings) -> Result<(), Alt
                 "{name} can be changed only per listener: set listener.name.NAME.{name}"
             ));
         }
-        let one_broker_only = row.update == UpdateMode::PerBroker || for_listener;
+        let is_listener_limit = matches!(
+            row.name,
+            "max.connections" | "max.connection.creation.rate" | "num.network.threads"
+        );
+        let one_broker_only =
+            row.update == UpdateMode::PerBroker || (for_listener && !is_listener_limit);
         if one_broker_only && layer == BrokerLayer::AllBrokers {
             return refuse(format!("{name} can be set only per broker"));
         }
@@ -389,13 +392,42 @@ fn check_threads(current: &BrokerConfig, candidate: &BrokerConfig) -> Result<(),
 }
 
 /// A broker that admits no connection could not receive the request that lifts the limit, even after a restart.
-fn check_connections(before: &Settings, after: &Settings) -> Result<(), AlterError> {
-    for name in ["max.connections", "max.connection.creation.rate"] {
-        let is_zero =
-            |layer: &Settings| layer.get(name).is_some_and(|text| text.trim().parse() == Ok(0));
-        if is_zero(after) && !is_zero(before) {
+/// Only one listener of one broker may be closed this way.
+fn check_connections(
+    layer: BrokerLayer,
+    before: &Settings,
+    after: &Settings,
+) -> Result<(), AlterError> {
+    let is_zero = |text: &String| text.trim().parse() == Ok(0);
+    for (name, _) in after.iter().filter(|(_, text)| is_zero(text)) {
+        let is_limit = find_broker(name).is_some_and(|row| {
+            matches!(row.name, "max.connections" | "max.connection.creation.rate")
+                && (row.name == name || layer == BrokerLayer::AllBrokers)
+        });
+        if is_limit && !before.get(name).is_some_and(is_zero) {
             return Err(AlterError::InvalidRequest(format!(
                 "{name}=0 would reject every new client: set at least 1"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a new throttle rate that is negative or no number. These keys have no row, because they
+/// are only dynamic.
+fn check_throttles(before: &Settings, after: &Settings) -> Result<(), AlterError> {
+    for name in [
+        "leader.replication.throttled.rate",
+        "follower.replication.throttled.rate",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+    ] {
+        if let Some(text) = after.get(name)
+            && before.get(name) != Some(text)
+            && !text.trim().parse().is_ok_and(|rate: f64| rate.is_finite() && rate >= 0.0)
+        {
+            return Err(AlterError::InvalidRequest(format!(
+                "{name}={}: expected a number of bytes per second; delete the setting for no limit",
+                shorten(text)
             )));
         }
     }
@@ -469,6 +501,15 @@ mod tests {
     }
 
     #[test]
+    fn appending_to_a_number_of_a_broker_is_an_invalid_config() {
+        let append = [change("log.retention.ms", Operation::Append, Some("5"))];
+        assert_eq!(
+            apply_broker(BrokerLayer::OneBroker, &append, &broker()).unwrap_err().code(),
+            40
+        );
+    }
+
+    #[test]
     fn a_new_topic_takes_no_null() {
         let error = for_new_topic(&[("retention.ms", None)], &broker()).unwrap_err();
         assert_eq!(error.code(), 40);
@@ -494,6 +535,14 @@ mod tests {
             (OneBroker, "num.io.threads", "3", false),
             (OneBroker, "unknown.to.us", "3", true),
             (OneBroker, "listener.name.external.max.connections", "5", true),
+            (OneBroker, "listener.name.external.max.connections", "0", true),
+            (AllBrokers, "listener.name.external.max.connections", "5", true),
+            (AllBrokers, "listener.name.external.max.connections", "0", false),
+            (AllBrokers, "listener.name.external.max.connections.per.ip", "5", false),
+            (OneBroker, "leader.replication.throttled.rate", "0", true),
+            (OneBroker, "leader.replication.throttled.rate", "10MB", false),
+            (OneBroker, "follower.replication.throttled.rate", "-1", false),
+            (AllBrokers, "replica.alter.log.dirs.io.max.bytes.per.second", "", false),
             (AllBrokers, "log.retention.ms", "5", true),
             (AllBrokers, "log.retention.ms", "0", false),
             (AllBrokers, "log.cleanup.policy", "compact,delete", true),
