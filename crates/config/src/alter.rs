@@ -144,11 +144,13 @@ pub fn apply_broker(
     changes: &[Change<'_>],
     current: &BrokerConfig,
 ) -> Result<Delta, AlterError> {
-    apply_to_layer(layer, changes, current, true)
+    // The file of a dedicated controller says nothing about the brokers.
+    let has_own_file = layer == BrokerLayer::OneBroker || current.is_broker();
+    apply_to_layer(layer, changes, current, has_own_file)
 }
 
 /// Like [`apply_broker`], for the settings of a broker whose file `current` does not hold. That broker checks
-/// `cordoned.log.dirs` against its own `log.dirs`.
+/// `cordoned.log.dirs` and the steps of thread counts against its own file.
 ///
 /// # Errors
 /// As [`apply_broker`].
@@ -202,7 +204,7 @@ fn apply_to_layer(
     }
     checks::check(&candidate)
         .map_err(|e| AlterError::InvalidRequest(provided.redact_error(e).to_string()))?;
-    check_threads(current, &candidate)?;
+    check_threads(current, &candidate, has_own_file)?;
     check_connections(layer, existing, &after)?;
     check_throttles(existing, &after)?;
     let mut delta = delta(existing, &after);
@@ -365,7 +367,12 @@ fn only_per_listener(row: &KeyDef) -> bool {
 }
 
 /// A pool may at most double or halve in one step, so that a slip does not stop a broker.
-fn check_threads(current: &BrokerConfig, candidate: &BrokerConfig) -> Result<(), AlterError> {
+/// Without that broker's file, the current size is unknown.
+fn check_threads(
+    current: &BrokerConfig,
+    candidate: &BrokerConfig,
+    has_own_file: bool,
+) -> Result<(), AlterError> {
     for name in [
         "num.io.threads",
         "num.network.threads",
@@ -379,7 +386,7 @@ fn check_threads(current: &BrokerConfig, candidate: &BrokerConfig) -> Result<(),
         else {
             continue;
         };
-        if old != new && (*new < 1 || *new < old / 2 || *new > old * 2) {
+        if old != new && (*new < 1 || (has_own_file && !(old / 2..=old * 2).contains(new))) {
             return Err(AlterError::InvalidRequest(format!(
                 "{name}={new}: the current value is {old}, so the new value must be between {} \
                  and {}",

@@ -356,6 +356,16 @@ fn a_group_selects_by_name_an_assignor_that_the_broker_lists_by_class() {
     assert_eq!(ottla_config::validate_group(&overrides, &config), Ok(()));
 }
 
+#[test]
+fn a_dedicated_controller_does_not_compare_the_brokers_thread_counts_with_its_own() {
+    use ottla_config::{BrokerLayer, Change, Operation, apply_broker};
+    let controller = load("process.roles=controller\nlisteners=C://h:2").unwrap();
+    let set =
+        [Change { name: "num.replica.fetchers", operation: Operation::Set, value: Some("12") }];
+    apply_broker(BrokerLayer::AllBrokers, &set, &controller).unwrap();
+    apply_broker(BrokerLayer::OneBroker, &set, &controller).unwrap_err();
+}
+
 proptest! {
     #[test]
     fn no_file_and_no_dynamic_setting_panics(

@@ -1,8 +1,10 @@
 //! Shared by the configuration APIs: authorizes resources and decides which are handled locally.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
+use ottla_config::Operation::{Append, Delete, Set};
+use ottla_config::{BrokerConfig, BrokerLayer, Change, Source, apply_broker};
 use ottla_metadata::ConfigResource;
 use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_security::Resource;
@@ -95,14 +97,78 @@ pub(super) fn applies_here(ctx: &Context<'_>, kind: i8, name: &str) -> bool {
     kind == ConfigResource::BROKER && (name.is_empty() || is_this_broker(ctx, name).is_ok())
 }
 
-/// Fails with INVALID_REQUEST for broker settings that this node's SASL listeners would ignore.
-pub(super) fn check_static_sasl<'a>(
+/// Checks changes of the broker resource `name` against this node's configuration file, listeners
+/// and key stores, which the controller does not have. Kafka does this in `ConfigAdminManager`.
+pub(super) fn check_broker(
     ctx: &Context<'_>,
-    mut names: impl Iterator<Item = &'a str>,
+    name: &str,
+    changes: &[Change<'_>],
 ) -> Result<(), ResourceError> {
+    let invalid = |message| (ErrorCode::InvalidRequest, Some(message));
     let config = ctx.cache.config();
-    let problem = names.find_map(|name| config.static_sasl_problem(name));
-    problem.map_or(Ok(()), |problem| Err((ErrorCode::InvalidRequest, Some(problem))))
+    let mut written = changes.iter().filter(|change| change.operation != Delete);
+    if let Some(problem) = written.find_map(|change| config.static_sasl_problem(change.name)) {
+        return Err(invalid(problem));
+    }
+    if !applies_here(ctx, ConfigResource::BROKER, name) {
+        return Ok(());
+    }
+    check_cordoned_dirs(&config, changes).map_err(invalid)?;
+    check_keys(ctx, &config, changes).map_err(invalid)?;
+    let layer = if name.is_empty() { BrokerLayer::AllBrokers } else { BrokerLayer::OneBroker };
+    // A stored setting may contradict a file that was edited later. That blocks no other change.
+    if ctx.connection.listener.kind != ListenerKind::Controller
+        && let Err(error) = apply_broker(layer, changes, &config)
+        && apply_broker(layer, &[], &config).as_ref() != Err(&error)
+    {
+        let code = ErrorCode::from_code(error.code()).unwrap_or(ErrorCode::InvalidRequest);
+        return Err((code, Some(error.to_string())));
+    }
+    Ok(())
+}
+
+/// Rejects a cordoned directory that is not in this broker's `log.dirs`.
+fn check_cordoned_dirs(config: &BrokerConfig, changes: &[Change<'_>]) -> Result<(), String> {
+    let added = changes.iter().filter(|change| {
+        change.name == "cordoned.log.dirs" && matches!(change.operation, Set | Append)
+    });
+    let mut dirs = added.filter_map(|change| change.value).flat_map(|list| list.split(','));
+    let is_known =
+        |dir: &str| matches!(dir, "" | "*") || config.log_dirs().iter().any(|own| own == dir);
+    dirs.find(|dir| !is_known(dir.trim())).map_or(Ok(()), |dir| {
+        Err(format!("cordoned.log.dirs contains {dir}, which is not in log.dirs"))
+    })
+}
+
+/// Loads new TLS keys and certificates to validate them.
+fn check_keys(
+    ctx: &Context<'_>,
+    config: &BrokerConfig,
+    changes: &[Change<'_>],
+) -> Result<(), String> {
+    let listeners = changes.iter().filter_map(|change| {
+        let (listener, key) = change.name.strip_prefix("listener.name.")?.split_once('.')?;
+        key.starts_with("ssl.").then_some(listener)
+    });
+    let listeners: BTreeSet<&str> = listeners.collect();
+    if listeners.is_empty() {
+        return Ok(());
+    }
+    let layer = |source| config.layer(source).cloned().unwrap_or_default();
+    let mut overrides = layer(Source::DynamicBroker);
+    for change in changes {
+        match (change.operation, change.value) {
+            (Set, Some(value)) => {
+                overrides.insert(change.name.to_owned(), value.to_owned());
+            }
+            (Delete, _) => {
+                overrides.remove(change.name);
+            }
+            _ => {}
+        }
+    }
+    let (changed, _) = config.with_dynamic(layer(Source::DynamicDefaultBroker), overrides);
+    listeners.into_iter().try_for_each(|listener| ctx.env.check_keys(&changed, listener))
 }
 
 /// Returns a `Slot` for each resource of an alter request, and the resources to forward, in request order.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::{Operation as Change, Source, keys};
+use ottla_config::{Operation as Change, keys};
 use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Decoder;
@@ -50,75 +50,13 @@ pub(super) fn stays_local(ctx: &Context<'_>, body: Decoder) -> bool {
     })
 }
 
-/// Checks broker settings against this node's listeners and files. A controller has no other broker's files.
+/// Checks a broker resource. An undefined operation is left for the controller to reject.
 fn check_broker(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), ResourceError> {
-    check_sasl(ctx, resource)?;
-    if !config_resource::applies_here(ctx, resource.resource_type, &resource.resource_name) {
-        return Ok(());
-    }
-    check_cordoned_dirs(ctx, resource)?;
-    check_keys(ctx, resource)
-}
-
-/// Rejects a cordoned directory that is not in this broker's `log.dirs`.
-fn check_cordoned_dirs(
-    ctx: &Context<'_>,
-    resource: &AlterConfigsResource,
-) -> Result<(), ResourceError> {
-    let added = resource.configs.iter().filter(|change| {
-        let operation = Change::from_wire(change.config_operation);
-        change.name == "cordoned.log.dirs"
-            && matches!(operation, Some(Change::Set | Change::Append))
+    let changes = resource.configs.iter().filter_map(|config| {
+        let operation = Change::from_wire(config.config_operation)?;
+        Some(ottla_config::Change { name: &config.name, operation, value: config.value.as_deref() })
     });
-    let mut dirs =
-        added.filter_map(|change| change.value.as_deref()).flat_map(|list| list.split(','));
-    let config = ctx.cache.config();
-    let is_known =
-        |dir: &str| matches!(dir, "" | "*") || config.log_dirs().iter().any(|own| own == dir);
-    dirs.find(|dir| !is_known(dir.trim())).map_or(Ok(()), |dir| {
-        let message = format!("cordoned.log.dirs contains {dir}, which is not in log.dirs");
-        Err((ErrorCode::InvalidRequest, Some(message)))
-    })
-}
-
-/// Rejects writes to static SASL settings. Deleting a stored one is allowed.
-fn check_sasl(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), ResourceError> {
-    let written = resource
-        .configs
-        .iter()
-        .filter(|change| Change::from_wire(change.config_operation) != Some(Change::Delete));
-    config_resource::check_static_sasl(ctx, written.map(|change| &*change.name))
-}
-
-/// Loads new TLS keys and certificates to validate them: the controller does not have the files.
-fn check_keys(ctx: &Context<'_>, resource: &AlterConfigsResource) -> Result<(), ResourceError> {
-    let listener = |name: &str| {
-        let (listener, key) = name.strip_prefix("listener.name.")?.split_once('.')?;
-        key.starts_with("ssl.").then(|| listener.to_owned())
-    };
-    let listeners: BTreeSet<String> =
-        resource.configs.iter().filter_map(|config| listener(&config.name)).collect();
-    if listeners.is_empty() {
-        return Ok(());
-    }
-    let config = ctx.cache.config();
-    let layer = |source| config.layer(source).cloned().unwrap_or_default();
-    let mut overrides = layer(Source::DynamicBroker);
-    for change in &resource.configs {
-        match (Change::from_wire(change.config_operation), &change.value) {
-            (Some(Change::Set), Some(value)) => {
-                overrides.insert(change.name.to_string(), value.to_string());
-            }
-            (Some(Change::Delete), _) => {
-                overrides.remove(&*change.name);
-            }
-            _ => {}
-        }
-    }
-    let (changed, _) = config.with_dynamic(layer(Source::DynamicDefaultBroker), overrides);
-    let check = |listener: &String| ctx.env.check_keys(&changed, listener);
-    let checked = listeners.iter().try_for_each(check);
-    checked.map_err(|reason| (ErrorCode::InvalidRequest, Some(reason)))
+    config_resource::check_broker(ctx, &resource.resource_name, &changes.collect::<Vec<_>>())
 }
 
 fn alter_loggers(

@@ -80,3 +80,27 @@ fn controlled_shutdown_can_be_disabled() {
         assert_eq!(cluster.node(2).broker.stage(), want);
     }
 }
+
+#[test]
+fn a_dynamic_setting_is_checked_against_the_file_of_its_broker() {
+    use ottla_protocol::messages::{AlterConfigsRequest, alter_configs_request as replace};
+    let mut cluster = Cluster::start(2);
+    cluster.restart_with(2, "num.replica.fetchers", "8");
+    for (key, value, want) in [
+        ("num.replica.fetchers", "16", 0),
+        ("num.replica.fetchers", "2", 42),
+        ("cordoned.log.dirs", "/unknown", 42),
+    ] {
+        let (name, value) = (key.into(), Some(value.into()));
+        let resources = vec![replace::AlterConfigsResource {
+            resource_type: 4,
+            resource_name: "2".into(),
+            configs: vec![replace::AlterableConfig { name, value, ..Default::default() }],
+            ..Default::default()
+        }];
+        let request = AlterConfigsRequest { resources, validate_only: true, ..Default::default() };
+        let response = cluster.ask(2, 2, &request).unwrap();
+        assert_eq!(response.responses[0].error_code, want, "{key}: {response:?}");
+    }
+    cluster.configure((4, "2"), &[("num.replica.fetchers", "12")]);
+}
