@@ -35,7 +35,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "group.coordinator.rebalance.protocols",
         Is("classic,consumer,streams"),
-        "Rebalance protocols that this broker enables.",
+        "Rebalance protocols that this broker enables. `classic` is always enabled, and the \
+         feature `share.version` enables share groups.",
     )
     .valid(ListOf(&["consumer", "classic", "share", "streams"]))
     .read(),
@@ -158,7 +159,8 @@ pub(super) const KEYS: &[KeyDef] = &[
         "group.consumer.assignors",
         Is("uniform,range"),
         "Server-side assignors; the first is the default. `uniform` balances partitions and \
-         minimizes movement. `range` co-locates partitions with the same number across topics.",
+         minimizes movement. `range` co-locates partitions with the same number across topics. \
+         Custom assignors are ignored with a warning.",
     )
     .read(),
     KeyDef::string(
@@ -172,7 +174,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "group.consumer.regex.refresh.interval.ms",
         Is("600000"),
-        "Interval at which regular expression subscriptions are matched against new topics.",
+        "Interval at which Kafka resolves regular expression subscriptions again. Ottla does so \
+         when the metadata changes, and warns if this key is set.",
     )
     .valid(AtLeast(10_000))
     .internal()
@@ -253,7 +256,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
         "group.streams.assignors",
         Is("sticky"),
-        "Server-side task assignors for streams groups; the first is the default.",
+        "Server-side task assignors for streams groups; the first is the default. Ottla always \
+         uses `sticky`, and warns about other entries.",
     )
     .read(),
     KeyDef::int(
@@ -312,7 +316,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "group.streams.task.offset.interval.ms",
         Is("60000"),
-        "Interval at which members of a streams group report their task offsets.",
+        "Interval at which members of a streams group report their task offsets. Raised to \
+         `group.streams.min.task.offset.interval.ms` if it is lower.",
     )
     .valid(AtLeast(1))
     .internal()
@@ -406,7 +411,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "offsets.topic.segment.bytes",
         Is("104857600"),
-        "Segment size of the offsets topic. Smaller segments are compacted sooner and load faster.",
+        "Segment size of the offsets topic. Smaller segments are compacted sooner and load \
+         faster. Values below 1 MiB count as 1 MiB.",
     )
     .valid(AtLeast(1))
     .high()

@@ -152,7 +152,7 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
         "streams.assignor.name",
         Null,
         "Task assignor of this streams group. The default is the first of \
-         `group.streams.assignors`.",
+         `group.streams.assignors`. Only `sticky` is implemented.",
     )
     .synonyms(&["group.streams.assignors"])
     .read(),

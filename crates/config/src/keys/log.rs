@@ -189,7 +189,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "log.flush.scheduler.interval.ms",
         Is("9223372036854775807"),
-        "Used as `log.flush.interval.ms` if that key is not set.",
+        "Used as `log.flush.interval.ms` if that key is not set. Flush deadlines are checked \
+         every second, regardless of this value.",
     )
     .high()
     .read(),
@@ -325,7 +326,7 @@ pub(super) const KEYS: &[KeyDef] = &[
         "log.cleaner.dedupe.buffer.size",
         Is("134217728"),
         "Total memory for the deduplication buffers of all compactions. A larger buffer compacts \
-         more per pass.",
+         more per pass. If unset, the size follows the process's memory limit.",
     )
     .cluster_wide()
     .read(),
@@ -341,7 +342,7 @@ pub(super) const KEYS: &[KeyDef] = &[
         "log.cleaner.io.buffer.load.factor",
         Is("0.9"),
         "Maximum load factor of the deduplication buffer. A higher value fits more keys per pass \
-         but slows lookups.",
+         but slows lookups. Values are limited to the range from 0.1 to 0.95.",
     )
     .cluster_wide()
     .read(),

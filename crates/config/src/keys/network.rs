@@ -130,7 +130,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "connections.max.idle.ms",
         Is("600000"),
-        "Idle time after which a connection is closed.",
+        "Idle time after which a connection is closed. A negative value keeps idle connections \
+         open.",
     )
     .read(),
     KeyDef::long(
@@ -170,7 +171,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "max.connections.per.ip.overrides",
         Is(""),
-        "Per-host overrides of `max.connections.per.ip`, as comma-separated `host:count` pairs.",
+        "Per-host overrides of `max.connections.per.ip`, as comma-separated `host:count` pairs. \
+         Hosts must be IP addresses; names are ignored with a warning.",
     )
     .cluster_wide()
     .read(),

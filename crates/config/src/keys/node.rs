@@ -63,7 +63,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "initial.broker.registration.timeout.ms",
         Is("60000"),
-        "How long a broker tries to register with the controller at startup before it exits.",
+        "How long a broker tries to register with the controller at startup before it exits. The \
+         time starts once the broker has caught up with the metadata log.",
     )
     .read(),
     KeyDef::long(

@@ -314,7 +314,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "sasl.oauthbearer.jwks.endpoint.refresh.ms",
         Is("3600000"),
-        "Interval at which the provider's JWKS is refreshed.",
+        "Interval at which the provider's JWKS is refreshed. Values below one second count as one \
+         second.",
     )
     .low()
     .read(),
@@ -336,7 +337,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::string(
         "sasl.oauthbearer.jwks.endpoint.url",
         Null,
-        "URL of the provider's JSON Web Key Set (JWKS), `https:` or `file:`.",
+        "URL of the provider's JSON Web Key Set (JWKS), `https:` or `file:`. Setting it enables \
+         signature validation even without `sasl.server.callback.handler.class`.",
     )
     .read(),
     KeyDef::class(

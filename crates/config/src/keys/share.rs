@@ -78,8 +78,13 @@ pub(super) const KEYS: &[KeyDef] = &[
     .cluster_wide()
     .internal()
     .unused(),
-    KeyDef::list("group.share.assignors", Is("simple"), "Server-side assignors for share groups.")
-        .read(),
+    KeyDef::list(
+        "group.share.assignors",
+        Is("simple"),
+        "Server-side assignors for share groups. Ottla always uses `simple`, and warns about \
+         other entries.",
+    )
+    .read(),
     KeyDef::int(
         "group.share.max.size",
         Is("200"),
@@ -280,7 +285,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "share.coordinator.state.topic.segment.bytes",
         Is("104857600"),
-        "Segment size of the share state topic.",
+        "Segment size of the share state topic. Values below 1 MiB count as 1 MiB.",
     )
     .valid(AtLeast(1))
     .high()

@@ -106,7 +106,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.log.index.file.cache.total.size.bytes",
         Is("1073741824"),
-        "Upper limit on the memory that caches the indexes of remote segments.",
+        "Upper limit on the memory that caches the indexes of remote segments. At most an eighth \
+         of `ottla.remote.storage.cache.bytes` is used.",
     )
     .valid(AtLeast(1))
     .low()
@@ -172,7 +173,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::long(
         "remote.log.manager.task.retry.backoff.max.ms",
         Is("30000"),
-        "Maximum backoff after a failed remote log manager task.",
+        "Maximum backoff after a failed remote log manager task. Limited to \
+         `remote.log.manager.task.interval.ms`.",
     )
     .valid(AtLeast(1))
     .low()

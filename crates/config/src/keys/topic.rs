@@ -85,7 +85,8 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     KeyDef::long(
         "flush.ms",
         Is("9223372036854775807"),
-        "Time after which unflushed records are flushed to disk.",
+        "Time after which unflushed records are flushed to disk. Applies without \
+         `log.flush.scheduler.interval.ms`, which Kafka requires.",
     )
     .valid(AtLeast(0))
     .synonyms(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"])
@@ -299,7 +300,7 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
         "segment.jitter.ms",
         Is("0"),
         "Maximum random jitter subtracted from the roll time, so that partitions do not all roll \
-         at once.",
+         at once. Drawn per partition, not per segment.",
     )
     .valid(AtLeast(0))
     .synonyms(&["log.roll.jitter.ms", "log.roll.jitter.hours"])

@@ -43,7 +43,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "transaction.state.log.segment.bytes",
         Is("104857600"),
-        "Segment size of the transaction topic.",
+        "Segment size of the transaction topic. Values below 1 MiB count as 1 MiB.",
     )
     .valid(AtLeast(1))
     .high()
