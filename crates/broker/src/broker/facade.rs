@@ -83,20 +83,20 @@ impl Broker {
     /// Returns the disk usage of the online log directories, measured within the last ten seconds.
     #[must_use]
     pub fn disk_usage(&self) -> Vec<DiskUsage> {
-        self.logs.disk_usage()
+        self.logs.disk_monitor.usage()
     }
 
     /// Returns the metrics of the log cleaner.
     #[doc(hidden)]
     #[must_use]
     pub fn cleaner_status(&self) -> CleanerStatus {
-        self.logs.cleaner_status()
+        self.logs.cleaner.status()
     }
 
     /// Returns the progress of the background scrub.
     #[must_use]
     pub fn scrub_status(&self) -> ScrubStatus {
-        self.logs.scrub_status()
+        self.logs.scrubber.status()
     }
 
     /// Returns the lookups with which the consumer lag of this broker's groups is measured.

@@ -349,7 +349,7 @@ impl Broker {
             }
             Job::OpenPartitions => self.publisher.open_postponed(),
             Job::Flush(partition) => {
-                self.logs.flush(&partition);
+                self.logs.flusher.flush(&partition);
                 self.replicas.on_flushed(&partition);
             }
             Job::Fetch(partition, cold) => partition.load_cold(&cold),
@@ -376,12 +376,12 @@ impl Broker {
                 self.check_health(now);
                 self.observability.audit_log.log_suppressed(now);
             }
-            Job::Clean => self.logs.start_cleaners(),
-            Job::Move => self.logs.start_movers(),
+            Job::Clean => self.logs.cleaner.start_workers(),
+            Job::Move => self.logs.moves.start_workers(),
             Job::Scrub => self.logs.submit_all(DirectoryWork::Scrub),
             Job::Report(request, promise) => promise.complete(self.env().report(self, &request)),
-            Job::Delete(work) => self.logs.delete_segments(work),
-            Job::RemoveDirectory(path) => self.logs.remove_directory(path),
+            Job::Delete(work) => self.logs.deleter.delete_segments(work),
+            Job::RemoveDirectory(path) => self.logs.deleter.remove_directory(path),
         }
     }
 

@@ -173,14 +173,14 @@ impl Broker {
         (self.coordinators.tick(now))
             .min(self.shares.tick(now))
             .min(self.replicas.tick(now))
-            .min(self.logs.tick(now.monotonic))
+            .min(self.logs.assignments.tick(now.monotonic))
             .min(self.runtime.timers.next())
     }
 
     /// Updates the health issues that need no disk access.
     fn check_health(&self, now: Now) {
         self.quotas.report_throttled(&self.observability.health, now);
-        self.logs.report_offline_directories(now);
+        self.logs.disk_monitor.report_offline_directories(now);
         self.tiered.report_problems(&self.observability.health, now);
         internal_topics::check_health(
             &self.cache,

@@ -50,7 +50,8 @@ impl Broker {
             self.replicas.followers().settings_changed(self.env().monotonic());
         }
         self.cache.set_image(Arc::clone(&image));
-        if delta.broker_configs && self.logs.unreported_cordoned_dirs(&image).is_some() {
+        if delta.broker_configs && self.logs.assignments.unreported_cordoned_dirs(&image).is_some()
+        {
             self.lifecycle.heartbeat_soon();
         }
         if has_new_settings {

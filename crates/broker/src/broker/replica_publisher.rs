@@ -41,7 +41,7 @@ impl ReplicaPublisher {
         self.coordinators.load_led_shards();
         self.apply_delta(&applied, &image, &image.difference(&applied));
         self.logs.retry_postponed(&image, |topic| self.apply_topic(&image, topic));
-        self.logs.resume_moves();
+        self.logs.moves.resume();
         self.announce(&image, &image.topics().map(|topic| topic.id).collect());
         *applied = image;
     }
@@ -89,7 +89,9 @@ impl ReplicaPublisher {
 
     /// Reports the directories of these topics' replicas to the controller, and updates the fetchers.
     pub(super) fn announce(&self, image: &Image, topics: &BTreeSet<Uuid>) {
-        self.logs.assign_directories(image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
+        self.logs
+            .assignments
+            .assign_directories(image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
         if self.replicas.on_topics_changed(image, topics) {
             self.lifecycle.heartbeat_soon();
         }
@@ -136,6 +138,7 @@ impl ReplicaPublisher {
 
     fn delete(&self, partitions: &[Arc<Partition>], reason: RemovalReason) {
         self.logs
+            .deleter
             .delete_replicas(partitions, reason, |partition| self.coordinators.unload(partition));
     }
 }

@@ -14,7 +14,7 @@ use ottla_tiered::metadata::{MetadataDeps, RemoteLogMetadata};
 use ottla_tiered::{LocalCleanup, ProblemKind, Problems, RemoteDeps, RemoteLogManager};
 
 use crate::broker::adapter::EnvAdapter;
-use crate::log::LogManager;
+use crate::log::{LogManager, Retention};
 use crate::observability::health::{Cause, HealthIssues};
 use crate::quorum::MetadataQuorum;
 
@@ -66,7 +66,7 @@ impl TieredStorage {
             cache,
             controller: quorum,
             partitions,
-            logs,
+            logs: logs.retention.clone(),
             metadata: metadata.clone(),
             store,
             config,
@@ -94,8 +94,8 @@ impl TieredStorage {
     }
 }
 
-impl LocalCleanup for LogManager {
+impl LocalCleanup for Retention {
     fn request_retention(&self, partition: &Arc<Partition>) {
-        self.request_retention_of(partition);
+        self.request(partition);
     }
 }

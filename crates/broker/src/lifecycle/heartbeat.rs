@@ -274,7 +274,7 @@ impl State {
             }
         }
         if StorageReport::is_requested(&response) {
-            node.logs.request_storage_report();
+            node.logs.reporter.request();
         }
         let interval = (node.quorum.liveness().on_heartbeat_response(&response))
             .unwrap_or_else(|| node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
@@ -304,11 +304,11 @@ impl NodeLifecycle {
             broker_epoch: self.cache.epoch(),
             current_metadata_offset: self.cache.image().provenance().offset.0,
             want_fence,
-            cordoned_log_dirs: self.logs.unreported_cordoned_dirs(&self.cache.image()),
+            cordoned_log_dirs: self.logs.assignments.unreported_cordoned_dirs(&self.cache.image()),
             ..BrokerHeartbeatRequest::default()
         };
         self.replicas.attach_log_positions(&mut request);
-        if let Some(report) = self.logs.take_storage_report() {
+        if let Some(report) = self.logs.reporter.take() {
             report.attach(&mut request);
         }
         request

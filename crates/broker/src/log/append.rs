@@ -58,7 +58,7 @@ impl LogManager {
         let record_bytes_max = rules.inflated_bytes_max;
         let validate =
             |rules: &ProduceRules| validate_with_record_limit(bytes, rules, record_bytes_max, now);
-        let rules = &within_memory(rules, &*self.runtime);
+        let rules = &within_memory(rules, &*self.ctx.runtime);
         let remaining = INLINE_INFLATED_BYTES_MAX.saturating_sub(validator.inflated_bytes);
         if remaining > 0 {
             let inflated_bytes_max = rules.inflated_bytes_max.min(remaining);
@@ -71,7 +71,7 @@ impl LogManager {
             }
         }
         let mut result = Err(ProduceError::NoBatch);
-        self.runtime.run_blocking(&mut || result = validate(rules));
+        self.ctx.runtime.run_blocking(&mut || result = validate(rules));
         result
     }
 
@@ -109,7 +109,7 @@ impl LogManager {
             partition.traffic.messages_in.add(messages);
         }
         if outcome.flush {
-            self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+            self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
         }
     }
 }

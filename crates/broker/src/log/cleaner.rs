@@ -4,7 +4,6 @@
 //! As in Kafka, retention waits for a log's compaction: deleting a source segment would discard its progress.
 
 mod monitor;
-mod offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,20 +19,28 @@ use parking_lot::Mutex;
 
 pub use self::monitor::{CleanerStatus, UncleanableLogs};
 use self::monitor::{Failure, Monitor};
-pub(super) use self::offsets::CleanerOffsets;
+use super::checkpoints::Checkpoints;
 use super::claims::{Claim, LogName, log_name};
+use super::context::LogContext;
+use super::deletion::Deleter;
+use super::moves::MoveTable;
+use super::retention::Retention;
 use super::tasks::Task;
 use super::throttle::Throttle;
-use super::{LogManager, STEPS_PER_SECOND, id};
-use crate::observability::health::HealthIssues;
+use super::{STEPS_PER_SECOND, id};
 
 /// The maximum number of bytes read in one step.
 const STEP_BYTES_MAX: f64 = 4_194_304.0;
 /// The minimum size of a step, however low `log.cleaner.io.max.bytes.per.second` is.
 const STEP_BYTES_MIN: f64 = 65_536.0;
 
-/// The workers and their compactions.
-pub(super) struct Cleaner {
+/// The workers and their compactions, like Kafka's `LogCleaner` and `LogCleanerManager`.
+pub(crate) struct Cleaner {
+    ctx: Arc<LogContext>,
+    checkpoints: Arc<Checkpoints>,
+    deleter: Arc<Deleter>,
+    retention: Arc<Retention>,
+    moves: Arc<MoveTable>,
     state: Mutex<State>,
     throttle: Throttle,
     monitor: Monitor,
@@ -61,12 +68,60 @@ struct Compaction {
     began: Monotonic,
 }
 
+impl State {
+    fn is_reserved(&self, name: &LogName) -> bool {
+        self.reserved.values().any(|reserved| reserved == name)
+    }
+}
+
 impl Cleaner {
-    pub(super) fn new(health: Arc<HealthIssues>, now: Monotonic) -> Self {
+    pub(super) fn new(
+        ctx: &Arc<LogContext>,
+        checkpoints: &Arc<Checkpoints>,
+        deleter: &Arc<Deleter>,
+        retention: &Arc<Retention>,
+        moves: &Arc<MoveTable>,
+    ) -> Self {
         Self {
+            ctx: Arc::clone(ctx),
+            checkpoints: Arc::clone(checkpoints),
+            deleter: Arc::clone(deleter),
+            retention: Arc::clone(retention),
+            moves: Arc::clone(moves),
             state: Mutex::default(),
             throttle: Throttle::default(),
-            monitor: Monitor::new(health, now),
+            monitor: Monitor::new(Arc::clone(&ctx.health), ctx.runtime.monotonic()),
+        }
+    }
+
+    pub(crate) fn status(&self) -> CleanerStatus {
+        self.monitor.status(&self.ctx.directories, self.ctx.runtime.monotonic())
+    }
+
+    /// Starts the workers that `log.cleaner.threads` calls for. One always runs, to notice changed settings.
+    pub(crate) fn start_workers(&self) {
+        let wanted = 0..threads(&self.ctx.cache.config()).max(1);
+        let mut state = self.state.lock();
+        let started: Vec<_> = wanted.filter(|worker| state.workers.insert(*worker)).collect();
+        drop(state);
+        started.into_iter().for_each(|worker| self.ctx.submit_step(0, Task::Clean(worker)));
+    }
+
+    /// Aborts a partition's compaction and discards its cleaner offset, because its log is being replaced.
+    pub(super) fn forget_compaction(&self, partition: &Partition, _: &Claim<'_>) {
+        let paused = self.state.lock().paused.remove(&log_name(partition));
+        if let Some(compaction) = paused {
+            compaction.work.abandon();
+        }
+        self.checkpoints.set_cleaner_offset(partition, None);
+        self.monitor.resolve(self.ctx.runtime.now(), |log, _| log == id(partition));
+    }
+
+    /// Runs a partition's retention pass now or, if the log is being compacted, when that ends.
+    pub(super) fn apply_retention(&self, partition: &Arc<Partition>) {
+        // A full disk cannot wait for a compaction.
+        if partition.directory().is_stalled() || !self.defer_retention(partition) {
+            self.retention.run(partition);
         }
     }
 
@@ -77,7 +132,7 @@ impl Cleaner {
     }
 
     /// Returns true if a worker has the log. That worker then applies retention before its next compaction.
-    pub(super) fn defer_retention(&self, partition: &Arc<Partition>) -> bool {
+    fn defer_retention(&self, partition: &Arc<Partition>) -> bool {
         let (name, mut state) = (log_name(partition), self.state.lock());
         let is_reserved = state.is_reserved(&name);
         if is_reserved {
@@ -93,61 +148,30 @@ impl Cleaner {
         };
         self.monitor.on_failed(partition, failure, now);
     }
-}
-
-impl State {
-    fn is_reserved(&self, name: &LogName) -> bool {
-        self.reserved.values().any(|reserved| reserved == name)
-    }
-}
-
-impl LogManager {
-    pub(crate) fn cleaner_status(&self) -> CleanerStatus {
-        self.cleaner.monitor.status(&self.directories, self.runtime.monotonic())
-    }
-
-    /// Starts the workers that `log.cleaner.threads` calls for. One always runs, to notice changed settings.
-    pub(crate) fn start_cleaners(&self) {
-        let wanted = 0..threads(&self.cache.config()).max(1);
-        let mut state = self.cleaner.state.lock();
-        let started: Vec<_> = wanted.filter(|worker| state.workers.insert(*worker)).collect();
-        drop(state);
-        started.into_iter().for_each(|worker| self.submit_step(0, Task::Clean(worker)));
-    }
-
-    /// Aborts a partition's compaction and discards its cleaner offset, because its log is being replaced.
-    pub(super) fn forget_compaction(&self, partition: &Partition, _: &Claim<'_>) {
-        let paused = self.cleaner.state.lock().paused.remove(&log_name(partition));
-        if let Some(compaction) = paused {
-            compaction.work.abandon();
-        }
-        self.set_cleaner_offset(partition, None);
-        self.cleaner.monitor.resolve(self.runtime.now(), |log, _| log == id(partition));
-    }
 
     /// Runs one step of a worker, and schedules the next.
-    pub(super) fn run_cleaner(&self, worker: usize) {
-        self.start_cleaners();
-        let config = Arc::clone(&self.cache.config());
+    pub(super) fn run_worker(&self, worker: usize) {
+        self.start_workers();
+        let config = Arc::clone(&self.ctx.cache.config());
         let threads = threads(&config);
-        if worker < threads && !self.cleaner.state.lock().reserved.contains_key(&worker) {
+        if worker < threads && !self.state.lock().reserved.contains_key(&worker) {
             self.start_compaction(worker, &config);
         }
         let wait_ms = self.continue_compaction(worker, &config);
         if worker < threads.max(1) {
             let backoff_ms = config.get(keys::LOG_CLEANER_BACKOFF_MS).max(1);
-            self.submit_step(wait_ms.unwrap_or(backoff_ms), Task::Clean(worker));
+            self.ctx.submit_step(wait_ms.unwrap_or(backoff_ms), Task::Clean(worker));
         } else {
-            self.cleaner.state.lock().workers.remove(&worker);
+            self.state.lock().workers.remove(&worker);
         }
     }
 
     /// Runs a step of the worker's compaction. Returns the delay before the next step, in milliseconds; `None`
     /// if the worker should back off.
     fn continue_compaction(&self, worker: usize, config: &BrokerConfig) -> Option<i64> {
-        let name = self.cleaner.state.lock().reserved.get(&worker)?.clone();
-        let claim = self.claims.claim(name.clone());
-        let paused = self.cleaner.state.lock().paused.remove(&name);
+        let name = self.state.lock().reserved.get(&worker)?.clone();
+        let claim = self.ctx.claims.claim(name.clone());
+        let paused = self.state.lock().paused.remove(&name);
         let wait_ms = match paused {
             // Start again if the settings leave less memory for this worker, or none. Give way to a move, which
             // could copy an old value and then miss the tombstone that this compaction removes.
@@ -163,7 +187,7 @@ impl LogManager {
             Some(current) => self.clean_next_chunk(current, config),
             None => None,
         };
-        let has_ended = !self.cleaner.state.lock().paused.contains_key(&name);
+        let has_ended = !self.state.lock().paused.contains_key(&name);
         drop(claim);
         if has_ended {
             self.release_log(worker, &name);
@@ -174,53 +198,51 @@ impl LogManager {
     /// Applies the log's deferred retention, and then ends the worker's reservation.
     fn release_log(&self, worker: usize, name: &LogName) {
         loop {
-            let mut state = self.cleaner.state.lock();
+            let mut state = self.state.lock();
             let Some(partition) = state.deferred_retention.remove(name) else {
                 state.reserved.remove(&worker);
                 return;
             };
             drop(state);
-            self.run_retention_now(&partition);
+            self.retention.run(&partition);
         }
     }
 
     /// Runs one step, and pauses the compaction if more remain.
     fn clean_next_chunk(&self, mut current: Compaction, config: &BrokerConfig) -> Option<i64> {
-        let now = self.runtime.now();
+        let now = self.ctx.runtime.now();
         let bytes_per_second = config.get(keys::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND).max(1.0);
-        if let Some(until) =
-            self.cleaner.throttle.pause(current.worker, bytes_per_second, now.monotonic)
-        {
-            self.cleaner.state.lock().paused.insert(log_name(&current.partition), current);
-            return Some(self.millis_until(until));
+        if let Some(until) = self.throttle.pause(current.worker, bytes_per_second, now.monotonic) {
+            self.state.lock().paused.insert(log_name(&current.partition), current);
+            return Some(self.ctx.millis_until(until));
         }
         let steps_per_second = STEPS_PER_SECOND * threads(config).max(1) as f64;
         let budget = (bytes_per_second / steps_per_second).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
         let status = self.step(&mut current, budget as u64, now);
         let bytes = current.work.take_moved_bytes();
-        let next = self.cleaner.throttle.charge(current.worker, bytes, now.monotonic);
+        let next = self.throttle.charge(current.worker, bytes, now.monotonic);
         match status {
             Ok(Cleaning::Working | Cleaning::Ready) => {
-                self.cleaner.state.lock().paused.insert(log_name(&current.partition), current);
+                self.state.lock().paused.insert(log_name(&current.partition), current);
             }
             Ok(Cleaning::Finished) => {
                 let (partition, progress) = (&current.partition, current.work.progress());
                 tracing::debug!(partition = %partition.name, "compacted the log up to offset {}", progress.first_dirty);
-                self.set_cleaner_offset(partition, Some(progress));
+                self.checkpoints.set_cleaner_offset(partition, Some(progress));
                 let (monitor, took) =
-                    (&self.cleaner.monitor, self.runtime.monotonic().since(current.began));
+                    (&self.monitor, self.ctx.runtime.monotonic().since(current.began));
                 monitor.on_finished(current.worker, current.work.stats(), took);
                 monitor.resolve(now, |log, _| log == id(partition));
             }
             Err(reason) => {
                 current.work.abandon();
                 if let AbortReason::Failed(failure) = reason {
-                    self.cleaner.monitor.on_failed(&current.partition, failure, now);
+                    self.monitor.on_failed(&current.partition, failure, now);
                 }
                 return None;
             }
         }
-        Some(self.millis_until(next))
+        Some(self.ctx.millis_until(next))
     }
 
     fn step(
@@ -250,7 +272,7 @@ impl LogManager {
         })?;
         if status == Cleaning::Ready {
             match install(partition, work, now) {
-                Ok(Some(replaced)) => self.submit_deletion(replaced.due, replaced),
+                Ok(Some(replaced)) => self.deleter.submit_deletion(replaced.due, replaced),
                 Ok(None) | Err(PartitionError::NotLeader | PartitionError::Deleted) => {
                     return Err(AbortReason::Interrupted);
                 }
@@ -266,24 +288,24 @@ impl LogManager {
         let rules = |partition: &Partition| rules(&partition.topic_config(), config, buffer_bytes);
         for partition in self.due_logs(rules, threads(config)) {
             let name = log_name(&partition);
-            let mut state = self.cleaner.state.lock();
+            let mut state = self.state.lock();
             if state.is_reserved(&name) {
                 continue;
             }
             state.reserved.insert(worker, name.clone());
             drop(state);
             // Plan again under the claim: another worker, retention or a move may have changed the log.
-            let claim = self.claims.claim(name.clone());
-            let now = self.runtime.now();
+            let claim = self.ctx.claims.claim(name.clone());
+            let now = self.ctx.runtime.now();
             match self.plan_compaction(&partition, &rules(&partition), now) {
                 Ok(Some(work)) => {
                     let compaction =
                         Compaction { partition, work, buffer_bytes, worker, began: now.monotonic };
-                    self.cleaner.state.lock().paused.insert(name, compaction);
+                    self.state.lock().paused.insert(name, compaction);
                     return;
                 }
                 Ok(None) => {}
-                Err(error) => self.cleaner.on_storage_error(&partition, &error, now),
+                Err(error) => self.on_storage_error(&partition, &error, now),
             }
             drop(claim);
             self.release_log(worker, &name);
@@ -296,11 +318,13 @@ impl LogManager {
         rules: impl Fn(&Partition) -> CleanRules,
         workers: usize,
     ) -> Vec<Arc<Partition>> {
-        let (monitor, now) = (&self.cleaner.monitor, self.runtime.now());
+        let (monitor, now) = (&self.monitor, self.ctx.runtime.now());
         let (mut due, mut backlogs, mut has_work) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        for partition in self.partitions.all().into_iter().filter(|it| it.topic_config().compact) {
+        for partition in
+            self.ctx.partitions.all().into_iter().filter(|it| it.topic_config().compact)
+        {
             let log = id(&partition);
-            if self.cleaner.state.lock().is_reserved(&log_name(&partition)) {
+            if self.state.lock().is_reserved(&log_name(&partition)) {
                 has_work.insert(log, true);
                 continue;
             }
@@ -319,7 +343,7 @@ impl LogManager {
                     }
                 }
                 Ok(None) => {}
-                Err(error) => self.cleaner.on_storage_error(&partition, &error, now),
+                Err(error) => self.on_storage_error(&partition, &error, now),
             }
         }
         monitor.on_search(backlogs, workers, now.monotonic);
@@ -336,11 +360,12 @@ impl LogManager {
         partition: &Partition,
         rules: &CleanRules,
     ) -> Result<Option<CleanBacklog>, StorageError> {
-        let Some(state) = self.state_of(&partition.directory()) else { return Ok(None) };
-        if self.moves.has(id(partition)) || !self.ensure_cleaner_offsets(state) {
+        let Some(state) = self.ctx.state_of(&partition.directory()) else { return Ok(None) };
+        if self.moves.has(id(partition)) || !self.checkpoints.ensure_cleaner_offsets(state) {
             return Ok(None);
         }
-        let (progress, now) = (Self::cleaner_offset(state, partition), self.runtime.now());
+        let (progress, now) =
+            (Checkpoints::cleaner_offset(state, partition), self.ctx.runtime.now());
         let found = partition.with_replica(|log, offsets| {
             log.clean_backlog(rules, progress, offsets.high_watermark, now)
         });
@@ -366,7 +391,7 @@ impl LogManager {
     fn buffer_share(&self, config: &BrokerConfig) -> u64 {
         let total = match config.is_set("log.cleaner.dedupe.buffer.size") {
             true => u64::try_from(config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)).unwrap_or(0),
-            false => self.runtime.memory().cleaner_bytes() as u64,
+            false => self.ctx.runtime.memory().cleaner_bytes() as u64,
         };
         total / threads(config).max(1) as u64
     }

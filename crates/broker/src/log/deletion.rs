@@ -1,4 +1,5 @@
 //! Deletes the logs of removed replicas, and the segment files that retention and compaction have discarded.
+//! A log that may hold the only copy of its records is renamed to `-stray` instead, and kept.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,14 +9,23 @@ use ottla_protocol::ids::{Monotonic, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition, RemovalReason};
 use ottla_storage::{DeleteWork, dirs, is_out_of_files, is_temporary};
 
-use super::LogManager;
 use super::claims::log_name;
+use super::context::LogContext;
 use super::tasks::{DirectoryState, Task};
 
 /// The backoff before a deletion that failed for lack of disk space or file descriptors is retried.
 const RETRY_BACKOFF_MS: i64 = 10_000;
 
-impl LogManager {
+/// Renames discarded logs and segments, and removes them after a delay.
+pub(crate) struct Deleter {
+    ctx: Arc<LogContext>,
+}
+
+impl Deleter {
+    pub(super) fn new(ctx: &Arc<LogContext>) -> Self {
+        Self { ctx: Arc::clone(ctx) }
+    }
+
     /// Deletes the logs of removed replicas. Calls `unload` for each before it renames the log's directory. The
     /// metadata publisher waits for this, so each log directory is synced only once.
     pub(crate) fn delete_replicas(
@@ -28,7 +38,7 @@ impl LogManager {
             partition.mark_removed(reason);
             unload(partition);
         }
-        for directory in &self.directories {
+        for directory in &self.ctx.directories {
             let local = partitions.iter().filter(|log| Arc::ptr_eq(&log.directory(), directory));
             let names: Vec<_> = local.map(|partition| log_name(partition)).collect();
             if names.is_empty() {
@@ -65,6 +75,38 @@ impl LogManager {
         self.finish_deletion(directory, vec![renamed])
     }
 
+    /// Renames a log's directory to `-stray`, so that it is kept on disk but never loaded.
+    pub(super) fn mark_stray(
+        &self,
+        directory: &Directory,
+        topic: &str,
+        index: PartitionIndex,
+        why: &str,
+    ) {
+        if let Err(error) = self.try_mark_stray(directory, topic, index, why) {
+            let what = format!("failed to rename the stray log of {topic}-{index}");
+            directory.cleanup_failed(&what, &error);
+        }
+    }
+
+    pub(super) fn try_mark_stray(
+        &self,
+        directory: &Directory,
+        topic: &str,
+        index: PartitionIndex,
+        why: &str,
+    ) -> Result<(), dirs::DirsError> {
+        let from = dirs::log_dir_name(topic, index);
+        let to = dirs::stray_dir_name(topic, index, self.ctx.runtime.random_uuid());
+        dirs::rename_log(self.ctx.disk(), &directory.path, &from, &to)?;
+        tracing::warn!(
+            "{topic}-{index} {why}; its log is kept as {}: delete it if you do not need its \
+             records",
+            directory.path.join(to).display()
+        );
+        Ok(())
+    }
+
     fn rename_deleted(
         &self,
         directory: &Directory,
@@ -72,8 +114,8 @@ impl LogManager {
         topic: &str,
         index: PartitionIndex,
     ) -> Result<PathBuf, dirs::DirsError> {
-        let to = dirs::delete_dir_name(topic, index, self.runtime.random_uuid());
-        dirs::rename_log_unsynced(self.disk(), &directory.path, from, &to)?;
+        let to = dirs::delete_dir_name(topic, index, self.ctx.runtime.random_uuid());
+        dirs::rename_log_unsynced(self.ctx.disk(), &directory.path, from, &to)?;
         Ok(directory.path.join(to))
     }
 
@@ -86,14 +128,14 @@ impl LogManager {
         if renamed.is_empty() {
             return Ok(());
         }
-        match dirs::sync_names(self.disk(), &directory.path) {
+        match dirs::sync_names(self.ctx.disk(), &directory.path) {
             // Continue: if a power loss undoes a rename, the next start just finds a stray log.
             Err(error) if error.is_out_of_files() => {
                 tracing::warn!("failed to sync the deletion of logs: {error}");
             }
             synced => synced?,
         }
-        let delay_ms = self.cache.config().get(keys::LOG_SEGMENT_DELETE_DELAY_MS);
+        let delay_ms = self.ctx.cache.config().get(keys::LOG_SEGMENT_DELETE_DELAY_MS);
         renamed.into_iter().for_each(|path| self.submit_removal(delay_ms, path));
         Ok(())
     }
@@ -101,7 +143,7 @@ impl LogManager {
     /// Schedules the removal of segment files, in the sequence of their log directory.
     pub(super) fn submit_deletion(&self, at: Monotonic, work: DeleteWork) {
         if let Some(state) = work.files.first().and_then(|file| self.state_containing(file)) {
-            self.runtime.submit_at(at, Task::Delete(Arc::clone(state), work).into());
+            self.ctx.runtime.submit_at(at, Task::Delete(Arc::clone(state), work).into());
         }
     }
 
@@ -109,13 +151,14 @@ impl LogManager {
     fn submit_removal(&self, delay_ms: i64, path: PathBuf) {
         if let Some(state) = self.state_containing(&path) {
             let task = Task::RemoveDirectory(Arc::clone(state), path);
-            self.runtime.submit_after(delay_ms, task.into());
+            self.ctx.runtime.submit_after(delay_ms, task.into());
         }
     }
 
     /// Returns the innermost log directory that contains `path`.
     fn state_containing(&self, path: &Path) -> Option<&Arc<DirectoryState>> {
-        let containing = self.states.iter().filter(|state| path.starts_with(&state.directory.path));
+        let containing =
+            self.ctx.states.iter().filter(|state| path.starts_with(&state.directory.path));
         containing.max_by_key(|state| state.directory.path.as_os_str().len())
     }
 
@@ -124,14 +167,17 @@ impl LogManager {
         if let Err(error) = work.run() {
             tracing::warn!("failed to delete segment files: {error}");
             if is_temporary(&error) {
-                self.submit_deletion(self.runtime.monotonic().plus_millis(RETRY_BACKOFF_MS), work);
+                self.submit_deletion(
+                    self.ctx.runtime.monotonic().plus_millis(RETRY_BACKOFF_MS),
+                    work,
+                );
             }
         }
     }
 
     /// Removes a directory that was renamed to `-delete`.
     pub(crate) fn remove_directory(&self, path: PathBuf) {
-        if let Err(error) = self.disk().remove_dir_all(&path) {
+        if let Err(error) = self.ctx.disk().remove_dir_all(&path) {
             tracing::warn!("failed to delete {}: {error}", path.display());
             if is_out_of_files(&error) {
                 self.submit_removal(RETRY_BACKOFF_MS, path);

@@ -1,11 +1,13 @@
 //! Monitors the free space and the state of the log directories.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ottla_protocol::ids::Now;
 use ottla_replication::partition::Directory;
 
-use super::LogManager;
+use super::context::LogContext;
+use super::storage_report::StorageReporter;
 use super::tasks::DirectoryState;
 use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
 
@@ -31,19 +33,29 @@ pub struct DiskUsage {
     pub total: u64,
 }
 
-impl LogManager {
+/// Measures the log directories and maintains their health issues.
+pub(crate) struct DiskMonitor {
+    ctx: Arc<LogContext>,
+    reporter: Arc<StorageReporter>,
+}
+
+impl DiskMonitor {
+    pub(super) fn new(ctx: &Arc<LogContext>, reporter: &Arc<StorageReporter>) -> Self {
+        Self { ctx: Arc::clone(ctx), reporter: Arc::clone(reporter) }
+    }
+
     /// Returns the disk usage of the online log directories, as of the last health check.
     #[must_use]
-    pub(crate) fn disk_usage(&self) -> Vec<DiskUsage> {
-        let online = self.states.iter().filter(|state| state.directory.offline().is_none());
+    pub(crate) fn usage(&self) -> Vec<DiskUsage> {
+        let online = self.ctx.states.iter().filter(|state| state.directory.offline().is_none());
         online.filter_map(|state| state.usage.lock().clone()).collect()
     }
 
     /// Measures the free space of a directory and updates its health issues. May block.
-    pub(super) fn check_disk_usage(&self, state: &DirectoryState) {
+    pub(super) fn check(&self, state: &DirectoryState) {
         let directory = &state.directory;
         let usage = directory.offline().is_none().then(|| self.measure(directory)).flatten();
-        let now = self.runtime.now();
+        let now = self.ctx.runtime.now();
         if let Some(space) = &usage {
             self.check_low_space(space, now);
         }
@@ -51,24 +63,25 @@ impl LogManager {
             let path = directory.path.display().to_string();
             // The subject that stands for "all others" is the path of no directory.
             let is_elsewhere = |subject: &str| {
-                subject != path && self.directories.iter().any(|dir| dir.path == Path::new(subject))
+                subject != path
+                    && self.ctx.directories.iter().any(|dir| dir.path == Path::new(subject))
             };
-            self.health.resolve(now, |issue| {
+            self.ctx.health.resolve(now, |issue| {
                 issue.cause == Cause::DiskFull
                     && !is_elsewhere(&issue.subject)
                     && issue.is_quiet(HEALTH_CHECK_INTERVAL_MS, now)
             });
         }
-        self.add_to_storage_report(state, usage.as_ref());
+        self.reporter.add(state, usage.as_ref());
         *state.usage.lock() = usage;
     }
 
     /// Raises a health issue for each offline directory.
     pub(crate) fn report_offline_directories(&self, now: Now) {
-        for directory in &self.directories {
+        for directory in &self.ctx.directories {
             let Some(reason) = directory.offline() else { continue };
             let path = directory.path.display().to_string();
-            self.health.raise(Cause::DirectoryOffline, &path, now, || {
+            self.ctx.health.raise(Cause::DirectoryOffline, &path, now, || {
                 format!(
                     "{path} is offline: {reason}. Its partitions reject requests; repair the disk, \
                      then restart the node to recover them"
@@ -78,7 +91,7 @@ impl LogManager {
     }
 
     fn measure(&self, directory: &Directory) -> Option<DiskUsage> {
-        let space = self.disk().space(&directory.path).ok()?;
+        let space = self.ctx.disk().space(&directory.path).ok()?;
         if space.available >= (space.total / 100).min(RESUME_BYTES) {
             directory.set_full(false);
         }
@@ -91,7 +104,7 @@ impl LogManager {
         let is_below = |percent| *available < LOW_BYTES && *available < total / 100 * percent;
         let path = path.display().to_string();
         if is_below(LOW_PERCENT) {
-            self.health.raise(Cause::DiskLow, &path, now, || {
+            self.ctx.health.raise(Cause::DiskLow, &path, now, || {
                 format!(
                     "low disk space: {path} has {} MiB free of {} MiB, and produce requests are \
                      rejected when it is full. Lower retention.ms or retention.bytes, delete \
@@ -101,7 +114,8 @@ impl LogManager {
                 )
             });
         } else if !is_below(LOW_PERCENT + 1) {
-            self.health
+            self.ctx
+                .health
                 .resolve(now, |issue| issue.cause == Cause::DiskLow && issue.subject == path);
         }
     }

@@ -9,9 +9,12 @@ use ottla_protocol::ids::{Monotonic, Now};
 use ottla_replication::partition::{Directory, Partition, Unsynced};
 use ottla_storage::dirs::log_dir_name;
 use ottla_storage::{Disk, OpenMode, SharedFlush, StorageError, is_temporary};
+use parking_lot::Mutex;
 
+use super::checkpoints::Checkpoints;
+use super::context::LogContext;
 use super::tasks::DirectoryState;
-use super::{LogJob, LogManager, id};
+use super::{FlushListener, LogJob, id};
 
 /// The minimum interval between recovery point checkpoints, except right after a background flush.
 const CHECKPOINT_INTERVAL_MS: i64 = 5000;
@@ -27,7 +30,29 @@ pub(super) struct FlushTimes {
     last_checkpoint: Monotonic,
 }
 
-impl LogManager {
+/// Syncs logs and advances their recovery points.
+pub(crate) struct Flusher {
+    ctx: Arc<LogContext>,
+    checkpoints: Arc<Checkpoints>,
+    listener: Arc<dyn FlushListener>,
+    /// Logs that startup recovered and must sync before it serves them.
+    recovered: Mutex<Vec<Arc<Partition>>>,
+}
+
+impl Flusher {
+    pub(super) fn new(
+        ctx: &Arc<LogContext>,
+        checkpoints: &Arc<Checkpoints>,
+        listener: &Arc<dyn FlushListener>,
+    ) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            checkpoints: Arc::clone(checkpoints),
+            listener: Arc::clone(listener),
+            recovered: Mutex::default(),
+        }
+    }
+
     /// Flushes a partition's log. If acknowledgements then wait for newer records (group commit), it queues the
     /// next flush instead of running it, so that a busy partition cannot keep a thread from the others.
     pub(crate) fn flush(&self, partition: &Arc<Partition>) {
@@ -46,30 +71,30 @@ impl LogManager {
         };
         if let Some(error) = result.as_ref().err().filter(|error| is_temporary(error)) {
             partition.directory().flush_deferred(id(partition), error);
-            return self.runtime.retry(LogJob::Flush(Arc::clone(partition)));
+            return self.ctx.runtime.retry(LogJob::Flush(Arc::clone(partition)));
         }
         if result.is_ok() {
             partition.directory().flush_done(id(partition));
         }
-        let again = partition.flushed(result, self.runtime.now());
-        self.flush_listener.on_flushed(partition);
+        let again = partition.flushed(result, self.ctx.runtime.now());
+        self.listener.on_flushed(partition);
         if again {
-            self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+            self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
         }
     }
 
-    /// Whether [`LogManager::flush_aged`] has records to sync or recovery points to write, and may run now.
+    /// Whether [`Self::flush_aged`] has records to sync or recovery points to write, and may run now.
     pub(super) fn is_flush_check_due(&self, state: &DirectoryState) -> bool {
         let directory = &state.directory;
         directory.offline().is_none()
             && (directory.has_unsynced() || directory.changed.has_recovery_points())
-            && self.runtime.monotonic() >= state.flush_times.lock().next_pass
+            && self.ctx.runtime.monotonic() >= state.flush_times.lock().next_pass
     }
 
     /// Flushes each log of a directory whose `flush.ms` has expired. Also flushes all its unsynced logs
     /// together, once any of them has waited for `ottla.log.background.flush.ms`.
     pub(super) fn flush_aged(&self, state: &DirectoryState) {
-        let (directory, now) = (&state.directory, self.runtime.now());
+        let (directory, now) = (&state.directory, self.ctx.runtime.now());
         if directory.offline().is_some() {
             return;
         }
@@ -80,7 +105,7 @@ impl LogManager {
         };
         let listed = directory.take_unsynced().into_iter();
         let all: Vec<_> =
-            listed.filter_map(|(id, index)| self.partitions.get(id, index.0)).collect();
+            listed.filter_map(|(id, index)| self.ctx.partitions.get(id, index.0)).collect();
         let is_due = self.submit_due_flushes(&all, now);
         if is_due {
             self.flush_together(directory, &all);
@@ -90,22 +115,22 @@ impl LogManager {
         });
         if is_due || now.monotonic >= last_checkpoint.plus_millis(CHECKPOINT_INTERVAL_MS) {
             last_checkpoint = now.monotonic;
-            self.checkpoint_logs(state);
+            self.checkpoints.checkpoint_logs(state);
         }
         // Pause for three times as long as this pass took, to limit the load on a busy disk.
-        let end = self.runtime.monotonic();
+        let end = self.ctx.runtime.monotonic();
         let next_pass = end.plus(end.since(now.monotonic).saturating_mul(3));
         *state.flush_times.lock() = FlushTimes { next_pass, last_checkpoint };
     }
 
     /// Submits the flushes that `flush.ms` requires. Returns whether a background flush is due.
     fn submit_due_flushes(&self, all: &[Arc<Partition>], now: Now) -> bool {
-        let age_ms = self.cache.config().get(keys::OTTLA_LOG_BACKGROUND_FLUSH_MS);
+        let age_ms = self.ctx.cache.config().get(keys::OTTLA_LOG_BACKGROUND_FLUSH_MS);
         let mut due = false;
         for partition in all {
             match partition.unsynced(now) {
                 Unsynced::Due if partition.request_flush() => {
-                    self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+                    self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                 }
                 Unsynced::Since(waited_ms) => due |= age_ms >= 0 && waited_ms >= age_ms,
                 Unsynced::Due | Unsynced::Nothing => {}
@@ -137,11 +162,11 @@ impl LogManager {
         if started.is_empty() {
             return;
         }
-        match SharedFlush::run(self.disk(), &directory.path, &flushes) {
+        match SharedFlush::run(self.ctx.disk(), &directory.path, &flushes) {
             Ok(true) => {
                 for (partition, covers) in started {
-                    if partition.flushed(Ok(covers), self.runtime.now()) {
-                        self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+                    if partition.flushed(Ok(covers), self.ctx.runtime.now()) {
+                        self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
                     }
                 }
             }
@@ -157,9 +182,14 @@ impl LogManager {
         }
     }
 
+    /// Adds a log for [`Self::sync_recovered`] to sync.
+    pub(super) fn add_recovered(&self, partition: &Arc<Partition>) {
+        self.recovered.lock().push(Arc::clone(partition));
+    }
+
     /// Syncs the logs that startup recovered, before their records are served.
     pub(super) fn sync_recovered(&self) {
-        for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
+        for directory in self.ctx.directories.iter().filter(|d| d.offline().is_none()) {
             let recovered = std::mem::take(&mut *self.recovered.lock());
             let (local, others) =
                 recovered.into_iter().partition(|log| log.directory().id == directory.id);
@@ -177,7 +207,7 @@ impl LogManager {
     /// Syncs a directory's existing files when a full disk kept a flush from writing files such as indexes.
     /// The recovery points do not advance, so the next crash recovery scans these records again.
     fn sync_unflushed(&self, directory: &Arc<Directory>, logs: &[Arc<Partition>]) {
-        let (disk, root) = (self.disk(), &directory.path);
+        let (disk, root) = (self.ctx.disk(), &directory.path);
         let synced = match disk.sync_tree(root, usize::MAX) {
             Ok(false) => sync_each_file(disk, root, logs),
             result => result.map(drop),

@@ -12,28 +12,34 @@
 //! 4. The rename is synced, and then the old log is renamed to `-delete`.
 //!
 //! A directory with the replica's name therefore exists at all times. If a crash leaves two, startup uses the
-//! one in the log directory that the metadata assigns ([`LogManager::directory_for`]).
+//! one in the log directory that the metadata assigns (`open.rs`).
 //!
 //! The copy of a tiered log begins at the replica's local log start offset, with its leader epochs and producer
 //! state. It begins again there if local retention overtakes it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+mod table;
+
 use std::sync::Arc;
 
 use ottla_config::keys;
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::{Monotonic, Now, Offset};
-use ottla_replication::partition::{Directory, Partition, PartitionError, PartitionId};
+use ottla_protocol::ids::{Now, Offset};
+use ottla_replication::partition::{Directory, Partition, PartitionError};
 use ottla_storage::dirs::{self, LogKind, PartitionMetadata};
 use ottla_storage::{AppendError, Log, OpenLog, StorageError, checkpoint};
-use parking_lot::Mutex;
 
-use super::checkpoints::ReplacedLog;
+pub(super) use self::table::MoveTable;
+use self::table::{ClaimedMove, FutureLog, FutureReplica};
+use super::assignments::Assignments;
+use super::checkpoints::{Checkpoints, ReplacedLog};
 use super::claims::{Claim, log_name};
+use super::cleaner::Cleaner;
+use super::context::LogContext;
+use super::deletion::Deleter;
+use super::repair::request_repair;
 use super::tasks::Task;
 use super::throttle::Throttle;
-use super::{LogJob, LogManager, STEPS_PER_SECOND, id};
+use super::{LogJob, STEPS_PER_SECOND, id};
 
 /// The maximum number of bytes copied in one step.
 const STEP_BYTES_MAX: f64 = 1_048_576.0;
@@ -49,70 +55,6 @@ const POLL_INTERVAL_MS: i64 = 10;
 const RETRY_BACKOFF_MS: i64 = 1000;
 /// The dynamic broker setting that limits the copy rate of replica moves.
 const RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-
-/// The replica moves in progress: at most one per local partition.
-#[derive(Default)]
-pub(super) struct Moves {
-    state: Mutex<State>,
-    throttle: Throttle,
-}
-
-#[derive(Default)]
-struct State {
-    /// The workers that have a step submitted, scheduled or running; no more than there are moves.
-    workers: BTreeSet<usize>,
-    /// The partition that the last step copied. Moves take turns, round-robin.
-    last: Option<PartitionId>,
-    moves: BTreeMap<PartitionId, Move>,
-}
-
-struct Move {
-    partition: Arc<Partition>,
-    target: Arc<Directory>,
-    /// Whether a worker is running a step of this move.
-    is_taken: bool,
-    /// `None` before the first step, and while a step owns the future log.
-    future: Option<FutureLog>,
-    /// The future log's directory id, size in bytes and log end offset, for DescribeLogDirs.
-    progress: Option<(Uuid, u64, Offset)>,
-    /// The destination's directory id, set once the copy has caught up. It is reported to the controller.
-    assigned: Option<Uuid>,
-}
-
-/// A move and its future log, taken out of the shared state while one step works on them.
-struct ClaimedMove {
-    id: PartitionId,
-    partition: Arc<Partition>,
-    target: Arc<Directory>,
-    future: Option<FutureLog>,
-}
-
-/// The copy of a replica in its destination directory.
-struct FutureLog {
-    target: Arc<Directory>,
-    dir_name: String,
-    /// `None` until a step opens or creates the log.
-    log: Option<Log>,
-    /// For a resumed move, the offset to truncate to: later records may differ from the replica's.
-    end_max: Option<Offset>,
-    unsynced: u64,
-    requested_at: Option<Monotonic>,
-}
-
-impl FutureLog {
-    fn new(target: &Arc<Directory>, dir_name: String, end_max: Option<Offset>) -> Self {
-        let target = Arc::clone(target);
-        Self { target, dir_name, log: None, end_max, unsynced: 0, requested_at: None }
-    }
-}
-
-/// A future log as DescribeLogDirs reports it.
-pub(crate) struct FutureReplica {
-    pub(crate) partition: Arc<Partition>,
-    pub(crate) directory: Uuid,
-    pub(crate) bytes: u64,
-    pub(crate) lag: i64,
-}
 
 enum Step {
     /// The move continues after this many milliseconds.
@@ -137,87 +79,37 @@ enum MoveError {
 
 type MoveResult<T> = Result<T, MoveError>;
 
-impl Moves {
-    /// Returns the destination to report to the controller for a replica that is about to switch.
-    pub(super) fn assigned(&self, id: PartitionId) -> Option<Uuid> {
-        self.state.lock().moves.get(&id)?.assigned
-    }
-
-    pub(super) fn has(&self, id: PartitionId) -> bool {
-        self.state.lock().moves.contains_key(&id)
-    }
-
-    pub(super) fn future_replicas(&self) -> Vec<FutureReplica> {
-        let state = self.state.lock();
-        let describe = |entry: &Move| {
-            let (directory, bytes, end) = entry.progress?;
-            let lag = entry.partition.log_end_offset().0.saturating_sub(end.0).max(0);
-            let partition = Arc::clone(&entry.partition);
-            Some(FutureReplica { partition, directory, bytes, lag })
-        };
-        state.moves.values().filter_map(describe).collect()
-    }
-
-    /// Closes the future logs. No step may be running. The moves resume when the broker restarts.
-    pub(super) fn stop(&self, now: Now) {
-        let mut state = self.state.lock();
-        for entry in state.moves.values_mut() {
-            let Some(log) = entry.future.as_mut().and_then(|future| future.log.as_mut()) else {
-                continue;
-            };
-            if let Err(error) = log.close(now) {
-                tracing::warn!(partition = %entry.partition.name, "failed to close the future log: {error}");
-            }
-        }
-    }
-
-    /// Claims the next move in round-robin order that no worker has, taking its future log. Ends the worker
-    /// instead if the others suffice.
-    fn take(&self, worker: usize) -> Option<ClaimedMove> {
-        let mut state = self.state.lock();
-        let after = (state.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let mut in_turn = state.moves.range(after).chain(&state.moves);
-        let id = in_turn.find(|(_, entry)| !entry.is_taken).map(|(id, _)| *id);
-        let Some(id) = id.filter(|_| state.workers.len() <= state.moves.len()) else {
-            state.workers.remove(&worker);
-            return None;
-        };
-        state.last = Some(id);
-        let entry = state.moves.get_mut(&id)?;
-        entry.is_taken = true;
-        Some(ClaimedMove {
-            id,
-            partition: Arc::clone(&entry.partition),
-            target: Arc::clone(&entry.target),
-            future: entry.future.take(),
-        })
-    }
-
-    /// Puts the future log back after a step. `finished` is the destination of a move that has ended: that
-    /// move is removed instead, unless it has been given another destination meanwhile.
-    fn put(&self, id: PartitionId, future: Option<FutureLog>, finished: Option<&Directory>) {
-        let mut state = self.state.lock();
-        let Some(entry) = state.moves.get_mut(&id) else { return };
-        entry.is_taken = false;
-        if finished.is_some_and(|done| entry.target.id == done.id) {
-            state.moves.remove(&id);
-            return;
-        }
-        entry.progress = future.as_ref().and_then(|future| {
-            let log = future.log.as_ref()?;
-            Some((future.target.id, log.size_bytes(), log.log_end_offset()))
-        });
-        entry.future = future;
-    }
-
-    fn assign(&self, id: PartitionId, directory: Option<Uuid>) {
-        if let Some(entry) = self.state.lock().moves.get_mut(&id) {
-            entry.assigned = directory;
-        }
-    }
+/// Copies and switches future logs, like Kafka's `ReplicaAlterLogDirsThread`.
+pub(crate) struct Moves {
+    ctx: Arc<LogContext>,
+    checkpoints: Arc<Checkpoints>,
+    deleter: Arc<Deleter>,
+    cleaner: Arc<Cleaner>,
+    assignments: Arc<Assignments>,
+    table: Arc<MoveTable>,
+    throttle: Throttle,
 }
 
-impl LogManager {
+impl Moves {
+    pub(super) fn new(
+        ctx: &Arc<LogContext>,
+        checkpoints: &Arc<Checkpoints>,
+        deleter: &Arc<Deleter>,
+        cleaner: &Arc<Cleaner>,
+        assignments: &Arc<Assignments>,
+        table: &Arc<MoveTable>,
+    ) -> Self {
+        Self {
+            ctx: Arc::clone(ctx),
+            checkpoints: Arc::clone(checkpoints),
+            deleter: Arc::clone(deleter),
+            cleaner: Arc::clone(cleaner),
+            assignments: Arc::clone(assignments),
+            table: Arc::clone(table),
+            throttle: Throttle::default(),
+        }
+    }
+
     /// Moves a replica to `target`. Passing its current directory cancels a running move.
     pub(crate) fn move_replica(&self, partition: &Arc<Partition>, target: &Arc<Directory>) {
         self.begin_move(partition, target, None);
@@ -229,47 +121,36 @@ impl LogManager {
         target: &Arc<Directory>,
         future: Option<FutureLog>,
     ) {
-        let mut state = self.moves.state.lock();
-        let is_in_place = partition.directory().id == target.id;
-        match state.moves.get_mut(&id(partition)) {
-            Some(entry) => entry.target = Arc::clone(target),
-            None if is_in_place => return,
-            None => {
-                let entry = Move {
-                    partition: Arc::clone(partition),
-                    target: Arc::clone(target),
-                    is_taken: false,
-                    future,
-                    progress: None,
-                    assigned: None,
-                };
-                state.moves.insert(id(partition), entry);
-            }
+        if self.table.insert(partition, target, future) {
+            self.start_workers();
         }
-        drop(state);
-        self.start_movers();
+    }
+
+    pub(crate) fn future_replicas(&self) -> Vec<FutureReplica> {
+        self.table.future_replicas()
+    }
+
+    /// Closes the future logs. No step may be running.
+    pub(super) fn stop(&self) {
+        self.table.stop(self.ctx.runtime.now());
     }
 
     /// Starts workers until each move has one, or `num.replica.alter.log.dirs.threads` are running.
-    pub(crate) fn start_movers(&self) {
-        let threads = match self.cache.config().get(keys::NUM_REPLICA_ALTER_LOG_DIRS_THREADS) {
+    pub(crate) fn start_workers(&self) {
+        let threads = match self.ctx.cache.config().get(keys::NUM_REPLICA_ALTER_LOG_DIRS_THREADS) {
             Some(threads) => usize::try_from(threads).unwrap_or(0),
-            None => self.directories.iter().filter(|dir| dir.holds_replicas()).count(),
+            None => self.ctx.directories.iter().filter(|dir| dir.holds_replicas()).count(),
         };
-        let mut state = self.moves.state.lock();
-        let missing = threads.max(1).min(state.moves.len()).saturating_sub(state.workers.len());
-        let started: Vec<_> =
-            (0..).filter(|worker| state.workers.insert(*worker)).take(missing).collect();
-        drop(state);
-        started.into_iter().for_each(|worker| self.submit_step(0, Task::Move(worker)));
+        let started = self.table.add_workers(threads.max(1));
+        started.into_iter().for_each(|worker| self.ctx.submit_step(0, Task::Move(worker)));
     }
 
     /// Resumes the moves whose future logs the previous process left. Call it after the partitions are open
     /// and before they accept records.
-    pub(crate) fn resume_moves(&self) {
-        let image = self.cache.image();
-        for directory in self.directories.iter().filter(|d| d.offline().is_none()) {
-            let listing = match dirs::list_logs(self.disk(), &directory.path) {
+    pub(crate) fn resume(&self) {
+        let image = self.ctx.cache.image();
+        for directory in self.ctx.directories.iter().filter(|d| d.offline().is_none()) {
+            let listing = match dirs::list_logs(self.ctx.disk(), &directory.path) {
                 Ok(listing) => listing,
                 Err(error) => {
                     directory.cleanup_failed("failed to resume replica moves", &error);
@@ -279,19 +160,21 @@ impl LogManager {
             for found in listing.logs.iter().filter(|log| log.kind == LogKind::Future) {
                 let topic = image.topic(&found.topic);
                 let partition =
-                    topic.and_then(|topic| self.partitions.get(topic.id, found.partition.0));
+                    topic.and_then(|topic| self.ctx.partitions.get(topic.id, found.partition.0));
                 let path = directory.path.join(&found.dir_name);
                 let is_resumable = partition.as_ref().is_some_and(|partition| {
-                    let stored = PartitionMetadata::read(self.disk(), &path).ok().flatten();
+                    let stored = PartitionMetadata::read(self.ctx.disk(), &path).ok().flatten();
                     stored.is_some_and(|stored| stored.topic_id == partition.name.topic_id)
                         && partition.directory().id != directory.id
-                        && !self.moves.has(id(partition))
+                        && !self.table.has(id(partition))
                 });
                 match partition.filter(|_| is_resumable) {
                     Some(partition) => self.resume_move(&partition, directory, &found.dir_name),
                     None => {
                         let dirs::FoundLog { dir_name, topic, partition: index, .. } = found;
-                        if let Err(error) = self.mark_deleted(directory, dir_name, topic, *index) {
+                        if let Err(error) =
+                            self.deleter.mark_deleted(directory, dir_name, topic, *index)
+                        {
                             directory.cleanup_failed("failed to delete a future log", &error);
                         }
                     }
@@ -307,18 +190,18 @@ impl LogManager {
     }
 
     /// Runs one step of one move, and schedules the next.
-    pub(super) fn run_mover(&self, worker: usize) {
-        let Some(ClaimedMove { id, partition, target, mut future }) = self.moves.take(worker)
+    pub(super) fn run_worker(&self, worker: usize) {
+        let Some(ClaimedMove { id, partition, target, mut future }) = self.table.take(worker)
         else {
             return;
         };
         let wait_ms = match self.step_move(worker, &partition, &target, &mut future) {
             Ok(Step::Continue(wait_ms)) => {
-                self.moves.put(id, future, None);
+                self.table.put(id, future, None);
                 wait_ms
             }
             Ok(Step::Done) => {
-                self.moves.put(id, future, Some(&target));
+                self.table.put(id, future, Some(&target));
                 0
             }
             Err(stop) => {
@@ -326,7 +209,7 @@ impl LogManager {
                 0
             }
         };
-        self.submit_step(wait_ms, Task::Move(worker));
+        self.ctx.submit_step(wait_ms, Task::Move(worker));
     }
 
     fn step_move(
@@ -351,7 +234,7 @@ impl LogManager {
         let future = match future {
             Some(future) => future,
             None => {
-                let (name, id) = (&partition.name, self.runtime.random_uuid());
+                let (name, id) = (&partition.name, self.ctx.runtime.random_uuid());
                 let dir_name = dirs::future_dir_name(&name.topic, name.index, id);
                 future.insert(FutureLog::new(target, dir_name, None))
             }
@@ -381,20 +264,22 @@ impl LogManager {
             return Ok(());
         }
         let path = future.target.path.join(&future.dir_name);
-        let found = self.directories.iter().position(|directory| directory.id == future.target.id);
-        let was_closed =
-            found.and_then(|at| self.recovery.get(at)).is_some_and(|recovery| recovery.is_clean());
+        let found =
+            self.ctx.directories.iter().position(|directory| directory.id == future.target.id);
+        let was_closed = found
+            .and_then(|at| self.ctx.recovery.get(at))
+            .is_some_and(|recovery| recovery.is_clean());
         let is_new = future.end_max.is_none();
         let (start, _, _) = partition.read_to_copy(Offset::ZERO, 0)?;
         let options = OpenLog {
             recovery_point: Offset::ZERO,
             log_start_offset: if is_new { start } else { Offset::ZERO },
             clean: !is_new && was_closed,
-            now: self.runtime.now(),
+            now: self.ctx.runtime.now(),
         };
         let config = partition.log_config();
         // Recovered records need no sync here: the whole future log is synced before the switch.
-        let opened = Log::open(self.log_disk.clone(), path.clone(), config, options);
+        let opened = Log::open(self.ctx.log_disk.clone(), path.clone(), config, options);
         let (mut log, _) = opened.inspect_err(|error| {
             if error.is_fatal() {
                 future.target.take_offline(&error.to_string());
@@ -406,7 +291,7 @@ impl LogManager {
         // An earlier release may have begun the copy.
         log.require_repair();
         PartitionMetadata { topic_id: partition.name.topic_id }
-            .write_unsynced(self.disk(), &path)?;
+            .write_unsynced(self.ctx.disk(), &path)?;
         future.log = Some(log);
         Ok(())
     }
@@ -419,11 +304,11 @@ impl LogManager {
         future: &mut FutureLog,
     ) -> MoveResult<Option<i64>> {
         let rate =
-            self.cache.config().text(RATE_KEY).and_then(|text| text.trim().parse::<f64>().ok());
+            self.ctx.cache.config().text(RATE_KEY).and_then(|text| text.trim().parse::<f64>().ok());
         let rate = rate.unwrap_or(f64::INFINITY).max(1.0);
         let budget = (rate / STEPS_PER_SECOND).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
         let Some(log) = future.log.as_mut() else { return Ok(None) };
-        let started = self.runtime.now();
+        let started = self.ctx.runtime.now();
         let end = log.log_end_offset();
         let (start, source_end, slice) = partition.read_to_copy(end, budget as u32)?;
         if start > log.log_start_offset() {
@@ -442,8 +327,8 @@ impl LogManager {
             return Ok(Some(0));
         }
         let Some(slice) = slice else { return Ok(None) };
-        if let Some(until) = self.moves.throttle.pause(worker, rate, started.monotonic) {
-            return Ok(Some(self.millis_until(until)));
+        if let Some(until) = self.throttle.pause(worker, rate, started.monotonic) {
+            return Ok(Some(self.ctx.millis_until(until)));
         }
         let bytes = slice.read()?;
         if !slice.is_intact() {
@@ -458,32 +343,32 @@ impl LogManager {
         if is_caught_up {
             return Ok(None);
         }
-        let next = self.moves.throttle.charge(worker, bytes.len() as u64, started.monotonic);
-        Ok(Some(self.millis_until(next)))
+        let next = self.throttle.charge(worker, bytes.len() as u64, started.monotonic);
+        Ok(Some(self.ctx.millis_until(next)))
     }
 
     fn sync_future(&self, future: &mut FutureLog) -> MoveResult<()> {
         let Some(log) = future.log.as_mut() else { return Ok(()) };
         let work = log.flush_work()?;
         work.run()?;
-        log.flushed(work.covers, self.runtime.now());
+        log.flushed(work.covers, self.ctx.runtime.now());
         future.unsynced = 0;
         Ok(())
     }
 
     /// Whether the metadata assigns the replica to `target`. True if `metadata.version` has no directories.
     fn is_assigned(&self, partition: &Partition, target: &Directory) -> bool {
-        let image = self.cache.image();
+        let image = self.ctx.cache.image();
         if !image.metadata_version().has_directories() {
             return true;
         }
         let name = &partition.name;
         let found = image.partition(name.topic_id, name.index);
-        found.and_then(|found| found.directory_of(self.cache.node_id())) == Some(target.id)
+        found.and_then(|found| found.directory_of(self.ctx.cache.node_id())) == Some(target.id)
     }
 
     fn request_assignment(&self, partition: &Partition, future: &mut FutureLog) {
-        let now = self.runtime.now().monotonic;
+        let now = self.ctx.runtime.now().monotonic;
         if future.requested_at.is_none_or(|at| now >= at.plus_millis(RETRY_BACKOFF_MS)) {
             future.requested_at = Some(now);
             self.report_directory(partition, Some(future.target.id));
@@ -492,9 +377,9 @@ impl LogManager {
 
     /// Reports the replica's directory to the controller: `target`, or its current directory if `None`.
     fn report_directory(&self, partition: &Partition, target: Option<Uuid>) {
-        self.moves.assign(id(partition), target);
-        let image = self.cache.image();
-        self.assign_directories(&image, image.topic_by_id(partition.name.topic_id));
+        self.table.assign(id(partition), target);
+        let image = self.ctx.cache.image();
+        self.assignments.assign_directories(&image, image.topic_by_id(partition.name.topic_id));
     }
 
     /// Replaces the replica's log with the future log. Returns false if the switch must be retried.
@@ -506,7 +391,7 @@ impl LogManager {
     ) -> MoveResult<bool> {
         // Sync most of the data before suspending flushes, which delays acknowledgements.
         self.sync_future(future)?;
-        let claim = self.claims.claim(log_name(partition));
+        let claim = self.ctx.claims.claim(log_name(partition));
         if partition.is_removed() {
             // A re-created topic may have the log's name by now. The next step ends the move.
             return Ok(false);
@@ -524,11 +409,11 @@ impl LogManager {
         let switched = self.finish_switch(worker, partition, future, &claim);
         if !matches!(switched, Ok(true)) {
             if partition.release_flushes() {
-                self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+                self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
             }
             return switched;
         }
-        self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+        self.ctx.runtime.submit(LogJob::Flush(Arc::clone(partition)));
         // The switch swapped the logs, so `future.log` is now the old log.
         if let Some(mut log) = future.log.take() {
             log.leave_directory();
@@ -538,17 +423,17 @@ impl LogManager {
         target.changed.everything();
         // Make followers report their disk state again: the leader may still think that it is full.
         target.changed.condition();
-        self.runtime.schedule(self.runtime.monotonic());
-        let synced = dirs::sync_names(self.disk(), &target.path);
+        self.ctx.runtime.schedule(self.ctx.runtime.monotonic());
+        let synced = dirs::sync_names(self.ctx.disk(), &target.path);
         drop(checkpoints);
-        self.forget_replaced(&old, log_name(partition));
+        self.checkpoints.forget_replaced(&old, log_name(partition));
         if let Err(error) = synced {
             // Keep the old log: the rename of the new one is not durable.
             target.cleanup_failed(&format!("failed to delete the old log of {name}"), &error);
             return Ok(true);
         }
         let from = dirs::log_dir_name(&name.topic, name.index);
-        if let Err(error) = self.mark_deleted(&old, &from, &name.topic, name.index) {
+        if let Err(error) = self.deleter.mark_deleted(&old, &from, &name.topic, name.index) {
             let what = format!("failed to delete the old log of {name} after its move");
             old.cleanup_failed(&what, &error);
         }
@@ -556,7 +441,7 @@ impl LogManager {
             partition = %name, from = %old.path.display(), to = %target.path.display(),
             "moved the replica"
         );
-        self.request_repair(partition);
+        request_repair(&self.ctx, partition);
         Ok(true)
     }
 
@@ -569,20 +454,20 @@ impl LogManager {
     ) -> MoveResult<bool> {
         self.copy_chunk(worker, partition, future)?;
         self.sync_future(future)?;
-        self.forget_compaction(partition, claim);
+        self.cleaner.forget_compaction(partition, claim);
         future.target.changed.log_start();
         let start = self.checkpoint_start(partition, future)?;
         let name = dirs::log_dir_name(&partition.name.topic, partition.name.index);
         let (from, to) = (future.target.path.join(&future.dir_name), future.target.path.join(name));
-        if self.disk().exists(&to)? {
+        if self.ctx.disk().exists(&to)? {
             // An earlier move out of this directory failed to delete its old log.
             let name = &partition.name;
             let reason = "has a stale log in the destination log directory";
-            self.try_mark_stray(&future.target, &name.topic, name.index, reason)?;
+            self.deleter.try_mark_stray(&future.target, &name.topic, name.index, reason)?;
         }
-        let now = self.runtime.now();
+        let now = self.ctx.runtime.now();
         let Some(log) = future.log.as_mut() else { return Ok(false) };
-        let Some(source) = self.state_of(&partition.directory()) else { return Ok(false) };
+        let Some(source) = self.ctx.state_of(&partition.directory()) else { return Ok(false) };
         let high_watermark = partition.high_watermark();
         partition.switch_log(log, &future.target, |log, current| -> MoveResult<bool> {
             let has_changed =
@@ -593,7 +478,7 @@ impl LogManager {
             if log.flushed_offset() < current.flushed_offset() {
                 return Ok(false);
             }
-            self.disk().rename(&from, &to)?;
+            self.ctx.disk().rename(&from, &to)?;
             log.moved_to(&to, current.flushed_offset());
             log.update_config(current.config().clone());
             if let Some(highest) = current.highest_remote_offset() {
@@ -609,14 +494,18 @@ impl LogManager {
     /// records do not reappear after a crash. Returns the future log's start offset.
     fn checkpoint_start(&self, partition: &Partition, future: &FutureLog) -> MoveResult<Offset> {
         let start = future.log.as_ref().map_or(Offset::ZERO, Log::log_start_offset);
-        let local = self.replicas_in(&future.target);
+        let local = self.ctx.replicas_in(&future.target);
         let entries = local.iter().filter_map(|other| {
             Some((&*other.name.topic, other.name.index, other.log_start_to_checkpoint()?))
         });
         let own = (&*partition.name.topic, partition.name.index, start);
         let is_tiered = future.log.as_ref().is_some_and(Log::is_tiered);
         let own = Some(own).filter(|_| start > Offset::ZERO || is_tiered);
-        self.write_entries(&future.target, checkpoint::LOG_START, entries.chain(own))?;
+        self.checkpoints.write_entries(
+            &future.target,
+            checkpoint::LOG_START,
+            entries.chain(own),
+        )?;
         Ok(start)
     }
 
@@ -627,9 +516,9 @@ impl LogManager {
             return Ok(());
         }
         let path = future.target.path.join(&future.dir_name);
-        if self.disk().exists(&path)? {
+        if self.ctx.disk().exists(&path)? {
             let name = &partition.name;
-            self.mark_deleted(&future.target, &future.dir_name, &name.topic, name.index)?;
+            self.deleter.mark_deleted(&future.target, &future.dir_name, &name.topic, name.index)?;
         }
         Ok(())
     }
@@ -661,7 +550,7 @@ impl LogManager {
         if let Some(Err(error)) = future.map(|future| self.discard(partition, future)) {
             tracing::warn!(partition = %partition.name, "failed to delete the future log: {error}");
         }
-        self.moves.put(id(partition), None, Some(target));
+        self.table.put(id(partition), None, Some(target));
         self.report_directory(partition, None);
     }
 }

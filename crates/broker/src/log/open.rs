@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytestring::ByteString;
@@ -11,38 +11,20 @@ use ottla_config::TopicConfig;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, PartitionIndex};
-use ottla_replication::partition::{
-    Directory, Partition, PartitionId, PartitionName, is_directory_id,
-};
+use ottla_replication::partition::{Directory, Partition, PartitionName, is_directory_id};
 use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
-use parking_lot::Mutex;
 
 use super::claims::CLAIM_TIMEOUT;
 use super::recovery::RecoveryState;
+use super::repair::request_repair;
 use super::{LogJob, LogManager, topic_config};
-
-/// The replicas whose log could not be opened yet, usually because of a full disk.
-#[derive(Default)]
-pub(super) struct Postponed {
-    /// Whether a [`LogJob::OpenPartitions`] is scheduled.
-    scheduled: AtomicBool,
-    partitions: Mutex<BTreeSet<PartitionId>>,
-}
-
-impl Postponed {
-    pub(super) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
-        let name =
-            |&(id, index): &PartitionId| Some((Arc::clone(&image.topic_by_id(id)?.name), index));
-        self.partitions.lock().iter().filter_map(name).collect()
-    }
-}
 
 impl LogManager {
     /// Logs an error for a new replica of a tiered topic on a broker without tiered storage, and postpones it
     /// instead of creating its log.
     pub(crate) fn skip_tiered(&self, topic: &TopicImage, index: PartitionIndex) {
-        if self.postponed.partitions.lock().insert((topic.id, index)) {
+        if self.ctx.postponed.partitions.lock().insert((topic.id, index)) {
             tracing::error!(
                 "failed to create the replica {}-{index}: the topic has remote.storage.enable=true and tiered \
                  storage is not enabled on this broker; set ottla.remote.storage.url and restart it, or reassign \
@@ -54,12 +36,12 @@ impl LogManager {
 
     /// Whether any local replica has no open log.
     pub(crate) fn has_postponed(&self) -> bool {
-        !self.postponed.partitions.lock().is_empty()
+        !self.ctx.postponed.is_empty()
     }
 
     /// Lets the next failure schedule another [`LogJob::OpenPartitions`]; call it when that job starts.
     pub(crate) fn begin_retry(&self) {
-        self.postponed.scheduled.store(false, Ordering::Release);
+        self.ctx.postponed.scheduled.store(false, Ordering::Release);
     }
 
     /// Calls `reopen` for each topic with a postponed replica, and returns the ids of those topics.
@@ -68,19 +50,19 @@ impl LogManager {
         image: &Image,
         reopen: impl FnMut(&TopicImage),
     ) -> BTreeSet<Uuid> {
-        let postponed = &self.postponed.partitions;
+        let postponed = &self.ctx.postponed.partitions;
         let ids: BTreeSet<Uuid> = postponed.lock().iter().map(|(id, _)| *id).collect();
         ids.iter().filter_map(|id| image.topic_by_id(*id)).for_each(reopen);
         postponed.lock().retain(|&(id, index)| {
             let state = image.partition(id, index);
-            state.is_some_and(|state| state.replicas.contains(&self.cache.node_id()))
-                && self.partitions.get(id, index.0).is_none()
+            state.is_some_and(|state| state.replicas.contains(&self.ctx.cache.node_id()))
+                && self.ctx.partitions.get(id, index.0).is_none()
         });
         ids
     }
 
     fn postpone(&self, topic: &TopicImage, index: PartitionIndex, error: &OpenError) {
-        let postponed = &self.postponed;
+        let postponed = &self.ctx.postponed;
         if postponed.partitions.lock().insert((topic.id, index))
             && !matches!(error, OpenError::Starting)
         {
@@ -91,8 +73,8 @@ impl LogManager {
 
     /// Schedules [`LogJob::OpenPartitions`] if any replica is postponed.
     pub(crate) fn schedule_retry(&self) {
-        if self.has_postponed() && !self.postponed.scheduled.swap(true, Ordering::AcqRel) {
-            self.runtime.retry(LogJob::OpenPartitions);
+        if self.has_postponed() && !self.ctx.postponed.scheduled.swap(true, Ordering::AcqRel) {
+            self.ctx.runtime.retry(LogJob::OpenPartitions);
         }
     }
 
@@ -107,10 +89,10 @@ impl LogManager {
     ) {
         // Wait for a task that still works on a deleted log of this name: it would touch the new log's files.
         // Wait only once, because that task may be stuck and this thread publishes the metadata.
-        let is_retry = self.postponed.partitions.lock().contains(&(topic.id, index));
+        let is_retry = self.ctx.postponed.partitions.lock().contains(&(topic.id, index));
         let timeout = if is_retry { Duration::ZERO } else { CLAIM_TIMEOUT };
         let name = (ByteString::from(&*topic.name), index);
-        let Some(_claim) = self.claims.try_claim(name, timeout) else {
+        let Some(_claim) = self.ctx.claims.try_claim(name, timeout) else {
             return self.postpone(topic, index, &OpenError::Claimed);
         };
         self.open_claimed(topic, config, index, partition);
@@ -123,7 +105,7 @@ impl LogManager {
         index: PartitionIndex,
         partition: &PartitionImage,
     ) {
-        let assigned = partition.directory_of(self.cache.node_id());
+        let assigned = partition.directory_of(self.ctx.cache.node_id());
         let Some((directory, recovery)) = self.directory_for(topic, index, assigned) else {
             tracing::error!(topic = &*topic.name, %index, "no log directory is online for this partition");
             return;
@@ -132,7 +114,7 @@ impl LogManager {
             return;
         }
         let path = directory.path.join(dirs::log_dir_name(&topic.name, index));
-        let is_new = !self.disk().exists(&path).unwrap_or(false);
+        let is_new = !self.ctx.disk().exists(&path).unwrap_or(false);
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
             Ok(OpenedLog { log, must_sync, high_watermark }) => {
@@ -145,20 +127,20 @@ impl LogManager {
                 if partition.replicas.len() > 1 {
                     opened.restore_high_watermark(high_watermark);
                 }
-                opened.apply_metadata(partition, &self.cache, self.runtime.now());
+                opened.apply_metadata(partition, &self.ctx.cache, self.ctx.runtime.now());
                 let opened = Arc::new(opened);
                 if must_sync {
-                    self.recovered.lock().push(Arc::clone(&opened));
+                    self.flusher.add_recovered(&opened);
                 }
-                self.partitions.insert(Arc::clone(&opened));
-                self.request_repair(&opened);
+                self.ctx.partitions.insert(Arc::clone(&opened));
+                request_repair(&self.ctx, &opened);
                 // Set the flags last, or a concurrent checkpoint could clear them and omit the new log.
                 directory.changed.everything();
             }
             Err(error) if error.is_temporary() => self.postpone(topic, index, &error),
             Err(error) => {
                 directory.take_offline(&format!("failed to open {}-{index}: {error}", topic.name));
-                if is_new && self.directories.len() > 1 {
+                if is_new && self.ctx.directories.len() > 1 {
                     self.open_claimed(topic, config, index, partition);
                 }
             }
@@ -169,7 +151,7 @@ impl LogManager {
     /// Returns whether a log with this topic's id exists.
     fn remove_predecessor(&self, replica: &Replica<'_>) -> Result<bool, OpenError> {
         let &Replica { topic, index, state, directory, recovery, ref path, is_new } = replica;
-        let found = match PartitionMetadata::read(self.disk(), path) {
+        let found = match PartitionMetadata::read(self.ctx.disk(), path) {
             // Treat a malformed file as missing: it is written without fsync, so a crash may truncate it.
             Err(dirs::DirsError::Malformed { .. }) => None,
             read => read?.map(|metadata| metadata.topic_id),
@@ -178,7 +160,7 @@ impl LogManager {
         // A log without a topic id may belong to a deleted topic, unless the metadata log rules that out. If
         // this replica is outside the ISR and ELR, set the log aside and fetch from the leader. Otherwise
         // keep the log: it may be the last copy, because the leader may have crashed too.
-        let node = self.cache.node_id();
+        let node = self.ctx.cache.node_id();
         let is_unknown = found.is_none()
             && !self.known_topics.identifies(topic.id, directory.id, state.directory_of(node));
         let is_redundant =
@@ -187,22 +169,22 @@ impl LogManager {
         let starts_empty = is_foreign || is_stray || (is_new && state.replicas.len() > 1);
         let name = (ByteString::from(&*topic.name), index);
         if starts_empty && recovery.has(&topic.name, index) {
-            if !self.is_serving() {
+            if !self.ctx.is_serving() {
                 return Err(OpenError::Starting);
             }
             directory.changed.everything();
             directory.checkpoints.lock().insert(name.clone());
             recovery.forget(&topic.name, index);
         }
-        if !self.purge_checkpoints(directory, &name) {
+        if !self.checkpoints.purge(directory, &name) {
             return Err(OpenError::Checkpoint);
         }
         if is_foreign {
             let from = dirs::log_dir_name(&topic.name, index);
-            self.mark_deleted(directory, &from, &topic.name, index)?;
+            self.deleter.mark_deleted(directory, &from, &topic.name, index)?;
         } else if is_stray {
             let reason = "has no topic id and will be replicated again";
-            self.try_mark_stray(directory, &topic.name, index, reason)?;
+            self.deleter.try_mark_stray(directory, &topic.name, index, reason)?;
         }
         Ok(found == Some(topic.id))
     }
@@ -217,25 +199,25 @@ impl LogManager {
         let (recovery_point, log_start_offset) = recovery.offsets(&topic.name, index);
         let high_watermark = recovery.high_watermark(&topic.name, index);
         // Always recover a log that is opened after startup: a full disk may have interrupted its creation.
-        let clean = recovery.is_clean() && !self.is_serving();
-        let now = self.runtime.now();
+        let clean = recovery.is_clean() && !self.ctx.is_serving();
+        let now = self.ctx.runtime.now();
         let options = OpenLog { recovery_point, log_start_offset, clean, now };
-        let config = self.cache.config();
-        let log_config = topic_config::log_config(topic_config, &config, self.runtime.random());
-        let disk = self.log_disk.clone();
+        let config = self.ctx.cache.config();
+        let log_config = topic_config::log_config(topic_config, &config, self.ctx.runtime.random());
+        let disk = self.ctx.log_disk.clone();
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         recovery.forget(&topic.name, index);
         report_recovery(&topic.name, index, &report);
-        let repairer = self.state_of(replica.directory).map(|state| &state.repairer);
+        let repairer = self.ctx.state_of(replica.directory).map(|state| &state.repairer);
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
             log.require_repair();
         }
-        if report.must_sync && self.is_serving() {
+        if report.must_sync && self.ctx.is_serving() {
             log.sync(now)?;
             report.must_sync = false;
         }
         if !has_topic_id {
-            PartitionMetadata { topic_id: topic.id }.write_unsynced(self.disk(), path)?;
+            PartitionMetadata { topic_id: topic.id }.write_unsynced(self.ctx.disk(), path)?;
         }
         Ok(OpenedLog { log, must_sync: report.must_sync, high_watermark })
     }
@@ -252,9 +234,9 @@ impl LogManager {
         index: PartitionIndex,
         assigned: Option<Uuid>,
     ) -> Option<(&Arc<Directory>, &RecoveryState)> {
-        let all = self.directories.iter().zip(&self.recovery);
+        let all = self.ctx.directories.iter().zip(&self.ctx.recovery);
         let mut all = all.filter(|(directory, _)| directory.holds_replicas());
-        if self.directories.len() == 1 {
+        if self.ctx.directories.len() == 1 {
             return all.next();
         }
         let is_assigned = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
@@ -276,14 +258,14 @@ impl LogManager {
         let name = dirs::log_dir_name(&topic.name, index);
         let online = all.filter(|(directory, _)| directory.offline().is_none());
         let has_files = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
-            self.disk().exists(&directory.path.join(&name)).unwrap_or(false)
+            self.ctx.disk().exists(&directory.path.join(&name)).unwrap_or(false)
         };
         let candidates: Vec<_> = online.clone().filter(has_files).collect();
         let chosen = candidates.iter().copied().find(is_assigned).or_else(|| {
             let rank = |candidate: &&(&Arc<Directory>, _)| {
                 let dir = candidate.0.path.join(&name);
                 // A log of an earlier topic with the same name ranks last, whatever its size.
-                let is_foreign = PartitionMetadata::read(self.disk(), &dir)
+                let is_foreign = PartitionMetadata::read(self.ctx.disk(), &dir)
                     .is_ok_and(|stored| stored.is_some_and(|stored| stored.topic_id != topic.id));
                 (!is_foreign, self.log_bytes(&dir))
             };
@@ -291,12 +273,17 @@ impl LogManager {
         });
         if let Some(found) = chosen {
             for (other, _) in candidates.iter().filter(|(other, _)| other.id != found.0.id) {
-                self.mark_stray(other, &topic.name, index, "also exists in another log directory");
+                self.deleter.mark_stray(
+                    other,
+                    &topic.name,
+                    index,
+                    "also exists in another log directory",
+                );
             }
             return Some(found);
         }
         let load = |(dir, _): &(&Arc<Directory>, _)| {
-            (self.is_cordoned(dir), dir.is_stalled(), self.partitions.count_in(dir.id))
+            (self.ctx.is_cordoned(dir), dir.is_stalled(), self.ctx.partitions.count_in(dir.id))
         };
         let least_loaded = || online.filter(|(dir, _)| dir.accepts_replicas()).min_by_key(load);
         candidates.first().copied().or(assigned_dir).or_else(least_loaded)
@@ -305,41 +292,9 @@ impl LogManager {
     /// Returns the total size of the segments in `dir`. An unreadable directory yields `u64::MAX`, so that it
     /// is not mistaken for empty; opening it reports the error.
     fn log_bytes(&self, dir: &Path) -> u64 {
-        let Ok(entries) = self.disk().list(dir) else { return u64::MAX };
+        let Ok(entries) = self.ctx.disk().list(dir) else { return u64::MAX };
         let logs = entries.iter().filter(|entry| entry.name.ends_with(".log"));
         logs.map(|entry| entry.len).sum()
-    }
-
-    /// Renames a log's directory to `-stray`, so that it is kept on disk but never loaded.
-    pub(super) fn mark_stray(
-        &self,
-        directory: &Directory,
-        topic: &str,
-        index: PartitionIndex,
-        why: &str,
-    ) {
-        if let Err(error) = self.try_mark_stray(directory, topic, index, why) {
-            let what = format!("failed to rename the stray log of {topic}-{index}");
-            directory.cleanup_failed(&what, &error);
-        }
-    }
-
-    pub(super) fn try_mark_stray(
-        &self,
-        directory: &Directory,
-        topic: &str,
-        index: PartitionIndex,
-        why: &str,
-    ) -> Result<(), dirs::DirsError> {
-        let from = dirs::log_dir_name(topic, index);
-        let to = dirs::stray_dir_name(topic, index, self.runtime.random_uuid());
-        dirs::rename_log(self.disk(), &directory.path, &from, &to)?;
-        tracing::warn!(
-            "{topic}-{index} {why}; its log is kept as {}: delete it if you do not need its \
-             records",
-            directory.path.join(to).display()
-        );
-        Ok(())
     }
 }
 

@@ -49,7 +49,7 @@ impl LogManager {
         let mut read = || {
             pending.retain_mut(|(partition, offsets)| {
                 while let Some(&offset) = offsets.last()
-                    && self.runtime.monotonic() < deadline
+                    && self.ctx.runtime.monotonic() < deadline
                 {
                     match record_time(partition, offset) {
                         Err(StorageError::Cold(cold)) => {
@@ -65,11 +65,11 @@ impl LogManager {
             });
         };
         if count > INLINE_MAX {
-            self.runtime.run_blocking(&mut read);
+            self.ctx.runtime.run_blocking(&mut read);
         } else {
             read();
         }
-        pending.is_empty() || self.runtime.monotonic() >= deadline
+        pending.is_empty() || self.ctx.runtime.monotonic() >= deadline
     }
 }
 

@@ -15,7 +15,9 @@ use ottla_replication::partition::{Directory, Partition, PartitionError, Partiti
 use ottla_storage::{Disk, Log, RepairStatus, SegmentRepair, checkpoint};
 use parking_lot::Mutex;
 
-use super::{LogManager, id};
+use super::checkpoints::Checkpoints;
+use super::context::LogContext;
+use super::id;
 
 const CHECKPOINT: &str = "ottla-repair-checkpoint";
 /// Replaces the fingerprint of a log whose repair has not finished.
@@ -92,18 +94,18 @@ impl Repairer {
     }
 
     /// Runs one step. Returns the delay before the next in milliseconds; `None` once the pass has ended.
-    pub(super) fn step(&self, logs: &LogManager) -> Option<i64> {
-        let began = logs.runtime.monotonic();
+    pub(super) fn step(&self, ctx: &LogContext, checkpoints: &Checkpoints) -> Option<i64> {
+        let began = ctx.runtime.monotonic();
         let mut current = self.pass.lock();
-        let mut pass = current.take().unwrap_or_else(|| self.begin_pass(logs));
+        let mut pass = current.take().unwrap_or_else(|| self.begin_pass(ctx));
         let mut bytes = 0;
         while bytes < STEP_BYTES {
             let Some(&log) = pass.remaining.front() else {
-                self.save(logs);
+                self.save(ctx, checkpoints);
                 return None;
             };
-            let done = logs.replica_in(&self.directory, log).and_then(|partition| {
-                pass.advance(logs, &partition).unwrap_or_else(|error| {
+            let done = ctx.replica_in(&self.directory, log).and_then(|partition| {
+                pass.advance(ctx, &partition).unwrap_or_else(|error| {
                     self.on_failure(&partition, &*error, began);
                     None
                 })
@@ -115,21 +117,20 @@ impl Repairer {
             bytes += done.unwrap_or(0).clamp(OPERATION_BYTES_MIN, STEP_BYTES);
         }
         *current = Some(pass);
-        let took_ms = logs.runtime.monotonic().since(began).as_millis();
+        let took_ms = ctx.runtime.monotonic().since(began).as_millis();
         Some(i64::try_from(took_ms).unwrap_or(RETRY_MS).clamp(PAUSE_MS_MIN, RETRY_MS))
     }
 
     /// Abandons the pass and writes the checkpoint. The logs must be closed.
-    pub(super) fn stop(&self, logs: &LogManager) {
+    pub(super) fn stop(&self, ctx: &LogContext, checkpoints: &Checkpoints) {
         *self.pass.lock() = None;
-        self.save(logs);
+        self.save(ctx, checkpoints);
     }
 
-    fn begin_pass(&self, logs: &LogManager) -> Pass {
+    fn begin_pass(&self, ctx: &LogContext) -> Pass {
         *self.due.lock() = Monotonic::NEVER;
         let reported = std::mem::take(&mut *self.reported.lock());
-        for partition in
-            reported.into_iter().filter_map(|log| logs.replica_in(&self.directory, log))
+        for partition in reported.into_iter().filter_map(|log| ctx.replica_in(&self.directory, log))
         {
             // A replica that is offline or removed needs no repair.
             let _ = partition.replace_segments(|log| {
@@ -137,7 +138,7 @@ impl Repairer {
                 Ok(())
             });
         }
-        let mut marked = logs.replicas_in(&self.directory);
+        let mut marked = ctx.replicas_in(&self.directory);
         marked.retain(|partition| {
             partition.with_replica(|log, _| log.needs_repair()).unwrap_or(false)
         });
@@ -166,12 +167,12 @@ impl Repairer {
     }
 
     /// Writes the checkpoint if it has changed. A log that is not open would lose its entry, so none may exist.
-    fn save(&self, logs: &LogManager) {
-        if !self.directory.holds_replicas() || !logs.is_serving() || logs.has_postponed() {
+    fn save(&self, ctx: &LogContext, checkpoints: &Checkpoints) {
+        if !self.directory.holds_replicas() || !ctx.is_serving() || !ctx.postponed.is_empty() {
             return;
         }
         let name = |partition: &Partition| (partition.name.topic.to_string(), partition.name.index);
-        let replicas = logs.replicas_in(&self.directory);
+        let replicas = ctx.replicas_in(&self.directory);
         let entries: checkpoint::Offsets = (replicas.iter())
             .filter_map(|it| Some((name(it), it.with_replica(|log, _| entry(log)).ok()??)))
             .collect();
@@ -180,31 +181,29 @@ impl Repairer {
         }
         // Only this type writes the file, so it needs no checkpoint lock.
         let lookup = |partition: &Partition| entries.get(&name(partition)).copied();
-        if logs.write_checkpoint(&self.directory, CHECKPOINT, lookup).is_some() {
+        if checkpoints.write_checkpoint(&self.directory, CHECKPOINT, lookup).is_some() {
             *self.stored.lock() = Some(entries);
         }
     }
 }
 
-impl LogManager {
-    /// Schedules the repair of a log in which the scrub has found an unreadable batch, unless it is marked.
-    pub(super) fn report_unrepaired(&self, partition: &Partition) {
-        if partition.with_replica(|log, _| !log.needs_repair()).unwrap_or(false)
-            && let Some(state) = self.state_of(&partition.directory())
-        {
-            state.repairer.reported.lock().insert(id(partition));
-            state.repairer.request_pass(self.runtime.monotonic());
-        }
+/// Schedules the repair of a log in which the scrub has found an unreadable batch, unless it is marked.
+pub(super) fn report_unrepaired(ctx: &LogContext, partition: &Partition) {
+    if partition.with_replica(|log, _| !log.needs_repair()).unwrap_or(false)
+        && let Some(state) = ctx.state_of(&partition.directory())
+    {
+        state.repairer.reported.lock().insert(id(partition));
+        state.repairer.request_pass(ctx.runtime.monotonic());
     }
+}
 
-    /// Schedules a pass if a log that has just arrived in its directory is marked.
-    pub(super) fn request_repair(&self, partition: &Partition) {
-        if partition.with_replica(|log, _| log.needs_repair()).unwrap_or(false)
-            && let Some(state) = self.state_of(&partition.directory())
-        {
-            let delay_ms = self.cache.config().get(keys::LOG_INITIAL_TASK_DELAY_MS);
-            state.repairer.request_pass(self.runtime.monotonic().plus_millis(delay_ms));
-        }
+/// Schedules a pass if a log that has just arrived in its directory is marked.
+pub(super) fn request_repair(ctx: &LogContext, partition: &Partition) {
+    if partition.with_replica(|log, _| log.needs_repair()).unwrap_or(false)
+        && let Some(state) = ctx.state_of(&partition.directory())
+    {
+        let delay_ms = ctx.cache.config().get(keys::LOG_INITIAL_TASK_DELAY_MS);
+        state.repairer.request_pass(ctx.runtime.monotonic().plus_millis(delay_ms));
     }
 }
 
@@ -212,7 +211,7 @@ impl Pass {
     /// Continues the repair of a log. Returns the bytes processed; `None` if the log is finished.
     fn advance(
         &mut self,
-        logs: &LogManager,
+        ctx: &LogContext,
         partition: &Partition,
     ) -> Result<Option<u32>, Box<dyn std::error::Error>> {
         if self.segment.is_none() {
@@ -221,7 +220,7 @@ impl Pass {
         let Some(segment) = &mut self.segment else { return Ok(None) };
         let bytes = segment.step(STEP_BYTES)?;
         let status =
-            partition.replace_segments(|log| log.advance_repair(segment, logs.runtime.now()))?;
+            partition.replace_segments(|log| log.advance_repair(segment, ctx.runtime.now()))?;
         if let RepairStatus::Repaired(path) = &status {
             tracing::info!("repaired empty batches that clients cannot read in {}", path.display());
         }

@@ -13,8 +13,10 @@ use ottla_storage::{ScrubStart, SegmentScrub};
 use parking_lot::Mutex;
 
 use self::findings::Findings;
+use super::context::LogContext;
+use super::repair::report_unrepaired;
 use super::tasks::{DirectoryState, Task};
-use super::{DirectoryWork, LogManager, id};
+use super::{DirectoryWork, id};
 use crate::observability::health::{Cause, HEALTH_CHECK_INTERVAL_MS};
 
 /// The bounds of the bytes that one step verifies; within them, a step takes a tenth of the rate limit. Opening
@@ -34,14 +36,14 @@ pub struct ScrubStatus {
     pub last_pass: Option<Timestamp>,
 }
 
-/// The scrubber of one directory.
-pub(super) struct Scrubber {
+/// The scrubber's progress in one directory.
+pub(super) struct DirectoryScrub {
     /// Held during a step, and so during I/O.
     state: Mutex<State>,
 }
 
-/// The shared state of the scrubbers, in the order of the directories. The lock is never held during I/O.
-pub(super) struct ScrubSummaries(Mutex<Vec<Summary>>);
+/// Each directory's summary, in the order of the directories. The lock is never held during I/O.
+struct ScrubSummaries(Mutex<Vec<Summary>>);
 
 #[derive(Default, Clone)]
 struct Summary {
@@ -84,7 +86,7 @@ struct Cursor {
     segment: Option<SegmentScrub>,
 }
 
-impl Scrubber {
+impl DirectoryScrub {
     pub(super) fn new(directory: &Arc<Directory>) -> Self {
         let state = State {
             directory: Arc::clone(directory),
@@ -108,7 +110,7 @@ impl Scrubber {
 }
 
 impl ScrubSummaries {
-    pub(super) fn new(directories: usize) -> Self {
+    fn new(directories: usize) -> Self {
         Self(Mutex::new(vec![Summary::default(); directories]))
     }
 
@@ -137,9 +139,19 @@ impl State {
     }
 }
 
-impl LogManager {
-    pub(crate) fn scrub_status(&self) -> ScrubStatus {
-        let all = self.scrub_summaries.0.lock();
+/// Verifies the logs of all directories. Kafka has no counterpart.
+pub(crate) struct Scrubber {
+    ctx: Arc<LogContext>,
+    summaries: ScrubSummaries,
+}
+
+impl Scrubber {
+    pub(super) fn new(ctx: &Arc<LogContext>) -> Self {
+        Self { ctx: Arc::clone(ctx), summaries: ScrubSummaries::new(ctx.directories.len()) }
+    }
+
+    pub(crate) fn status(&self) -> ScrubStatus {
+        let all = self.summaries.0.lock();
         let statuses = || all.iter().map(|summary| summary.status);
         ScrubStatus {
             bytes: statuses().map(|status| status.bytes).sum(),
@@ -150,11 +162,11 @@ impl LogManager {
 
     /// Returns true if the directory's scrubber is idle and has work; the caller must then submit a step. The
     /// periodic health check calls this, so an idle scrubber needs no timer and still notices changed settings.
-    pub(super) fn resume_scrub(&self, of: &DirectoryState) -> bool {
-        let now = self.runtime.monotonic();
+    pub(super) fn resume(&self, of: &DirectoryState) -> bool {
+        let now = self.ctx.runtime.monotonic();
         // A running step holds the lock, and may hang on its disk.
-        let Some(mut state) = of.scrubber.state.try_lock() else { return false };
-        self.scrub_summaries.update(of, |summary| state.rescans.append(&mut summary.arrivals));
+        let Some(mut state) = of.scrub.state.try_lock() else { return false };
+        self.summaries.update(of, |summary| state.rescans.append(&mut summary.arrivals));
         state.idle_since.get_or_insert(now);
         let may_scrub =
             self.scrub_rate() > 0 && (state.has_work() || self.is_pass_due(&state, now));
@@ -164,22 +176,24 @@ impl LogManager {
     }
 
     /// Runs one step of a directory's scrub, and schedules the next if work remains.
-    pub(super) fn run_scrub(&self, of: &Arc<DirectoryState>) {
-        let mut state = of.scrubber.state.lock();
+    pub(super) fn run_step(&self, of: &Arc<DirectoryState>) {
+        let mut state = of.scrub.state.lock();
         let (now, rate) =
-            (self.runtime.monotonic(), self.scrub_summaries.share(of, self.scrub_rate()));
+            (self.ctx.runtime.monotonic(), self.summaries.share(of, self.scrub_rate()));
         let begins_pass = rate > 0 && self.is_pass_due(&state, now);
-        for log in state.findings.recheck(self, &of.directory, now, begins_pass) {
-            let Some(partition) = self.partitions.get(log.0, log.1.0) else { continue };
-            match self.state_of(&partition.directory()).filter(|owner| owner.number != of.number) {
-                Some(owner) => {
-                    self.scrub_summaries.update(owner, |other| other.arrivals.insert(log))
-                }
+        for log in state.findings.recheck(&self.ctx, &of.directory, now, begins_pass) {
+            let Some(partition) = self.ctx.partitions.get(log.0, log.1.0) else { continue };
+            match self
+                .ctx
+                .state_of(&partition.directory())
+                .filter(|owner| owner.number != of.number)
+            {
+                Some(owner) => self.summaries.update(owner, |other| other.arrivals.insert(log)),
                 None => Some(state.rescans.insert(log)),
             };
         }
         if begins_pass {
-            let logs = self.replicas_in(&of.directory).iter().map(|log| id(log)).collect();
+            let logs = self.ctx.replicas_in(&of.directory).iter().map(|log| id(log)).collect();
             state.pass = Some(Pass { remaining: self.rotated(logs), has_skipped: false });
         }
         if rate == 0 {
@@ -196,36 +210,37 @@ impl LogManager {
         }
         let is_active = rate > 0 && state.has_work();
         self.publish_scrub(of, &mut state, is_active);
-        state.findings.save(self, &of.directory);
+        state.findings.save(&self.ctx, &of.directory);
         state.is_scheduled = is_active;
         if is_active {
-            let wait_ms = pause_ms(state.last_step, rate, self.runtime.monotonic());
+            let wait_ms = pause_ms(state.last_step, rate, self.ctx.runtime.monotonic());
             drop(state);
             let step = Task::Directory(Arc::clone(of), DirectoryWork::Scrub);
-            self.submit_step(wait_ms.min(HEALTH_CHECK_INTERVAL_MS), step);
+            self.ctx.submit_step(wait_ms.min(HEALTH_CHECK_INTERVAL_MS), step);
         }
     }
 
     /// Updates the directory's summary and, if its findings changed, the node's health issues.
     fn publish_scrub(&self, of: &DirectoryState, state: &mut State, is_active: bool) {
-        let messages = state.findings.take_messages(self);
-        let mut all = self.scrub_summaries.0.lock();
+        let messages = state.findings.take_messages(&self.ctx);
+        let mut all = self.summaries.0.lock();
         let Some(summary) = all.get_mut(of.number) else { return };
         summary.status = ScrubStatus { corrupt_batches: state.findings.count(), ..state.status };
         summary.is_active = is_active;
         if let Some(messages) = messages {
             summary.messages = messages;
             let messages = all.iter().flat_map(|summary| summary.messages.clone()).collect();
-            self.health.replace_all(Cause::CorruptBatch, messages, self.runtime.now());
+            self.ctx.health.replace_all(Cause::CorruptBatch, messages, self.ctx.runtime.now());
         }
     }
 
     fn scrub_rate(&self) -> u64 {
-        u64::try_from(self.cache.config().get(keys::OTTLA_LOG_SCRUB_BYTES_PER_SECOND)).unwrap_or(0)
+        u64::try_from(self.ctx.cache.config().get(keys::OTTLA_LOG_SCRUB_BYTES_PER_SECOND))
+            .unwrap_or(0)
     }
 
     fn is_pass_due(&self, state: &State, now: Monotonic) -> bool {
-        let config = self.cache.config();
+        let config = self.ctx.cache.config();
         let mut wait_ms = config.get(keys::OTTLA_LOG_SCRUB_INTERVAL_MS);
         if !state.has_passed {
             wait_ms = wait_ms.min(config.get(keys::LOG_INITIAL_TASK_DELAY_MS));
@@ -238,7 +253,7 @@ impl LogManager {
     /// logs and segments over time.
     fn rotated<T>(&self, mut items: VecDeque<T>) -> VecDeque<T> {
         if items.len() > 1 {
-            let first = self.runtime.random() % items.len() as u64;
+            let first = self.ctx.runtime.random() % items.len() as u64;
             items.rotate_left(usize::try_from(first).unwrap_or(0));
         }
         items
@@ -250,19 +265,19 @@ impl LogManager {
             self.next_log(state);
             return 0;
         };
-        let Some(partition) = self.replica_in(&state.directory, cursor.log) else { return 0 };
+        let Some(partition) = self.ctx.replica_in(&state.directory, cursor.log) else { return 0 };
         let charged = if let Some(mut segment) = cursor.segment.take() {
             match partition.with_replica(|log, _| log.has_segment(segment.base())) {
                 Ok(true) => {
                     let was_reported = segment.needs_repair();
                     let (bytes, corrupt) = segment.step(budget);
                     if segment.needs_repair() && !was_reported {
-                        self.report_unrepaired(&partition);
+                        report_unrepaired(&self.ctx, &partition);
                     }
                     state.status.bytes += bytes;
                     if let Some(corrupt) = corrupt {
                         state.findings.confirm(
-                            self,
+                            &self.ctx,
                             &state.directory,
                             cursor.log,
                             corrupt.location,
@@ -300,7 +315,7 @@ impl LogManager {
         let Some(log) = next.or_else(|| state.pass.as_mut()?.remaining.pop_front()) else {
             return self.end_pass(state);
         };
-        let Some(partition) = self.replica_in(&state.directory, log) else { return };
+        let Some(partition) = self.ctx.replica_in(&state.directory, log) else { return };
         match partition.with_replica(|log, _| log.segment_bases().collect()) {
             Ok(bases) => {
                 state.current = Some(Cursor { log, remaining: self.rotated(bases), segment: None });
@@ -311,7 +326,7 @@ impl LogManager {
 
     fn end_pass(&self, state: &mut State) {
         let Some(pass) = state.pass.take() else { return };
-        let now = self.runtime.now();
+        let now = self.ctx.runtime.now();
         (state.idle_since, state.has_passed) = (Some(now.monotonic), true);
         if pass.has_skipped {
             tracing::warn!(

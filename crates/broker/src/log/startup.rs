@@ -78,7 +78,7 @@ impl LogManager {
     pub(crate) fn open_log(&self, image: &Image, task: &OpenTask) {
         let Some(topic) = image.topic_by_id(task.topic_id) else { return };
         let Some(partition) = topic.partition(task.index) else { return };
-        if topic_config::is_unsupported_tiered(image, &self.cache.config(), &topic.name) {
+        if topic_config::is_unsupported_tiered(image, &self.ctx.cache.config(), &topic.name) {
             return self.skip_tiered(topic, task.index);
         }
         self.open_partition(topic, &task.config, task.index, partition);
@@ -88,28 +88,28 @@ impl LogManager {
     pub(crate) fn finish_opening(&self, image: &Image) -> Result<(), DirsError> {
         self.check_not_tiered(image)?;
         self.start_error.lock().take().map_or(Ok(()), Err)?;
-        self.sync_recovered();
+        self.flusher.sync_recovered();
         // Recovery may have truncated a log below its cleaner offset, which appends would hide.
-        for state in self.states.iter().filter(|state| state.directory.offline().is_none()) {
+        for state in self.ctx.states.iter().filter(|state| state.directory.offline().is_none()) {
             let _writing = state.directory.checkpoints.lock();
-            self.write_cleaner_offsets(state);
+            self.checkpoints.write_cleaner_offsets(state);
         }
         Ok(())
     }
 
     /// Checkpoints the recovered directories, so that a start after the next crash need not scan them again.
     pub(crate) fn checkpoint_recovered(&self) {
-        for (state, recovery) in self.states.iter().zip(&self.recovery) {
+        for (state, recovery) in self.ctx.states.iter().zip(&self.ctx.recovery) {
             if !recovery.is_clean() {
                 state.directory.changed.everything();
-                self.submit_work(state, DirectoryWork::RecoveryPoints);
+                self.ctx.submit_work(state, DirectoryWork::RecoveryPoints);
             }
         }
     }
 
     /// Whether a log with records disappeared while the broker was down.
     pub(crate) fn lacks_log(&self) -> bool {
-        self.recovery.iter().any(|recovery| recovery.lacks_log)
+        self.ctx.recovery.iter().any(|recovery| recovery.lacks_log)
     }
 
     /// Removes the clean shutdown markers. Call it as late as possible before any log changes: if startup is
@@ -118,8 +118,10 @@ impl LogManager {
     ///
     /// Fails if no file descriptor is left, because no log may change while its directory has a marker.
     pub(crate) fn remove_clean_shutdown_markers(&self) -> Result<(), DirsError> {
-        for directory in self.directories.iter().filter(|directory| directory.offline().is_none()) {
-            match CleanShutdown::delete(self.disk(), &directory.path) {
+        for directory in
+            self.ctx.directories.iter().filter(|directory| directory.offline().is_none())
+        {
+            match CleanShutdown::delete(self.ctx.disk(), &directory.path) {
                 Ok(()) => {}
                 Err(error) if error.is_out_of_files() => return Err(error),
                 Err(error) => directory.take_offline(&error.to_string()),
@@ -129,11 +131,12 @@ impl LogManager {
     }
 
     fn tasks(&self) -> Vec<OpenTask> {
-        let image = self.cache.image();
+        let image = self.ctx.cache.image();
         let tasks = image.topics().flat_map(|topic| {
             let local =
-                topic.partitions().filter(|(_, p)| p.replicas.contains(&self.cache.node_id()));
-            let config = Arc::new(topic_config::config(&image, &self.cache.config(), &topic.name));
+                topic.partitions().filter(|(_, p)| p.replicas.contains(&self.ctx.cache.node_id()));
+            let config =
+                Arc::new(topic_config::config(&image, &self.ctx.cache.config(), &topic.name));
             local.map(move |(index, _)| {
                 let config = Arc::clone(&config);
                 OpenTask { topic_id: topic.id, index, config }
@@ -143,11 +146,11 @@ impl LogManager {
     }
 
     fn check_not_tiered(&self, image: &Image) -> Result<(), DirsError> {
-        if self.cache.config().has_tiered_storage() {
+        if self.ctx.cache.config().has_tiered_storage() {
             return Ok(());
         }
-        let paths: Vec<_> = self.directories.iter().map(|dir| dir.path.clone()).collect();
-        check_not_tiered(self.disk(), &paths, image, self.cache.node_id())
+        let paths: Vec<_> = self.ctx.directories.iter().map(|dir| dir.path.clone()).collect();
+        check_not_tiered(self.ctx.disk(), &paths, image, self.ctx.cache.node_id())
     }
 
     /// Removes `-delete` directories, marks stray logs, and warns about unknown entries. A future log whose
@@ -155,12 +158,12 @@ impl LogManager {
     ///
     /// Fails if no file descriptor is left: continuing could create an empty log in place of a future log.
     fn remove_leftover_directories(&self) -> Result<(), DirsError> {
-        for (state, recovery) in self.states.iter().zip(&self.recovery) {
+        for (state, recovery) in self.ctx.states.iter().zip(&self.ctx.recovery) {
             let directory = &state.directory;
             if directory.offline().is_some() {
                 continue;
             }
-            let listing = match dirs::list_logs(self.disk(), &directory.path) {
+            let listing = match dirs::list_logs(self.ctx.disk(), &directory.path) {
                 Ok(listing) => listing,
                 Err(error) if error.is_out_of_files() => return Err(error),
                 Err(error) => {
@@ -175,11 +178,13 @@ impl LogManager {
                 match log.kind {
                     dirs::LogKind::Delete => {
                         let path = directory.path.join(&log.dir_name);
-                        self.runtime.submit(Task::RemoveDirectory(Arc::clone(state), path).into());
+                        self.ctx
+                            .runtime
+                            .submit(Task::RemoveDirectory(Arc::clone(state), path).into());
                     }
                     dirs::LogKind::Normal if !self.is_replica(&log.topic, log.partition) => {
                         let reason = "is not assigned to this broker, probably after a deletion or reassignment";
-                        self.mark_stray(directory, &log.topic, log.partition, reason);
+                        self.deleter.mark_stray(directory, &log.topic, log.partition, reason);
                     }
                     dirs::LogKind::Future if self.is_abandoned(directory, log) => {
                         recovery.require_recovery();
@@ -195,22 +200,24 @@ impl LogManager {
     /// Whether a future log is all that is left of a replica: the controller recorded the move, and the
     /// source directory failed before the switch.
     fn is_abandoned(&self, directory: &Directory, future: &dirs::FoundLog) -> bool {
-        let image = self.cache.image();
+        let image = self.ctx.cache.image();
         let Some(topic) = image.topic(&future.topic) else { return false };
-        let assigned =
-            topic.partition(future.partition).and_then(|p| p.directory_of(self.cache.node_id()));
-        let stored = PartitionMetadata::read(self.disk(), &directory.path.join(&future.dir_name));
+        let assigned = topic
+            .partition(future.partition)
+            .and_then(|p| p.directory_of(self.ctx.cache.node_id()));
+        let stored =
+            PartitionMetadata::read(self.ctx.disk(), &directory.path.join(&future.dir_name));
         let name = dirs::log_dir_name(&future.topic, future.partition);
-        let mut online = self.directories.iter().filter(|other| other.offline().is_none());
+        let mut online = self.ctx.directories.iter().filter(|other| other.offline().is_none());
         assigned == Some(directory.id)
             && stored.is_ok_and(|stored| stored.is_some_and(|stored| stored.topic_id == topic.id))
-            && !online.any(|other| self.disk().exists(&other.path.join(&name)).unwrap_or(true))
+            && !online.any(|other| self.ctx.disk().exists(&other.path.join(&name)).unwrap_or(true))
     }
 
     /// Makes a future log the replica's log.
     fn promote(&self, directory: &Directory, future: &dirs::FoundLog) -> Result<(), DirsError> {
         let name = dirs::log_dir_name(&future.topic, future.partition);
-        match dirs::rename_log(self.disk(), &directory.path, &future.dir_name, &name) {
+        match dirs::rename_log(self.ctx.disk(), &directory.path, &future.dir_name, &name) {
             Ok(()) => tracing::warn!(
                 "the source directory of the move of {name} is gone; using the future log in {}",
                 directory.path.display()
@@ -222,8 +229,8 @@ impl LogManager {
     }
 
     fn is_replica(&self, topic: &str, index: PartitionIndex) -> bool {
-        let image = self.cache.image();
+        let image = self.ctx.cache.image();
         let partition = image.topic(topic).and_then(|topic| topic.partition(index));
-        partition.is_some_and(|partition| partition.replicas.contains(&self.cache.node_id()))
+        partition.is_some_and(|partition| partition.replicas.contains(&self.ctx.cache.node_id()))
     }
 }

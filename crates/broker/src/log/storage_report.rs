@@ -4,39 +4,54 @@
 //! its part, and a later heartbeat sends the report.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ottla_metadata::StorageReport;
+use parking_lot::Mutex;
 
+use super::context::LogContext;
 use super::tasks::DirectoryState;
-use super::{DirectoryWork, DiskUsage, LogManager};
+use super::{DirectoryWork, DiskUsage};
 
 /// The progress of the controller's request.
 #[derive(Debug, Default)]
-pub(super) enum ReportState {
+enum ReportState {
     #[default]
     Idle,
     /// The report so far, and the numbers of the directories that it lacks.
     Requested { report: StorageReport, missing: BTreeSet<usize> },
 }
 
-impl LogManager {
+/// Collects one storage report at a time.
+pub(crate) struct StorageReporter {
+    ctx: Arc<LogContext>,
+    state: Mutex<ReportState>,
+}
+
+impl StorageReporter {
+    pub(super) fn new(ctx: &Arc<LogContext>) -> Self {
+        Self { ctx: Arc::clone(ctx), state: Mutex::default() }
+    }
+
     /// Starts a measurement, unless one is pending or waits to be sent.
-    pub(crate) fn request_storage_report(&self) {
-        let mut state = self.storage_report.lock();
+    pub(crate) fn request(&self) {
+        let mut state = self.state.lock();
         if matches!(*state, ReportState::Idle) {
-            let missing = (0..self.states.len()).collect();
+            let missing = (0..self.ctx.states.len()).collect();
             *state = ReportState::Requested { report: StorageReport::default(), missing };
             drop(state);
-            self.submit_all(DirectoryWork::DiskUsage);
+            for state in &self.ctx.states {
+                self.ctx.submit_work(state, DirectoryWork::DiskUsage);
+            }
         }
     }
 
     /// Takes the finished report, if there is one.
-    pub(crate) fn take_storage_report(&self) -> Option<StorageReport> {
-        let mut state = self.storage_report.lock();
+    pub(crate) fn take(&self) -> Option<StorageReport> {
+        let mut state = self.state.lock();
         // The check of a directory that failed by hanging may never return.
         let is_offline =
-            |at: &usize| self.directories.get(*at).is_none_or(|d| d.offline().is_some());
+            |at: &usize| self.ctx.directories.get(*at).is_none_or(|d| d.offline().is_some());
         match std::mem::take(&mut *state) {
             ReportState::Requested { report, missing } if missing.iter().all(is_offline) => {
                 return Some(report);
@@ -47,24 +62,24 @@ impl LogManager {
     }
 
     /// Adds a directory to the report, if one is requested and lacks it.
-    pub(super) fn add_to_storage_report(&self, state: &DirectoryState, usage: Option<&DiskUsage>) {
-        if matches!(*self.storage_report.lock(), ReportState::Idle) {
+    pub(super) fn add(&self, state: &DirectoryState, usage: Option<&DiskUsage>) {
+        if matches!(*self.state.lock(), ReportState::Idle) {
             return;
         }
         let directory = &state.directory;
-        let sizes: Vec<_> = (self.replicas_in(directory).into_iter())
+        let sizes: Vec<_> = (self.ctx.replicas_in(directory).into_iter())
             .filter_map(|replica| {
                 Some((replica.with_replica(|log, _| log.size_bytes()).ok()?, replica))
             })
             .collect();
-        let ReportState::Requested { report, missing } = &mut *self.storage_report.lock() else {
+        let ReportState::Requested { report, missing } = &mut *self.state.lock() else {
             return;
         };
         if !missing.remove(&state.number) {
             return;
         }
         if let Some(usage) =
-            usage.filter(|_| directory.holds_replicas() && !self.is_cordoned(directory))
+            usage.filter(|_| directory.holds_replicas() && !self.ctx.is_cordoned(directory))
         {
             report.add_disk(usage.total, usage.available);
         }

@@ -10,16 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use ottla_protocol::ids::BrokerId;
-use ottla_replication::partition::{Directory, Partition, PartitionId};
+use ottla_replication::partition::{Directory, PartitionId};
 use ottla_storage::{DeleteWork, Disk};
 use parking_lot::Mutex;
 
-use super::checkpoints::ReplacedLog;
+use super::checkpoints::{CleanerOffsets, ReplacedLog};
 use super::claims::LogName;
-use super::cleaner::CleanerOffsets;
 use super::flusher::FlushTimes;
 use super::repair::Repairer;
-use super::scrub::Scrubber;
+use super::scrub::DirectoryScrub;
 use super::{DiskUsage, LogJob, LogManager};
 
 /// The jobs of one queue and sequence run one at a time, in the order of their submission. Different sequences
@@ -80,7 +79,7 @@ pub(crate) enum DirectoryWork {
 
 /// The state of one log directory's background work.
 pub(super) struct DirectoryState {
-    /// The position in [`LogManager::directories`].
+    /// The position in `LogContext::directories`.
     pub(super) number: usize,
     pub(super) directory: Arc<Directory>,
     /// One bit for each [`DirectoryWork`] that is queued and has not started.
@@ -91,7 +90,7 @@ pub(super) struct DirectoryState {
     pub(super) cleaner_offsets: Mutex<CleanerOffsets>,
     /// The logs that are moving out of the directory, from their switch until it is durable.
     pub(super) replaced: Mutex<BTreeMap<LogName, ReplacedLog>>,
-    pub(super) scrubber: Scrubber,
+    pub(super) scrub: DirectoryScrub,
     pub(super) repairer: Repairer,
     /// The result of the last disk usage check; `None` if it failed.
     pub(super) usage: Mutex<Option<DiskUsage>>,
@@ -177,36 +176,35 @@ impl DirectoryState {
             flush_times: Mutex::default(),
             cleaner_offsets: Mutex::default(),
             replaced: Mutex::default(),
-            scrubber: Scrubber::new(directory),
+            scrub: DirectoryScrub::new(directory),
             repairer: Repairer::load(disk, directory),
             usage: Mutex::default(),
         })
+    }
+
+    /// Returns false if `work` is queued already.
+    pub(super) fn mark_queued(&self, work: DirectoryWork) -> bool {
+        self.queued.fetch_or(work.bit(), Ordering::AcqRel) & work.bit() == 0
     }
 }
 
 impl LogManager {
     /// Queues `work` for each directory that needs it. This takes no lock that is held during disk I/O.
     pub(crate) fn submit_all(&self, work: DirectoryWork) {
-        for state in &self.states {
+        for state in &self.ctx.states {
             let is_needed = match work {
-                DirectoryWork::FlushAged => self.is_flush_check_due(state),
+                DirectoryWork::FlushAged => self.flusher.is_flush_check_due(state),
                 DirectoryWork::HighWatermarks => state.directory.changed.has_high_watermarks(),
-                DirectoryWork::Scrub => self.resume_scrub(state),
-                DirectoryWork::Repair => state.repairer.is_due(self.runtime.monotonic()),
+                DirectoryWork::Scrub => self.scrubber.resume(state),
+                DirectoryWork::Repair => state.repairer.is_due(self.ctx.runtime.monotonic()),
                 DirectoryWork::Retention
                 | DirectoryWork::ExpireProducers
                 | DirectoryWork::RecoveryPoints
                 | DirectoryWork::DiskUsage => true,
             };
             if is_needed {
-                self.submit_work(state, work);
+                self.ctx.submit_work(state, work);
             }
-        }
-    }
-
-    pub(super) fn submit_work(&self, state: &Arc<DirectoryState>, work: DirectoryWork) {
-        if state.queued.fetch_or(work.bit(), Ordering::AcqRel) & work.bit() == 0 {
-            self.runtime.submit(Task::Directory(Arc::clone(state), work).into());
         }
     }
 
@@ -214,7 +212,7 @@ impl LogManager {
     pub(crate) fn run_all(&self, work: DirectoryWork) {
         let is_closed = self.is_closed.read();
         if !*is_closed {
-            self.states.iter().for_each(|state| self.run_work(state, work));
+            self.ctx.states.iter().for_each(|state| self.run_work(state, work));
         }
     }
 
@@ -229,46 +227,38 @@ impl LogManager {
                 state.queued.fetch_and(!work.bit(), Ordering::AcqRel);
                 self.run_work(&state, work);
             }
-            Task::Retention(state, id) => self.run_requested_retention(&state, id),
-            Task::Delete(_, work) => self.delete_segments(work),
-            Task::RemoveDirectory(_, path) => self.remove_directory(path),
-            Task::Clean(worker) => self.run_cleaner(worker),
-            Task::Move(worker) => self.run_mover(worker),
+            Task::Retention(state, id) => {
+                if let Some(partition) = self.retention.take_request(&state, id) {
+                    self.cleaner.apply_retention(&partition);
+                }
+            }
+            Task::Delete(_, work) => self.deleter.delete_segments(work),
+            Task::RemoveDirectory(_, path) => self.deleter.remove_directory(path),
+            Task::Clean(worker) => self.cleaner.run_worker(worker),
+            Task::Move(worker) => self.moves.run_worker(worker),
         }
     }
 
     fn run_work(&self, state: &Arc<DirectoryState>, work: DirectoryWork) {
         match work {
-            DirectoryWork::Retention => self.run_retention(&state.directory),
-            DirectoryWork::ExpireProducers => self.expire_producers(&state.directory),
-            DirectoryWork::FlushAged => self.flush_aged(state),
-            DirectoryWork::HighWatermarks => self.checkpoint_high_watermarks(&state.directory),
-            DirectoryWork::RecoveryPoints => self.checkpoint_logs(state),
-            DirectoryWork::DiskUsage => self.check_disk_usage(state),
-            DirectoryWork::Scrub => self.run_scrub(state),
+            DirectoryWork::Retention => {
+                for partition in self.ctx.replicas_in(&state.directory) {
+                    self.cleaner.apply_retention(&partition);
+                }
+            }
+            DirectoryWork::ExpireProducers => self.retention.expire_producers(&state.directory),
+            DirectoryWork::FlushAged => self.flusher.flush_aged(state),
+            DirectoryWork::HighWatermarks => {
+                self.checkpoints.checkpoint_high_watermarks(&state.directory)
+            }
+            DirectoryWork::RecoveryPoints => self.checkpoints.checkpoint_logs(state),
+            DirectoryWork::DiskUsage => self.disk_monitor.check(state),
+            DirectoryWork::Scrub => self.scrubber.run_step(state),
             DirectoryWork::Repair => {
-                if let Some(wait_ms) = state.repairer.step(self) {
-                    self.submit_step(wait_ms, Task::Directory(Arc::clone(state), work));
+                if let Some(wait_ms) = state.repairer.step(&self.ctx, &self.checkpoints) {
+                    self.ctx.submit_step(wait_ms, Task::Directory(Arc::clone(state), work));
                 }
             }
         }
-    }
-
-    pub(super) fn state_of(&self, directory: &Directory) -> Option<&Arc<DirectoryState>> {
-        self.states.iter().find(|state| state.directory.path == directory.path)
-    }
-
-    /// Returns a snapshot of the replicas in a directory. A move may take one elsewhere at any time.
-    pub(super) fn replicas_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
-        self.partitions.all_in(directory.id)
-    }
-
-    /// Returns the local replica of a partition, if it is in `directory`.
-    pub(super) fn replica_in(
-        &self,
-        directory: &Directory,
-        (topic_id, index): PartitionId,
-    ) -> Option<Arc<Partition>> {
-        self.partitions.get(topic_id, index.0).filter(|found| found.directory().id == directory.id)
     }
 }

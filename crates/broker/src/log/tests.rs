@@ -77,10 +77,10 @@ impl Fixture {
         let logs = LogManager::open(log_deps, disk, files, dirs, directories, known).unwrap();
 
         logs.open_log(&image, &only(logs.prepare(&image)));
-        let was_recovered = !logs.recovered.lock().is_empty();
+        let partition = deps.partitions.get(TOPIC_ID, 0).unwrap();
+        let was_recovered = partition.recovery_point() < partition.log_end_offset();
         logs.finish_opening(&image).unwrap();
         logs.set_serving();
-        let partition = deps.partitions.get(TOPIC_ID, 0).unwrap();
         Self { deps, flushes, logs, partition, was_recovered }
     }
 
@@ -123,7 +123,7 @@ fn opening_a_partition_creates_its_log_and_reports_its_directory() {
     assert!(disk.get(SEGMENT).is_some());
 
     let image = deps.cache.image();
-    logs.assign_directories(&image, image.topics());
+    logs.assignments.assign_directories(&image, image.topics());
     let (Command::AssignReplicasToDirs(request), _) = only(deps.controller.take_commands()) else {
         panic!("expected AssignReplicasToDirs");
     };
@@ -163,7 +163,7 @@ fn a_flush_advances_the_recovery_point_and_then_notifies_the_listener() {
     let LogJob::Flush(partition) = only(fixture.jobs_after(0)) else { panic!("expected a flush") };
     assert_eq!(partition.recovery_point(), Offset(0));
 
-    fixture.logs.flush(&partition);
+    fixture.logs.flusher.flush(&partition);
     assert_eq!(*fixture.flushes.0.lock(), [Offset(1)]);
 }
 
@@ -178,7 +178,7 @@ fn a_busy_partition_queues_its_next_flush_instead_of_keeping_the_thread() {
         let LogJob::Flush(partition) = only(fixture.jobs_after(0)) else {
             panic!("expected a flush")
         };
-        fixture.logs.flush(&partition);
+        fixture.logs.flusher.flush(&partition);
         assert_eq!(partition.recovery_point(), Offset(synced));
     }
 }
@@ -194,7 +194,7 @@ fn a_clean_close_keeps_the_records_and_needs_no_recovery() {
     fixture.logs.close_directories();
 
     let reopened = Fixture::start(&disk.crash_drop_all(), &[]);
-    assert!(!reopened.was_recovered && reopened.logs.recovery[0].is_clean());
+    assert!(!reopened.was_recovered && reopened.logs.ctx.recovery[0].is_clean());
     assert_eq!(reopened.partition.log_end_offset(), Offset(2));
     assert_eq!(reopened.read(), records);
 }
@@ -206,6 +206,6 @@ fn a_start_after_a_crash_recovers_the_unsynced_records() {
     fixture.append();
 
     let reopened = Fixture::start(&disk.crash_keep_all(), &[]);
-    assert!(reopened.was_recovered && !reopened.logs.recovery[0].is_clean());
+    assert!(reopened.was_recovered && !reopened.logs.ctx.recovery[0].is_clean());
     assert_eq!(reopened.partition.recovery_point(), Offset(1));
 }

@@ -117,7 +117,7 @@ impl LogManager {
     }
 
     fn retry_search(&self, at: Monotonic) -> Searched {
-        Searched::Remote(at.max(self.runtime.monotonic().plus_millis(1)))
+        Searched::Remote(at.max(self.ctx.runtime.monotonic().plus_millis(1)))
     }
 }
 

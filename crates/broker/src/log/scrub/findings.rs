@@ -10,7 +10,7 @@ use ottla_replication::partition::{Directory, Partition, PartitionId};
 use ottla_storage::dirs::files;
 use ottla_storage::{BatchLocation, CorruptBatch, Recheck, ScrubStart, checkpoint};
 
-use crate::log::LogManager;
+use crate::log::context::LogContext;
 use crate::observability::health::HEALTH_CHECK_INTERVAL_MS;
 
 /// The file in each log directory that lists its corrupt batches. It exists only while there are any.
@@ -46,7 +46,7 @@ impl Findings {
     /// Tracks a batch if it is also corrupt in the log's current segment.
     pub(super) fn confirm(
         &mut self,
-        logs: &LogManager,
+        ctx: &LogContext,
         directory: &Directory,
         log: PartitionId,
         location: BatchLocation,
@@ -57,7 +57,7 @@ impl Findings {
         }
         if known.is_some_and(|known| known.len() >= PER_LOG_MAX) || self.count() >= BATCHES_MAX {
             self.untracked.insert(log);
-        } else if let Recheck::Corrupt(corrupt) = read_again(logs, directory, log, location) {
+        } else if let Recheck::Corrupt(corrupt) = read_again(ctx, directory, log, location) {
             self.by_log.entry(log).or_default().insert(location, Some(corrupt));
             (self.is_report_stale, self.is_checkpoint_stale) = (true, true);
         }
@@ -68,7 +68,7 @@ impl Findings {
     /// can stall the disk.
     pub(super) fn recheck(
         &mut self,
-        logs: &LogManager,
+        ctx: &LogContext,
         directory: &Directory,
         now: Monotonic,
         is_thorough: bool,
@@ -78,16 +78,16 @@ impl Findings {
             return replaced;
         }
         self.next_check = now.plus_millis(HEALTH_CHECK_INTERVAL_MS / 2);
-        self.load(logs, directory);
+        self.load(ctx, directory);
         for (log, batches) in &mut self.by_log {
             let mut is_corrupt = false;
             let before = batches.len();
             batches.retain(|location, known| {
                 let skips = |known: &CorruptBatch| is_corrupt || known.is_unreadable;
                 if !is_thorough && known.as_ref().is_some_and(skips) {
-                    return has_segment(logs, directory, *log, location.segment);
+                    return has_segment(ctx, directory, *log, location.segment);
                 }
-                match read_again(logs, directory, *log, *location) {
+                match read_again(ctx, directory, *log, *location) {
                     Recheck::Corrupt(corrupt) => (*known, is_corrupt) = (Some(corrupt), true),
                     Recheck::Gone => return false,
                     Recheck::Unknown => {}
@@ -108,20 +108,20 @@ impl Findings {
     }
 
     /// Returns the health issue's message for each partition, if they may have changed since the last call.
-    pub(super) fn take_messages(&mut self, logs: &LogManager) -> Option<BTreeMap<String, String>> {
+    pub(super) fn take_messages(&mut self, ctx: &LogContext) -> Option<BTreeMap<String, String>> {
         let messages = self.by_log.iter().filter_map(|(log, batches)| {
-            let partition = logs.partitions.get(log.0, log.1.0)?;
+            let partition = ctx.partitions.get(log.0, log.1.0)?;
             Some((partition.name.to_string(), message(&partition, batches)?))
         });
         std::mem::take(&mut self.is_report_stale).then(|| messages.collect())
     }
 
-    fn load(&mut self, logs: &LogManager, directory: &Directory) {
+    fn load(&mut self, ctx: &LogContext, directory: &Directory) {
         if std::mem::replace(&mut self.is_loaded, true) || directory.offline().is_some() {
             return;
         }
         let path = directory.path.join(CHECKPOINT);
-        let Ok(text) = files::read_text(logs.disk(), &path) else {
+        let Ok(text) = files::read_text(ctx.disk(), &path) else {
             // The next pass finds the batches again.
             return tracing::debug!("failed to read {}", path.display());
         };
@@ -138,7 +138,7 @@ impl Findings {
     }
 
     /// Brings the directory's checkpoint up to date.
-    pub(super) fn save(&mut self, logs: &LogManager, directory: &Directory) {
+    pub(super) fn save(&mut self, ctx: &LogContext, directory: &Directory) {
         if !std::mem::take(&mut self.is_checkpoint_stale) || directory.offline().is_some() {
             return;
         }
@@ -151,8 +151,8 @@ impl Findings {
         }));
         let path = directory.path.join(CHECKPOINT);
         let saved = match self.by_log.is_empty() {
-            true => files::remove(logs.disk(), &path).map(drop),
-            false => files::replace(logs.disk(), &path, text.as_bytes()),
+            true => files::remove(ctx.disk(), &path).map(drop),
+            false => files::replace(ctx.disk(), &path, text.as_bytes()),
         };
         if let Err(error) = saved {
             tracing::debug!("failed to save the list of corrupt batches; retrying: {error}");
@@ -177,12 +177,12 @@ fn parse_line(line: &str) -> Option<(PartitionId, BatchLocation)> {
 
 /// Reads a batch again. It counts as gone if its log has left the directory.
 fn read_again(
-    logs: &LogManager,
+    ctx: &LogContext,
     directory: &Directory,
     log: PartitionId,
     location: BatchLocation,
 ) -> Recheck {
-    let Some(partition) = logs.replica_in(directory, log) else { return Recheck::Gone };
+    let Some(partition) = ctx.replica_in(directory, log) else { return Recheck::Gone };
     match partition.with_replica(|log, _| log.begin_scrub(location.segment)) {
         Ok(ScrubStart::Ready(segment)) => segment.recheck(location),
         Ok(ScrubStart::Gone) => Recheck::Gone,
@@ -191,8 +191,8 @@ fn read_again(
 }
 
 /// Whether the segment exists, or may exist in an offline directory.
-fn has_segment(logs: &LogManager, directory: &Directory, log: PartitionId, base: Offset) -> bool {
-    let partition = logs.replica_in(directory, log);
+fn has_segment(ctx: &LogContext, directory: &Directory, log: PartitionId, base: Offset) -> bool {
+    let partition = ctx.replica_in(directory, log);
     partition
         .is_some_and(|found| found.with_replica(|log, _| log.has_segment(base)).unwrap_or(true))
 }

@@ -43,7 +43,7 @@ impl Fixture {
     }
 
     fn corruption(&self) -> Option<String> {
-        self.logs.health.message(Cause::CorruptBatch, "orders-0")
+        self.logs.ctx.health.message(Cause::CorruptBatch, "orders-0")
     }
 }
 
@@ -52,15 +52,15 @@ fn a_pass_keeps_the_rate_limit_and_then_waits_for_the_interval() {
     let settings = [(RATE, "10000"), ("ottla.log.scrub.interval.ms", "60000")];
     let fixture = start(&formatted_disk(), &settings, 1000);
     fixture.scrub_for(3000);
-    let status = fixture.logs.scrub_status();
+    let status = fixture.logs.scrubber.status();
     assert!((20_000..35_000).contains(&status.bytes) && status.last_pass.is_none(), "{status:?}");
     fixture.scrub_for(10_000);
-    let status = fixture.logs.scrub_status();
+    let status = fixture.logs.scrubber.status();
     assert_eq!((status.bytes, status.corrupt_batches), (1000 * BATCH as u64, 0));
     assert!(status.last_pass.is_some());
     assert_eq!(fixture.scrub_for(60_000), 0, "an idle scrubber runs no job");
     fixture.scrub_for(10_000);
-    assert_eq!(fixture.logs.scrub_status().bytes, 2 * status.bytes);
+    assert_eq!(fixture.logs.scrubber.status().bytes, 2 * status.bytes);
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_rate_of_zero_disables_the_scrub() {
     let fixture = start(&formatted_disk(), &[(RATE, "0")], 3);
     fixture.scrub_for(10_000);
     assert_eq!(fixture.scrub_for(10_000), 0);
-    assert_eq!(fixture.logs.scrub_status(), Default::default());
+    assert_eq!(fixture.logs.scrubber.status(), Default::default());
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn every_kind_of_corruption_is_located_and_resolves_when_repaired() {
         let want = format!("in {SEGMENT} at position 146, which affects offsets 2 to {last}:");
         assert!(message.contains(&want), "{name}: {message}");
         assert!(message.contains("move /data/orders-0 out"), "{name}: {message}");
-        assert_eq!(fixture.logs.scrub_status().corrupt_batches, 1, "{name}");
+        assert_eq!(fixture.logs.scrubber.status().corrupt_batches, 1, "{name}");
         fixture.scrub_for(10_000);
         assert_eq!(fixture.corruption(), Some(message), "{name}");
 
@@ -108,7 +108,7 @@ fn an_issue_survives_a_restart_and_ends_with_its_records() {
     flip(&disk, 70, 1);
     flip(&disk, 5 * BATCH + 70, 1);
     fixture.scrub_for(10_000);
-    assert_eq!(fixture.logs.scrub_status().corrupt_batches, 2);
+    assert_eq!(fixture.logs.scrubber.status().corrupt_batches, 2);
     fixture.logs.close_logs(fixture.deps.runtime.now());
     fixture.logs.close_directories();
 
@@ -146,11 +146,11 @@ fn changes_during_a_pass_raise_no_issue() {
         // The change removes this batch before the pass reaches it.
         flip(&disk, 900 * BATCH + 70, 1);
         fixture.scrub_for(1000);
-        assert!(fixture.logs.scrub_status().bytes > 0, "{name}");
+        assert!(fixture.logs.scrubber.status().bytes > 0, "{name}");
         change(&fixture);
         fixture.scrub_for(20_000);
-        assert_eq!(fixture.logs.health.all(), [], "{name}");
-        assert!(fixture.logs.scrub_status().last_pass.is_some(), "{name}");
+        assert_eq!(fixture.logs.ctx.health.all(), [], "{name}");
+        assert!(fixture.logs.scrubber.status().last_pass.is_some(), "{name}");
     }
 }
 
@@ -160,7 +160,7 @@ fn a_read_error_is_reported_and_a_skipped_log_leaves_the_pass_incomplete() {
     let fixture = start(&disk, &[("ottla.log.scrub.interval.ms", "0")], 3);
     disk.fail(Fault::on(OpKind::Open).path(SEGMENT).times(u64::MAX));
     fixture.scrub_for(10_000);
-    assert_eq!((fixture.corruption(), fixture.logs.scrub_status().last_pass), (None, None));
+    assert_eq!((fixture.corruption(), fixture.logs.scrubber.status().last_pass), (None, None));
 
     disk.clear_faults();
     disk.fail(Fault::on(OpKind::Read).path(SEGMENT).times(u64::MAX));

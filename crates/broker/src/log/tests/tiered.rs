@@ -78,7 +78,7 @@ fn start_empty() -> (MemDisk, Fixture) {
 fn run_jobs(fixture: &Fixture) {
     for job in (0..20).flat_map(|_| fixture.jobs_after(50)) {
         match job {
-            LogJob::Flush(partition) => fixture.logs.flush(&partition),
+            LogJob::Flush(partition) => fixture.logs.flusher.flush(&partition),
             LogJob::Task(task) => fixture.logs.run_task(task),
             _ => {}
         }
@@ -94,7 +94,7 @@ fn append_remote(fixture: &Fixture) {
         Ok(())
     });
     copied.unwrap();
-    fixture.logs.request_retention_of(&fixture.partition);
+    fixture.logs.retention.request(&fixture.partition);
     run_jobs(fixture);
 }
 
@@ -123,10 +123,10 @@ fn expired_records_do_not_count_as_remote_if_tiering_is_enabled_after_a_crash() 
     let untiered = image(topic("orders", &[LOCAL], 0));
     let fixture = Fixture::start_in(&disk, &settings, untiered, &[DIR, MORE]);
     fixture.append();
-    fixture.logs.request_flush(&fixture.partition);
+    fixture.logs.ctx.request_flush(&fixture.partition);
     run_jobs(&fixture);
     fixture.deps.runtime.advance(1000);
-    fixture.logs.request_retention_of(&fixture.partition);
+    fixture.logs.retention.request(&fixture.partition);
     run_jobs(&fixture);
     assert_eq!(offsets(&fixture), [1, 1, 1].map(Offset));
     assert_eq!(offsets(&start(&disk.crash_keep_all(), DIR_ID)), [1, 1, 1].map(Offset));
@@ -136,8 +136,8 @@ fn expired_records_do_not_count_as_remote_if_tiering_is_enabled_after_a_crash() 
 fn retention_requests_for_one_partition_are_coalesced() {
     let (_, fixture) = start_empty();
     run_jobs(&fixture);
-    fixture.logs.request_retention_of(&fixture.partition);
-    fixture.logs.request_retention_of(&fixture.partition);
+    fixture.logs.retention.request(&fixture.partition);
+    fixture.logs.retention.request(&fixture.partition);
     assert_eq!(fixture.jobs_after(0).len(), 1);
 }
 
@@ -146,7 +146,7 @@ fn a_resumed_move_that_local_retention_overtook_keeps_the_lineage() {
     let (disk, fixture) = start_empty();
     append_remote(&fixture);
     // The metadata still assigns the old directory, so the move waits with a complete copy.
-    fixture.logs.move_replica(&fixture.partition, &fixture.logs.directories[1]);
+    fixture.logs.moves.move_replica(&fixture.partition, &fixture.logs.ctx.directories[1]);
     run_jobs(&fixture);
     fixture.logs.close_logs(fixture.deps.runtime.now());
     fixture.logs.close_directories();
@@ -156,7 +156,7 @@ fn a_resumed_move_that_local_retention_overtook_keeps_the_lineage() {
     append_remote(&fixture);
     fixture.append();
     fixture.deps.cache.set_image(tiered_image(MORE_ID));
-    fixture.logs.resume_moves();
+    fixture.logs.moves.resume();
     run_jobs(&fixture);
     assert_eq!(fixture.partition.directory().id, MORE_ID);
     assert_eq!(offsets(&fixture), [0, 2, 3].map(Offset));

@@ -81,7 +81,7 @@ fn move_replica(ctx: &Context<'_>, path: &str, topic: &ByteString, index: i32) -
     match ctx.partition(topic, index) {
         Ok(partition) if partition.directory().offline().is_some() => ErrorCode::KafkaStorageError,
         Ok(partition) => {
-            ctx.logs.move_replica(&partition, directory);
+            ctx.logs.moves.move_replica(&partition, directory);
             let message = format!("move of replica {} to {path} requested", partition.name);
             ctx.audit_context().report((TOPIC, topic), message);
             ErrorCode::None

@@ -41,7 +41,7 @@ impl Handler for DeleteRecords {
         let topics: Vec<_> = topics.collect();
         if topics.iter().flat_map(|topic| &topic.partitions).any(|(_, deletion)| deletion.is_ok()) {
             // Delete the segments below the new log start offsets now, not at the next retention check.
-            ctx.logs.request_retention();
+            ctx.logs.retention.request_all();
         }
         // Wait for the low watermarks: a lagging follower that became leader would serve the deleted
         // records again.

@@ -58,7 +58,7 @@ impl Handler for DescribeLogDirs {
                 topic.push(describe(&partition, remote));
             }
         }
-        for future in ctx.logs.future_replicas() {
+        for future in ctx.logs.moves.future_replicas() {
             if is_requested(&future.partition) {
                 let topics = by_directory.entry(future.directory).or_default();
                 let topic = topics.entry(future.partition.name.topic.clone()).or_default();

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use ottla_replication::partition::{Partition, PartitionId};
 use ottla_storage::{CleanProgress, checkpoint};
 
+use super::Checkpoints;
+use crate::log::id;
 use crate::log::tasks::DirectoryState;
-use crate::log::{LogManager, id};
 
 /// The cleaner offsets of one directory. Their lock is never held during I/O; the directory's checkpoint lock
 /// guards the file.
@@ -21,15 +22,22 @@ pub(in crate::log) struct CleanerOffsets {
     progress: BTreeMap<PartitionId, CleanProgress>,
 }
 
-impl LogManager {
-    pub(super) fn cleaner_offset(state: &DirectoryState, log: &Partition) -> Option<CleanProgress> {
+impl Checkpoints {
+    pub(in crate::log) fn cleaner_offset(
+        state: &DirectoryState,
+        log: &Partition,
+    ) -> Option<CleanProgress> {
         state.cleaner_offsets.lock().progress.get(&id(log)).copied()
     }
 
     /// Records and checkpoints the result of a compaction or, for `None`, forgets the offset of a replica that
     /// leaves its directory; the next checkpoint then drops it. The caller holds the log's claim.
-    pub(super) fn set_cleaner_offset(&self, log: &Partition, progress: Option<CleanProgress>) {
-        let Some(state) = self.state_of(&log.directory()) else { return };
+    pub(in crate::log) fn set_cleaner_offset(
+        &self,
+        log: &Partition,
+        progress: Option<CleanProgress>,
+    ) {
+        let Some(state) = self.ctx.state_of(&log.directory()) else { return };
         let Some(progress) = progress else {
             let mut offsets = state.cleaner_offsets.lock();
             offsets.is_changed |= offsets.progress.remove(&id(log)).is_some();
@@ -45,7 +53,7 @@ impl LogManager {
     }
 
     /// Loads the checkpoint on first use. Returns false if the directory is offline.
-    pub(super) fn ensure_cleaner_offsets(&self, state: &DirectoryState) -> bool {
+    pub(in crate::log) fn ensure_cleaner_offsets(&self, state: &DirectoryState) -> bool {
         if state.directory.offline().is_some() {
             // A hung write may hold the checkpoint lock forever.
             return false;
@@ -66,7 +74,8 @@ impl LogManager {
         // Check a copy, because a hung write may hold a partition's lock.
         let mut stale = state.cleaner_offsets.lock().progress.clone();
         stale.retain(|log, progress| {
-            self.replica_in(&state.directory, *log)
+            self.ctx
+                .replica_in(&state.directory, *log)
                 .is_none_or(|log| !log.is_compacted_to(*progress))
         });
         let progress = {
@@ -93,7 +102,7 @@ impl LogManager {
         if directory.offline().is_some() {
             return false;
         }
-        let found = match checkpoint::read(self.disk(), &directory.path, checkpoint::CLEANER) {
+        let found = match checkpoint::read(self.ctx.disk(), &directory.path, checkpoint::CLEANER) {
             Ok(found) => found,
             Err(error) if error.is_temporary() => {
                 tracing::warn!(
@@ -117,7 +126,7 @@ impl LogManager {
             Some((id(log), CleanProgress::from_checkpoint(*first_dirty)))
         };
         let progress: BTreeMap<_, _> =
-            self.replicas_in(directory).iter().filter_map(|log| entry(log)).collect();
+            self.ctx.replicas_in(directory).iter().filter_map(|log| entry(log)).collect();
         let is_changed = progress.len() < found.offsets.len();
         *state.cleaner_offsets.lock() = CleanerOffsets { is_loaded: true, is_changed, progress };
         true

@@ -1,0 +1,122 @@
+//! The directories, replicas and scheduler that the log manager's components share. It calls none of them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use ottla_config::keys;
+use ottla_metadata::Image;
+use ottla_protocol::ids::{Monotonic, PartitionIndex};
+use ottla_replication::Partitions;
+use ottla_replication::partition::{Directory, Partition, PartitionId};
+use ottla_runtime::{MetadataCache, Scheduler};
+use ottla_storage::{Disk, LogDisk};
+use parking_lot::Mutex;
+
+use super::LogJob;
+use super::claims::Claims;
+use super::recovery::RecoveryState;
+use super::tasks::{DirectoryState, DirectoryWork, Task};
+use crate::observability::health::HealthIssues;
+
+pub(super) struct LogContext {
+    pub(super) runtime: Arc<dyn Scheduler<LogJob>>,
+    pub(super) cache: Arc<MetadataCache>,
+    pub(super) partitions: Arc<Partitions>,
+    pub(super) health: Arc<HealthIssues>,
+    pub(super) disk: Arc<dyn Disk>,
+    /// Wraps `disk`, and enforces the limit on open files that all logs share.
+    pub(super) log_disk: LogDisk,
+    pub(super) directories: Vec<Arc<Directory>>,
+    /// The state of the background work, in the order of `directories`.
+    pub(super) states: Vec<Arc<DirectoryState>>,
+    /// The checkpoints of the previous process, in the order of `directories`.
+    pub(super) recovery: Vec<RecoveryState>,
+    pub(super) claims: Claims,
+    /// Set once startup has opened its logs. A log opened later is recovered even after a clean shutdown.
+    pub(super) is_serving: AtomicBool,
+    pub(super) postponed: Postponed,
+}
+
+/// The replicas whose log could not be opened yet, usually because of a full disk.
+#[derive(Default)]
+pub(super) struct Postponed {
+    /// Whether a [`LogJob::OpenPartitions`] is scheduled.
+    pub(super) scheduled: AtomicBool,
+    pub(super) partitions: Mutex<BTreeSet<PartitionId>>,
+}
+
+impl Postponed {
+    pub(super) fn is_empty(&self) -> bool {
+        self.partitions.lock().is_empty()
+    }
+
+    pub(super) fn names(&self, image: &Image) -> Vec<(Arc<str>, PartitionIndex)> {
+        let name =
+            |&(id, index): &PartitionId| Some((Arc::clone(&image.topic_by_id(id)?.name), index));
+        self.partitions.lock().iter().filter_map(name).collect()
+    }
+}
+
+impl LogContext {
+    pub(super) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.is_serving.load(Ordering::Acquire)
+    }
+
+    /// Submits a flush of the partition, unless one is running.
+    pub(super) fn request_flush(&self, partition: &Arc<Partition>) {
+        if partition.request_flush() {
+            self.runtime.submit(LogJob::Flush(Arc::clone(partition)));
+        }
+    }
+
+    /// Submits the next step of a cleaner, scrubber or mover, after `wait_ms` if that is positive.
+    pub(super) fn submit_step(&self, wait_ms: i64, task: Task) {
+        if wait_ms <= 0 {
+            self.runtime.submit(task.into());
+        } else {
+            self.runtime.submit_after(wait_ms, task.into());
+        }
+    }
+
+    /// Returns the whole milliseconds until `at`; 0 if it has passed.
+    pub(super) fn millis_until(&self, at: Monotonic) -> i64 {
+        i64::try_from(at.since(self.runtime.monotonic()).as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Queues `work` for a directory, unless it is queued already.
+    pub(super) fn submit_work(&self, state: &Arc<DirectoryState>, work: DirectoryWork) {
+        if state.mark_queued(work) {
+            self.runtime.submit(Task::Directory(Arc::clone(state), work).into());
+        }
+    }
+
+    pub(super) fn state_of(&self, directory: &Directory) -> Option<&Arc<DirectoryState>> {
+        self.states.iter().find(|state| state.directory.path == directory.path)
+    }
+
+    /// Returns a snapshot of the replicas in a directory. A move may take one elsewhere at any time.
+    pub(super) fn replicas_in(&self, directory: &Directory) -> Vec<Arc<Partition>> {
+        self.partitions.all_in(directory.id)
+    }
+
+    /// Returns the local replica of a partition, if it is in `directory`.
+    pub(super) fn replica_in(
+        &self,
+        directory: &Directory,
+        (topic_id, index): PartitionId,
+    ) -> Option<Arc<Partition>> {
+        self.partitions.get(topic_id, index.0).filter(|found| found.directory().id == directory.id)
+    }
+
+    /// Whether `cordoned.log.dirs` excludes the directory from new replicas.
+    pub(super) fn is_cordoned(&self, directory: &Directory) -> bool {
+        let config = self.cache.config();
+        let cordoned = config.get(keys::CORDONED_LOG_DIRS);
+        cordoned.iter().any(|path| path == "*" || *directory.path == *path.as_str())
+    }
+}

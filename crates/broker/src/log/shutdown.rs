@@ -1,0 +1,117 @@
+//! Closes the logs at shutdown. A directory gets its clean shutdown marker only if all its logs are synced.
+
+use std::sync::Arc;
+
+use ottla_protocol::ids::{Now, PartitionIndex};
+use ottla_replication::partition::{Directory, Partition};
+use ottla_storage::StorageError;
+use ottla_storage::dirs::{CleanShutdown, log_dir_name};
+
+use super::LogManager;
+
+/// The time limit for syncing a directory's logs one by one at shutdown: a supervisor may kill the process a
+/// few seconds after its stop signal.
+const CLOSE_TIMEOUT_MS: i64 = 4000;
+
+impl LogManager {
+    /// Stops the background work, closes every log and writes the checkpoints.
+    pub(crate) fn close_logs(&self, now: Now) {
+        *self.is_closed.write() = true;
+        self.cleaner.stop();
+        self.ctx.states.iter().for_each(|state| state.scrub.stop());
+        self.moves.stop();
+        self.close_partitions(now);
+        self.ctx.states.iter().for_each(|state| state.repairer.stop(&self.ctx, &self.checkpoints));
+    }
+
+    /// Closes every log and writes the checkpoints.
+    fn close_partitions(&self, now: Now) {
+        let all = self.ctx.partitions.all();
+        let postponed = self.ctx.postponed.names(&self.ctx.cache.image());
+        for directory in &self.ctx.directories {
+            let is_local = |(topic, index): &(Arc<str>, PartitionIndex)| {
+                let path = directory.path.join(log_dir_name(topic, *index));
+                self.ctx.disk().exists(&path).unwrap_or(true)
+            };
+            if postponed.iter().any(is_local) {
+                // A log that could not be opened was never recovered, so make the next start recover it.
+                directory.mark_unclean();
+            }
+            let local: Vec<_> = all.iter().filter(|p| p.directory().id == directory.id).collect();
+            if directory.offline().is_none()
+                && let Err(error) = self.close_together(directory, &local, now)
+            {
+                if error.is_fatal() {
+                    directory.take_offline(&error.to_string());
+                } else {
+                    tracing::warn!(
+                        "failed to close the logs: {error}; the next start recovers them"
+                    );
+                    directory.mark_unclean();
+                }
+            }
+            // A clean shutdown writes every checkpoint, changed or not.
+            directory.changed.everything();
+        }
+        for state in &self.ctx.states {
+            self.checkpoints.checkpoint_high_watermarks(&state.directory);
+            self.checkpoints.checkpoint_logs(state);
+        }
+    }
+
+    fn close_together(
+        &self,
+        directory: &Directory,
+        partitions: &[&Arc<Partition>],
+        now: Now,
+    ) -> Result<(), StorageError> {
+        let (mut open, mut flushes) = (Vec::new(), Vec::new());
+        for partition in partitions {
+            if let Some(flush) = partition.shared_close()? {
+                open.push((partition, flush.covers));
+                flushes.push(flush);
+            }
+        }
+        if flushes.is_empty() {
+            return Ok(());
+        }
+        let done = ottla_storage::SharedFlush::run(self.ctx.disk(), &directory.path, &flushes);
+        if done.map_err(|error| StorageError::io("sync", &directory.path, error))? {
+            for (partition, covers) in open {
+                partition.flushed(Ok(covers), now);
+            }
+            return Ok(());
+        }
+        let deadline = self.ctx.runtime.monotonic().plus_millis(CLOSE_TIMEOUT_MS);
+        for (synced, (partition, _)) in open.iter().enumerate() {
+            if self.ctx.runtime.monotonic() >= deadline {
+                directory.mark_unclean();
+                tracing::warn!(
+                    "timed out syncing {}: {} of {} logs were synced; the next start recovers the \
+                     others",
+                    directory.path.display(),
+                    synced,
+                    open.len()
+                );
+                break;
+            }
+            partition.close(now)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the clean shutdown markers and unlocks the directories. This must be the last write.
+    pub(crate) fn close_directories(&self) {
+        let Some(mut dirs) = self.dirs.lock().take() else { return };
+        for directory in &self.ctx.directories {
+            if let Some(reason) = directory.unclean_reason() {
+                dirs.set_offline(&directory.path, reason.to_owned());
+            }
+        }
+        let clean = CleanShutdown { broker_epoch: Some(self.ctx.cache.epoch()) };
+        for (path, error) in dirs.close(clean) {
+            let path = path.display();
+            tracing::warn!("failed to write the clean shutdown marker in {path}: {error}");
+        }
+    }
+}
