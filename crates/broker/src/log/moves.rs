@@ -67,6 +67,9 @@ enum Step {
 enum MoveError {
     #[error("failed to read the replica: {0}")]
     Source(#[from] PartitionError),
+    /// Leaves both directories online, so that the other replicas of a failing disk can still be moved.
+    #[error("failed to read the replica: {0}")]
+    SourceIo(std::io::Error),
     #[error("failed to write the future log: {0}")]
     Append(#[from] AppendError),
     #[error(transparent)]
@@ -330,10 +333,12 @@ impl Moves {
         if let Some(until) = self.throttle.pause(worker, rate, started.monotonic) {
             return Ok(Some(self.ctx.millis_until(until)));
         }
-        let bytes = slice.read()?;
+        let read = slice.read();
         if !slice.is_intact() {
+            // The replica was truncated meanwhile, which may also have failed the read.
             return Ok(Some(0));
         }
+        let bytes = read.map_err(MoveError::SourceIo)?;
         log.append_as_follower(&bytes, started)?;
         future.unsynced += bytes.len() as u64;
         let is_caught_up = log.log_end_offset() >= source_end;
@@ -538,7 +543,7 @@ impl Moves {
             MoveError::Append(AppendError::Storage(error)) | MoveError::Storage(error) => {
                 error.is_fatal()
             }
-            MoveError::Source(_) | MoveError::Append(_) => false,
+            MoveError::Source(_) | MoveError::SourceIo(_) | MoveError::Append(_) => false,
             MoveError::Dirs(error) => !error.is_temporary(),
             MoveError::Io(error) => {
                 !ottla_storage::is_temporary(error) && target.offline().is_none()
@@ -597,12 +602,7 @@ fn copy_tail(future: &mut Log, current: &Log, now: Now) -> MoveResult<bool> {
     if from == end {
         return Ok(true);
     }
-    let slice = current.read(from, TAIL_BYTES_MAX, end, false).map_err(|error| match error {
-        ottla_storage::ReadError::Storage(error) => MoveError::Storage(error),
-        error @ ottla_storage::ReadError::OutOfRange { .. } => {
-            MoveError::Io(std::io::Error::other(error.to_string()))
-        }
-    })?;
-    future.append_as_follower(&slice.read()?, now)?;
+    let slice = current.read(from, TAIL_BYTES_MAX, end, false).map_err(PartitionError::Read)?;
+    future.append_as_follower(&slice.read().map_err(MoveError::SourceIo)?, now)?;
     Ok(future.log_end_offset() == end)
 }

@@ -511,3 +511,20 @@ fn a_move_keeps_the_log_start_offset_of_a_log_that_a_full_disk_keeps_closed() {
     let node = Node::start_with(&disk, &[DIRS]).unwrap();
     assert_eq!(partition(&node).offsets(None).unwrap().log_start, Offset(5));
 }
+
+#[test]
+fn a_read_error_in_the_source_leaves_the_destination_online() {
+    let prepared = prepared(&[]);
+    for good_reads in 0.. {
+        let disk = prepared.crash_keep_all();
+        let node = Node::start_with(&disk, &[DIRS]).unwrap();
+        disk.fail(Fault::on(OpKind::Read).path("/data/t-0/*.log").after(good_reads));
+        move_to(&node, &mut node.connect(), MORE);
+        (0..20).for_each(|_| node.pass(10));
+        assert_eq!(node.broker.directories()[1].offline(), None, "after {good_reads} reads");
+        if directory(&node) == MORE {
+            return assert!(good_reads > 0);
+        }
+        assert!(good_reads < 100, "the move never completes");
+    }
+}
