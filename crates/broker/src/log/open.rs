@@ -147,7 +147,7 @@ impl LogManager {
         }
     }
 
-    /// Removes the log and the checkpoint entries that an earlier topic of the same name may have left.
+    /// Sets aside the log and removes the checkpoint entries that an earlier topic of the same name may have left.
     /// Returns whether a log with this topic's id exists.
     fn remove_predecessor(&self, replica: &Replica<'_>) -> Result<bool, OpenError> {
         let &Replica { topic, index, state, directory, recovery, ref path, is_new } = replica;
@@ -180,8 +180,8 @@ impl LogManager {
             return Err(OpenError::Checkpoint);
         }
         if is_foreign {
-            let from = dirs::log_dir_name(&topic.name, index);
-            self.deleter.mark_deleted(directory, &from, &topic.name, index)?;
+            let reason = "belongs to another topic with the same name";
+            self.deleter.try_mark_stray(directory, &topic.name, index, reason)?;
         } else if is_stray {
             let reason = "has no topic id and will be replicated again";
             self.deleter.try_mark_stray(directory, &topic.name, index, reason)?;

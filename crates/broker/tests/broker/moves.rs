@@ -528,3 +528,16 @@ fn a_read_error_in_the_source_leaves_the_destination_online() {
         assert!(good_reads < 100, "the move never completes");
     }
 }
+
+#[test]
+fn the_log_of_another_topic_with_the_same_name_is_kept_as_a_stray() {
+    let disk = prepared(&[]);
+    let records = disk.get("/data/t-0/00000000000000000000.log");
+    let other = format!("version: 0\ntopic_id: {}\n", ottla_protocol::Uuid::from_random([9; 16]));
+    disk.put("/data/t-0/partition.metadata", other.as_bytes());
+    let node = Node::start_with(&disk, &[DIRS]).unwrap();
+    node.pass(120_000);
+    assert!(numbers(&node, &mut node.connect()).is_empty());
+    let is_stray = |path: &String| path.contains("-stray/") && path.ends_with(".log");
+    assert!(disk.tree().into_iter().find(is_stray).and_then(|path| disk.get(path)) == records);
+}
