@@ -35,14 +35,15 @@ pub fn config(image: &Image, broker: &BrokerConfig, topic: &str) -> TopicConfig 
 /// Builds a log's configuration. `jitter` is a random number; the log uses it modulo `segment.jitter.ms`.
 #[must_use]
 pub fn log_config(topic: &TopicConfig, broker: &BrokerConfig, jitter: u64) -> LogConfig {
-    let jitter_ms = match u64::try_from(topic.segment_jitter_ms) {
-        Ok(bound @ 1..) => i64::try_from(jitter % bound).unwrap_or(0),
-        _ => 0,
-    };
     // The active segment is never compacted, so it must roll within `max.compaction.lag.ms` (KIP-354).
     let lag_ms = topic.max_compaction_lag_ms;
     let segment_ms =
         if topic.compact && lag_ms > 0 { topic.segment_ms.min(lag_ms) } else { topic.segment_ms };
+    // A jitter above the interval would roll a segment for every batch.
+    let jitter_ms = match u64::try_from(topic.segment_jitter_ms.min(segment_ms)) {
+        Ok(bound @ 1..) => i64::try_from(jitter % bound).unwrap_or(0),
+        _ => 0,
+    };
     LogConfig {
         segment_bytes: u32::try_from(topic.segment_bytes).unwrap_or(1 << 30),
         segment_ms,

@@ -541,3 +541,14 @@ fn the_log_of_another_topic_with_the_same_name_is_kept_as_a_stray() {
     let is_stray = |path: &String| path.contains("-stray/") && path.ends_with(".log");
     assert!(disk.tree().into_iter().find(is_stray).and_then(|path| disk.get(path)) == records);
 }
+
+#[test]
+fn the_segment_jitter_stays_below_the_roll_interval() {
+    let jitter = ("segment.jitter.ms", "86400000");
+    let compacted = [jitter, ("cleanup.policy", "compact"), ("max.compaction.lag.ms", "60000")];
+    for configs in [&[jitter, ("segment.ms", "60000")][..], &compacted] {
+        let (_, node) = node_with_topic(configs);
+        let jitter_ms = partition(&node).log_config().segment_jitter_ms;
+        assert!((1..60_000).contains(&jitter_ms), "{jitter_ms} ms with {configs:?}");
+    }
+}
