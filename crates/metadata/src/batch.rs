@@ -1,4 +1,5 @@
-//! Records of the metadata log in batches, for the log and for snapshots.
+//! Encodes and decodes the record batches of the metadata log and its snapshots, like Kafka's
+//! `BatchBuilder` and `RecordsIterator` with `MetadataRecordSerde`.
 
 use bytes::Bytes;
 use ottla_protocol::MetadataRecord;
@@ -12,10 +13,10 @@ use ottla_protocol::records::{
 use crate::image::Provenance;
 use crate::record::VersionedRecord;
 
-/// Largest batch of the metadata log, as in Kafka. One record may be larger.
+/// The size limit of a metadata batch, as in Kafka. A batch with a single record may exceed it.
 pub const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Where batches go.
+/// The log position and timestamp of the batches to encode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchPlace {
     /// The offset of the first record.
@@ -31,35 +32,35 @@ pub struct BatchPlace {
 pub struct EncodedBatch {
     /// The offset of the first record.
     pub base: Offset,
-    /// How many records.
+    /// The number of records in the batch.
     pub count: u32,
-    /// The whole batch.
+    /// The encoded batch, including its header.
     pub bytes: Vec<u8>,
 }
 
-/// Records that cannot be written.
+/// A failure to encode metadata records.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// A field that the chosen version cannot carry.
+    /// A field's value cannot be encoded in the record's schema version.
     #[error(transparent)]
     Record(#[from] EncodeError),
-    /// Too large.
+    /// A record exceeds the size limits of the batch format.
     #[error(transparent)]
     Batch(#[from] BuildError),
 }
 
-/// A batch that cannot be applied: the log is damaged or newer than this release.
+/// A failure to decode a batch: the log is corrupt, or a newer release wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The batch's records cannot be walked.
+    /// The records of the batch cannot be parsed.
     #[error("failed to read the metadata batch at offset {base}: {source}")]
     Batch {
         /// The batch's first offset.
         base: Offset,
-        /// What is wrong.
+        /// The parse error.
         source: RecordError,
     },
-    /// A value that is no metadata record known here.
+    /// A record's value is malformed, or has an unknown type or version.
     #[error(
         "failed to decode the metadata record at offset {offset}: {source}; a later release may \
          have written it"
@@ -67,20 +68,21 @@ pub enum ReadError {
     Record {
         /// The record's offset.
         offset: Offset,
-        /// What is wrong.
+        /// The decoding error.
         source: log_record::RecordError,
     },
-    /// Metadata records have values.
+    /// The record at this offset has a null value, which no metadata record may have.
     #[error("the metadata record at offset {0} has no value")]
     NoValue(Offset),
 }
 
-/// Encodes records into as few batches as fit into `bytes_max` each. In the log a list that must be
-/// applied as a whole and gives more than one batch goes between the records of a metadata
-/// transaction ([`crate::bootstrap::transaction`]).
+/// Encodes records into as few batches of at most `bytes_max` as possible. If the records must be
+/// applied atomically but need several batches, the caller wraps them in a metadata transaction
+/// (KIP-868).
 ///
 /// # Errors
-/// A record that its version cannot carry.
+///
+/// Fails if a record cannot be encoded in its schema version.
 pub fn encode_batches(
     records: &[VersionedRecord],
     place: BatchPlace,
@@ -117,11 +119,12 @@ fn finish(builder: BatchBuilder) -> Result<EncodedBatch, BatchError> {
     Ok(EncodedBatch { base, count, bytes: builder.build()? })
 }
 
-/// Reads a batch of the log: where it ends, and its records; none for a control batch. The CRC was
-/// checked by whoever read the file.
+/// Decodes a batch into its end position and its metadata records; a control batch has none. The
+/// caller has already verified the CRC.
 ///
 /// # Errors
-/// A batch or record that this release cannot read; stop there.
+///
+/// Fails if this release cannot decode the batch or a record. Replay must stop at that batch.
 pub fn decode_batch(batch: &BatchView<'_>) -> Result<(Provenance, Vec<MetadataRecord>), ReadError> {
     let header = batch.header();
     let at = Provenance {

@@ -1,4 +1,5 @@
-//! The first records of a cluster.
+//! Builds the first metadata records of a new cluster, like Kafka's `BootstrapMetadata` and
+//! `ActivationRecordsGenerator`.
 
 use ottla_protocol::messages as m;
 
@@ -9,12 +10,12 @@ use crate::image::ConfigResource;
 use crate::image::convert::text;
 use crate::record::VersionedRecord;
 
-/// The name of the transaction in which the first controller writes.
+/// The name of the metadata transaction that holds the bootstrap records.
 const TRANSACTION: &str = "Bootstrap records";
 
-/// The data records of the bootstrap snapshot 0-0 that `storage format` writes: feature levels at
-/// their defaults, or at those in `levels` (name, level). metadata.version comes first, then the
-/// others by name; features at level 0 and kraft.version (a control record) are left out.
+/// Builds the feature records of the bootstrap snapshot that `storage format` writes. `levels`
+/// overrides the default levels by feature name. metadata.version comes first, then the other
+/// features by name. Features at level 0 and kraft.version (a control record) are omitted.
 #[must_use]
 pub fn format_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
     let level_of = |feature: &Feature| {
@@ -31,9 +32,9 @@ pub fn format_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
         .collect()
 }
 
-/// What the first active controller writes into an empty log: `bootstrap` (the records of the
-/// snapshot 0-0) in a metadata transaction. With ELR min.insync.replicas of the controller's file becomes
-/// the cluster's default: the election rules read it from the log alone.
+/// Builds the records that the first active controller appends to an empty log: the `bootstrap`
+/// records, in a metadata transaction if metadata.version supports it. With ELR, the static
+/// `min_insync_replicas` becomes the cluster-wide default, so that all nodes use the same value.
 #[must_use]
 pub fn activation_records(
     bootstrap: &[VersionedRecord],
@@ -62,7 +63,7 @@ pub fn activation_records(
     records
 }
 
-/// Ends a transaction that will not be completed.
+/// Builds the record that aborts the open metadata transaction.
 #[must_use]
 pub fn abort_record(reason: &str) -> VersionedRecord {
     VersionedRecord::v0(m::AbortTransactionRecord {

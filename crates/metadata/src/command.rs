@@ -1,4 +1,5 @@
-//! What goes into and comes out of the controller.
+//! The controller's commands and their outcomes; the counterpart of Kafka's `Controller` interface
+//! and `ControllerResult`.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -12,31 +13,32 @@ use crate::features::MetadataVersion;
 use crate::random::Random;
 use crate::record::VersionedRecord;
 
-/// What a command may look at besides the controller's state.
+/// The inputs of a command besides the request and the controller's state.
 pub struct CommandContext<'a> {
-    /// The clocks.
+    /// The current monotonic and wall-clock time.
     pub now: Now,
     /// The offset that the first record of the outcome will get: the end of the metadata log.
     pub next_offset: Offset,
-    /// For ids and placement.
+    /// The source of randomness for new ids and replica placement.
     pub random: &'a mut dyn Random,
-    /// Who asks, such as `User:ANONYMOUS`. Authorization happened before.
+    /// The sender's principal, such as `User:ANONYMOUS`. The request is already authorized.
     pub principal: &'a str,
-    /// From where.
+    /// The sender's IP address; empty for a command from this process.
     pub client_host: &'a str,
-    /// The sender's quota on partitions created and deleted; `None` if it is under none.
+    /// The sender's controller mutation quota; `None` if no quota applies.
     pub mutations: Option<&'a mut dyn MutationQuota>,
 }
 
 /// A client's quota on partitions created and deleted (KIP-599).
 pub trait MutationQuota {
-    /// Counts partitions that are to be created or deleted.
+    /// Charges the creation or deletion of `partitions` partitions to the quota.
     ///
     /// # Errors
-    /// They may not be: answer THROTTLING_QUOTA_EXCEEDED. Nothing was counted.
+    ///
+    /// Fails without charging if the quota is exhausted; the client gets THROTTLING_QUOTA_EXCEEDED.
     fn record(&mut self, partitions: usize) -> Result<(), QuotaExceeded>;
 
-    /// How long the client is to pause after this request, in milliseconds; 0 for not at all.
+    /// The throttle time of the response in milliseconds; 0 if the client is not throttled.
     fn pause_ms(&self) -> i32;
 }
 
@@ -51,65 +53,67 @@ impl From<QuotaExceeded> for ApiError {
     }
 }
 
-/// An error of one item of a request.
+/// The error for one item of a request, such as a topic or a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiError {
-    /// The code on the wire.
+    /// The Kafka error code.
     pub code: ErrorCode,
-    /// The sentence beside it, where the answer has a field for it.
+    /// The error message, for responses that have such a field.
     pub message: Option<String>,
 }
 
 impl ApiError {
-    /// A code with a sentence.
+    /// Creates an error with a message.
     #[must_use]
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()) }
     }
 
-    /// A code alone.
+    /// Creates an error without a message.
     #[must_use]
     pub const fn code(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
 
-    /// The sentence for the wire.
+    /// The error message as a response field.
     #[must_use]
     pub fn text(&self) -> Option<ByteString> {
         self.message.clone().map(ByteString::from)
     }
 }
 
-/// A command was not carried out.
+/// The reason why the controller did not run a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerError {
-    /// Answer NOT_CONTROLLER; the sender asks the new controller.
+    /// This node is not the active controller. The sender gets NOT_CONTROLLER and retries
+    /// elsewhere.
     #[error("this node is not the active controller")]
     NotActive,
 }
 
-/// What a command leads to. The runtime appends the records, gives them to
-/// [`crate::Controller::replay`] at once, and answers when the last is committed; without records it
-/// answers when everything appended so far is committed (reads must not see what may be discarded).
+/// The result of a command. The caller appends the records, passes them to
+/// [`crate::Controller::replay`] at once, and responds when the last one is committed. Without
+/// records, it responds once all earlier appends are committed, so that no response exposes
+/// uncommitted state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outcome {
-    /// In order.
+    /// The records to append, in order.
     pub records: Vec<VersionedRecord>,
-    /// All or nothing: one batch, or a metadata transaction if they do not fit into one. Otherwise
-    /// any split will do.
+    /// Whether the records must be applied atomically: in one batch, or in a metadata transaction
+    /// if they need several.
     pub atomic: bool,
-    /// For the sender.
+    /// The response to send after the commit.
     pub response: Response,
 }
 
-/// A command as a request to another node.
+/// A command, encoded as a request to a controller on another node.
 #[derive(Debug, Clone)]
 pub struct OutgoingCommand {
-    /// The request, its size in front.
+    /// The encoded request, including its size prefix.
     pub frame: Bytes,
-    /// Its version.
+    /// The API version of the request.
     pub version: i16,
-    /// Reads the answer, which has no size in front.
+    /// Decodes the response frame, without its size prefix.
     pub decode: fn(Bytes, i16) -> Result<Response, DecodeError>,
 }
 
@@ -128,26 +132,27 @@ where
 
 macro_rules! commands {
     ($($(#[$doc:meta])* $name:ident: $request:ident => $response:ident,)*) => {
-        /// A wish to change the cluster's metadata. Requests come as the client sent them.
+        /// An operation on the cluster metadata: an unmodified request, or a controller's internal
+        /// task.
         #[derive(Debug, Clone, PartialEq)]
         pub enum Command {
             $($(#[$doc])* $name(m::$request),)*
             /// Write the records of a first activation (see [`crate::bootstrap`]), or abort the
             /// transaction that the last controller left open.
             Activate,
-            /// Keep log and high watermark moving (`metadata.max.idle.interval.ms`).
+            /// Append a NoOpRecord to advance an idle log (`metadata.max.idle.interval.ms`).
             NoOp,
-            /// Fence the brokers that were not heard from for `broker.session.timeout.ms`.
+            /// Fence one broker whose session has expired, or that fast failover found unreachable.
             FenceStale,
-            /// Remove the delegation tokens that are over.
+            /// Remove expired delegation tokens.
             ExpireTokens,
         }
 
-        /// The answer to a [`Command`].
+        /// The response to a [`Command`].
         #[derive(Debug, Clone, PartialEq)]
         pub enum Response {
-            $(#[doc = concat!("To [`Command::", stringify!($name), "`].")] $name(m::$response),)*
-            /// To the controller's own commands.
+            $(#[doc = concat!("The response to [`Command::", stringify!($name), "`].")] $name(m::$response),)*
+            /// The response to an internal command, which returns no data.
             Done,
         }
 
@@ -172,8 +177,9 @@ macro_rules! commands {
         })*
 
         impl Command {
-            /// The request as it goes to a controller on another node of a cluster of that level, from
-            /// that client; `None` for what only a controller asks of itself.
+            /// Encodes the command for a remote controller. `from` holds the client id and the
+            /// cluster's metadata.version, which limits the API version. Returns `None` for an
+            /// internal command.
             #[must_use]
             pub fn to_request(
                 &self,
@@ -186,7 +192,8 @@ macro_rules! commands {
             }
         }
 
-        /// Runs a request's handler; `env` is taken by reference so that one line serves for all.
+        /// Dispatches a request to its `Run` implementation, and an internal command to
+        /// `$internal`.
         macro_rules! dispatch {
             ($command:expr, $env:expr, $own:expr) => {
                 match $command {
@@ -209,46 +216,46 @@ commands! {
     DeleteTopics: DeleteTopicsRequest => DeleteTopicsResponse,
     /// Add partitions to topics.
     CreatePartitions: CreatePartitionsRequest => CreatePartitionsResponse,
-    /// Change values of resources.
+    /// Change individual dynamic configs of resources.
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse,
-    /// Replace all values of resources.
+    /// Replace all dynamic configs of resources.
     AlterConfigs: AlterConfigsRequest => AlterConfigsResponse,
-    /// A broker starts.
+    /// Register a broker process.
     BrokerRegistration: BrokerRegistrationRequest => BrokerRegistrationResponse,
-    /// A broker lives, is ready, or wants to stop.
+    /// Renew a broker's session, and handle its request for unfencing or controlled shutdown.
     BrokerHeartbeat: BrokerHeartbeatRequest => BrokerHeartbeatResponse,
-    /// Forget a broker.
+    /// Remove a broker's registration.
     UnregisterBroker: UnregisterBrokerRequest => UnregisterBrokerResponse,
     /// Give a broker a block of producer ids.
     AllocateProducerIds: AllocateProducerIdsRequest => AllocateProducerIdsResponse,
-    /// A controller starts.
+    /// Register a controller process.
     ControllerRegistration: ControllerRegistrationRequest => ControllerRegistrationResponse,
-    /// Forget a controller.
+    /// Remove a controller's registration.
     UnregisterController: UnregisterControllerRequest => UnregisterControllerResponse,
     /// Change finalized feature levels.
     UpdateFeatures: UpdateFeaturesRequest => UpdateFeaturesResponse,
-    /// Elect preferred leaders, or leaders that may lack records.
+    /// Run preferred or unclean leader elections.
     ElectLeaders: ElectLeadersRequest => ElectLeadersResponse,
-    /// A leader changes an ISR.
+    /// Apply the ISR changes that a partition leader proposes.
     AlterPartition: AlterPartitionRequest => AlterPartitionResponse,
-    /// A broker tells where its replicas are.
+    /// Record the log directories of a broker's replicas.
     AssignReplicasToDirs: AssignReplicasToDirsRequest => AssignReplicasToDirsResponse,
-    /// Move replicas to other brokers, or stop moving them.
+    /// Start or cancel partition reassignments.
     AlterPartitionReassignments: AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse,
-    /// Tell which replicas are being moved.
+    /// List the ongoing partition reassignments.
     ListPartitionReassignments: ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse,
     /// Set and remove client quotas.
     AlterClientQuotas: AlterClientQuotasRequest => AlterClientQuotasResponse,
     /// Set and remove SCRAM credentials.
     AlterUserScramCredentials: AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse,
-    /// Add access rules.
+    /// Create ACLs.
     CreateAcls: CreateAclsRequest => CreateAclsResponse,
-    /// Remove access rules.
+    /// Delete the ACLs that match filters.
     DeleteAcls: DeleteAclsRequest => DeleteAclsResponse,
-    /// Make a delegation token.
+    /// Create a delegation token.
     CreateDelegationToken: CreateDelegationTokenRequest => CreateDelegationTokenResponse,
-    /// Let a delegation token live longer.
+    /// Extend the expiry time of a delegation token.
     RenewDelegationToken: RenewDelegationTokenRequest => RenewDelegationTokenResponse,
-    /// End a delegation token.
+    /// Expire a delegation token, now or after a period.
     ExpireDelegationToken: ExpireDelegationTokenRequest => ExpireDelegationTokenResponse,
 }

@@ -1,4 +1,8 @@
-//! The controller: commands in, records and answers out; state changes only by replay.
+//! The controller state machine, which turns commands into records and responses; the counterpart
+//! of Kafka's `QuorumController`.
+//!
+//! The metadata changes only by replaying records. Commands see uncommitted records, while readers
+//! get only the committed image.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,37 +27,38 @@ use crate::recovery::Recovery;
 /// slower than `metadata.max.idle.interval.ms`, each flush could take longer than the one before.
 const IDLE_PENDING_MAX: usize = 4;
 
-/// What does not change while the controller runs.
+/// The controller's static configuration.
 #[derive(Debug, Clone)]
 pub struct ControllerConfig {
-    /// This node.
+    /// The id of this node.
     pub node_id: BrokerId,
-    /// From `meta.properties`.
+    /// The cluster id from `meta.properties`.
     pub cluster_id: String,
     /// The finalized kraft.version: 1 for a dynamic quorum.
     pub kraft_version: i16,
-    /// `num.partitions`.
+    /// The default partition count of a new topic (`num.partitions`).
     pub default_partitions: i32,
-    /// `default.replication.factor`.
+    /// The default replication factor of a new topic (`default.replication.factor`).
     pub default_replication_factor: i16,
-    /// `min.insync.replicas` of the file.
+    /// The static value of `min.insync.replicas`.
     pub min_insync_replicas: i32,
-    /// `unclean.leader.election.enable` of the file.
+    /// The static value of `unclean.leader.election.enable`.
     pub unclean_election: bool,
-    /// `broker.session.timeout.ms`.
+    /// How long a broker stays unfenced without a heartbeat (`broker.session.timeout.ms`).
     pub session_timeout: Duration,
-    /// `metadata.max.idle.interval.ms`; zero: no records when idle.
+    /// The interval of no-op records (`metadata.max.idle.interval.ms`); zero disables them.
     pub idle_interval: Duration,
-    /// `delegation.token.expiry.check.interval.ms`.
+    /// How often expired tokens are removed (`delegation.token.expiry.check.interval.ms`).
     pub token_check_interval: Duration,
-    /// The node's file, for checking values and for defaults.
+    /// The node's static configuration, used for defaults and to validate dynamic configs.
     pub broker: Arc<BrokerConfig>,
     /// The records of the bootstrap snapshot (feature levels), for the first activation.
     pub bootstrap: Vec<crate::record::VersionedRecord>,
 }
 
 impl ControllerConfig {
-    /// The settings of a node's file. `bootstrap`: the data records of the snapshot 0-0.
+    /// Reads the settings from a node's static configuration. `bootstrap` holds the data records of
+    /// the bootstrap snapshot.
     #[must_use]
     pub fn new(
         broker: Arc<BrokerConfig>,
@@ -86,10 +91,10 @@ impl ControllerConfig {
     }
 }
 
-/// The state machine. See [`Controller::handle`] for the driver's loop.
+/// The controller state machine. [`Controller::handle`] describes how to drive it.
 pub struct Controller {
     config: ControllerConfig,
-    /// After everything appended, committed or not.
+    /// The metadata after all appended records, including uncommitted ones.
     speculative: Loader,
     committed: Loader,
     /// The state after each appended batch that is not yet committed, by its last offset. Bounded by
@@ -101,7 +106,7 @@ pub struct Controller {
     healer: Healer,
     outages: Outages,
     active: bool,
-    /// Empty unless active.
+    /// The periodic election checks; empty on a standby controller.
     checks: Vec<ElectionCheck>,
     last_append: Monotonic,
     /// When expired delegation tokens are removed next.
@@ -109,7 +114,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller that is not active. `image`: from the newest snapshot, or empty.
+    /// Creates a standby controller. `image` comes from the latest snapshot, or is empty.
     #[must_use]
     pub fn new(config: ControllerConfig, image: Image) -> Self {
         let loader = Loader::new(image);
@@ -130,22 +135,24 @@ impl Controller {
         }
     }
 
-    /// The finalized kraft.version has changed.
+    /// Updates the finalized kraft.version, which the Raft layer owns.
     pub fn set_kraft_version(&mut self, level: i16) {
         self.config.kraft_version = level;
     }
 
-    /// Decides a command by the speculative state. The driver
+    /// Runs a command against the speculative state.
     ///
-    /// 1. appends the outcome's records to the metadata log (through `ottla-raft`),
-    /// 2. calls [`Controller::replay`] for each batch **at once**, before the next command,
-    /// 3. when the high watermark passes the last record: [`Controller::commit`], publish the image,
-    ///    answer;
-    /// 4. if an append fails or leadership is lost: [`Controller::discard`] and [`Controller::resign`],
-    ///    and answer NOT_CONTROLLER to all that wait.
+    /// The caller appends the outcome's records to the metadata log, and calls
+    /// [`Controller::replay`] for each batch **before the next command**. When the high watermark
+    /// passes the last record, it calls [`Controller::commit`], publishes the image and responds.
+    ///
+    /// If an append fails or leadership is lost, the caller calls [`Controller::discard`] and
+    /// [`Controller::resign`], and fails all pending requests with NOT_CONTROLLER.
     ///
     /// # Errors
-    /// [`ControllerError::NotActive`]. Everything else that is wrong is in the response.
+    ///
+    /// [`ControllerError::NotActive`] on a standby controller. All other errors are in the
+    /// response.
     pub fn handle(
         &mut self,
         command: impl Into<Command>,
@@ -178,11 +185,13 @@ impl Controller {
         Ok(Outcome { atomic: is_atomic(&response), records, response })
     }
 
-    /// Applies a batch that was appended here, read from the log at start, or fetched from the
-    /// leader. `at`: its last offset, epoch and timestamp. A control batch has no records.
+    /// Applies a batch that was appended locally, read at startup or fetched from the leader. `at`
+    /// holds its last offset, epoch and timestamp. For a control batch, `records` is empty.
     ///
     /// # Errors
-    /// A record that does not fit. Nothing of the batch is applied; the node must stop.
+    ///
+    /// Fails if a record is inconsistent with the image. No record is then applied, and the node
+    /// must stop.
     pub fn replay<'a>(
         &mut self,
         at: Provenance,
@@ -197,8 +206,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Everything below `high_watermark` is committed. Returns the image to publish if it is another
-    /// than before.
+    /// Commits the batches below `high_watermark`. Returns the image to publish if it has advanced.
     pub fn commit(&mut self, high_watermark: Offset) -> Option<&Image> {
         let mut moved = false;
         while let Some((_, loader)) = self.pending.pop_front_if(|(last, _)| *last < high_watermark)
@@ -209,14 +217,14 @@ impl Controller {
         moved.then(|| self.committed.image())
     }
 
-    /// Forgets everything that is not committed.
+    /// Reverts the speculative state to the last committed batch.
     pub fn discard(&mut self) {
         self.pending.clear();
         self.speculative = self.committed.clone();
     }
 
-    /// This node leads the quorum and has committed the start of its epoch. The driver then runs
-    /// [`Command::Activate`] before any other.
+    /// Makes this controller active, once it leads the quorum and has committed the first record of
+    /// its epoch. The caller must run [`Command::Activate`] before any other command.
     pub fn activate(&mut self, now: Now) {
         self.active = true;
         self.recovery = Recovery::default();
@@ -227,17 +235,17 @@ impl Controller {
         self.detector = Detector::new(&self.config, self.speculative.working(), now.monotonic);
     }
 
-    /// The process of a broker is gone, which had registered with that epoch: its session is over now.
+    /// Ends the session of the broker with this epoch at once, because its process has exited.
     pub fn end_session(&mut self, id: BrokerId, epoch: i64) {
         self.beats.end(id, epoch);
     }
 
-    /// Warnings for the process log since the last call: why partitions stay offline.
+    /// Returns and clears the warnings that explain why partitions stay offline.
     pub fn take_notices(&mut self) -> Vec<String> {
         std::mem::take(&mut self.recovery.notices)
     }
 
-    /// This node leads no longer.
+    /// Makes this controller a standby, after it has lost the leadership of the quorum.
     pub fn resign(&mut self) {
         self.active = false;
         self.checks.clear();
@@ -279,19 +287,19 @@ impl Controller {
         })
     }
 
-    /// The settings that it was made with.
+    /// The controller's configuration.
     #[must_use]
     pub fn config(&self) -> &ControllerConfig {
         &self.config
     }
 
-    /// Whether commands are accepted.
+    /// Whether this is the active controller, which alone accepts commands.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.active
     }
 
-    /// The newest committed image that may be shown.
+    /// The latest committed image, without the records of an open metadata transaction.
     #[must_use]
     pub fn image(&self) -> &Image {
         self.committed.image()
@@ -303,13 +311,13 @@ impl Controller {
         !self.committed.in_transaction()
     }
 
-    /// The state by which the next command is decided.
+    /// The image that the next command sees, including uncommitted records.
     #[must_use]
     pub fn speculative(&self) -> &Image {
         self.speculative.working()
     }
 
-    /// What the controller itself wants to do now; give each to [`Controller::handle`].
+    /// The internal commands that are due now. Pass each to [`Controller::handle`].
     #[must_use]
     pub fn due(&self, now: Now) -> Vec<Command> {
         let mut due = Vec::new();
@@ -326,7 +334,7 @@ impl Controller {
         due
     }
 
-    /// When to ask [`Controller::due`] again.
+    /// When to call [`Controller::due`] again.
     #[must_use]
     pub fn next_deadline(&self) -> Monotonic {
         if !self.active {
@@ -396,7 +404,7 @@ fn run(command: Command, env: &mut Env<'_, '_>) -> (Vec<crate::record::Versioned
     dispatch!(command, env, own_command)
 }
 
-/// A broker's state change may come in pieces; what a client asked for may not.
+/// Whether a command's records must commit atomically. Only internal commands may commit in parts.
 fn is_atomic(response: &Response) -> bool {
     !matches!(response, Response::Done)
 }

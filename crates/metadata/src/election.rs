@@ -1,4 +1,8 @@
-//! Changes of a partition's replicas in sync and its leader (KIP-966 with ELR).
+//! Computes changes to a partition's leader, ISR, ELR (KIP-966) and replicas; the counterpart of
+//! Kafka's `PartitionChangeBuilder`.
+//!
+//! A leader is always in the ISR. The ISR and the ELR are disjoint, and the ELR is empty while the
+//! ISR has at least min.insync.replicas members.
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
@@ -10,48 +14,50 @@ use crate::image::{ConfigResource, Image, LeaderRecovery, PartitionImage, TopicI
 use crate::record::VersionedRecord;
 use crate::recovery;
 
-/// Who may be elected.
+/// The rule by which a leader is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Election {
-    /// The current leader if possible, else any from ISR or ELR.
+    /// Keep the current leader if possible; otherwise elect a member of the ISR or ELR.
     Online,
-    /// The first replica if possible.
+    /// Elect the preferred (first) replica if possible.
     Preferred,
-    /// Any live replica, if no other way is left: records may be lost.
+    /// Like `Online`, but fall back to any live replica, which may lose committed records.
     Unclean,
 }
 
-/// What is known about the log of a replica that leaves the ISR.
+/// The state of the log of a replica that leaves the ISR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Departure {
-    /// It still has what it wrote, as far as known.
+    /// The log is intact, as far as the controller knows.
     Clean,
-    /// It may have lost records, so it is not eligible.
+    /// The log may have lost records, so the replica must not be in the ELR.
     Unclean,
-    /// Its directory is gone, so it does not count as the last known leader either.
+    /// The log directory is missing, so the replica is neither in the ELR nor the last known
+    /// leader.
     Lost,
 }
 
-/// A change being made: set the targets, then [`PartitionChange::build`].
+/// A builder of a PartitionChangeRecord: set the target fields, then call
+/// [`PartitionChange::build`].
 pub(crate) struct PartitionChange<'a> {
     pub(crate) image: &'a Image,
     pub(crate) topic: Uuid,
     pub(crate) index: PartitionIndex,
     pub(crate) old: &'a PartitionImage,
-    /// Effective: not more than there are replicas.
+    /// The topic's min.insync.replicas, capped at the number of replicas.
     pub(crate) min_isr: usize,
     pub(crate) isr: Vec<BrokerId>,
     pub(crate) replicas: Vec<BrokerId>,
     pub(crate) adding: Vec<BrokerId>,
     pub(crate) removing: Vec<BrokerId>,
     pub(crate) election: Election,
-    /// A broker that is treated as if it were not there.
+    /// A broker that must not be elected, even if the image shows it as active.
     pub(crate) without: Option<BrokerId>,
-    /// A broker that is treated as unfenced.
+    /// A broker that may be elected, although the image still shows it as fenced.
     pub(crate) with: Option<BrokerId>,
-    /// How `without` leaves.
+    /// The state of the log on the `without` broker.
     pub(crate) departure: Departure,
-    /// The first choice of an unclean election.
+    /// The replica with the longest log, which an unclean election prefers.
     pub(crate) most_complete: Option<BrokerId>,
     pub(crate) recovery: Option<LeaderRecovery>,
 }
@@ -83,7 +89,7 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// The record, or `None` if nothing changes.
+    /// Runs the election and builds the change record; `None` if nothing changes.
     pub(crate) fn build(mut self) -> Option<VersionedRecord> {
         let elr_on = self.image.elr_enabled();
         self.complete_reassignment();
@@ -118,8 +124,8 @@ impl<'a> PartitionChange<'a> {
         is_change(&record).then(|| VersionedRecord::new(record, version))
     }
 
-    /// Without ELR the last member stays in the ISR unless its log is gone. The recovery state tells whether
-    /// it is still known to be complete; see [`recovery::is_needed`].
+    /// Without ELR, keeps the last member in the ISR unless its log is lost. The leader recovery
+    /// state records whether that log is still known to be complete; see [`recovery::is_needed`].
     fn keep_last_member(&mut self) {
         if self.departure != Departure::Lost {
             self.isr.clone_from(&self.old.isr);
@@ -155,8 +161,8 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Who leaves the ISR while it is too small stays eligible: it has everything below the high
-    /// watermark, which does not move from then on.
+    /// Computes the new ELR. A replica that leaves the ISR below min ISR stays eligible, because it
+    /// has all records below the high watermark, which cannot advance meanwhile.
     fn target_elr(&self, elr_on: bool) -> Vec<BrokerId> {
         if !elr_on || self.isr.len() >= self.min_isr {
             return Vec::new();
@@ -193,7 +199,7 @@ impl<'a> PartitionChange<'a> {
             .or_else(|| Some(self.old.leader).filter(|id| self.replicas.contains(id) && valid(*id)))
             .or_else(|| self.replicas.iter().copied().find(|id| valid(*id)));
         let unclean = || {
-            // A single replica has no other to be compared with.
+            // A partition's only replica is always electable, since no other log can be longer.
             let is_allowed = self.election == Election::Unclean || self.replicas.len() == 1;
             let first = self.most_complete.into_iter().chain(recovery::last_leader(self.old));
             let mut candidates = first.chain(self.replicas.iter().copied());
@@ -217,8 +223,8 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Replicas that were taken out of the assignment must hear of it by a new leader epoch; older
-    /// metadata.versions also bump it when the ISR shrinks.
+    /// Bumps the leader epoch when a replica is removed from the assignment. Before
+    /// metadata.version 3.6-IV0, an ISR shrink also bumps it.
     fn bump_epoch(&self, record: &mut m::PartitionChangeRecord) {
         if record.leader != NO_LEADER_CHANGE || self.old.leader == BrokerId::NONE {
             return;
@@ -231,7 +237,7 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// The last leader is remembered once, when the ISR becomes empty.
+    /// Sets the record's ELR fields. `last_known_elr` holds the last leader while the ISR is empty.
     fn elr_fields(&self, elr: &[BrokerId], record: &mut m::PartitionChangeRecord) {
         if elr != self.old.elr {
             record.eligible_leader_replicas = Some(raw_ids(elr));
@@ -267,8 +273,8 @@ impl<'a> PartitionChange<'a> {
     }
 }
 
-/// The smallest ISR with which writes of `acks=all` are taken: of the topic, else the default of all
-/// brokers, else the file.
+/// A topic's min.insync.replicas: its override, else the cluster-wide default, else the static
+/// value.
 pub(crate) fn min_isr(image: &Image, topic: &str, file: i32) -> usize {
     const KEY: &str = "min.insync.replicas";
     let value = image
@@ -279,7 +285,7 @@ pub(crate) fn min_isr(image: &Image, topic: &str, file: i32) -> usize {
     usize::try_from(value).unwrap_or(1)
 }
 
-/// Whether a leader may be elected at the price of lost records.
+/// Whether `unclean.leader.election.enable` is in effect for a topic.
 pub(crate) fn allows_unclean(image: &Image, topic: &str, file: bool) -> bool {
     const KEY: &str = "unclean.leader.election.enable";
     image

@@ -1,31 +1,33 @@
-//! Feature names, the levels this release supports, and what metadata.version allows.
+//! Feature names, their supported levels, and the capabilities of each metadata.version; the
+//! counterpart of Kafka's `Feature` and `MetadataVersion`.
 
 use ottla_protocol::ApiKey;
 use ottla_protocol::codec::Request;
 
 /// The feature that decides which records may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// Voter records in the metadata log (KIP-853). Its level is in control records, never in a FeatureLevelRecord.
+/// The feature for dynamic quorums (KIP-853). Its level is stored in control records, not in a
+/// FeatureLevelRecord.
 pub const KRAFT_VERSION: &str = "kraft.version";
-/// Eligible leader replicas (KIP-966).
+/// The feature that enables eligible leader replicas (KIP-966).
 pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
-/// Consumer groups (KIP-848).
+/// The feature that enables the consumer group protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
-/// Share groups (KIP-932).
+/// The feature that enables share groups (KIP-932).
 pub const SHARE_VERSION: &str = "share.version";
-/// Streams groups (KIP-1071).
+/// The feature that enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
-/// Transactions (KIP-890).
+/// The feature that selects the transaction protocol (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// A feature and the levels that this release can do.
+/// A feature and the range of levels that this release supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Feature {
-    /// Its name.
+    /// The feature's name, such as `metadata.version`.
     pub name: &'static str,
-    /// The lowest level; 0 is "off".
+    /// The lowest supported level; 0 means disabled.
     pub min: i16,
-    /// The highest level; also what a new cluster gets.
+    /// The highest supported level, which is also the default for a new cluster.
     pub max: i16,
 }
 
@@ -55,7 +57,7 @@ pub fn find(name: &str) -> Option<Feature> {
 pub struct MetadataVersion(pub i16);
 
 impl MetadataVersion {
-    /// 3.3-IV3: the oldest level that a cluster may have; in force until a record says otherwise.
+    /// 3.3-IV3: the oldest supported level, which applies until a FeatureLevelRecord sets another.
     pub const MINIMUM: Self = Self(7);
     /// 4.4-IV2: the level of a new cluster.
     pub const LATEST: Self = Self(33);
@@ -74,7 +76,7 @@ impl MetadataVersion {
         index.and_then(|index| Self::NAMES.get(index)).copied().unwrap_or("unknown")
     }
 
-    /// The level with this name, or named by its release alone (`4.4`: the last level of it).
+    /// Parses a level's name. A release without a suffix, such as `4.4`, means its last level.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         let found = Self::NAMES.iter().rposition(|known| {
@@ -84,14 +86,14 @@ impl MetadataVersion {
             .filter(|level| *level <= Self::LATEST)
     }
 
-    /// The latest version of a request that all nodes know which a cluster of this level may have: Apache
-    /// Kafka from 3.9 on, which disconnects who sends a later one.
+    /// The latest version of a request that every node supports at this metadata.version, including
+    /// Kafka 3.9 and later. Kafka closes the connection on an unsupported version.
     #[must_use]
     pub fn request_version<R: Request>(self) -> i16 {
         self.known_version(R::KEY, *R::VERSIONS.end())
     }
 
-    /// The same of an API whose latest version is `latest`.
+    /// Like [`Self::request_version`], for an API key whose latest version is `latest`.
     #[must_use]
     pub const fn known_version(self, api: ApiKey, latest: i16) -> i16 {
         let (since, before) = match api {
@@ -106,67 +108,67 @@ impl MetadataVersion {
         if self.0 >= since { latest } else { before }
     }
 
-    /// Voters may ask each other whether they would win an election (KIP-996).
+    /// Whether all voters support pre-votes (KIP-996).
     #[must_use]
     pub const fn has_pre_votes(self) -> bool {
         self.0 >= 22
     }
 
-    /// ISR shrinks do not raise the leader epoch.
+    /// Whether an ISR shrink leaves the leader epoch unchanged.
     #[must_use]
     pub const fn skips_leader_epoch_bump_on_shrink(self) -> bool {
         self.0 >= 12
     }
 
-    /// Metadata transactions (KIP-868).
+    /// Whether metadata transactions (KIP-868) are supported.
     #[must_use]
     pub const fn has_transactions(self) -> bool {
         self.0 >= 13
     }
 
-    /// Delegation tokens in the metadata log.
+    /// Whether the metadata log can store delegation tokens.
     #[must_use]
     pub const fn has_delegation_tokens(self) -> bool {
         self.0 >= 14
     }
 
-    /// Controllers register.
+    /// Whether controllers register with the active controller (KIP-919).
     #[must_use]
     pub const fn has_controller_registration(self) -> bool {
         self.0 >= 15
     }
 
-    /// Replicas have directory ids (KIP-858).
+    /// Whether replicas are assigned to log directory ids (KIP-858).
     #[must_use]
     pub const fn has_directories(self) -> bool {
         self.0 >= 17
     }
 
-    /// SCRAM credentials in the metadata log.
+    /// Whether the metadata log can store SCRAM credentials.
     #[must_use]
     pub const fn has_scram(self) -> bool {
         self.0 >= 11
     }
 
-    /// ELR fields of partition records (KIP-966).
+    /// Whether partition records have the ELR fields (KIP-966).
     #[must_use]
     pub const fn has_elr(self) -> bool {
         self.0 >= 23
     }
 
-    /// Cordoned log directories.
+    /// Whether broker registrations list cordoned log directories (KIP-1066).
     #[must_use]
     pub const fn has_cordoned_dirs(self) -> bool {
         self.0 >= 30
     }
 
-    /// CIDR blocks as hosts of access rules.
+    /// Whether an ACL's host may be a CIDR block.
     #[must_use]
     pub const fn has_host_blocks(self) -> bool {
         self.0 >= 32
     }
 
-    /// Controllers can be unregistered.
+    /// Whether controllers can be unregistered.
     #[must_use]
     pub const fn has_controller_unregistration(self) -> bool {
         self.0 >= 33
@@ -217,7 +219,7 @@ mod tests {
     }
     #[test]
     fn others_are_asked_in_versions_that_they_know() {
-        // Levels of 3.9, 4.0, 4.1 and 4.4.
+        // The metadata.version levels of Kafka 3.9, 4.0, 4.1 and 4.4.
         let known = [21, 25, 27, 33].map(MetadataVersion).map(|level| {
             [ApiKey::Vote, ApiKey::Fetch, ApiKey::WriteTxnMarkers, ApiKey::Metadata]
                 .map(|api| level.known_version(api, 99))

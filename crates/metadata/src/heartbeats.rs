@@ -1,4 +1,5 @@
-//! When brokers were last heard from. Not in the log: a new controller starts counting anew.
+//! Tracks broker sessions, like Kafka's `BrokerHeartbeatManager` and `BrokerHeartbeatTracker`.
+//! Sessions are not stored in the log: a new active controller gives every broker a full session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,27 +14,27 @@ struct Session {
     epoch: i64,
     at: Monotonic,
     offset: Offset,
-    /// Since this controller became active.
+    /// Whether the broker has contacted this controller since it became active.
     heard: bool,
-    /// Its process is gone: the session is over.
+    /// Whether the broker's process is known to have exited, which ends the session early.
     gone: bool,
-    /// While shutting down: everything the other brokers must have seen first.
+    /// The metadata offset that all active brokers must reach before this broker may shut down.
     leaves_at: Option<Offset>,
 }
 
 impl Session {
-    /// When its session is over.
+    /// The time at which the session expires.
     fn ends(&self, timeout: Duration) -> Monotonic {
         if self.gone { Monotonic(0) } else { self.at.plus(timeout) }
     }
 }
 
-/// One entry per registered broker, so bounded by the registrations.
+/// The session of each registered broker.
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeats(BTreeMap<BrokerId, Session>);
 
 impl Heartbeats {
-    /// Counts from now for every registered broker.
+    /// Starts a new session at `now` for every registered broker.
     pub(crate) fn restart(&mut self, image: &Image, now: Monotonic) {
         self.0.clear();
         for broker in image.brokers() {
@@ -47,12 +48,12 @@ impl Heartbeats {
     pub(crate) fn touch(&mut self, id: BrokerId, epoch: i64, at: Monotonic, offset: Offset) {
         let known = self.0.get(&id).filter(|session| session.epoch == epoch);
         let leaves_at = known.and_then(|session| session.leaves_at);
-        // A request that waited for the controller carries the time of its arrival.
+        // A queued request carries its arrival time, which must not shorten an extended session.
         let at = known.map_or(at, |session| session.at.max(at));
         self.0.insert(id, Session { epoch, at, offset, heard: true, gone: false, leaves_at });
     }
 
-    /// Ends the session of a broker whose process is gone.
+    /// Ends the session of a broker whose process has exited.
     pub(crate) fn end(&mut self, id: BrokerId, epoch: i64) {
         if let Some(session) = self.0.get_mut(&id).filter(|session| session.epoch == epoch) {
             session.gone = true;
@@ -75,14 +76,16 @@ impl Heartbeats {
         self.0.remove(&id);
     }
 
-    /// Remembers the first offset that all others must know before `id` may go.
+    /// Records the metadata offset at which a broker's controlled shutdown began, unless one is
+    /// set.
     pub(crate) fn leaves(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.0.get_mut(&id) {
             session.leaves_at.get_or_insert(offset);
         }
     }
 
-    /// Whether all active brokers but `id` know what happened when it began to shut down.
+    /// Whether all other active brokers have reached the offset of this broker's controlled
+    /// shutdown.
     pub(crate) fn may_leave(&self, id: BrokerId, image: &Image) -> bool {
         let Some(leaves_at) = self.0.get(&id).and_then(|s| s.leaves_at) else {
             return true;
@@ -91,23 +94,23 @@ impl Heartbeats {
         others.all(|broker| self.0.get(&broker.id).is_some_and(|s| s.offset >= leaves_at))
     }
 
-    /// Whether the broker was heard from within `timeout`.
+    /// Whether the broker's session has neither expired nor been ended.
     pub(crate) fn is_live(&self, id: BrokerId, now: Monotonic, timeout: Duration) -> bool {
         self.0.get(&id).is_some_and(|session| now < session.ends(timeout))
     }
 
-    /// Whether the broker was heard from since this controller became active.
+    /// Whether the broker has contacted this controller since it became active.
     pub(crate) fn was_heard(&self, id: BrokerId) -> bool {
         self.0.get(&id).is_some_and(|session| session.heard)
     }
 
-    /// Unfenced brokers that were not heard from within `timeout`.
+    /// The unfenced brokers whose sessions have expired.
     pub(crate) fn stale(&self, image: &Image, now: Monotonic, timeout: Duration) -> Vec<BrokerId> {
         let stale = |id: BrokerId| !self.is_live(id, now, timeout);
         image.brokers().filter(|b| !b.fenced && stale(b.id)).map(|b| b.id).collect()
     }
 
-    /// When the next broker becomes stale unless it is heard from.
+    /// The earliest time at which the session of an unfenced broker expires.
     pub(crate) fn next_stale(&self, image: &Image, timeout: Duration) -> Monotonic {
         let unfenced = image.brokers().filter(|broker| !broker.fenced);
         let due = unfenced.filter_map(|broker| self.0.get(&broker.id)).map(|s| s.ends(timeout));

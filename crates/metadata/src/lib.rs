@@ -1,12 +1,12 @@
-//! Cluster metadata as pure functions: no I/O, clock or randomness of its own.
+//! Cluster metadata and the controller, without I/O, clocks or a source of randomness; the
+//! counterpart of Kafka's `metadata` module.
 //!
-//! - [`Image`]: the immutable picture that every node holds; [`Loader`] applies the log to it.
-//! - [`batch`]: records in batches.
-//! - [`snapshot`]: an image as records, and back.
-//! - [`Controller`]: [`Command`] in, [`Outcome`] out; its state changes only by replay.
-//! - [`fast_failover`]: the detection of frozen and isolated brokers.
-//! - [`bootstrap`]: the first records of a cluster.
-//! - [`names`], [`features`], [`placement`]: the rules.
+//! Every node holds an immutable [`Image`], to which a [`Loader`] applies the log. [`batch`] and
+//! [`snapshot`] encode the metadata, and [`bootstrap`] builds a new cluster's first records.
+//!
+//! The [`Controller`] turns each [`Command`] into an [`Outcome`], and its metadata changes only by
+//! replay. It validates topic [`names`] and [`features`], chooses the [`placement`] of replicas,
+//! and detects frozen and isolated brokers through [`fast_failover`].
 
 // The scale tests share their driver with an example, which names this crate.
 #[cfg(test)]

@@ -1,31 +1,34 @@
-//! Applies batches of the metadata log, and holds transactions back until their end (KIP-868).
+//! Applies batches of the metadata log, like Kafka's `MetadataBatchLoader`. The records of a
+//! metadata transaction (KIP-868) stay invisible until it ends.
 
 use ottla_protocol::MetadataRecord;
 
 use crate::image::{Image, Provenance, ReplayError};
 
-/// Follows the metadata log. Brokers publish [`Loader::image`] after each committed batch; it does
-/// not show what is inside of an unfinished transaction.
+/// Replays the metadata log into an image. Brokers publish [`Loader::image`] after each committed
+/// batch; that image excludes the records of an open transaction.
 #[derive(Debug, Clone, Default)]
 pub struct Loader {
     working: Image,
-    /// The image before an open transaction.
+    /// The image from before the open metadata transaction; `None` if no transaction is open.
     before: Option<Image>,
 }
 
 impl Loader {
-    /// Goes on from an image, such as one read from a snapshot. Snapshots hold no open transaction.
+    /// Creates a loader that continues from `image`, such as a snapshot's, with no open
+    /// transaction.
     #[must_use]
     pub fn new(image: Image) -> Self {
         Self { working: image, before: None }
     }
 
-    /// Applies the records of a batch. `at` is the batch's last offset, its epoch and timestamp. For
-    /// a control batch `records` is empty.
+    /// Applies the records of a batch. `at` holds the batch's last offset, epoch and timestamp. For
+    /// a control batch, `records` is empty.
     ///
     /// # Errors
-    /// A record that does not fit. What was applied of the batch stays; go on with a copy made
-    /// before, or not at all.
+    ///
+    /// Fails if a record is inconsistent with the image. The batch is then partly applied, so the
+    /// caller must discard this loader.
     pub fn apply_batch<'a>(
         &mut self,
         at: Provenance,
@@ -41,13 +44,13 @@ impl Loader {
         Ok(())
     }
 
-    /// The newest state that may be shown.
+    /// The latest image that may be published, which excludes an open transaction.
     #[must_use]
     pub fn image(&self) -> &Image {
         self.before.as_ref().unwrap_or(&self.working)
     }
 
-    /// The newest state, open transaction included: what the controller decides by.
+    /// The latest image including an open transaction, against which the controller runs commands.
     #[must_use]
     pub fn working(&self) -> &Image {
         &self.working

@@ -9,16 +9,16 @@ use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
 
-/// Far above Kafka's tags, which count from 0.
+/// The private tag of log reports, far above Kafka's tags, which count from 0.
 const TAG: u32 = 20_300;
 const ENTRY_BYTES: usize = 36;
 
-/// Where the log of one replica ends.
+/// The end position of one replica's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogReport {
-    /// The topic.
+    /// The id of the replica's topic.
     pub topic_id: Uuid,
-    /// The partition.
+    /// The replica's partition index.
     pub partition: PartitionIndex,
     /// The leader epoch in which the broker saw the partition without a leader.
     pub leader_epoch: LeaderEpoch,

@@ -1,28 +1,28 @@
-//! Rules for topic names, shared by the controller and the brokers.
+//! Validation of topic names for the controller and the brokers, like Kafka's `Topic` class.
 
 /// The topic of the metadata log; it has no TopicRecord and cannot be created.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Topics that only brokers write.
+/// The internal topics, which only the coordinators write to.
 pub const INTERNAL_TOPICS: [&str; 3] =
     ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// Longest topic name: with a partition number and a suffix it is still a file name.
+/// The maximum length of a topic name, which leaves space for the partition in a directory name.
 pub const NAME_LENGTH_MAX: usize = 249;
 
-/// A text that cannot be a topic name.
+/// The reason why a topic name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTopicName {
-    /// No characters.
+    /// The name is empty.
     #[error("a topic name cannot be empty")]
     Empty,
-    /// `.` or `..`: a directory of that name exists always.
+    /// The name is `.` or `..`, which file systems reserve.
     #[error("a topic name cannot be \"{0}\"")]
     Dots(String),
-    /// Longer than [`NAME_LENGTH_MAX`].
+    /// The name is longer than [`NAME_LENGTH_MAX`].
     #[error("a topic name can have at most {NAME_LENGTH_MAX} characters, but this one has {0}")]
     Long(usize),
-    /// A character that is not allowed.
+    /// The name contains an illegal character.
     #[error(
         "the topic name {0:?} contains characters other than ASCII letters, digits, '.', '_' and \
          '-'"
@@ -30,10 +30,11 @@ pub enum InvalidTopicName {
     Character(String),
 }
 
-/// Checks a topic name.
+/// Validates a topic name.
 ///
 /// # Errors
-/// The first rule that `name` breaks.
+///
+/// Returns the first rule that `name` violates.
 pub fn validate_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     match name {
@@ -45,14 +46,14 @@ pub fn validate_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     }
 }
 
-/// Whether only brokers write the topic.
+/// Whether the topic is one of the [`INTERNAL_TOPICS`].
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
-/// What two names have in common that differ only in `.` and `_` (metric names turn the one into
-/// the other, so such topics must not exist together); `None` if the name has neither.
+/// Normalizes `.` to `_` in a topic name; `None` if the name has neither. Two topics with the same
+/// key must not coexist, because their metric names would collide.
 #[must_use]
 pub fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))

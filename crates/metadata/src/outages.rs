@@ -10,10 +10,10 @@ use ottla_protocol::{MetadataRecord, Uuid};
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::image::{Image, PartitionId};
 
-/// Bounded by the registered brokers and the leaderless partitions.
+/// The start times of ongoing outages; bounded by the registered brokers and leaderless partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Outages {
-    /// For a broker that is fenced in a snapshot, the time of the snapshot.
+    /// When each fenced broker was fenced, or the snapshot's time if it was already fenced then.
     fenced: BTreeMap<BrokerId, Timestamp>,
     offline: BTreeMap<PartitionId, Timestamp>,
     /// Each broker's online log directories, and since when they are unchanged.

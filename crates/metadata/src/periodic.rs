@@ -1,4 +1,5 @@
-//! The elections that the controller starts by itself.
+//! Periodic preferred and unclean leader elections, like the `electPreferred` and `electUnclean`
+//! tasks of Kafka's `QuorumController`.
 
 use ottla_config::keys;
 use ottla_protocol::ids::Monotonic;
@@ -11,10 +12,10 @@ use crate::image::{Image, Indexed};
 
 /// Maximum elections in one round, so that heartbeats and clients get their turn.
 const ELECTIONS_MAX: usize = 1000;
-/// The pause after a full round, in milliseconds.
+/// The delay before the next round if this one reached `ELECTIONS_MAX`, in milliseconds.
 const NEXT_ROUND_MS: i64 = 100;
 
-/// The values are the election types of ElectLeaders.
+/// The election type, with the numeric values of ElectLeaders.
 #[derive(Debug, Clone, Copy)]
 enum Kind {
     Preferred = 0,

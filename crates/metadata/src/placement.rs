@@ -1,4 +1,4 @@
-//! Where replicas go.
+//! Rack-aware placement of new replicas; the counterpart of Kafka's `StripedReplicaPlacer`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use ottla_protocol::ids::BrokerId;
 use crate::image::{BrokerRegistration, Image};
 use crate::random::Random;
 
-/// The directory of a replica whose broker has not said where it is (KIP-858).
+/// The directory id of a replica whose broker has not yet reported its log directory (KIP-858).
 pub const UNASSIGNED_DIRECTORY: Uuid = Uuid::ONE;
 /// The directory of a replica that was placed before directories had ids.
 pub const MIGRATING_DIRECTORY: Uuid = Uuid::ZERO;
@@ -18,7 +18,7 @@ pub const RESERVED_DIRECTORIES: u128 = 100;
 /// Why replicas cannot be placed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// More replicas than brokers.
+    /// The replication factor exceeds the number of usable brokers.
     #[error(
         "replication factor {wanted} is greater than the number of registered brokers \
          ({registered})"
@@ -26,30 +26,31 @@ pub enum PlacementError {
     TooFewBrokers {
         /// The replication factor.
         wanted: usize,
-        /// Usable and fenced brokers.
+        /// The number of registered brokers that are not cordoned, including fenced ones.
         registered: usize,
     },
-    /// All brokers are fenced: nobody could lead.
+    /// No usable broker is active, so the partitions would have no leader.
     #[error("all {0} brokers are fenced or cordoned; at least one must be available")]
     AllFenced(usize),
-    /// None at all.
+    /// No broker is registered.
     #[error("no broker is registered")]
     NoBrokers,
 }
 
-/// The brokers of one rack, each list starting at a random place.
+/// The brokers of one rack. Each list is rotated by a random amount.
 #[derive(Debug)]
 struct Rack {
     active: Vec<BrokerId>,
     fenced: Vec<BrokerId>,
 }
 
-/// Assigns `replicas` brokers to each of `partitions` partitions: stripes over the racks, the first
-/// replica on an unfenced broker, fenced brokers only when unfenced ones are too few or would leave the
-/// racks uneven. Racks and brokers start at random places, so that topics do not pile up on the first.
+/// Assigns `replicas` brokers to each of `partitions` partitions, striped over the racks. The first
+/// replica is on an active broker. Fenced brokers are used only if the active ones are too few or
+/// would leave the racks uneven. The starting rack and brokers are random, which spreads topics.
 ///
 /// # Errors
-/// Fewer brokers than replicas, or nobody to lead.
+///
+/// Fails if there are fewer brokers than replicas, or if no broker is active.
 pub fn place(
     image: &Image,
     random: &mut dyn Random,
@@ -72,8 +73,8 @@ pub fn place(
     Ok((0..partitions).map(|partition| one(&racks, partition, replicas)).collect())
 }
 
-/// A new replica's directory: the broker's only one that takes replicas, else unassigned until the
-/// broker tells (KIP-858).
+/// The log directory of a new replica: the broker's only uncordoned directory, or otherwise
+/// unassigned until the broker reports its choice (KIP-858).
 #[must_use]
 pub fn default_directory(broker: Option<&BrokerRegistration>) -> Uuid {
     let Some(broker) = broker else { return UNASSIGNED_DIRECTORY };
@@ -85,7 +86,7 @@ pub fn default_directory(broker: Option<&BrokerRegistration>) -> Uuid {
     }
 }
 
-/// Whether none of a broker's log directories takes new replicas (KIP-1066).
+/// Whether all of a broker's log directories are cordoned (KIP-1066).
 pub(crate) fn is_cordoned(broker: &BrokerRegistration) -> bool {
     let cordoned = broker.cordoned_dirs.as_deref().unwrap_or_default();
     !broker.log_dirs.is_empty() && broker.log_dirs.iter().all(|dir| cordoned.contains(dir))
@@ -107,9 +108,9 @@ fn racks(brokers: &[&BrokerRegistration], random: &mut dyn Random) -> Vec<Rack> 
     racks
 }
 
-/// Partition `partition` takes its leader from the rack after that of its predecessor, and the other
-/// replicas from the racks that follow. Each full round over the racks moves one broker further
-/// within them, and each full round over those spreads the followers differently.
+/// Chooses the replicas of one partition. Leaders rotate over the racks, and followers come from
+/// the subsequent racks. Each pass over the racks advances to the next broker in each rack, and
+/// each pass over a rack's brokers shifts the followers.
 fn one(racks: &[Rack], partition: usize, replicas: usize) -> Vec<BrokerId> {
     let leaders: Vec<&Rack> = racks.iter().filter(|rack| !rack.active.is_empty()).collect();
     let Some(lead_rack) = pick(&leaders, partition) else { return Vec::new() };
@@ -122,7 +123,7 @@ fn one(racks: &[Rack], partition: usize, replicas: usize) -> Vec<BrokerId> {
             let rack = pick(racks, first + chosen.len() - 1 + step)?;
             Some((rack, next_in(rack, &chosen, round)?))
         });
-        // An outage ends, while the assignment stays: rack diversity comes before liveness.
+        // Prefer rack diversity to unfenced brokers, because the assignment outlasts an outage.
         let best = candidates.min_by_key(|(rack, id)| {
             let used =
                 chosen.iter().filter(|id| rack.active.contains(id) || rack.fenced.contains(id));

@@ -1,18 +1,18 @@
-//! Randomness as an input.
+//! An injectable source of randomness, which keeps the controller deterministic in tests.
 
 /// A source of random numbers; in production seeded by the system, in tests by the test.
 pub trait Random {
-    /// 64 random bits.
+    /// Returns 64 random bits.
     fn next_u64(&mut self) -> u64;
 
-    /// A number below `bound`, or 0 if that is 0. The bias of the remainder does not matter for
-    /// spreading replicas.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0. The modulo bias is irrelevant
+    /// for replica placement.
     fn below(&mut self, bound: usize) -> usize {
         let bits = usize::try_from(self.next_u64() >> 1).unwrap_or(0);
         bits.checked_rem(bound).unwrap_or(0)
     }
 
-    /// A random id.
+    /// Returns a random UUID.
     fn uuid(&mut self) -> ottla_protocol::Uuid {
         let (high, low) = (self.next_u64(), self.next_u64());
         ottla_protocol::Uuid::from_random(
@@ -21,7 +21,7 @@ pub trait Random {
     }
 }
 
-/// SplitMix64: small, and the same everywhere for one seed. For tests and simulation.
+/// The SplitMix64 generator, which gives tests and the simulation a portable, seeded sequence.
 #[derive(Debug, Clone)]
 pub struct SplitMix64(pub u64);
 

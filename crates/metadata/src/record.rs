@@ -1,31 +1,31 @@
-//! Records of the metadata log with the version in which they are written.
+//! Metadata records paired with their schema version, like Kafka's `ApiMessageAndVersion`.
 
 use ottla_protocol::MetadataRecord;
 
-/// A record and its version.
+/// A metadata record and the schema version in which to encode it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct VersionedRecord {
-    /// What changes.
+    /// The metadata record.
     pub record: MetadataRecord,
     /// The schema version, chosen by the finalized metadata.version.
     pub version: i16,
 }
 
 impl VersionedRecord {
-    /// A record written in version 0.
+    /// Wraps a record that is encoded in schema version 0.
     #[must_use]
     pub fn v0(record: impl Into<MetadataRecord>) -> Self {
         Self::new(record, 0)
     }
 
-    /// A record written in `version`.
+    /// Wraps a record that is encoded in the given schema version.
     #[must_use]
     pub fn new(record: impl Into<MetadataRecord>, version: i16) -> Self {
         Self { record: record.into(), version }
     }
 }
 
-/// The schema's name of a record.
+/// The name of a record's type in Kafka's schemas, such as `TopicRecord`.
 #[must_use]
 pub fn record_name(record: &MetadataRecord) -> &'static str {
     use MetadataRecord as R;

@@ -15,13 +15,14 @@ use crate::image::{Image, Indexed, LeaderRecovery, PartitionId, PartitionImage};
 use crate::log_report::LogReport;
 use crate::outages::Outages;
 
-/// How long recovery waits for a replica that was already absent before.
+/// How long recovery waits for a replica that was absent before the partition went offline.
 const ABSENT_TIMEOUT: Duration = Duration::from_mins(5);
 /// How often all leaderless partitions are examined.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 const NOTICES_MAX: usize = 1000;
 
-/// Ordered by completeness: a log that ends in a later epoch has everything committed before that epoch.
+/// The end of a replica's log, ordered by completeness: a log that ends in a later epoch has every
+/// record that was committed before that epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     last_epoch: LeaderEpoch,
@@ -45,7 +46,7 @@ enum OfflineReason {
     Unsupported(Vec<i32>),
 }
 
-/// One leaderless partition in one leader epoch.
+/// The recovery state of a leaderless partition, valid for one leader epoch.
 #[derive(Debug)]
 struct Offline {
     leader_epoch: LeaderEpoch,
@@ -54,7 +55,7 @@ struct Offline {
     logged: Option<OfflineReason>,
 }
 
-/// Bounded by the registered brokers and the replicas of leaderless partitions.
+/// The state of unclean recovery; bounded by the brokers and the replicas of leaderless partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     offline: BTreeMap<PartitionId, Offline>,
@@ -87,7 +88,7 @@ pub(crate) fn last_leader(partition: &PartitionImage) -> Option<BrokerId> {
 }
 
 impl Recovery {
-    /// Discards what an earlier process of the broker reported.
+    /// Discards the log positions that a previous incarnation of the broker reported.
     pub(crate) fn forget(&mut self, id: BrokerId) {
         self.can_report.remove(&id);
         for offline in self.offline.values_mut() {
@@ -201,7 +202,7 @@ impl Offline {
     fn most_complete(&self, partition: &PartitionImage) -> Vec<BrokerId> {
         let mut replicas = partition.replicas.clone();
         replicas.retain(|id| self.positions.contains_key(id));
-        // A log that retention emptied has no epoch, yet it may end after all the others.
+        // A log that retention emptied has no epoch, but may still have the highest end offset.
         let all = || self.positions.values();
         let newest = all().map(|position| position.last_epoch).max().unwrap_or(LeaderEpoch::NONE);
         let rank = |position: &Position| match position.last_epoch {
@@ -247,13 +248,13 @@ impl Scan<'_> {
             .partition(|broker| is_active(broker) && self.can_report.get(broker) == Some(&false));
         let last = last_leader(partition);
         if let Some(last) = last.filter(|last| unsupported.contains(last)) {
-            // Nothing to compare it with: Kafka's rule applies.
+            // The last leader cannot report its log position, so elect it, as Kafka does.
             return Ok(last);
         }
         let ranked = offline.most_complete(partition);
         let best = ranked.first().copied();
         let best_with_records = best.filter(|best| offline.has_records(*best));
-        // One empty log may have been wiped; a second report confirms it.
+        // A single empty log may have been wiped, so an empty partition needs a second report.
         let looks_intact = last.is_some() && (best_with_records.is_some() || ranked.len() > 1);
         absent.retain(|broker| {
             let is_registered = self.image.broker(*broker).is_some();
@@ -267,7 +268,7 @@ impl Scan<'_> {
             (Some(_), _) if last.is_none() => {
                 return Err(OfflineReason::Unsupported(raw_ids(&unsupported)));
             }
-            // No log is shorter than an empty one.
+            // All reported logs are empty, so a replica that cannot report is at least as complete.
             (Some(unknown), None) => return Ok(*unknown),
             _ => {}
         }
@@ -278,8 +279,8 @@ impl Scan<'_> {
         winner.ok_or_else(|| OfflineReason::Absent(raw_ids(&winners)))
     }
 
-    /// Whether the wait is over for a replica that was absent long before the partition went offline. The others have
-    /// flushed its records since.
+    /// Whether recovery may stop waiting for a replica that was absent long before the partition
+    /// went offline. The other replicas have since flushed every record that it holds.
     fn is_long_absent(&self, broker: BrokerId, id: PartitionId, offline: &Offline) -> bool {
         self.now >= offline.since.plus(ABSENT_TIMEOUT)
             && self.outages.absence(self.image, broker, id) >= ABSENT_TIMEOUT

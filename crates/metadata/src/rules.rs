@@ -1,4 +1,4 @@
-//! What may be configured: the tables of the configuration crate, with what the log says.
+//! Connects the validation rules of `ottla-config` to the dynamic configs in the image.
 
 use ottla_config::{BrokerConfig, ConfigError};
 use ottla_protocol::ErrorCode;
@@ -7,7 +7,8 @@ use ottla_protocol::ids::BrokerId;
 use crate::command::ApiError;
 use crate::image::{ConfigMap, ConfigResource, Image};
 
-/// A node's configuration as of `image`: `file`, the default of all brokers and the node's own values.
+/// A node's effective configuration: the static `file`, overridden by the cluster-wide and then the
+/// per-broker dynamic configs in `image`.
 #[must_use]
 pub fn effective_broker(file: &BrokerConfig, image: &Image, id: BrokerId) -> BrokerConfig {
     let values = |resource| image.config(&resource).cloned().unwrap_or_default();
@@ -16,7 +17,7 @@ pub fn effective_broker(file: &BrokerConfig, image: &Image, id: BrokerId) -> Bro
     effective
 }
 
-/// The values of a resource, empty if it has none.
+/// The dynamic configs of a resource; empty if it has none.
 pub(crate) fn values(image: &Image, resource: &ConfigResource) -> ConfigMap {
     image.config(resource).cloned().unwrap_or_default()
 }

@@ -1,5 +1,5 @@
-//! An image as the records of a snapshot, and back. Batches, header and footer are framed by whoever
-//! writes the file.
+//! Converts an image to the records of a snapshot and back, like Kafka's `MetadataImage.write`. The
+//! caller adds the batch framing and the snapshot's header and footer.
 
 use ottla_protocol::messages as m;
 use ottla_protocol::{MetadataRecord, Uuid};
@@ -9,11 +9,11 @@ use crate::image::convert::{acl_record, text};
 use crate::image::{Image, Provenance, ReplayError};
 use crate::record::VersionedRecord;
 
-/// Gives every record of the image to `sink`, features first, in an order in which they can be
-/// replayed. Stops at the first error of `sink`.
+/// Passes every record of the image to `sink` in a valid replay order, features first.
 ///
 /// # Errors
-/// Only those of `sink`.
+///
+/// Stops at the first error of `sink`, and returns it.
 pub fn write_image<E>(
     image: &Image,
     mut sink: impl FnMut(VersionedRecord) -> Result<(), E>,
@@ -25,7 +25,7 @@ pub fn write_image<E>(
     write_security(image, &mut sink)
 }
 
-/// The same as one list, for small images and tests.
+/// Collects the records of [`write_image`] in a list, for small images and tests.
 #[must_use]
 pub fn image_records(image: &Image) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
@@ -37,11 +37,12 @@ pub fn image_records(image: &Image) -> Vec<VersionedRecord> {
     records
 }
 
-/// Builds the image that a snapshot holds. `at`: the snapshot's last contained offset, epoch and
-/// timestamp.
+/// Builds an image from a snapshot's records. `at` holds the snapshot's last contained offset,
+/// epoch and timestamp.
 ///
 /// # Errors
-/// A record that does not fit the ones before it.
+///
+/// Fails if a record is inconsistent with the preceding records.
 pub fn read_image<'a>(
     at: Provenance,
     records: impl IntoIterator<Item = &'a MetadataRecord>,
@@ -54,7 +55,7 @@ pub fn read_image<'a>(
     Ok(image)
 }
 
-/// metadata.version comes first: it says how to read the rest.
+/// Writes the feature levels. metadata.version comes first, because later records depend on it.
 fn write_features<E>(
     image: &Image,
     sink: &mut impl FnMut(VersionedRecord) -> Result<(), E>,

@@ -1,4 +1,4 @@
-//! CreateAcls and DeleteAcls (KIP-140, 290).
+//! CreateAcls and DeleteAcls (KIP-140, 290); the counterpart of Kafka's `AclControlManager`.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ const MATCHES_MAX: usize = 100_000;
 impl Run for CreateAclsRequest {
     type Response = CreateAclsResponse;
 
-    /// Each rule by itself. One that exists is not made again.
+    /// Validates each ACL independently. Creating an existing ACL succeeds without a record.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateAclsResponse) {
         let mut made: Vec<Acl> = Vec::new();
         let mut seen = BTreeSet::new();
@@ -111,7 +111,7 @@ fn checked(env: &Env<'_, '_>, creation: &AclCreation) -> Result<Acl, ApiError> {
 impl Run for DeleteAclsRequest {
     type Response = DeleteAclsResponse;
 
-    /// A rule that several filters are for is in the answer to each, and deleted once.
+    /// An ACL that matches several filters is listed in each filter's result, but deleted once.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, DeleteAclsResponse) {
         let mut deleted = BTreeSet::new();
         let mut filter_results = Vec::new();

@@ -1,4 +1,5 @@
-//! AllocateProducerIds: blocks of producer ids for brokers.
+//! AllocateProducerIds: hands out disjoint blocks of producer ids to brokers, like Kafka's
+//! `ProducerIdControlManager`.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{
@@ -8,7 +9,7 @@ use ottla_protocol::messages::{
 use super::{Env, Run};
 use crate::record::VersionedRecord;
 
-/// Ids in one block, as in Kafka.
+/// The number of producer ids in one block, as in Kafka.
 const BLOCK: i32 = 1000;
 
 impl Run for AllocateProducerIdsRequest {

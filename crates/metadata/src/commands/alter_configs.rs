@@ -1,4 +1,5 @@
-//! IncrementalAlterConfigs and AlterConfigs.
+//! IncrementalAlterConfigs and AlterConfigs; the counterpart of Kafka's
+//! `ConfigurationControlManager`. The changes to one resource succeed or fail together.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ use crate::rules::{check_may_be_tiered, effective_broker, values};
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// New value or removal, by key.
+/// Config changes: each key with its new value, or `None` to delete it.
 type Delta = Vec<(String, Option<String>)>;
 
 impl Run for IncrementalAlterConfigsRequest {
@@ -105,7 +106,7 @@ fn change<'a>(
     Ok(Change { name, operation, value })
 }
 
-/// What a request's resource is, if it exists and may be altered here.
+/// An existing resource whose configs the controller may alter.
 enum Target {
     Values(Kind, ConfigResource),
     Broker(BrokerLayer, ConfigResource, BrokerId),
@@ -248,7 +249,8 @@ fn replace(
             let existing = values(env.image, &resource);
             let gone =
                 existing.keys().filter(|name| !settings.iter().any(|(given, _)| given == name));
-            // With ELR the cluster's value must exist, so leaving it out does not remove it.
+            // ELR requires a cluster-wide min.insync.replicas, so omitting the key does not delete
+            // it.
             let gone = gone.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
             // Self-healing needs its ledger to undo its throttles.
             let gone: Vec<String> = gone.filter(|name| *name != LEDGER_KEY).cloned().collect();
@@ -264,8 +266,8 @@ fn replace(
     }
 }
 
-/// With ELR, min.insync.replicas belongs to topics and to the cluster: it decides who is eligible,
-/// so a change of it makes the eligible replicas start anew (KIP-966).
+/// Builds the records for a resource's config changes. With ELR (KIP-966), min.insync.replicas
+/// cannot be set per broker, and changing it clears the ELRs, which depend on the old value.
 fn records(
     env: &Env<'_, '_>,
     resource: &ConfigResource,

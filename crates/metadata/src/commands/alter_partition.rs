@@ -1,4 +1,5 @@
-//! AlterPartition: a leader changes the ISR (KIP-497, KIP-903).
+//! AlterPartition: a leader changes the ISR (KIP-497, KIP-903); the counterpart of Kafka's
+//! `ReplicationControlManager.alterPartition`.
 //!
 //! Unlike in Kafka, a leader may propose an ISR without itself to hand over the leadership.
 
@@ -85,9 +86,9 @@ impl Run for AlterPartitionRequest {
     }
 }
 
-/// An accepted proposal.
+/// The result of an accepted ISR proposal.
 enum Altered {
-    /// The record, if anything changes, and the state afterwards.
+    /// The change record, if anything changes, and the partition's new state.
     Isr(Option<VersionedRecord>, Box<PartitionImage>),
     /// Another member of the ISR becomes the leader.
     HandedOver(VersionedRecord),
@@ -160,7 +161,7 @@ fn alter(
     Ok(Altered::Isr(Some(record), Box::new(after)))
 }
 
-/// With the epochs of version 3, or -1 where none is given.
+/// The proposed ISR members with their broker epochs, which are -1 before request version 3.
 fn wished_isr(wish: &request::PartitionData) -> Vec<(BrokerId, i64)> {
     if wish.new_isr_with_epochs.is_empty() {
         return wish.new_isr.iter().map(|id| (BrokerId(*id), -1)).collect();
@@ -175,7 +176,7 @@ fn check(
     wish: &request::PartitionData,
 ) -> Result<(), ErrorCode> {
     if wish.leader_epoch > old.leader_epoch.0 || wish.partition_epoch > old.partition_epoch {
-        // The sender knows more: this controller has been replaced.
+        // The sender has newer metadata, so another controller has probably become active.
         return Err(ErrorCode::NotController);
     }
     if wish.leader_epoch < old.leader_epoch.0 {
@@ -202,8 +203,8 @@ fn check(
     if recovers && isr.len() > 1 { Err(ErrorCode::InvalidRequest) } else { Ok(()) }
 }
 
-/// A member must be active and have the given broker epoch (KIP-903). A new member must not be in a failed
-/// directory.
+/// Whether a replica may be in the proposed ISR: its broker must be active and have the given
+/// broker epoch (KIP-903), and a new member must not be in a failed log directory.
 fn is_eligible(env: &Env<'_, '_>, old: &PartitionImage, id: BrokerId, epoch: i64) -> bool {
     let Some(broker) = env.image.broker(id) else { return false };
     (broker.is_active() || old.leader == id)

@@ -1,4 +1,5 @@
-//! AssignReplicasToDirs: a broker tells in which directory replicas are (KIP-858).
+//! AssignReplicasToDirs: records the log directory of a broker's replicas (KIP-858), like Kafka's
+//! `ReplicationControlManager.handleAssignReplicasToDirs`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::election::Departure;
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::record::VersionedRecord;
 
-/// The directories of a partition's replicas while the request is worked through.
+/// The new directory list of each partition that the request has changed so far.
 type Pending = BTreeMap<(Uuid, PartitionIndex), Vec<Uuid>>;
 
 impl Run for AssignReplicasToDirsRequest {
@@ -72,8 +73,8 @@ impl Run for AssignReplicasToDirsRequest {
     }
 }
 
-/// A replica that is assigned to an offline directory cannot serve, and one that is assigned away from an
-/// offline directory starts empty.
+/// Removes replicas from the ISR if they were assigned to an offline directory, where they cannot
+/// serve, or away from one, which means that they start empty.
 fn remove_incomplete(
     env: &Env<'_, '_>,
     broker: BrokerId,

@@ -1,4 +1,6 @@
 //! BrokerHeartbeat: unfencing, fencing, controlled shutdown, failed and cordoned directories.
+//!
+//! The state transitions are those of Kafka's `BrokerHeartbeatManager`.
 
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::{
@@ -15,9 +17,9 @@ use crate::record::VersionedRecord;
 enum State {
     Fenced,
     Unfenced,
-    /// Handing over.
+    /// The broker is handing over its leaderships.
     Leaving,
-    /// May stop; fenced.
+    /// The broker is fenced and may exit.
     Gone,
 }
 
@@ -44,7 +46,7 @@ impl Run for BrokerHeartbeatRequest {
             env.beats.leaves(id, env.ctx.next_offset);
         }
         let mut response = BrokerHeartbeatResponse {
-            // The registration record is at the offset that is the epoch.
+            // The broker epoch is the offset of the batch that holds the registration record.
             is_caught_up: self.current_metadata_offset >= broker.epoch,
             is_fenced: matches!(next, State::Fenced | State::Gone),
             should_shut_down: next == State::Gone,
@@ -90,8 +92,8 @@ fn next_state(
     }
 }
 
-/// In the order in which Kafka writes them: who is fenced first loses its partitions, who is
-/// unfenced first is unfenced; directories come last.
+/// Builds the records of a state transition in Kafka's order: partition changes precede fencing but
+/// follow unfencing, and log directory changes come last.
 fn records(
     request: &BrokerHeartbeatRequest,
     broker: &BrokerRegistration,
@@ -116,7 +118,8 @@ fn records(
     }
     let version = env.image.metadata_version();
     let log_dirs = online_dirs(request, broker).filter(|_| version.has_directories());
-    // Who is let in keeps them until its next heartbeat: each partition changes once in a batch.
+    // A broker that is being unfenced keeps its failed directories until its next heartbeat, so
+    // that no partition changes twice in one batch.
     let is_let_in = (current_state(broker), next) == (State::Fenced, State::Unfenced);
     let log_dirs = log_dirs.filter(|_| !is_let_in);
     if log_dirs.is_some() && current_state(broker) == next {
@@ -135,7 +138,7 @@ fn records(
     records
 }
 
-/// A change of the registration, in the lowest version that carries what is set.
+/// Builds a BrokerRegistrationChangeRecord in the lowest version that has the fields in use.
 fn change(
     broker: &BrokerRegistration,
     set: impl FnOnce(&mut BrokerRegistrationChangeRecord),
@@ -155,7 +158,8 @@ fn change(
     VersionedRecord::new(record, version)
 }
 
-/// The directories that are left if one more failed. All gone: the broker stops by itself.
+/// The remaining online directories, if the heartbeat reports a newly failed one. Returns `None` if
+/// all have failed, because the broker then shuts itself down.
 fn online_dirs(request: &BrokerHeartbeatRequest, broker: &BrokerRegistration) -> Option<Vec<Uuid>> {
     let online = |dir: &&Uuid| !request.offline_log_dirs.contains(dir);
     let left: Vec<Uuid> = broker.log_dirs.iter().filter(online).copied().collect();

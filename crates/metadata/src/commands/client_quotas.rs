@@ -1,4 +1,4 @@
-//! AlterClientQuotas (KIP-546).
+//! AlterClientQuotas (KIP-546); the counterpart of Kafka's `ClientQuotaControlManager`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -61,7 +61,8 @@ fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, A
     Ok(records)
 }
 
-/// User, client id, both, or an address alone; a missing name is the default of the type.
+/// Validates a quota entity: a user, a client id, both, or an IP address alone. A null name selects
+/// the default entity of its type.
 fn entity(entry: &EntryData) -> Result<(QuotaEntity, ottla_config::QuotaEntity), ApiError> {
     let mut entity = QuotaEntity::default();
     for part in &entry.entity {
@@ -84,7 +85,7 @@ fn entity(entry: &EntryData) -> Result<(QuotaEntity, ottla_config::QuotaEntity),
         (_, 0) => Err(invalid("the entity is empty".to_owned())),
         (None, _) => Ok((entity, ottla_config::QuotaEntity::UserOrClient)),
         (Some(name), 1) => match name {
-            // Names would have to be resolved, and mean another address tomorrow.
+            // Host names are rejected, because the address that they resolve to can change.
             Some(name) if name.parse::<IpAddr>().is_err() => {
                 Err(invalid(format!("{name:?} is not an IP address")))
             }

@@ -1,4 +1,5 @@
-//! ControllerRegistration and UnregisterController.
+//! ControllerRegistration (KIP-919) and UnregisterController, which Kafka handles in
+//! `ClusterControlManager`.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
@@ -14,7 +15,7 @@ use crate::record::VersionedRecord;
 impl Run for ControllerRegistrationRequest {
     type Response = ControllerRegistrationResponse;
 
-    /// Any id is accepted, as in Kafka: the voter set says who may vote.
+    /// Accepts any controller id, as Kafka does: registering does not make a node a voter.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, ControllerRegistrationResponse) {
         if !env.image.metadata_version().has_controller_registration() {
             let message = "controller registration requires metadata.version 15 (3.7-IV0) or later";

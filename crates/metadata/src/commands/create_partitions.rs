@@ -1,4 +1,5 @@
-//! CreatePartitions.
+//! CreatePartitions: adds partitions to existing topics, like Kafka's
+//! `ReplicationControlManager.createPartitions`.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};

@@ -1,4 +1,5 @@
-//! CreateTopics.
+//! CreateTopics: validates new topics and assigns their replicas, like Kafka's
+//! `ReplicationControlManager.createTopics`.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ impl Run for CreateTopicsRequest {
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
         let mut records = Vec::new();
         let mut topics = Vec::new();
-        // Names of this request collide with each other as with those that exist.
+        // The names in this request by collision key: they must not collide with each other either.
         let mut keys: BTreeMap<String, String> = BTreeMap::new();
         for topic in first_of_each(&self.topics, |topic| &topic.name) {
             let twice = counts.get(&*topic.name).is_some_and(|count| *count > 1);
@@ -177,7 +178,7 @@ fn configs(topic: &CreatableTopic, broker: &BrokerConfig) -> Result<ConfigMap, A
     Ok(configs)
 }
 
-/// Replicas by the controller's choice.
+/// Places the replicas of a topic that has no manual assignment.
 fn chosen(env: &mut Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<BrokerId>>, ApiError> {
     let factor = match topic.replication_factor {
         -1 => env.config.default_replication_factor,
@@ -202,7 +203,7 @@ fn chosen(env: &mut Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<Broke
         .map_err(|error| ApiError::new(ErrorCode::InvalidReplicationFactor, error.to_string()))
 }
 
-/// Replicas by the client's choice.
+/// Validates the manual replica assignment of a topic.
 fn given(env: &Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<BrokerId>>, ApiError> {
     if topic.replication_factor != -1 || topic.num_partitions != -1 {
         return Err(ApiError::new(
@@ -233,7 +234,8 @@ fn given(env: &Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<BrokerId>>
     Ok(replicas)
 }
 
-/// The first state of a partition: in sync are the replicas that are active, the first of them leads.
+/// Builds the initial state of a partition. The replicas on active brokers form the ISR, and the
+/// first of them is the leader.
 pub(super) fn new_partition(
     env: &Env<'_, '_>,
     index: usize,
@@ -260,7 +262,7 @@ pub(super) fn new_partition(
     })
 }
 
-/// Ids are random: one that is taken or reserved is as good as impossible, and is not used.
+/// Draws a random topic id that is neither reserved nor in use.
 fn new_topic_id(env: &mut Env<'_, '_>) -> Uuid {
     loop {
         let id = env.ctx.random.uuid();

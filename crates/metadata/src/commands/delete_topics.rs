@@ -1,4 +1,5 @@
-//! DeleteTopics, by name or id.
+//! DeleteTopics by name or id; the counterpart of `deleteTopics` in Kafka's `ControllerApis` and
+//! `ReplicationControlManager`.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ impl Run for DeleteTopicsRequest {
     type Response = DeleteTopicsResponse;
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, DeleteTopicsResponse) {
-        // Before version 6 topics are given by name alone, in a list of their own.
+        // Before version 6, the request has only topic names, in a separate field.
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
         let named = self.topic_names.iter().cloned().map(by_name);
         let states: Vec<DeleteTopicState> = self.topics.iter().cloned().chain(named).collect();
@@ -72,7 +73,8 @@ fn key(state: &DeleteTopicState) -> (Option<String>, Uuid) {
     (state.name.as_ref().map(ToString::to_string), state.topic_id)
 }
 
-/// Keys that occur more than once. Entries without name and id are wrong for another reason.
+/// The topics that the request lists more than once. Entries with neither a name nor an id are
+/// skipped, because they get a different error.
 fn repeated(states: &[DeleteTopicState]) -> BTreeSet<(Option<String>, Uuid)> {
     let mut seen = BTreeSet::new();
     let given = states.iter().map(key).filter(|(name, id)| name.is_some() || !id.is_zero());

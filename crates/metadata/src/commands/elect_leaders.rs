@@ -1,4 +1,5 @@
-//! ElectLeaders: preferred and unclean elections.
+//! ElectLeaders: preferred and unclean elections, like Kafka's
+//! `ReplicationControlManager.electLeaders`.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
@@ -56,7 +57,7 @@ impl Run for ElectLeadersRequest {
     }
 }
 
-/// All partitions; those where nothing was to be done are left out of the answer.
+/// Runs the election for all partitions. The response omits partitions that need no election.
 fn all(
     env: &Env<'_, '_>,
     kind: Election,

@@ -1,4 +1,5 @@
-//! One file per command: request and state in, records and response out.
+//! The controller's command handlers, which correspond to Kafka's control managers. A handler reads
+//! the image and returns records and a response; only replay changes the image.
 
 mod acls;
 mod allocate_producer_ids;
@@ -46,10 +47,10 @@ pub use scram::credential_record;
 /// Most partitions that one request may add.
 pub(crate) const NEW_PARTITIONS_MAX: usize = 10_000;
 
-/// What a command sees.
+/// The controller state that is available to a command handler.
 pub(crate) struct Env<'a, 'c> {
     pub(crate) image: &'a Image,
-    /// The state without an open transaction.
+    /// The image without the records of an open metadata transaction.
     pub(crate) shown: &'a Image,
     pub(crate) in_transaction: bool,
     pub(crate) config: &'a ControllerConfig,
@@ -61,14 +62,14 @@ pub(crate) struct Env<'a, 'c> {
     pub(crate) ctx: &'a mut CommandContext<'c>,
 }
 
-/// A request that the controller answers.
+/// A request that the controller handles.
 pub(crate) trait Run {
     type Response;
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, Self::Response);
 }
 
 impl Env<'_, '_> {
-    /// The broker, if it is registered with that epoch.
+    /// Returns the broker's registration, or STALE_BROKER_EPOCH unless it has the given epoch.
     fn broker(&self, id: i32, epoch: i64) -> Result<&BrokerRegistration, ErrorCode> {
         let found = self.image.broker(BrokerId(id)).filter(|broker| broker.epoch == epoch);
         found.ok_or(ErrorCode::StaleBrokerEpoch)
@@ -89,7 +90,7 @@ impl Env<'_, '_> {
         }
     }
 
-    /// How long the sender is to pause after what was counted.
+    /// The throttle time that the mutation quota imposes on the sender.
     fn throttle_time_ms(&self) -> i32 {
         self.ctx.mutations.as_ref().map_or(0, |quota| quota.pause_ms())
     }
@@ -113,7 +114,7 @@ fn append_item(
     }
 }
 
-/// How often each name is in a request; a name given twice is refused as a whole.
+/// Counts the occurrences of each name in a request, so that duplicates can be rejected.
 fn count<K: Ord>(names: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
     let mut counts = BTreeMap::new();
     for name in names {
@@ -122,13 +123,13 @@ fn count<K: Ord>(names: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
     counts
 }
 
-/// Items in order, each name once: for answers that name a duplicate only once.
+/// Returns the first item with each name, in order, so that a response lists a duplicate once.
 fn first_of_each<T>(items: &[T], name: impl Fn(&T) -> &str) -> Vec<&T> {
     let mut seen = std::collections::BTreeSet::new();
     items.iter().filter(|item| seen.insert(name(item).to_owned())).collect()
 }
 
-/// Checks the replicas that a client chose for one partition.
+/// Validates the manual replica assignment of one partition.
 fn check_assignment(
     image: &Image,
     partition: usize,
@@ -166,7 +167,7 @@ fn check_assignment(
     Ok(seen)
 }
 
-/// Checks that a partition's new replicas find a log directory that takes replicas.
+/// Rejects a new replica on a broker whose log directories are all cordoned.
 fn check_room(image: &Image, partition: usize, replicas: &[BrokerId]) -> Result<(), ApiError> {
     let is_closed = |id: &&BrokerId| image.broker(**id).is_some_and(is_cordoned);
     let Some(id) = replicas.iter().find(is_closed) else { return Ok(()) };
@@ -177,7 +178,7 @@ fn check_room(image: &Image, partition: usize, replicas: &[BrokerId]) -> Result<
     Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message))
 }
 
-/// The replicas that start in sync: those that are active.
+/// The replicas whose brokers are neither fenced nor in controlled shutdown.
 fn active(image: &Image, replicas: &[BrokerId]) -> Vec<BrokerId> {
     let is_active = |id: &BrokerId| image.broker(*id).is_some_and(BrokerRegistration::is_active);
     replicas.iter().copied().filter(is_active).collect()

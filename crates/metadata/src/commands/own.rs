@@ -1,4 +1,5 @@
-//! What the controller does of its own accord.
+//! The controller's internal commands: activation, and the periodic tasks that Kafka registers in
+//! `QuorumController`.
 
 use ottla_protocol::messages as m;
 
@@ -7,7 +8,7 @@ use crate::bootstrap;
 use crate::command::{Command, Response};
 use crate::record::VersionedRecord;
 
-/// Commands that nobody sent.
+/// Runs a command that the controller itself has scheduled.
 pub(crate) fn own_command(
     command: Command,
     env: &mut Env<'_, '_>,
@@ -22,7 +23,8 @@ pub(crate) fn own_command(
     (records, Response::Done)
 }
 
-/// A log without features outside of a transaction: nobody activated to the end before.
+/// Aborts a metadata transaction that the previous controller left open, and writes the bootstrap
+/// records unless an earlier activation has finalized the feature levels.
 fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     if env.in_transaction {
@@ -39,7 +41,7 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
 
 fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedRecord> {
     let stale = env.beats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
-    // One at a time: the next is decided by an image in which this one is fenced.
+    // Fence one broker at a time, so that the next broker's elections see this one as fenced.
     let id = stale.first().copied().or_else(|| env.detector.take_verdict(env.image));
     let Some(broker) = id.and_then(|id| env.image.broker(id)).filter(|broker| !broker.fenced)
     else {

@@ -1,4 +1,7 @@
 //! AlterPartitionReassignments and ListPartitionReassignments (KIP-455).
+//!
+//! The counterpart of Kafka's `PartitionReassignmentReplicas` and `PartitionReassignmentRevert`.
+//! During a reassignment, the replica list holds the target replicas, then the ones being removed.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
@@ -103,7 +106,7 @@ pub(crate) fn reassign(
     Ok(change.build())
 }
 
-/// The assignment before the reassignment that is under way.
+/// The partition's replicas without the ones that the ongoing reassignment is adding.
 fn original(partition: &PartitionImage) -> Vec<BrokerId> {
     partition.replicas.iter().copied().filter(|id| !partition.adding.contains(id)).collect()
 }

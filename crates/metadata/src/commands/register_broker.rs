@@ -1,4 +1,5 @@
-//! BrokerRegistration: a broker's process starts.
+//! BrokerRegistration, like Kafka's `ClusterControlManager.registerBroker`. A new incarnation gets
+//! a new broker epoch and starts fenced.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +53,8 @@ impl Run for BrokerRegistrationRequest {
     }
 }
 
-/// What the registration of a new process tells about its replica of a partition.
+/// Determines from a new incarnation's registration whether its replica of a partition may have
+/// lost records.
 fn departure(
     request: &BrokerRegistrationRequest,
     image: &Image,
@@ -64,7 +66,8 @@ fn departure(
     if partition.replicas.len() > 1 && image.metadata_version().has_directories() {
         let is_present = |dir: &Uuid| request.log_dirs.contains(dir);
         match partition.directory_of(id) {
-            // The replica may have been in any of the directories.
+            // The replica's directory is unknown, so all of the broker's previous directories must
+            // be present.
             None | Some(UNASSIGNED_DIRECTORY | MIGRATING_DIRECTORY) => {
                 is_clean &= known.is_some_and(|known| known.log_dirs.iter().all(is_present));
             }
@@ -85,8 +88,9 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
     }
     let id = BrokerId(request.broker_id);
     if let Some(known) = env.image.broker(id) {
-        // This node's own broker lives in this process: an incarnation that was not heard from since
-        // the controller started is of an earlier process, and its session need not run out first.
+        // The broker of a combined node shares this process. If its registered incarnation has not
+        // contacted this controller, that incarnation has exited and its session need not expire
+        // first.
         let dead = id == env.config.node_id && !env.beats.was_heard(id);
         let live = env.beats.is_live(id, env.ctx.now.monotonic, env.config.session_timeout);
         // Early fencing does not end the session: the process may only be paused.
@@ -105,7 +109,7 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
     check_features(request, env)
 }
 
-/// Directory ids are unique in the cluster, and those below 100 have meanings.
+/// Rejects log directory ids that are missing, repeated, reserved or registered by another broker.
 fn check_directories(id: BrokerId, dirs: &[Uuid], env: &Env<'_, '_>) -> Result<(), ErrorCode> {
     let distinct: BTreeSet<&Uuid> = dirs.iter().collect();
     let reserved = |dir: &Uuid| u128::from_be_bytes(dir.0) < RESERVED_DIRECTORIES;
@@ -117,7 +121,8 @@ fn check_directories(id: BrokerId, dirs: &[Uuid], env: &Env<'_, '_>) -> Result<(
     Ok(())
 }
 
-/// A broker must be able to do every finalized level. A feature that it does not list is at level 0.
+/// Checks that the broker supports every finalized feature level. It supports only level 0 of a
+/// feature that it does not list.
 fn check_features(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), ErrorCode> {
     let can = |name: &str, level: i16| {
         let listed = request.features.iter().find(|feature| *feature.name == *name);

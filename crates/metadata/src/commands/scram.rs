@@ -1,4 +1,4 @@
-//! AlterUserScramCredentials (KIP-554).
+//! AlterUserScramCredentials (KIP-554); the counterpart of Kafka's `ScramControlManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,13 +18,14 @@ use crate::image::ScramCredential;
 use crate::image::convert::text;
 use crate::record::VersionedRecord;
 
-/// Rounds of the key derivation: fewer are too easy to guess, more stall every login.
+/// The allowed SCRAM iteration counts: fewer weaken the hash, and more slow down authentication.
 const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16384;
 
 impl Run for AlterUserScramCredentialsRequest {
     type Response = AlterUserScramCredentialsResponse;
 
-    /// One result for each user; a user with anything wrong is not changed at all.
+    /// Returns one result per user. If any change for a user is invalid, none of that user's is
+    /// applied.
     fn run(
         &self,
         env: &mut Env<'_, '_>,
@@ -99,7 +100,7 @@ fn alter(
     Ok(credential_record(upsertion))
 }
 
-/// The record of a credential that is valid.
+/// Builds the UserScramCredentialRecord for an upsertion that is already validated.
 #[must_use]
 pub fn credential_record(upsertion: &ScramCredentialUpsertion) -> VersionedRecord {
     let hash = Hash::from_code(upsertion.mechanism).unwrap_or(Hash::Sha256);

@@ -1,4 +1,5 @@
-//! Taking a broker out of leaderships and ISRs, and putting it back.
+//! Updates leaders and ISRs when a broker or log directory goes offline or returns, like Kafka's
+//! `ReplicationControlManager.generateLeaderAndIsrUpdates`.
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
@@ -19,13 +20,13 @@ pub(super) fn fence_record(broker: &BrokerRegistration) -> VersionedRecord {
     })
 }
 
-/// Removes a broker that keeps its logs from all ISRs.
+/// Removes a fenced or stopping broker from all ISRs. Its logs count as intact.
 pub(super) fn partitions_without(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
     remove_replicas(env, env.image, id, |_, _| Some(Departure::Clean))
 }
 
-/// The changes of partitions whose replica on the broker is in a directory that `failed`. Nobody else could
-/// lead a partition with a single replica: its clients hear from the broker what is the matter.
+/// Removes a broker's replicas in the `failed` directories from their ISRs. A partition's only
+/// replica stays the leader, so that clients get the storage error from its broker.
 pub(super) fn partitions_in(
     env: &Env<'_, '_>,
     id: BrokerId,
@@ -59,7 +60,8 @@ pub(super) fn remove_replicas(
             else {
                 continue;
             };
-            // A clean stop does not undo an earlier unclean one.
+            // A clean departure affects only ISR members, and must not erase an earlier unclean
+            // shutdown.
             if departure == Departure::Clean && (!in_isr || recovery::is_needed(image, partition)) {
                 continue;
             }
@@ -76,7 +78,7 @@ pub(super) fn remove_replicas(
     records
 }
 
-/// The leaderless partitions that can be led now that the broker is unfenced.
+/// Elects leaders for the leaderless partitions with a replica on a broker that is being unfenced.
 pub(super) fn partitions_with(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
     let (image, config) = (env.image, env.config);
     let hosted = image.leaderless_partitions().filter(|one| one.partition.replicas.contains(&id));
@@ -107,7 +109,7 @@ pub(super) fn recovered_partitions(
     }
     let Some(image) = env.image_after(earlier) else { return Vec::new() };
     let leaders = env.recovery.scan(&image, env.outages, now);
-    // The records may fail to be written.
+    // Scan these partitions again, in case appending the election records fails.
     leaders.values().for_each(|leader| env.recovery.scan_soon(*leader));
     let elect = |(id, leader): (PartitionId, BrokerId)| {
         let topic = image.topic_by_id(id.topic)?;

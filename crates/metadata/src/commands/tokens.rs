@@ -1,4 +1,5 @@
-//! Delegation tokens (KIP-48, 373): who may ask for one was decided before.
+//! Creates, renews and expires delegation tokens (KIP-48, 373), like Kafka's
+//! `DelegationTokenControlManager`. The request handlers have already authorized the sender.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{
@@ -14,7 +15,7 @@ use crate::image::convert::text;
 use crate::record::VersionedRecord;
 use crate::tokens::token_hmac;
 
-/// The settings of tokens.
+/// The `delegation.token.*` settings and the current wall-clock time.
 struct Settings {
     secret: Secret,
     lifetime_max_ms: i64,
@@ -181,7 +182,7 @@ fn removal(id: &str) -> VersionedRecord {
     VersionedRecord::v0(RemoveDelegationTokenRecord { token_id: text(id), ..Default::default() })
 }
 
-/// Removes the tokens that are over.
+/// Builds the records that remove all expired tokens.
 pub(super) fn remove_expired(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
     let now_ms = env.ctx.now.wall.0;
     let is_over = |token: &DelegationToken| token.expires < now_ms;

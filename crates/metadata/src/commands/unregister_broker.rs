@@ -1,4 +1,5 @@
-//! UnregisterBroker: forgets a broker, alive or not. It may register again.
+//! UnregisterBroker, like Kafka's `ReplicationControlManager.unregisterBroker`. The broker may
+//! still be running, and may register again.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;

@@ -1,4 +1,4 @@
-//! UpdateFeatures: finalized feature levels.
+//! UpdateFeatures: changes finalized feature levels, like Kafka's `FeatureControlManager`.
 
 use std::collections::BTreeSet;
 
@@ -33,8 +33,8 @@ struct Proposal {
 impl Run for UpdateFeaturesRequest {
     type Response = UpdateFeaturesResponse;
 
-    /// All or nothing: the response has the first error. Before version 2, a successful response also has a result
-    /// for each feature.
+    /// Applies all updates or none, and responds with the first error. Before version 2, a
+    /// successful response also has a result for each feature.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UpdateFeaturesResponse) {
         let mut names = BTreeSet::new();
         let mut records = Vec::new();
@@ -135,7 +135,8 @@ fn apply(
     }
     all_nodes_can(env, name, level)?;
     if name == KRAFT_VERSION {
-        // The level is in control records, which the quorum writes after this validation.
+        // kraft.version is stored in control records, which the quorum writes after this
+        // validation.
         return match proposal.validate_only {
             true => Ok(Vec::new()),
             false => invalid(format!("the quorum has not raised kraft.version to {level}; retry")),
@@ -150,7 +151,8 @@ fn apply(
     Ok(records)
 }
 
-/// Every registered node must be able to do a level; a feature that is not listed is at 0 there.
+/// Checks that every registered node supports the feature level. A node that does not list the
+/// feature supports only level 0.
 fn all_nodes_can(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), ApiError> {
     let brokers = env.image.brokers().map(|broker| ("broker", broker.id, &broker.features));
     let controllers = env.image.controllers().map(|node| ("controller", node.id, &node.features));
@@ -164,8 +166,8 @@ fn all_nodes_can(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), ApiErr
     Ok(())
 }
 
-/// With ELR the election rules read min.insync.replicas from the log: the cluster's value is written
-/// and those of single brokers are removed (KIP-966).
+/// Builds the config records that ELR requires (KIP-966): all nodes must agree on
+/// min.insync.replicas, so the cluster-wide value is set and per-broker values are deleted.
 fn enable_elr(
     env: &Env<'_, '_>,
     version: MetadataVersion,

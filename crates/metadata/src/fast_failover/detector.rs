@@ -14,10 +14,11 @@ use crate::controller::ControllerConfig;
 use crate::election::allows_unclean;
 use crate::image::{BrokerRegistration, Image};
 
-/// How long the controller must have heard nothing from a broker. Each recent mistake doubles it.
+/// How long a broker must have sent no heartbeat before it is fenced early. Each recent false
+/// positive for that broker doubles the time.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// How long a mistake about a broker is remembered.
+/// How long a false positive (early fencing of a broker that then returned) is remembered.
 const PATIENCE_TIME: Duration = Duration::from_mins(5);
 
 /// The age at which an observation no longer counts.
@@ -26,13 +27,13 @@ const OBSERVATION_AGE_MAX: Duration = Duration::from_millis(1500);
 /// How late a broker's heartbeat may be while it still counts as responsive.
 const RESPONSIVE_WITHIN: Duration = Duration::from_millis(1500);
 
-/// The interval of reviews while a broker is overdue.
+/// How often the detector runs while a broker's heartbeat is overdue.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The most observers of one suspect.
+/// The maximum number of brokers that check one suspect.
 const OBSERVERS_MAX: usize = 3;
 
-/// The fewest brokers of which one is a minority.
+/// The smallest cluster in which a single broker is a minority.
 const BROKERS_MIN: usize = 3;
 
 /// Decides when a silent broker is fenced before its session expires.
@@ -48,13 +49,13 @@ pub(crate) struct Detector {
     /// Whether a broker reported that fast failover was active. Brokers that this controller has not heard from
     /// then count as taking part.
     was_active: bool,
-    /// Bounded by the registrations.
+    /// The detector's state for each registered broker.
     peers: BTreeMap<BrokerId, Peer>,
     verdict: Option<Verdict>,
     next_review: Option<Monotonic>,
 }
 
-/// A broker to fence now.
+/// The decision to fence a broker early, with its evidence.
 #[derive(Debug)]
 pub(crate) struct Verdict {
     pub(crate) id: BrokerId,
@@ -65,22 +66,25 @@ pub(crate) struct Verdict {
 #[derive(Debug, Default)]
 struct Peer {
     epoch: i64,
-    /// Whether the broker takes part; `None` until its first heartbeat to this controller.
+    /// Whether the broker supports fast failover; `None` until its first heartbeat to this
+    /// controller.
     takes_part: Option<bool>,
-    /// When its next heartbeat is due, not counting the time in which the controller was unresponsive.
+    /// When the broker's next heartbeat is due, excluding time in which the controller was
+    /// unresponsive.
     expected_at: Monotonic,
-    /// When the controller last responded to it. This is also the token of that response.
+    /// When the controller last responded to the broker. The value is also that response's token.
     responded_at: Monotonic,
-    /// Its latest observations of other brokers, which it made after `observed_after`.
+    /// The broker's latest observations of other brokers, all made after `observed_after`.
     observations: Vec<Observation>,
     observed_after: Monotonic,
     suspicion: Suspicion,
-    /// How often it was fenced early but returned within its session, and until when that counts.
+    /// How often the broker was fenced early but returned within its session. The count expires at
+    /// `false_positives_until`.
     mistakes: u32,
     patient_until: Monotonic,
 }
 
-/// The state of a broker since its last heartbeat.
+/// The progress of failure detection for a broker; reset by each of its heartbeats.
 #[derive(Debug, Default)]
 struct Suspicion {
     observers: Vec<BrokerId>,
@@ -110,7 +114,8 @@ impl Detector {
         }
     }
 
-    /// Handles a heartbeat with a valid broker epoch, and tells the broker whom to check.
+    /// Handles a heartbeat with a valid broker epoch, and adds the suspects to check to the
+    /// response.
     pub(crate) fn on_heartbeat(
         &mut self,
         image: &Image,
@@ -150,7 +155,7 @@ impl Detector {
         Assignment { controller, token: now.0, suspects }.attach(response);
     }
 
-    /// Discounts a time in which the controller could not respond to heartbeats.
+    /// Postpones the heartbeat deadlines by a time in which the controller could not respond.
     pub(crate) fn extend(&mut self, by: Duration, now: Monotonic) {
         let latest = now.plus(HEARTBEAT_INTERVAL);
         for peer in self.peers.values_mut().filter(|peer| peer.expected_at < latest) {
@@ -191,7 +196,8 @@ impl Detector {
         self.verdict.as_ref()
     }
 
-    /// Returns the broker of the verdict, which the caller fences. An ISR may have shrunk since the review.
+    /// Returns the broker to fence, unless an ISR has shrunk since the review so that fencing could
+    /// cause an unclean election.
     pub(crate) fn take_verdict(&mut self, image: &Image) -> Option<BrokerId> {
         let id = self.verdict.take()?.id;
         if self.risks_unclean_election(image, id) {
@@ -249,8 +255,9 @@ impl Detector {
         }
     }
 
-    /// Prefers punctual brokers, other nodes than the controller's, and other racks than the suspect's. Among
-    /// equals, the ids after the suspect's come first, which spreads the checks of several suspects.
+    /// Chooses the brokers that check a suspect. It prefers brokers with timely heartbeats, on
+    /// other nodes than the controller, and in other racks than the suspect. Among equals, the ids
+    /// after the suspect's come first, which spreads the checks of several suspects.
     fn choose_observers(
         &self,
         image: &Image,
@@ -344,7 +351,8 @@ impl std::fmt::Display for Verdict {
 }
 
 impl Peer {
-    /// Records a heartbeat. Observations with an old token were delayed, or meant for another controller.
+    /// Records a heartbeat. Observations with an old token are dropped: they were delayed, or meant
+    /// for another controller.
     fn receive(&mut self, report: Option<Report>, now: Monotonic) {
         self.takes_part = Some(report.is_some());
         self.suspicion = Suspicion::default();

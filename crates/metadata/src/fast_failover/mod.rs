@@ -27,11 +27,11 @@ const UNREACHABLE_AFTER: Duration = Duration::from_millis(1500);
 /// The most brokers that one observer checks at a time.
 const SUSPECTS_MAX: usize = 64;
 
-/// A broker process that observers check.
+/// A broker incarnation that may have failed, and whose reachability other brokers check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Suspect {
     /// The broker's id.
     pub id: BrokerId,
-    /// The epoch of its registration.
+    /// The broker epoch of the suspected incarnation.
     pub epoch: i64,
 }

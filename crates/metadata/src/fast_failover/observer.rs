@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// A longer time between two ticks means that this process was paused.
 const PAUSE: Duration = Duration::from_millis(750);
 
-/// How long checks continue after the last reason for them.
+/// How long an observer keeps checking a broker after it was last named as a suspect.
 const WATCH_TIME: Duration = Duration::from_secs(2);
 
 /// The heartbeat interval while a suspect is silent.
@@ -34,7 +34,7 @@ pub struct Observer {
     /// When the oldest heartbeat without a response was sent.
     awaiting_since: Option<Monotonic>,
     ticked_at: Monotonic,
-    /// At most [`SUSPECTS_MAX`] entries.
+    /// The state of the checks for each suspect; at most [`SUSPECTS_MAX`] entries.
     watches: BTreeMap<Suspect, Watch>,
 }
 

@@ -14,7 +14,7 @@ use super::{SUSPECTS_MAX, Suspect};
 
 const TAG: u32 = 20_302;
 
-/// The field of a request.
+/// A broker's observations, sent in the tagged field of a heartbeat request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Report {
     /// The token of the last response; zero if fast failover was not active. It proves to the controller that
@@ -33,7 +33,7 @@ pub(super) struct Observation {
     pub(super) was_reached: bool,
 }
 
-/// The field of a response.
+/// The controller's instructions for an observer, sent in the tagged field of a heartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Assignment {
     pub(super) controller: BrokerId,

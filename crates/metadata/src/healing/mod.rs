@@ -54,13 +54,13 @@ pub struct HealingStep {
     pub planning: Option<PlanningTask>,
 }
 
-/// Where plans are computed.
+/// Whether a self-healing step computes its plan itself or leaves that to the caller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum PlanningMode {
-    /// In [`HealingStep::planning`].
+    /// The caller runs [`HealingStep::planning`] on another thread.
     #[default]
     Deferred,
-    /// In the step itself.
+    /// The step computes the plan before it returns.
     Inline,
 }
 
@@ -88,7 +88,8 @@ pub(crate) struct Healer {
     reports: Reports,
     planning: Option<Planning>,
     mode: PlanningMode,
-    /// The ledger after the last step. It applies if a client deletes the stored one.
+    /// The ledger after the last step, kept as a fallback in case a client deletes the stored
+    /// ledger.
     ledger: Option<Ledger>,
     warning: Option<String>,
 }
@@ -212,7 +213,7 @@ impl Healer {
         if brokers.is_empty() {
             self.warning = None;
         }
-        // Leave the cluster to an operator who is reassigning partitions.
+        // Do not fill new brokers while an operator's reassignments are in progress.
         let goal = (!brokers.is_empty()).then_some(Goal::Fill { brokers, moves_max: CHANGES_MAX });
         goal.filter(|_| !step.has_foreign_reassignments())
     }
@@ -282,7 +283,8 @@ impl Healer {
         self.changes = plan.changes.into();
     }
 
-    /// While self-healing `is_moving`, the reassignments in its way may be its own, and are no reason to warn.
+    /// Reports a new plan, and warns about partitions that it cannot move. While `is_moving`,
+    /// ongoing reassignments cause no warning, because self-healing may have started them.
     fn report_plan(&mut self, goal: &Goal, plan: &Plan, is_moving: bool, result: &mut HealingStep) {
         let task = match goal {
             Goal::Drain(brokers) => {

@@ -26,7 +26,7 @@ pub(super) struct Planning {
     pub(super) goal: Goal,
     /// Whether self-healing was copying replicas in the task's image.
     pub(super) was_moving: bool,
-    /// Whether a move has ended since, which the plan does not know.
+    /// Whether a replica move has ended since planning began, so that the plan may be stale.
     pub(super) has_move_ended: bool,
     result: Arc<OnceLock<Planned>>,
 }

@@ -58,7 +58,8 @@ impl Reports {
         Some(std::mem::take(self))
     }
 
-    /// With `needs_full_isr`, the planner leaves under-replicated partitions alone.
+    /// Builds the planner's view of the cluster. With `needs_full_isr`, the planner skips
+    /// under-replicated partitions.
     pub(super) fn layout(
         &self,
         image: &Image,
@@ -92,7 +93,8 @@ impl Reports {
         layout
     }
 
-    /// A broker whose disk space is unknown receives no replicas.
+    /// Describes a broker for the planner. A broker whose disk space is unknown receives no
+    /// replicas.
     fn broker(&self, broker: &BrokerRegistration) -> Broker {
         let disks =
             self.received.get(&broker.id).map_or_else(Vec::new, |report| report.disks.clone());

@@ -29,8 +29,9 @@ pub(super) struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    /// `holders` are the brokers with replicas. When self-healing is first enabled, the others count as new.
-    /// `previous` is the ledger of the last step, which applies if a client has deleted the stored one.
+    /// Begins a step. `holders` are the brokers with replicas; when self-healing is first enabled,
+    /// all other brokers count as new. `previous` is the last step's ledger, used if a client has
+    /// deleted the stored one.
     pub(super) fn new(
         image: &Image,
         config: &'a ControllerConfig,
@@ -73,7 +74,7 @@ impl<'a> Step<'a> {
             });
             let has_ended = state.is_none() || (must_cancel && self.cancel(one));
             if !has_ended {
-                // A client that replaces the topic's configuration removes the throttle.
+                // Set the throttle again, in case a client has replaced the topic's configuration.
                 let owns_throttle = self.set_throttled(one, true) || one.owns_throttle;
                 self.ledger.moves.push(Move { owns_throttle, ..one });
             } else if one.owns_throttle {

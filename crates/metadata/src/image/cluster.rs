@@ -1,69 +1,70 @@
-//! Registered nodes.
+//! Broker and controller registrations; the counterpart of Kafka's `ClusterImage`.
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
-/// Where a node listens.
+/// An advertised endpoint of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Such as `PLAINTEXT`.
+    /// The listener name, such as `PLAINTEXT`.
     pub name: String,
     /// Host name or address.
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// The security protocol id: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
 }
 
-/// The levels of a feature that a node can do.
+/// The range of a feature's levels that a node supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VersionRange {
-    /// Lowest.
+    /// The lowest supported level.
     pub min: i16,
-    /// Highest.
+    /// The highest supported level.
     pub max: i16,
 }
 
-/// A broker that registered.
+/// The registration of a broker, with its fencing and shutdown state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerRegistration {
-    /// Its id.
+    /// The broker's node id.
     pub id: BrokerId,
-    /// The offset at which it registered: tells its lives apart.
+    /// The broker epoch: the metadata offset of the registration, which rises with each
+    /// incarnation.
     pub epoch: i64,
-    /// Made anew by each start of the process.
+    /// The incarnation id, which is random for each start of the process.
     pub incarnation: Uuid,
-    /// In the broker's order.
+    /// The advertised listeners, in the order in which the broker registered them.
     pub listeners: Vec<Listener>,
     /// Supported features by name.
     pub features: BTreeMap<String, VersionRange>,
-    /// `broker.rack`.
+    /// The broker's rack (`broker.rack`), if it has one.
     pub rack: Option<String>,
-    /// Not yet ready or not heard from: leads nothing and is in no ISR.
+    /// Whether the broker is fenced. A fenced broker cannot lead a partition or join an ISR.
     pub fenced: bool,
-    /// Handing over its leaderships.
+    /// Whether the broker has begun a controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// Left over from a migration from ZooKeeper.
+    /// Whether the broker registered in ZooKeeper mode during a migration; kept only for snapshots.
     pub is_migrating_zk_broker: bool,
-    /// Ids of its log directories that are online, sorted.
+    /// The ids of the broker's online log directories.
     pub log_dirs: Vec<Uuid>,
-    /// Directories that get no new replicas; `None` if never told.
+    /// The log directories that accept no new replicas; `None` until the broker reports them.
     pub cordoned_dirs: Option<Vec<Uuid>>,
 }
 
-/// A controller that registered.
+/// The registration of a controller (KIP-919).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ControllerRegistration {
-    /// Its id.
+    /// The controller's node id.
     pub id: BrokerId,
-    /// Made anew by each start of the process.
+    /// The incarnation id, which is random for each start of the process.
     pub incarnation: Uuid,
-    /// Left over from a migration from ZooKeeper.
+    /// Whether the controller was ready for a ZooKeeper migration; kept only for snapshots.
     pub zk_migration_ready: bool,
-    /// In the controller's order.
+    /// The advertised listeners, in the order in which the controller registered them.
     pub listeners: Vec<Listener>,
     /// Supported features by name.
     pub features: BTreeMap<String, VersionRange>,
@@ -76,7 +77,7 @@ impl BrokerRegistration {
         self.listeners.iter().find(|listener| listener.name == name)
     }
 
-    /// Whether new leaderships may go here: not fenced and not shutting down.
+    /// Whether the broker may become a leader: it is neither fenced nor in controlled shutdown.
     #[must_use]
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown

@@ -1,4 +1,4 @@
-//! Records to parts of the image, and back for snapshots.
+//! Converts metadata records to the image's types, and back to records for snapshots.
 
 use std::collections::BTreeMap;
 
@@ -31,13 +31,13 @@ pub(crate) fn text(text: &str) -> ByteString {
     ByteString::from(text.to_owned())
 }
 
-/// Record bodies are slices of whole batches: what stays must be copied.
+/// Copies a decoded field, so that the image does not keep the whole source buffer alive.
 fn copied(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
 impl LeaderRecovery {
-    /// The number in records.
+    /// The state's numeric value in records and requests.
     #[must_use]
     pub const fn code(self) -> i8 {
         match self {
@@ -46,7 +46,7 @@ impl LeaderRecovery {
         }
     }
 
-    /// From the number in records and requests.
+    /// Parses the numeric value of a record or request; `None` if it is unknown.
     #[must_use]
     pub const fn from_code(code: i8) -> Option<Self> {
         match code {
@@ -61,7 +61,8 @@ pub(super) fn recovery(code: i8) -> Result<LeaderRecovery, ReplayError> {
     LeaderRecovery::from_code(code).ok_or(ReplayError::LeaderRecovery(code))
 }
 
-/// The directories of `replicas`: those given, or "unassigned" for each (before metadata.version 17).
+/// Checks that a record has one directory per replica. Records before metadata.version 17 have
+/// none, and their replicas count as unassigned.
 pub(super) fn directories(given: &[Uuid], replicas: usize) -> Result<Vec<Uuid>, ReplayError> {
     match given.len() {
         0 => Ok(vec![crate::placement::UNASSIGNED_DIRECTORY; replicas]),
@@ -88,7 +89,7 @@ impl PartitionImage {
         })
     }
 
-    /// The record that makes this partition. Fields that `version` cannot carry are left out.
+    /// Converts the partition to a PartitionRecord, omitting the fields that `version` lacks.
     #[must_use]
     pub fn to_record(
         &self,
@@ -143,7 +144,7 @@ impl BrokerRegistration {
         }
     }
 
-    /// The record that makes this registration.
+    /// Converts the registration to a RegisterBrokerRecord for the given metadata.version.
     #[must_use]
     pub fn to_record(&self, version: MetadataVersion) -> m::RegisterBrokerRecord {
         let end_point = |listener: &Listener| rb::BrokerEndpoint {
@@ -197,7 +198,7 @@ impl ControllerRegistration {
         }
     }
 
-    /// The record that makes this registration.
+    /// Converts the registration to a RegisterControllerRecord.
     #[must_use]
     pub fn to_record(&self) -> m::RegisterControllerRecord {
         let end_point = |listener: &Listener| rc::ControllerEndpoint {
@@ -225,7 +226,8 @@ impl ControllerRegistration {
 }
 
 impl ConfigResource {
-    /// The record that sets (`Some`) or removes a value of this resource.
+    /// Builds the ConfigRecord that sets a config of this resource, or deletes it if `value` is
+    /// `None`.
     #[must_use]
     pub fn to_record(&self, key: &str, value: Option<&str>) -> VersionedRecord {
         VersionedRecord::v0(m::ConfigRecord {
@@ -246,7 +248,7 @@ impl QuotaEntity {
         Self(record.entity.iter().map(part).collect())
     }
 
-    /// The record that sets one quota (`Some`) or removes it.
+    /// Builds the ClientQuotaRecord that sets a quota, or removes it if `value` is `None`.
     #[must_use]
     pub fn to_record(&self, key: &str, value: Option<f64>) -> m::ClientQuotaRecord {
         let part = |(kind, name): (&String, &Option<String>)| m::client_quota_record::EntityData {
@@ -274,7 +276,7 @@ impl ScramCredential {
         }
     }
 
-    /// The record that sets this credential.
+    /// Converts the credential to a UserScramCredentialRecord.
     #[must_use]
     pub fn to_record(&self, mechanism: i8, user: &str) -> m::UserScramCredentialRecord {
         m::UserScramCredentialRecord {
@@ -302,7 +304,7 @@ pub(super) fn acl_from_record(record: &m::AccessControlEntryRecord) -> Acl {
     }
 }
 
-/// The record that makes an access rule.
+/// Converts an ACL to an AccessControlEntryRecord.
 pub(crate) fn acl_record(acl: &Acl) -> m::AccessControlEntryRecord {
     m::AccessControlEntryRecord {
         id: acl.id,
@@ -329,7 +331,7 @@ impl DelegationToken {
         }
     }
 
-    /// The record that makes this token.
+    /// Converts the token to a DelegationTokenRecord.
     #[must_use]
     pub fn to_record(&self, id: &str) -> m::DelegationTokenRecord {
         m::DelegationTokenRecord {
@@ -345,7 +347,7 @@ impl DelegationToken {
     }
 }
 
-/// Sets (`Some`) or removes one value.
+/// Sets a map entry, or removes it if `value` is `None`.
 pub(super) fn set_or_remove<V>(map: &mut BTreeMap<String, V>, key: &str, value: Option<V>) {
     match value {
         Some(value) => map.insert(key.to_owned(), value),

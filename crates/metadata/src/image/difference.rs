@@ -1,5 +1,5 @@
-//! What differs between two images. After a snapshot of another node there are no records that led
-//! from one to the other; and what the maps of both share is passed over without a look.
+//! Compares two images, in place of Kafka's `MetadataDelta`. A comparison also works after loading
+//! a snapshot, when no records connect the images. It skips the map nodes that they share.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use ottla_protocol::Uuid;
 
 use super::{ConfigResource, Image};
 
-/// What a broker has to look at again.
+/// The metadata changes that a broker must apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Difference {
-    /// Topics that are new, gone, or have other partitions, replicas or leaders.
+    /// The topics that were created or deleted, or whose partitions changed.
     pub topics: BTreeSet<Uuid>,
     /// Names of topics whose configuration differs.
     pub topic_configs: BTreeSet<Arc<str>>,
-    /// The configuration of a broker or the default of all brokers.
+    /// Whether a per-broker or cluster-wide dynamic config changed.
     pub broker_configs: bool,
-    /// Client metrics subscriptions.
+    /// Whether a client metrics subscription changed.
     pub client_metrics: bool,
-    /// Client quotas.
+    /// Whether a client quota changed.
     pub quotas: bool,
-    /// Finalized feature levels.
+    /// Whether a finalized feature level changed.
     pub features: bool,
 }
 
 impl Image {
-    /// What this image has otherwise than `before`.
+    /// Computes the changes from `before` to this image.
     #[must_use]
     pub fn difference(&self, before: &Self) -> Difference {
         let mut found = Difference {

@@ -18,7 +18,7 @@ pub(crate) struct PartitionId {
     pub(crate) index: PartitionIndex,
 }
 
-/// A partition that an index names.
+/// A partition found through an index, with its topic and state.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Indexed<'a> {
     pub(crate) id: PartitionId,
@@ -26,11 +26,11 @@ pub(crate) struct Indexed<'a> {
     pub(crate) partition: &'a PartitionImage,
 }
 
-/// A function of the partitions' current states, so equal images have equal indexes.
+/// The partition indexes. They depend only on current state, so equal images have equal indexes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Indexes {
     leaderships: Counts,
-    /// Excludes the replicas that a reassignment is adding.
+    /// The number of replicas on each broker, excluding the ones that a reassignment is adding.
     replicas: Counts,
     leaderless: OrdSet<PartitionId>,
     /// The partitions that have a leader other than the preferred one.

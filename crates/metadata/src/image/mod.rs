@@ -1,4 +1,5 @@
-//! The immutable picture of the cluster's metadata.
+//! An immutable view of the cluster metadata at one log offset; the counterpart of Kafka's
+//! `MetadataImage`.
 
 mod cluster;
 pub(crate) mod convert;
@@ -27,7 +28,7 @@ pub use replay::ReplayError;
 pub use security::{DelegationToken, QuotaEntity, ScramCredential};
 pub use topics::{LeaderRecovery, PartitionImage, TopicImage};
 
-/// Up to where the log was applied.
+/// The position in the metadata log up to which an image is current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Provenance {
     /// The last applied offset, control records included; [`Offset::NONE`] if none.
@@ -44,12 +45,12 @@ impl Default for Provenance {
     }
 }
 
-/// What a configuration value belongs to.
+/// A resource that can have dynamic configs, such as a topic or a broker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConfigResource {
-    /// [`ConfigResource::TOPIC`] and so on: the number that records and requests carry.
+    /// The resource type as in records and requests, such as [`ConfigResource::TOPIC`].
     pub kind: i8,
-    /// Topic or group name, broker id in decimal; empty for the default of all brokers.
+    /// The topic or group name, or the broker id in decimal; empty for the cluster-wide default.
     pub name: Arc<str>,
 }
 
@@ -63,50 +64,49 @@ impl ConfigResource {
     /// Resource type of groups (KIP-848).
     pub const GROUP: i8 = 32;
 
-    /// A resource of any type.
+    /// Creates a config resource from its type and name.
     #[must_use]
     pub fn new(kind: i8, name: &str) -> Self {
         Self { kind, name: name.into() }
     }
 
-    /// A topic.
+    /// The config resource of a topic.
     #[must_use]
     pub fn topic(name: &str) -> Self {
         Self::new(Self::TOPIC, name)
     }
 
-    /// One broker.
+    /// The config resource of one broker.
     #[must_use]
     pub fn broker(id: BrokerId) -> Self {
         Self::new(Self::BROKER, &id.to_string())
     }
 
-    /// The default of all brokers.
+    /// The config resource that holds the cluster-wide defaults of all brokers.
     #[must_use]
     pub fn default_broker() -> Self {
         Self::new(Self::BROKER, "")
     }
 
-    /// A group.
+    /// The config resource of a group.
     #[must_use]
     pub fn group(id: &str) -> Self {
         Self::new(Self::GROUP, id)
     }
 }
 
-/// The dynamic values of one resource, by key name.
+/// The dynamic configs of one resource, by key.
 pub type ConfigMap = BTreeMap<String, String>;
 
-/// Everything that the metadata log says. Cloning takes a few reference counts; changing a clone
-/// copies only what changes (persistent maps with shared leaves), so an image per batch is cheap
-/// with 200,000 partitions.
+/// The cluster metadata that results from replaying the log. The maps are persistent, so a clone
+/// shares everything that it does not change, and one image per batch is cheap even with 200,000
+/// partitions.
 ///
-/// Every record type has its place here, also those that nothing reads yet: a snapshot written by
-/// this node must lose nothing.
+/// The image also keeps state that Ottla never reads, because its snapshots must be complete.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Image {
     provenance: Provenance,
-    /// Finalized levels by feature name, also of features unknown here.
+    /// Finalized levels by feature name, including features that this release does not know.
     features: OrdMap<Arc<str>, i16>,
     pub(crate) topics: OrdMap<Uuid, Arc<TopicImage>>,
     topic_ids: OrdMap<Arc<str>, Uuid>,
@@ -124,25 +124,26 @@ pub struct Image {
     zk_migration_state: Option<i8>,
 }
 
-/// The last given block of producer ids.
+/// The most recently allocated block of producer ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIdBlock {
     /// The broker that got the last block.
     pub broker: BrokerId,
-    /// Its epoch.
+    /// The epoch of that broker at the allocation.
     pub broker_epoch: i64,
-    /// The first id that nobody has.
+    /// The first producer id that has not been allocated.
     pub next: i64,
 }
 
 impl Image {
-    /// Up to where the log was applied. Its offset is the finalized features epoch of ApiVersions.
+    /// The image's position in the metadata log. ApiVersions reports its offset as the finalized
+    /// features epoch.
     #[must_use]
     pub fn provenance(&self) -> Provenance {
         self.provenance
     }
 
-    /// Moves the image to another place in the log, after the records up to there were applied.
+    /// Sets the image's log position, after the records up to that position were applied.
     pub fn set_provenance(&mut self, provenance: Provenance) {
         self.provenance = provenance;
     }
@@ -169,13 +170,13 @@ impl Image {
         self.topic_ids.range(Arc::<str>::from(from)..).filter_map(|(_, id)| self.topic_by_id(*id))
     }
 
-    /// How many topics there are.
+    /// The number of topics.
     #[must_use]
     pub fn topic_count(&self) -> usize {
         self.topics.len()
     }
 
-    /// One partition.
+    /// Looks up a partition by topic id and index.
     #[must_use]
     pub fn partition(&self, topic: Uuid, index: PartitionIndex) -> Option<&PartitionImage> {
         self.topic_by_id(topic)?.partition(index)
@@ -200,7 +201,7 @@ impl Image {
         self.brokers.len()
     }
 
-    /// One registered broker.
+    /// Looks up a broker's registration.
     #[must_use]
     pub fn broker(&self, id: BrokerId) -> Option<&BrokerRegistration> {
         self.brokers.get(&id).map(Arc::as_ref)
@@ -212,7 +213,8 @@ impl Image {
         self.broker(id).is_some_and(|broker| !broker.fenced)
     }
 
-    /// Whether a replica that has everything may be in sync: its broker is active, and has its directory.
+    /// Whether a caught-up replica may join the ISR: its broker is active and its log directory is
+    /// online.
     #[must_use]
     pub fn may_join(&self, (topic, index): (Uuid, PartitionIndex), id: BrokerId) -> bool {
         let is_active = self.broker(id).is_some_and(BrokerRegistration::is_active);
@@ -220,8 +222,8 @@ impl Image {
             && self.partition(topic, index).is_some_and(|partition| !self.has_lost(partition, id))
     }
 
-    /// Whether the broker's replica is in a directory that the broker does not have, or not any more. The
-    /// only replica of a partition counts all the same.
+    /// Whether the broker's replica is assigned to a log directory that is offline or missing.
+    /// Always false for a partition's only replica, which stays electable.
     #[must_use]
     pub fn has_lost(&self, partition: &PartitionImage, id: BrokerId) -> bool {
         let is_assigned = |dir: &Uuid| ![UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY].contains(dir);
@@ -236,25 +238,25 @@ impl Image {
         self.controllers.values().map(Arc::as_ref)
     }
 
-    /// One registered controller.
+    /// Looks up a controller's registration.
     #[must_use]
     pub fn controller(&self, id: BrokerId) -> Option<&ControllerRegistration> {
         self.controllers.get(&id).map(Arc::as_ref)
     }
 
-    /// The dynamic values of a resource; `None` if it has none.
+    /// The dynamic configs of a resource; `None` if it has none.
     #[must_use]
     pub fn config(&self, resource: &ConfigResource) -> Option<&ConfigMap> {
         self.configs.get(resource).map(Arc::as_ref)
     }
 
-    /// One dynamic value.
+    /// Looks up one dynamic config of a resource, without falling back to defaults.
     #[must_use]
     pub fn config_value(&self, resource: &ConfigResource, key: &str) -> Option<&str> {
         self.config(resource)?.get(key).map(String::as_str)
     }
 
-    /// All resources that have dynamic values.
+    /// All resources that have dynamic configs.
     pub fn configs(&self) -> impl Iterator<Item = (&ConfigResource, &ConfigMap)> {
         self.configs.iter().map(|(resource, map)| (resource, map.as_ref()))
     }
@@ -277,13 +279,13 @@ impl Image {
             .map(|((mechanism, user), found)| (*mechanism, user.as_ref(), found.as_ref()))
     }
 
-    /// One SCRAM credential.
+    /// Looks up a user's SCRAM credential for a mechanism.
     #[must_use]
     pub fn scram_credential(&self, mechanism: i8, user: &str) -> Option<&ScramCredential> {
         self.scram.get(&(mechanism, Arc::from(user))).map(Arc::as_ref)
     }
 
-    /// The access rules.
+    /// The cluster's ACLs.
     #[must_use]
     pub fn rules(&self) -> &Rules {
         &self.rules
@@ -294,7 +296,7 @@ impl Image {
         self.tokens.iter().map(|(id, token)| (id.as_ref(), token.as_ref()))
     }
 
-    /// One delegation token.
+    /// Looks up a delegation token by its id.
     #[must_use]
     pub fn delegation_token(&self, id: &str) -> Option<&DelegationToken> {
         self.tokens.get(id).map(Arc::as_ref)
@@ -320,19 +322,19 @@ impl Image {
             .map_or(MetadataVersion::MINIMUM, |level| MetadataVersion(*level))
     }
 
-    /// Whether eligible leader replicas are kept (KIP-966).
+    /// Whether eligible leader replicas (KIP-966) are enabled.
     #[must_use]
     pub fn elr_enabled(&self) -> bool {
         self.feature(ELR_VERSION) >= 1
     }
 
-    /// The last given block of producer ids.
+    /// The most recently allocated block of producer ids.
     #[must_use]
     pub fn producer_id_block(&self) -> Option<ProducerIdBlock> {
         self.next_producer_id
     }
 
-    /// What is left of a migration from ZooKeeper.
+    /// The state in the last ZkMigrationStateRecord, if the log had one.
     #[must_use]
     pub fn zk_migration_state(&self) -> Option<i8> {
         self.zk_migration_state

@@ -1,4 +1,5 @@
-//! The only place where an image changes.
+//! Applies metadata records to an image, like the `replay` methods of Kafka's `MetadataDelta`. No
+//! other module changes an image's contents.
 
 use std::sync::Arc;
 
@@ -13,43 +14,43 @@ use super::{
 };
 use crate::record::record_name;
 
-/// A record that does not fit the image: the log is damaged, or a record of it was lost. A node must
-/// stop at it.
+/// A record is inconsistent with the image, so the log is corrupt or incomplete. The node must
+/// stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    /// A change of a topic that does not exist.
+    /// The record refers to a topic that does not exist.
     #[error("{record} refers to topic ID {topic}, which no earlier record created")]
     UnknownTopic {
-        /// The record's name.
+        /// The name of the record type.
         record: &'static str,
-        /// The id.
+        /// The unknown topic id.
         topic: Uuid,
     },
-    /// A change of a partition that does not exist.
+    /// The record changes a partition that does not exist.
     #[error(
         "PartitionChangeRecord refers to partition {index} of topic ID {topic}, which no earlier \
          record created"
     )]
     UnknownPartition {
-        /// The topic.
+        /// The id of the partition's topic.
         topic: Uuid,
-        /// The partition.
+        /// The unknown partition index.
         index: PartitionIndex,
     },
-    /// A second topic with the name of an existing one.
+    /// The record creates a topic whose name is already in use.
     #[error("TopicRecord creates a duplicate topic {0:?}")]
     DuplicateTopic(String),
-    /// A change of a broker that is not registered with that epoch.
+    /// The record refers to a broker that is not registered with the given epoch.
     #[error("{record} refers to broker {id} with epoch {epoch}, which matches no registration")]
     UnknownBroker {
-        /// The record's name.
+        /// The name of the record type.
         record: &'static str,
-        /// The broker.
+        /// The broker id in the record.
         id: BrokerId,
-        /// The epoch in the record.
+        /// The broker epoch in the record.
         epoch: i64,
     },
-    /// As many directories as replicas are needed, or none.
+    /// The record lists log directories, but not one per replica.
     #[error("a partition has {replicas} replicas but {directories} directories")]
     Directories {
         /// Number of replicas.
@@ -57,22 +58,24 @@ pub enum ReplayError {
         /// Number of directories.
         directories: usize,
     },
-    /// A leader recovery state that is not known.
+    /// The record has an unknown leader recovery state.
     #[error("unknown leader recovery state {0}")]
     LeaderRecovery(i8),
-    /// Transaction markers are for [`crate::Loader`].
+    /// A transaction marker was applied directly to an image; only [`crate::Loader`] handles
+    /// markers.
     #[error("unexpected {0} outside the metadata loader or in a snapshot")]
     Transaction(&'static str),
-    /// A transaction in a transaction, or an end without a begin.
+    /// A metadata transaction begins inside another one, or ends without having begun.
     #[error("unexpected transaction marker {0}")]
     MisplacedMarker(&'static str),
 }
 
 impl Image {
-    /// Applies one record.
+    /// Applies one metadata record.
     ///
     /// # Errors
-    /// A record that does not fit; the image is unchanged then.
+    ///
+    /// Fails if the record is inconsistent with the image, which then stays unchanged.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         use MetadataRecord as R;
         match record {
@@ -182,7 +185,7 @@ impl Image {
         Ok(())
     }
 
-    /// An empty name means all topics. The partition epochs stay, as in Kafka.
+    /// Clears the ELRs of a topic, or of all topics if `name` is empty.
     fn clear_elr_record(&mut self, name: &str) {
         let ids: Vec<Uuid> = match name {
             "" => self.topics.keys().copied().collect(),
@@ -318,11 +321,12 @@ impl Image {
 }
 
 impl PartitionImage {
-    /// The state after a change: every change raises the partition epoch, one that names a leader
-    /// (even the same) also the leader epoch.
+    /// Returns the partition's state after a change record. Every record bumps the partition epoch;
+    /// one that names a leader, even the current one, also bumps the leader epoch.
     ///
     /// # Errors
-    /// Directories that do not fit the replicas.
+    ///
+    /// Fails if the directories do not match the replicas, or the leader recovery state is unknown.
     pub fn changed_by(&self, record: &m::PartitionChangeRecord) -> Result<Self, ReplayError> {
         let mut new = self.clone();
         if let Some(replicas) = &record.replicas {
@@ -355,7 +359,8 @@ impl PartitionImage {
         Ok(new)
     }
 
-    /// The directories for other replicas: known ones stay, new ones are not assigned yet.
+    /// The log directories for a new replica list: existing replicas keep theirs, and new replicas
+    /// are unassigned.
     #[must_use]
     pub fn directories_for(&self, replicas: &[BrokerId]) -> Vec<Uuid> {
         let unassigned = crate::placement::UNASSIGNED_DIRECTORY;
@@ -363,5 +368,5 @@ impl PartitionImage {
     }
 }
 
-/// The leader in a PartitionChangeRecord that changes no leader.
+/// The value of a PartitionChangeRecord's leader field that leaves the leader unchanged.
 pub(crate) const NO_LEADER_CHANGE: i32 = -2;

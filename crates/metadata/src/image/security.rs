@@ -1,44 +1,46 @@
-//! Quotas, credentials and access rules.
+//! The image's types for client quotas, SCRAM credentials and delegation tokens, as in Kafka's
+//! `ClientQuotasImage`, `ScramImage` and `DelegationTokenImage`.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// Whom a quota limits: entity type (`user`, `client-id`, `ip`) to name; `None` is the default entity.
+/// The entity that a quota applies to, as a map from entity type (`user`, `client-id`, `ip`) to
+/// name. `None` is the default entity of that type.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct QuotaEntity(pub BTreeMap<String, Option<String>>);
 
-/// What a server keeps of a SCRAM password (RFC 5802).
+/// The server-side SCRAM credential that is derived from a password (RFC 5802).
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// Random.
+    /// The random salt of the password hash.
     pub salt: Bytes,
     /// Hash of the client key.
     pub stored_key: Bytes,
-    /// Key of the server's signature.
+    /// The key with which the server signs its final message.
     pub server_key: Bytes,
-    /// Rounds of the key derivation.
+    /// The iteration count of the password hash.
     pub iterations: i32,
 }
 
-/// A delegation token (KIP-48), without its secret: that is derived from the id.
+/// A delegation token (KIP-48). Its HMAC is not stored, but derived from the token id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// Who it stands for, such as `User:alice`.
+    /// The principal that the token authenticates as, such as `User:alice`.
     pub owner: String,
-    /// Who asked for it.
+    /// The principal that requested the token.
     pub requester: String,
-    /// Who may renew it.
+    /// The principals that may renew the token, besides its owner.
     pub renewers: Vec<String>,
-    /// Milliseconds of the wall clock.
+    /// When the token was issued, in milliseconds since the Unix epoch.
     pub issued: i64,
-    /// It cannot be renewed past this.
+    /// The timestamp beyond which the token cannot be renewed.
     pub max: i64,
-    /// It is valid until this.
+    /// The timestamp at which the token expires unless it is renewed.
     pub expires: i64,
 }
 
-/// Keys do not belong in logs.
+/// Omits the salt and the keys, so that they never appear in log output.
 impl std::fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ScramCredential")

@@ -1,4 +1,5 @@
-//! Topics and partitions.
+//! The metadata of topics and partitions; the counterpart of Kafka's `TopicImage` and
+//! `PartitionRegistration`.
 
 use std::sync::Arc;
 
@@ -10,21 +11,21 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 /// A topic and its partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicImage {
-    /// Never changes and is never used again.
+    /// The topic id, which never changes and is never reused.
     pub id: Uuid,
-    /// Unique while the topic exists.
+    /// The topic name, which may be reused after the topic is deleted.
     pub name: Arc<str>,
-    /// By index.
+    /// The topic's partitions by index.
     pub partitions: OrdMap<PartitionIndex, Arc<PartitionImage>>,
 }
 
-/// How a leader was elected.
+/// A partition's leader recovery state (KIP-704).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LeaderRecovery {
-    /// From the ISR or ELR: nothing was lost.
+    /// The leader was elected cleanly, or has finished recovering.
     #[default]
     Recovered,
-    /// Uncleanly: the leader has yet to make sense of its log.
+    /// The leader was elected uncleanly, and has not yet reported that it has recovered.
     Recovering,
 }
 
@@ -37,32 +38,32 @@ pub struct PartitionImage {
     pub directories: Vec<Uuid>,
     /// In-sync replicas.
     pub isr: Vec<BrokerId>,
-    /// Replicas that a reassignment takes away when it is done.
+    /// The replicas that the ongoing reassignment removes when it completes.
     pub removing: Vec<BrokerId>,
-    /// Replicas that a reassignment adds.
+    /// The replicas that the ongoing reassignment is adding.
     pub adding: Vec<BrokerId>,
-    /// Not in the ISR, yet with everything below the high watermark (KIP-966).
+    /// The eligible leader replicas (KIP-966): outside the ISR, but with all committed records.
     pub elr: Vec<BrokerId>,
-    /// Who left ISR and ELR last.
+    /// The last known leader, recorded while the ISR is empty.
     pub last_known_elr: Vec<BrokerId>,
-    /// [`BrokerId::NONE`] if there is no leader.
+    /// The leader's broker id; [`BrokerId::NONE`] if the partition is offline.
     pub leader: BrokerId,
-    /// Whether the leader was elected cleanly.
+    /// Whether the leader is still recovering from an unclean election.
     pub leader_recovery: LeaderRecovery,
-    /// Counts leaderships.
+    /// The leader epoch, bumped when the leader changes or a replica is removed.
     pub leader_epoch: LeaderEpoch,
-    /// Counts all changes of this state.
+    /// The partition epoch, bumped by every change to this state.
     pub partition_epoch: i32,
 }
 
 impl TopicImage {
-    /// One partition.
+    /// Looks up a partition by index.
     #[must_use]
     pub fn partition(&self, index: PartitionIndex) -> Option<&PartitionImage> {
         self.partitions.get(&index).map(visit)
     }
 
-    /// How many partitions there are.
+    /// The number of partitions in the topic.
     #[must_use]
     pub fn partition_count(&self) -> usize {
         self.partitions.len()
@@ -95,7 +96,7 @@ impl PartitionImage {
         (self.leader != BrokerId::NONE).then_some(self.leader)
     }
 
-    /// The broker that should lead.
+    /// The preferred leader, which is the first assigned replica.
     #[must_use]
     pub fn preferred_leader(&self) -> BrokerId {
         self.replicas.first().copied().unwrap_or(BrokerId::NONE)

@@ -1,4 +1,4 @@
-//! A driver of the controller without a log: what is appended is committed at once.
+//! A test driver for the controller. It has no log, and commits every append at once.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -45,7 +45,7 @@ pub(crate) fn incarnation(number: u128) -> Uuid {
     Uuid::from_u128(5000 + number)
 }
 
-/// Registration of a broker that can do everything.
+/// Builds the registration request of a broker that supports all feature levels.
 pub(crate) fn registration(broker: i32, incarnation: Uuid) -> m::BrokerRegistrationRequest {
     let feature = |feature: ottla_metadata::features::Feature| br::Feature {
         name: feature.name.into(),
@@ -86,7 +86,7 @@ impl Cluster {
         cluster
     }
 
-    /// Brokers `ids`, registered and unfenced.
+    /// Creates a cluster in which the brokers `ids` are registered and unfenced.
     pub(crate) fn brokers(ids: &[i32]) -> Self {
         let mut cluster = Self::new();
         for id in ids {
@@ -131,7 +131,7 @@ impl Cluster {
         self.controller.image()
     }
 
-    /// Runs a command to its commit: records and response.
+    /// Runs a command and commits its records. Returns the records and the response.
     pub(crate) fn run(&mut self, command: impl Into<Command>) -> (Vec<VersionedRecord>, Response) {
         let now = self.now();
         let mut ctx = CommandContext {
@@ -165,7 +165,7 @@ impl Cluster {
         }
     }
 
-    /// The answer to a request.
+    /// Runs a request and returns its response.
     pub(crate) fn ask<R: TryFrom<Response, Error = Response>>(
         &mut self,
         request: impl Into<Command>,
@@ -174,7 +174,7 @@ impl Cluster {
         R::try_from(response).unwrap_or_else(|other| panic!("another response: {other:?}"))
     }
 
-    /// The records of a request.
+    /// Runs a request and returns the records that it wrote.
     pub(crate) fn records(&mut self, request: impl Into<Command>) -> Vec<VersionedRecord> {
         self.run(request).0
     }

@@ -1,4 +1,4 @@
-//! Quotas, SCRAM credentials and reassignments.
+//! Tests of client quotas, SCRAM credentials and reassignments.
 
 use crate::common::Cluster;
 use ottla_metadata::QuotaEntity;

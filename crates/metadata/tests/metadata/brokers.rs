@@ -1,4 +1,4 @@
-//! Registration, heartbeats, fencing and controlled shutdown: the rows of the error matrix.
+//! Tests of registration, heartbeats, fencing and controlled shutdown, with Kafka's error codes.
 
 use crate::common::{CLUSTER, Cluster, dir, incarnation, registration};
 use ottla_metadata::{Command, LeaderRecovery, record_name};
@@ -270,8 +270,8 @@ fn an_activated_log_is_not_bootstrapped_again() {
     assert_eq!(cluster.controller.next_deadline(), Monotonic::NEVER);
 }
 
-/// Two brokers. Broker 2 has the first partition of a topic, and a partition that nobody else has, in
-/// directory 2, and the topic's second partition in directory 20.
+/// Creates two brokers. Broker 2 has `t-0` and the unreplicated `alone-0` in directory 2, and `t-1`
+/// in directory 20.
 fn two_directories() -> (Cluster, [Uuid; 2]) {
     use m::assign_replicas_to_dirs_request as assign;
     let mut cluster = Cluster::brokers(&[1]);

@@ -1,4 +1,5 @@
-//! Features, controllers, elections, ISR changes and directories: the rows of the error matrix.
+//! Tests of features, controllers, elections, ISR changes and log directories, with Kafka's error
+//! codes.
 
 use crate::common::{Cluster, dir, incarnation, registration};
 use ottla_metadata::Command;

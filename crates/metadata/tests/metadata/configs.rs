@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs and AlterConfigs: the rows of the error matrix.
+//! Tests of IncrementalAlterConfigs and AlterConfigs, with Kafka's error codes.
 
 use crate::common::Cluster;
 use ottla_metadata::{ConfigResource, record_name};

@@ -1,4 +1,4 @@
-//! A snapshot must lose no record type.
+//! Tests that every metadata record type is replayed and survives a snapshot.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages as m;
 use ottla_protocol::{MetadataRecord, Uuid};
 
-/// Everything that an image can hold.
+/// Builds an image that holds every kind of metadata.
 fn full() -> Image {
     let mut cluster = Cluster::brokers(&[1, 2]);
     cluster.create("a.b", &[&[1, 2], &[2, 1]]);
@@ -66,7 +66,7 @@ fn full() -> Image {
         }
         .into(),
         m::ConfigRecord {
-            resource_type: 64, // A kind of resource that is not known here.
+            resource_type: 64, // A resource type that this release does not know.
             resource_name: "x".into(),
             name: "k".into(),
             value: Some("v".into()),

@@ -14,17 +14,17 @@ use ottla_protocol::{ErrorCode, messages as m};
 
 const STEP_MS: u64 = 50;
 
-/// The controller runs on node 1.
+/// A simulated cluster whose controller runs on node 1.
 struct World {
     cluster: Cluster,
     brokers: BTreeMap<i32, Broker>,
-    /// Brokers that do nothing and respond to nobody.
+    /// The frozen brokers, which neither send heartbeats nor respond to checks.
     frozen: BTreeSet<i32>,
     /// Whether the first broker's checks reach the second, if that is not frozen.
     reaches: fn(i32, i32) -> bool,
     /// Running brokers whose heartbeats are lost.
     muted: BTreeSet<i32>,
-    /// Brokers that do not take part, like Kafka's.
+    /// The brokers that do not support fast failover, like Kafka's.
     legacy: BTreeSet<i32>,
     /// The observer and the suspect of each check.
     checks: BTreeSet<(i32, i32)>,
@@ -337,7 +337,7 @@ fn a_new_controller_uses_the_evidence_about_its_frozen_predecessor() {
     let mut world = World::with(3, ControllerConfig { node_id: BrokerId(3), ..config() });
     world.await_heartbeat(3);
     world.frozen.insert(3);
-    // Heartbeats go unanswered until node 1 wins the election.
+    // Heartbeats get no response until node 1 wins the election.
     world.muted.extend([1, 2]);
     world.run_for(2200);
     let image = world.cluster.image().clone();

@@ -1,4 +1,4 @@
-//! The log and the bootstrap snapshot that Kafka 4.4.0 wrote, read and written again.
+//! Decodes and re-encodes a metadata log and a bootstrap snapshot that Kafka 4.4.0 wrote.
 
 use ottla_metadata::batch::{BATCH_BYTES_MAX, BatchPlace, decode_batch, encode_batches};
 use ottla_metadata::snapshot::{image_records, read_image};
@@ -21,7 +21,7 @@ fn place_of(batch: &BatchView<'_>) -> BatchPlace {
     BatchPlace { base, epoch, timestamp: header.max_timestamp }
 }
 
-/// The records with their versions, which replaying does not need.
+/// Decodes a batch's records with their schema versions, which `decode_batch` drops.
 fn versioned(batch: &BatchView<'_>) -> Vec<VersionedRecord> {
     let limits = WalkLimits { inflated_bytes_max: 1 << 20 };
     let decode = |value: &[u8]| {

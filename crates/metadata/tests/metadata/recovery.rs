@@ -5,7 +5,8 @@ use ottla_metadata::LogReport;
 use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages as m;
 
-/// With ELR and without: three replicas whose brokers are fenced. Broker 3 was the last leader.
+/// Creates two clusters, with and without ELR, in which all three replicas are fenced. Broker 3 was
+/// the last leader.
 fn crashed() -> [Cluster; 2] {
     crashed_apart(0)
 }
@@ -142,7 +143,8 @@ fn only_a_replica_that_was_fenced_long_before_the_outage_is_skipped() {
         (1000, [100, 100], -1),
     ] {
         for mut cluster in crashed_apart(absent_ms) {
-            // A new controller has heard from nobody, which says nothing about a broker's absence.
+            // A failover resets the heartbeat times, but must not reset how long a broker has been
+            // absent.
             let now = cluster.now();
             cluster.controller.activate(now);
             restart(&mut cluster, &[2, 3]);

@@ -1,4 +1,4 @@
-//! Access rules and delegation tokens.
+//! Tests of ACLs and delegation tokens.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use ottla_protocol::messages as m;
 use ottla_protocol::messages::create_acls_request::AclCreation;
 use ottla_protocol::messages::delete_acls_request::DeleteAclsFilter;
 
-/// Read on a topic for `principal`.
+/// Builds an ACL that allows `principal` to read `topic`.
 fn rule(principal: &str, topic: &str) -> AclCreation {
     AclCreation {
         resource_type: 2,
@@ -105,7 +105,7 @@ fn a_token_lives_as_long_as_it_is_renewed_and_may() {
     cluster.millis += 23 * 3_600_000 + 1;
     let last: m::RenewDelegationTokenResponse = cluster.ask(renew(&made.hmac, -1));
     assert_eq!(last.expiry_timestamp_ms, made.max_timestamp_ms);
-    // The controller forgets it once it is over.
+    // The controller removes the token once it has expired.
     cluster.millis += 50 * 3_600_000;
     let late: m::RenewDelegationTokenResponse = cluster.ask(renew(&made.hmac, -1));
     assert_eq!(late.error_code, 66);

@@ -1,4 +1,4 @@
-//! CreateTopics, DeleteTopics and CreatePartitions: the rows of the error matrix.
+//! Tests of CreateTopics, DeleteTopics and CreatePartitions, with Kafka's error codes.
 
 use crate::common::{Cluster, dir};
 use ottla_metadata::{Command, ConfigResource};
