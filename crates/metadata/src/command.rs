@@ -126,7 +126,7 @@ where
 {
     let version = level.request_version::<R>();
     let frame = encode_request(version, 0, Some(client_id), request)?.bytes;
-    let decode = |answer, version| Ok(decode_response::<R>(answer, version)?.1.into());
+    let decode = |response, version| Ok(decode_response::<R>(response, version)?.1.into());
     Ok(OutgoingCommand { frame, version, decode })
 }
 
@@ -195,13 +195,13 @@ macro_rules! commands {
         /// Dispatches a request to its `Run` implementation, and an internal command to
         /// `$internal`.
         macro_rules! dispatch {
-            ($command:expr, $env:expr, $own:expr) => {
+            ($command:expr, $env:expr, $internal:expr) => {
                 match $command {
                     $(Command::$name(request) => {
                         let (records, response) = $crate::commands::Run::run(&request, $env);
                         (records, $crate::command::Response::$name(response))
                     })*
-                    own => $own(own, $env),
+                    internal => $internal(internal, $env),
                 }
             };
         }

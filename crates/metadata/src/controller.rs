@@ -13,7 +13,7 @@ use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
 use crate::command::{Command, CommandContext, ControllerError, Outcome, Response, dispatch};
-use crate::commands::{Env, own_command};
+use crate::commands::{Env, run_internal};
 use crate::fast_failover::Detector;
 use crate::healing::{Healer, HealingStep, PlanningMode};
 use crate::heartbeats::Heartbeats;
@@ -100,7 +100,7 @@ pub struct Controller {
     /// The state after each appended batch that is not yet committed, by its last offset. Bounded by
     /// the quorum's limit on unflushed bytes.
     pending: VecDeque<(Offset, Loader)>,
-    beats: Heartbeats,
+    heartbeats: Heartbeats,
     detector: Detector,
     recovery: Recovery,
     healer: Healer,
@@ -123,7 +123,7 @@ impl Controller {
             speculative: loader.clone(),
             committed: loader,
             pending: VecDeque::new(),
-            beats: Heartbeats::default(),
+            heartbeats: Heartbeats::default(),
             detector: Detector::default(),
             recovery: Recovery::default(),
             healer: Healer::default(),
@@ -168,10 +168,10 @@ impl Controller {
         }
         let mut env = Env {
             image: self.speculative.working(),
-            shown: self.speculative.image(),
+            visible: self.speculative.image(),
             in_transaction: self.speculative.in_transaction(),
             config: &self.config,
-            beats: &mut self.beats,
+            heartbeats: &mut self.heartbeats,
             detector: &mut self.detector,
             recovery: &mut self.recovery,
             healer: &mut self.healer,
@@ -231,13 +231,13 @@ impl Controller {
         self.healer = Healer::default();
         self.last_append = now.monotonic;
         self.checks = ElectionCheck::all(&self.config, now.monotonic);
-        self.beats.restart(self.speculative.working(), now.monotonic);
+        self.heartbeats.restart(self.speculative.working(), now.monotonic);
         self.detector = Detector::new(&self.config, self.speculative.working(), now.monotonic);
     }
 
     /// Ends the session of the broker with this epoch at once, because its process has exited.
     pub fn end_session(&mut self, id: BrokerId, epoch: i64) {
-        self.beats.end(id, epoch);
+        self.heartbeats.end(id, epoch);
     }
 
     /// Returns and clears the warnings that explain why partitions stay offline.
@@ -253,7 +253,7 @@ impl Controller {
 
     /// Extends the brokers' sessions by a time in which this controller could not respond to heartbeats.
     pub fn extend_sessions(&mut self, by: Duration, now: Now) {
-        self.beats.extend(by, now.monotonic);
+        self.heartbeats.extend(by, now.monotonic);
     }
 
     /// Looks for frozen and isolated brokers; [`Controller::due`] then includes their fencing. `unresponsive` is
@@ -275,11 +275,11 @@ impl Controller {
     #[must_use]
     pub fn fencing_reason(&self, now: Now) -> Option<String> {
         let timeout = self.config.session_timeout;
-        let stale = self.beats.stale(self.speculative.working(), now.monotonic, timeout);
+        let stale = self.heartbeats.stale(self.speculative.working(), now.monotonic, timeout);
         let Some(&id) = stale.first() else {
             return self.detector.verdict().map(ToString::to_string);
         };
-        Some(match self.beats.is_gone(id) {
+        Some(match self.heartbeats.has_exited(id) {
             true => format!("the process of broker {id} has exited"),
             false => {
                 format!("broker {id} sent no heartbeat for {timeout:?} (broker.session.timeout.ms)")
@@ -383,7 +383,7 @@ impl Controller {
     }
 
     fn next_stale(&self) -> Monotonic {
-        self.beats.next_stale(self.speculative.working(), self.config.session_timeout)
+        self.heartbeats.next_stale(self.speculative.working(), self.config.session_timeout)
     }
 
     fn next_expiry(&self) -> Monotonic {
@@ -401,7 +401,7 @@ impl Controller {
 }
 
 fn run(command: Command, env: &mut Env<'_, '_>) -> (Vec<crate::record::VersionedRecord>, Response) {
-    dispatch!(command, env, own_command)
+    dispatch!(command, env, run_internal)
 }
 
 /// Whether a command's records must commit atomically. Only internal commands may commit in parts.

@@ -229,10 +229,10 @@ impl<'a> PartitionChange<'a> {
         if record.leader != NO_LEADER_CHANGE || self.old.leader == BrokerId::NONE {
             return;
         }
-        let replica_gone = self.old.replicas.iter().any(|id| !self.replicas.contains(id));
+        let removes_replica = self.old.replicas.iter().any(|id| !self.replicas.contains(id));
         let isr_shrunk = self.old.isr.iter().any(|id| !self.isr.contains(id));
         let shrink_counts = !self.image.metadata_version().skips_leader_epoch_bump_on_shrink();
-        if replica_gone || (isr_shrunk && shrink_counts) {
+        if removes_replica || (isr_shrunk && shrink_counts) {
             record.leader = self.old.leader.0;
         }
     }
@@ -275,23 +275,23 @@ impl<'a> PartitionChange<'a> {
 
 /// A topic's min.insync.replicas: its override, else the cluster-wide default, else the static
 /// value.
-pub(crate) fn min_isr(image: &Image, topic: &str, file: i32) -> usize {
+pub(crate) fn min_isr(image: &Image, topic: &str, static_value: i32) -> usize {
     const KEY: &str = "min.insync.replicas";
     let value = image
         .config_value(&ConfigResource::topic(topic), KEY)
         .or_else(|| image.config_value(&ConfigResource::default_broker(), KEY))
         .and_then(|value| value.trim().parse().ok())
-        .unwrap_or(file);
+        .unwrap_or(static_value);
     usize::try_from(value).unwrap_or(1)
 }
 
 /// Whether `unclean.leader.election.enable` is in effect for a topic.
-pub(crate) fn allows_unclean(image: &Image, topic: &str, file: bool) -> bool {
+pub(crate) fn allows_unclean(image: &Image, topic: &str, static_value: bool) -> bool {
     const KEY: &str = "unclean.leader.election.enable";
     image
         .config_value(&ConfigResource::topic(topic), KEY)
         .or_else(|| image.config_value(&ConfigResource::default_broker(), KEY))
-        .map_or(file, |value| value.trim().eq_ignore_ascii_case("true"))
+        .map_or(static_value, |value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 fn is_change(record: &m::PartitionChangeRecord) -> bool {

@@ -218,7 +218,7 @@ mod tests {
         assert!(FEATURES.is_sorted_by_key(|feature| feature.name));
     }
     #[test]
-    fn others_are_asked_in_versions_that_they_know() {
+    fn request_versions_follow_the_metadata_version() {
         // The metadata.version levels of Kafka 3.9, 4.0, 4.1 and 4.4.
         let known = [21, 25, 27, 33].map(MetadataVersion).map(|level| {
             [ApiKey::Vote, ApiKey::Fetch, ApiKey::WriteTxnMarkers, ApiKey::Metadata]

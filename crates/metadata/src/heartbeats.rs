@@ -15,17 +15,17 @@ struct Session {
     at: Monotonic,
     offset: Offset,
     /// Whether the broker has contacted this controller since it became active.
-    heard: bool,
+    has_contacted: bool,
     /// Whether the broker's process is known to have exited, which ends the session early.
-    gone: bool,
+    has_exited: bool,
     /// The metadata offset that all active brokers must reach before this broker may shut down.
-    leaves_at: Option<Offset>,
+    shutdown_offset: Option<Offset>,
 }
 
 impl Session {
     /// The time at which the session expires.
-    fn ends(&self, timeout: Duration) -> Monotonic {
-        if self.gone { Monotonic(0) } else { self.at.plus(timeout) }
+    fn expires_at(&self, timeout: Duration) -> Monotonic {
+        if self.has_exited { Monotonic(0) } else { self.at.plus(timeout) }
     }
 }
 
@@ -40,23 +40,26 @@ impl Heartbeats {
         for broker in image.brokers() {
             self.touch(broker.id, broker.epoch, now, Offset::NONE);
             if let Some(session) = self.0.get_mut(&broker.id) {
-                session.heard = false;
+                session.has_contacted = false;
             }
         }
     }
 
     pub(crate) fn touch(&mut self, id: BrokerId, epoch: i64, at: Monotonic, offset: Offset) {
         let known = self.0.get(&id).filter(|session| session.epoch == epoch);
-        let leaves_at = known.and_then(|session| session.leaves_at);
+        let shutdown_offset = known.and_then(|session| session.shutdown_offset);
         // A queued request carries its arrival time, which must not shorten an extended session.
         let at = known.map_or(at, |session| session.at.max(at));
-        self.0.insert(id, Session { epoch, at, offset, heard: true, gone: false, leaves_at });
+        self.0.insert(
+            id,
+            Session { epoch, at, offset, has_contacted: true, has_exited: false, shutdown_offset },
+        );
     }
 
     /// Ends the session of a broker whose process has exited.
     pub(crate) fn end(&mut self, id: BrokerId, epoch: i64) {
         if let Some(session) = self.0.get_mut(&id).filter(|session| session.epoch == epoch) {
-            session.gone = true;
+            session.has_exited = true;
         }
     }
 
@@ -68,8 +71,8 @@ impl Heartbeats {
     }
 
     /// Whether [`Heartbeats::end`] ended the session.
-    pub(crate) fn is_gone(&self, id: BrokerId) -> bool {
-        self.0.get(&id).is_some_and(|session| session.gone)
+    pub(crate) fn has_exited(&self, id: BrokerId) -> bool {
+        self.0.get(&id).is_some_and(|session| session.has_exited)
     }
 
     pub(crate) fn forget(&mut self, id: BrokerId) {
@@ -78,42 +81,48 @@ impl Heartbeats {
 
     /// Records the metadata offset at which a broker's controlled shutdown began, unless one is
     /// set.
-    pub(crate) fn leaves(&mut self, id: BrokerId, offset: Offset) {
+    pub(crate) fn begin_shutdown(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.0.get_mut(&id) {
-            session.leaves_at.get_or_insert(offset);
+            session.shutdown_offset.get_or_insert(offset);
         }
     }
 
     /// Whether all other active brokers have reached the offset of this broker's controlled
     /// shutdown.
-    pub(crate) fn may_leave(&self, id: BrokerId, image: &Image) -> bool {
-        let Some(leaves_at) = self.0.get(&id).and_then(|s| s.leaves_at) else {
+    pub(crate) fn may_shut_down(&self, id: BrokerId, image: &Image) -> bool {
+        let Some(shutdown_offset) = self.0.get(&id).and_then(|s| s.shutdown_offset) else {
             return true;
         };
         let mut others = image.brokers().filter(|broker| broker.id != id && broker.is_active());
-        others.all(|broker| self.0.get(&broker.id).is_some_and(|s| s.offset >= leaves_at))
+        others.all(|broker| self.0.get(&broker.id).is_some_and(|s| s.offset >= shutdown_offset))
     }
 
     /// Whether the broker's session has neither expired nor been ended.
-    pub(crate) fn is_live(&self, id: BrokerId, now: Monotonic, timeout: Duration) -> bool {
-        self.0.get(&id).is_some_and(|session| now < session.ends(timeout))
+    pub(crate) fn has_valid_session(
+        &self,
+        id: BrokerId,
+        now: Monotonic,
+        timeout: Duration,
+    ) -> bool {
+        self.0.get(&id).is_some_and(|session| now < session.expires_at(timeout))
     }
 
     /// Whether the broker has contacted this controller since it became active.
-    pub(crate) fn was_heard(&self, id: BrokerId) -> bool {
-        self.0.get(&id).is_some_and(|session| session.heard)
+    pub(crate) fn has_contacted(&self, id: BrokerId) -> bool {
+        self.0.get(&id).is_some_and(|session| session.has_contacted)
     }
 
     /// The unfenced brokers whose sessions have expired.
     pub(crate) fn stale(&self, image: &Image, now: Monotonic, timeout: Duration) -> Vec<BrokerId> {
-        let stale = |id: BrokerId| !self.is_live(id, now, timeout);
+        let stale = |id: BrokerId| !self.has_valid_session(id, now, timeout);
         image.brokers().filter(|b| !b.fenced && stale(b.id)).map(|b| b.id).collect()
     }
 
     /// The earliest time at which the session of an unfenced broker expires.
     pub(crate) fn next_stale(&self, image: &Image, timeout: Duration) -> Monotonic {
         let unfenced = image.brokers().filter(|broker| !broker.fenced);
-        let due = unfenced.filter_map(|broker| self.0.get(&broker.id)).map(|s| s.ends(timeout));
+        let due =
+            unfenced.filter_map(|broker| self.0.get(&broker.id)).map(|s| s.expires_at(timeout));
         due.min().unwrap_or(Monotonic::NEVER)
     }
 }

@@ -17,6 +17,7 @@ pub mod bootstrap;
 mod command;
 mod commands;
 mod compat;
+mod configs;
 mod controller;
 mod election;
 pub mod fast_failover;
@@ -33,7 +34,6 @@ pub mod placement;
 mod random;
 mod record;
 mod recovery;
-mod rules;
 #[cfg(test)]
 mod scale_tests;
 pub mod snapshot;
@@ -45,6 +45,7 @@ pub use command::{
     QuotaExceeded, Response,
 };
 pub use commands::{credential_record, fence_duplicates};
+pub use configs::effective_broker;
 pub use controller::{Controller, ControllerConfig};
 pub use healing::{HealingStep, PlanningTask};
 pub use image::{
@@ -56,6 +57,5 @@ pub use loader::Loader;
 pub use log_report::LogReport;
 pub use random::{Random, SplitMix64};
 pub use record::{VersionedRecord, record_name};
-pub use rules::effective_broker;
 pub use storage_report::StorageReport;
 pub use tokens::token_hmac;

@@ -70,7 +70,7 @@ pub fn place(
     let mut racks = racks(&usable, random);
     let start = random.below(racks.len());
     racks.rotate_left(start);
-    Ok((0..partitions).map(|partition| one(&racks, partition, replicas)).collect())
+    Ok((0..partitions).map(|partition| place_partition(&racks, partition, replicas)).collect())
 }
 
 /// The log directory of a new replica: the broker's only uncordoned directory, or otherwise
@@ -111,7 +111,7 @@ fn racks(brokers: &[&BrokerRegistration], random: &mut dyn Random) -> Vec<Rack> 
 /// Chooses the replicas of one partition. Leaders rotate over the racks, and followers come from
 /// the subsequent racks. Each pass over the racks advances to the next broker in each rack, and
 /// each pass over a rack's brokers shifts the followers.
-fn one(racks: &[Rack], partition: usize, replicas: usize) -> Vec<BrokerId> {
+fn place_partition(racks: &[Rack], partition: usize, replicas: usize) -> Vec<BrokerId> {
     let leaders: Vec<&Rack> = racks.iter().filter(|rack| !rack.active.is_empty()).collect();
     let Some(lead_rack) = pick(&leaders, partition) else { return Vec::new() };
     let round = partition / leaders.len().max(1);

@@ -177,11 +177,11 @@ impl Recovery {
             if !is_due || partition.replicas.len() <= 1 {
                 continue;
             }
-            let has_room = self.notices.len() < NOTICES_MAX;
+            let has_capacity = self.notices.len() < NOTICES_MAX;
             let offline = self.entry(id, partition, now);
             match scan.choose(id, partition, offline) {
                 Ok(leader) => drop(leaders.insert(id, leader)),
-                Err(obstacle) if has_room && offline.logged.as_ref() != Some(&obstacle) => {
+                Err(obstacle) if has_capacity && offline.logged.as_ref() != Some(&obstacle) => {
                     offline.logged = Some(obstacle.clone());
                     let (name, index) = (&topic.name, id.index);
                     self.notices.push(format!(

@@ -31,17 +31,17 @@ impl Run for CreateAclsRequest {
 
     /// Validates each ACL independently. Creating an existing ACL succeeds without a record.
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateAclsResponse) {
-        let mut made: Vec<Acl> = Vec::new();
+        let mut new_acls: Vec<Acl> = Vec::new();
         let mut seen = BTreeSet::new();
         let mut create = |creation: &AclCreation| {
-            let mut acl = checked(env, creation)?;
-            let numbers = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission];
+            let mut acl = validate(env, creation)?;
+            let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission];
             let names = [&creation.resource_name, &creation.principal, &creation.host];
-            let is_first = seen.insert((numbers, names.map(Clone::clone)));
+            let is_first = seen.insert((codes, names.map(Clone::clone)));
             let same = |other: &Acl| Acl { id: acl.id, ..other.clone() } == acl;
             if is_first && !env.image.rules().same_pattern(&acl).any(same) {
                 acl.id = env.ctx.random.uuid();
-                made.push(acl);
+                new_acls.push(acl);
             }
             Ok(())
         };
@@ -54,26 +54,26 @@ impl Run for CreateAclsRequest {
             },
         };
         let results = self.creations.iter().map(|creation| result(create(creation))).collect();
-        let records = made.iter().map(|acl| VersionedRecord::v0(acl_record(acl))).collect();
+        let records = new_acls.iter().map(|acl| VersionedRecord::v0(acl_record(acl))).collect();
         (records, CreateAclsResponse { results, ..Default::default() })
     }
 }
 
-fn checked(env: &Env<'_, '_>, creation: &AclCreation) -> Result<Acl, ApiError> {
+fn validate(env: &Env<'_, '_>, creation: &AclCreation) -> Result<Acl, ApiError> {
     let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidRequest, message));
     let Some(kind) = ResourceType::from_code(creation.resource_type) else {
         return invalid(format!("invalid ACL resource type {}", creation.resource_type));
     };
     if PatternType::from_code(creation.resource_pattern_type).is_none() {
-        let number = creation.resource_pattern_type;
-        return invalid(format!("pattern type {number} is neither literal (3) nor prefixed (4)"));
+        let code = creation.resource_pattern_type;
+        return invalid(format!("pattern type {code} is neither literal (3) nor prefixed (4)"));
     }
     if Operation::from_code(creation.operation).is_none() {
         return invalid(format!("invalid ACL operation {}", creation.operation));
     }
     if Permission::from_code(creation.permission_type).is_none() {
-        let number = creation.permission_type;
-        return invalid(format!("permission {number} is neither deny (2) nor allow (3)"));
+        let code = creation.permission_type;
+        return invalid(format!("permission {code} is neither deny (2) nor allow (3)"));
     }
     if creation.resource_name.is_empty() {
         return invalid("the resource name is empty; use * to match all names".to_owned());

@@ -16,18 +16,18 @@ impl Run for AllocateProducerIdsRequest {
     type Response = AllocateProducerIdsResponse;
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AllocateProducerIdsResponse) {
-        let refuse = |code: ErrorCode| {
+        let reject = |code: ErrorCode| {
             (
                 Vec::new(),
                 AllocateProducerIdsResponse { error_code: code.code(), ..Default::default() },
             )
         };
         if let Err(code) = env.broker(self.broker_id, self.broker_epoch) {
-            return refuse(code);
+            return reject(code);
         }
         let start = env.image.producer_id_block().map_or(0, |block| block.next);
         let Some(next) = start.checked_add(i64::from(BLOCK)) else {
-            return refuse(ErrorCode::UnknownServerError);
+            return reject(ErrorCode::UnknownServerError);
         };
         let record = ProducerIdsRecord {
             broker_id: self.broker_id,

@@ -15,11 +15,11 @@ use ottla_security::jaas::Section;
 
 use super::{Env, Run, append_item, count, invalid};
 use crate::command::ApiError;
+use crate::configs::{check_may_be_tiered, effective_broker, values};
 use crate::healing::LEDGER_KEY;
 use crate::image::ConfigResource;
 use crate::image::convert::text;
 use crate::record::VersionedRecord;
-use crate::rules::{check_may_be_tiered, effective_broker, values};
 
 const MIN_ISR: &str = "min.insync.replicas";
 
@@ -36,21 +36,22 @@ impl Run for IncrementalAlterConfigsRequest {
         let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
         let mut responses = Vec::new();
-        for wish in &self.resources {
-            let key = (wish.resource_type, &*wish.resource_name);
+        for requested in &self.resources {
+            let key = (requested.resource_type, &*requested.resource_name);
             let changes = || -> Result<Vec<Change<'_>>, ApiError> {
-                wish.configs
+                requested
+                    .configs
                     .iter()
                     .map(|c| change(&c.name, c.config_operation, c.value.as_deref()))
                     .collect()
             };
-            let altered = once(&counts, &key).and_then(|()| alter(env, key, &changes()?));
+            let altered = check_unique(&counts, &key).and_then(|()| alter(env, key, &changes()?));
             let (error_code, error_message) = append_item(&mut records, altered);
             responses.push(alter_response::AlterConfigsResourceResponse {
                 error_code,
                 error_message,
-                resource_type: wish.resource_type,
-                resource_name: wish.resource_name.clone(),
+                resource_type: requested.resource_type,
+                resource_name: requested.resource_name.clone(),
                 ..Default::default()
             });
         }
@@ -68,17 +69,17 @@ impl Run for AlterConfigsRequest {
         let counts = count(self.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let mut records = Vec::new();
         let mut responses = Vec::new();
-        for wish in &self.resources {
-            let key = (wish.resource_type, &*wish.resource_name);
+        for requested in &self.resources {
+            let key = (requested.resource_type, &*requested.resource_name);
             let settings: Vec<_> =
-                wish.configs.iter().map(|c| (&*c.name, c.value.as_deref())).collect();
-            let replaced = once(&counts, &key).and_then(|()| replace(env, key, &settings));
+                requested.configs.iter().map(|c| (&*c.name, c.value.as_deref())).collect();
+            let replaced = check_unique(&counts, &key).and_then(|()| replace(env, key, &settings));
             let (error_code, error_message) = append_item(&mut records, replaced);
             responses.push(replace_response::AlterConfigsResourceResponse {
                 error_code,
                 error_message,
-                resource_type: wish.resource_type,
-                resource_name: wish.resource_name.clone(),
+                resource_type: requested.resource_type,
+                resource_name: requested.resource_name.clone(),
                 ..Default::default()
             });
         }
@@ -89,7 +90,7 @@ impl Run for AlterConfigsRequest {
     }
 }
 
-fn once(counts: &BTreeMap<(i8, &str), usize>, key: &(i8, &str)) -> Result<(), ApiError> {
+fn check_unique(counts: &BTreeMap<(i8, &str), usize>, key: &(i8, &str)) -> Result<(), ApiError> {
     if counts.get(key).is_some_and(|count| *count > 1) {
         return Err(invalid("the request contains the resource more than once"));
     }
@@ -247,15 +248,16 @@ fn replace(
         }
         Target::Broker(_, resource, _) => {
             let existing = values(env.image, &resource);
-            let gone =
+            let omitted =
                 existing.keys().filter(|name| !settings.iter().any(|(given, _)| given == name));
             // ELR requires a cluster-wide min.insync.replicas, so omitting the key does not delete
             // it.
-            let gone = gone.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
+            let omitted = omitted.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
             // Self-healing needs its ledger to undo its throttles.
-            let gone: Vec<String> = gone.filter(|name| *name != LEDGER_KEY).cloned().collect();
+            let omitted: Vec<String> =
+                omitted.filter(|name| *name != LEDGER_KEY).cloned().collect();
             let mut changes: Vec<Change<'_>> = Vec::new();
-            for name in &gone {
+            for name in &omitted {
                 changes.push(Change { name, operation: Operation::Delete, value: None });
             }
             for (name, value) in settings {
@@ -280,23 +282,23 @@ fn records(
     else {
         return Ok(records);
     };
-    let of_broker = resource.kind == ConfigResource::BROKER;
-    if of_broker && !resource.name.is_empty() {
+    let is_broker = resource.kind == ConfigResource::BROKER;
+    if is_broker && !resource.name.is_empty() {
         let message = format!(
             "{MIN_ISR} cannot be set per broker while eligible leader replicas (ELR) are \
                  enabled"
         );
         return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }
-    if of_broker && value.is_none() {
+    if is_broker && value.is_none() {
         let message = format!(
             "the cluster-wide {MIN_ISR} cannot be removed while eligible leader replicas (ELR) \
              are enabled"
         );
         return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }
-    if of_broker || resource.kind == ConfigResource::TOPIC {
-        let topic_name = if of_broker { text("") } else { text(&resource.name) };
+    if is_broker || resource.kind == ConfigResource::TOPIC {
+        let topic_name = if is_broker { text("") } else { text(&resource.name) };
         records.push(VersionedRecord::v0(m::ClearElrRecord { topic_name, ..Default::default() }));
     }
     Ok(records)

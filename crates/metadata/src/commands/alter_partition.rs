@@ -56,13 +56,13 @@ impl Run for AlterPartitionRequest {
         let mut records = Vec::new();
         let mut topics = Vec::new();
         let fences_duplicates = fences_duplicates(self);
-        for wish in &self.topics {
-            let topic = env.image.topic_by_id(wish.topic_id);
+        for proposal in &self.topics {
+            let topic = env.image.topic_by_id(proposal.topic_id);
             let one = |partition: &request::PartitionData| {
                 let altered = alter(env, BrokerId(self.broker_id), topic, partition);
                 if fences_duplicates && matches!(altered, Err(ErrorCode::IneligibleReplica)) {
                     let bump = PartitionChangeRecord {
-                        topic_id: wish.topic_id,
+                        topic_id: proposal.topic_id,
                         partition_id: partition.partition_index,
                         leader: NO_LEADER_CHANGE,
                         leader_recovery_state: -1,
@@ -73,11 +73,11 @@ impl Run for AlterPartitionRequest {
                         env.image.metadata_version().partition_record(),
                     ));
                 }
-                partition_answer(partition.partition_index, altered, &mut records)
+                partition_response(partition.partition_index, altered, &mut records)
             };
-            let partitions = wish.partitions.iter().map(one).collect();
+            let partitions = proposal.partitions.iter().map(one).collect();
             topics.push(response::TopicData {
-                topic_id: wish.topic_id,
+                topic_id: proposal.topic_id,
                 partitions,
                 ..Default::default()
             });
@@ -94,7 +94,7 @@ enum Altered {
     HandedOver(VersionedRecord),
 }
 
-fn partition_answer(
+fn partition_response(
     partition_index: i32,
     altered: Result<Altered, ErrorCode>,
     records: &mut Vec<VersionedRecord>,
@@ -129,13 +129,13 @@ fn alter(
     env: &Env<'_, '_>,
     leader: BrokerId,
     topic: Option<&TopicImage>,
-    wish: &request::PartitionData,
+    proposal: &request::PartitionData,
 ) -> Result<Altered, ErrorCode> {
     let topic = topic.ok_or(ErrorCode::UnknownTopicId)?;
-    let index = PartitionIndex(wish.partition_index);
+    let index = PartitionIndex(proposal.partition_index);
     let old = topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let isr = wished_isr(wish);
-    check(leader, old, wish)?;
+    let isr = proposed_isr(proposal);
+    check(leader, old, proposal)?;
     let min_isr = election::min_isr(env.image, &topic.name, env.config.min_insync_replicas);
     let mut change = PartitionChange::new(env.image, topic, index, old, min_isr);
     let eligible = isr.iter().filter(|(id, epoch)| is_eligible(env, old, *id, *epoch));
@@ -150,7 +150,7 @@ fn alter(
     if change.isr.len() < isr.len() {
         return Err(ErrorCode::IneligibleReplica);
     }
-    change.recovery = LeaderRecovery::from_code(wish.leader_recovery_state);
+    change.recovery = LeaderRecovery::from_code(proposal.leader_recovery_state);
     let Some(record) = change.build() else { return Ok(Altered::Isr(None, Box::new(old.clone()))) };
     let after = match &record.record {
         MetadataRecord::PartitionChange(body) => {
@@ -162,42 +162,43 @@ fn alter(
 }
 
 /// The proposed ISR members with their broker epochs, which are -1 before request version 3.
-fn wished_isr(wish: &request::PartitionData) -> Vec<(BrokerId, i64)> {
-    if wish.new_isr_with_epochs.is_empty() {
-        return wish.new_isr.iter().map(|id| (BrokerId(*id), -1)).collect();
+fn proposed_isr(proposal: &request::PartitionData) -> Vec<(BrokerId, i64)> {
+    if proposal.new_isr_with_epochs.is_empty() {
+        return proposal.new_isr.iter().map(|id| (BrokerId(*id), -1)).collect();
     }
     let member = |state: &BrokerState| (BrokerId(state.broker_id), state.broker_epoch);
-    wish.new_isr_with_epochs.iter().map(member).collect()
+    proposal.new_isr_with_epochs.iter().map(member).collect()
 }
 
 fn check(
     leader: BrokerId,
     old: &PartitionImage,
-    wish: &request::PartitionData,
+    proposal: &request::PartitionData,
 ) -> Result<(), ErrorCode> {
-    if wish.leader_epoch > old.leader_epoch.0 || wish.partition_epoch > old.partition_epoch {
+    if proposal.leader_epoch > old.leader_epoch.0 || proposal.partition_epoch > old.partition_epoch
+    {
         // The sender has newer metadata, so another controller has probably become active.
         return Err(ErrorCode::NotController);
     }
-    if wish.leader_epoch < old.leader_epoch.0 {
+    if proposal.leader_epoch < old.leader_epoch.0 {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
     if old.leader != leader {
         return Err(ErrorCode::InvalidRequest);
     }
-    if wish.partition_epoch < old.partition_epoch {
+    if proposal.partition_epoch < old.partition_epoch {
         return Err(ErrorCode::InvalidUpdateVersion);
     }
-    let isr = wished_isr(wish);
+    let isr = proposed_isr(proposal);
     let distinct: BTreeSet<BrokerId> = isr.iter().map(|(id, _)| *id).collect();
     let replicas_only = distinct.iter().all(|id| old.replicas.contains(id));
-    let recovery =
-        LeaderRecovery::from_code(wish.leader_recovery_state).ok_or(ErrorCode::InvalidRequest)?;
+    let recovery = LeaderRecovery::from_code(proposal.leader_recovery_state)
+        .ok_or(ErrorCode::InvalidRequest)?;
     let recovers = recovery == LeaderRecovery::Recovering;
-    let steps_back = recovers && old.leader_recovery == LeaderRecovery::Recovered;
+    let reenters_recovery = recovers && old.leader_recovery == LeaderRecovery::Recovered;
     let is_subset = !distinct.is_empty() && distinct.iter().all(|id| old.isr.contains(id));
     let has_leader = distinct.contains(&leader) || is_subset;
-    if distinct.len() != isr.len() || !replicas_only || !has_leader || steps_back {
+    if distinct.len() != isr.len() || !replicas_only || !has_leader || reenters_recovery {
         return Err(ErrorCode::InvalidRequest);
     }
     if recovers && isr.len() > 1 { Err(ErrorCode::InvalidRequest) } else { Ok(()) }

@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::{Env, Run, shutdown};
+use super::{Env, Run, isr_updates};
 use crate::election::Departure;
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::record::VersionedRecord;
@@ -81,7 +81,7 @@ fn remove_incomplete(
     assignments: &[VersionedRecord],
 ) -> Vec<VersionedRecord> {
     let Some(image) = env.image_after(assignments) else { return Vec::new() };
-    shutdown::remove_replicas(env, &image, broker, |id, after| {
+    isr_updates::remove_replicas(env, &image, broker, |id, after| {
         let before = env.image.partition(id.topic, id.index)?;
         match (env.image.has_lost(before, broker), image.has_lost(after, broker)) {
             (true, false) => Some(Departure::Lost),

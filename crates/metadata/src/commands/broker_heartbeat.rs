@@ -8,7 +8,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::shutdown::{self, partitions_in, partitions_with, partitions_without};
+use super::isr_updates::{self, elect_on_unfence, remove_broker, remove_failed_directories};
 use super::{Env, Run};
 use crate::image::BrokerRegistration;
 use crate::record::VersionedRecord;
@@ -18,9 +18,9 @@ enum State {
     Fenced,
     Unfenced,
     /// The broker is handing over its leaderships.
-    Leaving,
+    ControlledShutdown,
     /// The broker is fenced and may exit.
-    Gone,
+    ShutdownNow,
 }
 
 impl Run for BrokerHeartbeatRequest {
@@ -37,19 +37,19 @@ impl Run for BrokerHeartbeatRequest {
             return (Vec::new(), response);
         };
         let offset = Offset(self.current_metadata_offset);
-        env.beats.touch(id, broker.epoch, env.ctx.now.monotonic, offset);
+        env.heartbeats.touch(id, broker.epoch, env.ctx.now.monotonic, offset);
         let next = next_state(self, broker, env);
         let mut records = records(self, broker, next, env);
         env.recovery.receive(image, self, env.ctx.now.monotonic);
-        records.extend(shutdown::recovered_partitions(env, id, &records));
-        if next == State::Leaving {
-            env.beats.leaves(id, env.ctx.next_offset);
+        records.extend(isr_updates::elect_recovered(env, id, &records));
+        if next == State::ControlledShutdown {
+            env.heartbeats.begin_shutdown(id, env.ctx.next_offset);
         }
         let mut response = BrokerHeartbeatResponse {
             // The broker epoch is the offset of the batch that holds the registration record.
             is_caught_up: self.current_metadata_offset >= broker.epoch,
-            is_fenced: matches!(next, State::Fenced | State::Gone),
-            should_shut_down: next == State::Gone,
+            is_fenced: matches!(next, State::Fenced | State::ShutdownNow),
+            should_shut_down: next == State::ShutdownNow,
             ..Default::default()
         };
         env.healer.on_heartbeat(self, &mut response);
@@ -61,7 +61,7 @@ impl Run for BrokerHeartbeatRequest {
 fn current_state(broker: &BrokerRegistration) -> State {
     match (broker.fenced, broker.in_controlled_shutdown) {
         (true, _) => State::Fenced,
-        (false, true) => State::Leaving,
+        (false, true) => State::ControlledShutdown,
         (false, false) => State::Unfenced,
     }
 }
@@ -71,23 +71,27 @@ fn next_state(
     broker: &BrokerRegistration,
     env: &Env<'_, '_>,
 ) -> State {
-    let leaves = request.want_shut_down;
+    let wants_shutdown = request.want_shut_down;
     match current_state(broker) {
-        State::Fenced | State::Gone if leaves => State::Gone,
-        State::Fenced | State::Gone => {
+        State::Fenced | State::ShutdownNow if wants_shutdown => State::ShutdownNow,
+        State::Fenced | State::ShutdownNow => {
             let caught_up = request.current_metadata_offset >= broker.epoch;
             if caught_up && !request.want_fence { State::Unfenced } else { State::Fenced }
         }
-        State::Unfenced if leaves && !request.want_fence => {
-            if env.image.has_leaderships(broker.id) { State::Leaving } else { State::Gone }
+        State::Unfenced if wants_shutdown && !request.want_fence => {
+            if env.image.has_leaderships(broker.id) {
+                State::ControlledShutdown
+            } else {
+                State::ShutdownNow
+            }
         }
-        State::Unfenced if leaves => State::Gone,
+        State::Unfenced if wants_shutdown => State::ShutdownNow,
         State::Unfenced if request.want_fence => State::Fenced,
         State::Unfenced => State::Unfenced,
-        State::Leaving => {
-            let done =
-                !env.image.has_leaderships(broker.id) && env.beats.may_leave(broker.id, env.image);
-            if done { State::Gone } else { State::Leaving }
+        State::ControlledShutdown => {
+            let done = !env.image.has_leaderships(broker.id)
+                && env.heartbeats.may_shut_down(broker.id, env.image);
+            if done { State::ShutdownNow } else { State::ControlledShutdown }
         }
     }
 }
@@ -104,15 +108,15 @@ fn records(
     match (current_state(broker), next) {
         (State::Fenced, State::Unfenced) => {
             records.push(change(broker, |record| record.fenced = -1));
-            records.append(&mut partitions_with(env, broker.id));
+            records.append(&mut elect_on_unfence(env, broker.id));
         }
-        (State::Unfenced | State::Leaving, State::Fenced | State::Gone) => {
-            records = partitions_without(env, broker.id);
-            records.push(shutdown::fence_record(broker));
+        (State::Unfenced | State::ControlledShutdown, State::Fenced | State::ShutdownNow) => {
+            records = remove_broker(env, broker.id);
+            records.push(isr_updates::fence_record(broker));
         }
-        (State::Unfenced, State::Leaving) => {
+        (State::Unfenced, State::ControlledShutdown) => {
             records.push(change(broker, |record| record.in_controlled_shutdown = 1));
-            records.append(&mut partitions_without(env, broker.id));
+            records.append(&mut remove_broker(env, broker.id));
         }
         _ => {}
     }
@@ -120,10 +124,10 @@ fn records(
     let log_dirs = online_dirs(request, broker).filter(|_| version.has_directories());
     // A broker that is being unfenced keeps its failed directories until its next heartbeat, so
     // that no partition changes twice in one batch.
-    let is_let_in = (current_state(broker), next) == (State::Fenced, State::Unfenced);
-    let log_dirs = log_dirs.filter(|_| !is_let_in);
+    let is_unfencing = (current_state(broker), next) == (State::Fenced, State::Unfenced);
+    let log_dirs = log_dirs.filter(|_| !is_unfencing);
     if log_dirs.is_some() && current_state(broker) == next {
-        records.append(&mut partitions_in(env, broker.id, &request.offline_log_dirs));
+        records.append(&mut remove_failed_directories(env, broker.id, &request.offline_log_dirs));
     }
     let cordoned = request
         .cordoned_log_dirs

@@ -42,14 +42,14 @@ impl Run for AlterClientQuotasRequest {
 
 fn alter(env: &Env<'_, '_>, entry: &EntryData) -> Result<Vec<VersionedRecord>, ApiError> {
     let (entity, kind) = entity(entry)?;
-    let now = env.image.quota(&entity);
+    let current = env.image.quota(&entity);
     let mut records = Vec::new();
     let mut keys = BTreeSet::new();
     for op in &entry.ops {
         if !keys.insert(&op.key) {
             return Err(invalid(format!("the request changes {} more than once", op.key)));
         }
-        let known = now.and_then(|quotas| quotas.get(&*op.key)).copied();
+        let known = current.and_then(|quotas| quotas.get(&*op.key)).copied();
         let wanted = (!op.remove).then_some(op.value);
         if let Some(value) = wanted {
             kind.validate(&op.key, value)?;

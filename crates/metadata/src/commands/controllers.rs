@@ -55,7 +55,7 @@ impl Run for UnregisterControllerRequest {
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, UnregisterControllerResponse) {
         let id = BrokerId(self.controller_id);
-        let refused = if !env.image.metadata_version().has_controller_unregistration() {
+        let rejection = if !env.image.metadata_version().has_controller_unregistration() {
             let message =
                 "unregistering a controller requires metadata.version 33 (4.4-IV2) or later"
                     .to_owned();
@@ -70,7 +70,7 @@ impl Run for UnregisterControllerRequest {
         } else {
             None
         };
-        if let Some((code, message)) = refused {
+        if let Some((code, message)) = rejection {
             let response = UnregisterControllerResponse {
                 error_code: code.code(),
                 error_message: Some(message.into()),

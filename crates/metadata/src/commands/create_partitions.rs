@@ -9,7 +9,8 @@ use ottla_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse
 
 use super::create_topics::new_partition;
 use super::{
-    Env, NEW_PARTITIONS_MAX, Run, append_item, check_assignment, check_room, count, first_of_each,
+    Env, NEW_PARTITIONS_MAX, Run, append_item, check_assignment, check_not_cordoned, count,
+    first_of_each,
 };
 use crate::command::ApiError;
 use crate::image::TopicImage;
@@ -24,15 +25,15 @@ impl Run for CreatePartitionsRequest {
         let mut records = Vec::new();
         let mut results = Vec::new();
         for topic in first_of_each(&self.topics, |topic| &topic.name) {
-            let twice = counts.get(&*topic.name).is_some_and(|count| *count > 1);
+            let is_duplicate = counts.get(&*topic.name).is_some_and(|count| *count > 1);
             let added = if self.timeout_ms <= 0 {
                 Err(ApiError::code(ErrorCode::RequestTimedOut))
-            } else if twice {
+            } else if is_duplicate {
                 let message = "the request contains the topic more than once";
                 Err(ApiError::new(ErrorCode::InvalidRequest, message))
             } else {
-                let left = NEW_PARTITIONS_MAX.saturating_sub(records.len());
-                add(env, topic, left)
+                let remaining = NEW_PARTITIONS_MAX.saturating_sub(records.len());
+                add(env, topic, remaining)
             };
             let (error_code, error_message) = append_item(&mut records, added);
             results.push(CreatePartitionsTopicResult {
@@ -52,49 +53,49 @@ impl Run for CreatePartitionsRequest {
 
 fn add(
     env: &mut Env<'_, '_>,
-    wish: &CreatePartitionsTopic,
-    left: usize,
+    requested: &CreatePartitionsTopic,
+    remaining: usize,
 ) -> Result<Vec<VersionedRecord>, ApiError> {
     let image = env.image;
     let topic = image
-        .topic(&wish.name)
+        .topic(&requested.name)
         .ok_or_else(|| ApiError::code(ErrorCode::UnknownTopicOrPartition))?;
-    let has = topic.partition_count();
+    let current = topic.partition_count();
     let invalid = |message: String| ApiError::new(ErrorCode::InvalidPartitions, message);
-    let wanted = usize::try_from(wish.count).unwrap_or(0);
-    if wanted <= has {
+    let wanted = usize::try_from(requested.count).unwrap_or(0);
+    if wanted <= current {
         return Err(invalid(format!(
-            "topic {:?} already has {has} partitions; the requested count {} must be greater",
-            &*wish.name, wish.count
+            "topic {:?} already has {current} partitions; the requested count {} must be greater",
+            &*requested.name, requested.count
         )));
     }
-    let new = wanted - has;
-    if new > left {
+    let new = wanted - current;
+    if new > remaining {
         let message = format!(
             "the request adds {new} partitions; the limit per request is {NEW_PARTITIONS_MAX}"
         );
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));
     }
-    let assignments = assignments(env, topic, wish, new)?;
+    let assignments = assignments(env, topic, requested, new)?;
     let version = image.metadata_version().partition_record();
     let mut records = Vec::with_capacity(new);
-    for (index, replicas) in (has..).zip(assignments) {
+    for (index, replicas) in (current..).zip(assignments) {
         let partition = new_partition(env, index, replicas)?;
         let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
         records.push(VersionedRecord::new(partition.to_record(topic.id, index, version), version));
     }
-    env.mutate(new)?;
+    env.charge_mutations(new)?;
     Ok(records)
 }
 
 fn assignments(
     env: &mut Env<'_, '_>,
     topic: &TopicImage,
-    wish: &CreatePartitionsTopic,
+    requested: &CreatePartitionsTopic,
     new: usize,
 ) -> Result<Vec<Vec<BrokerId>>, ApiError> {
     let factor = topic.partitions().next().map_or(1, |(_, first)| first.replicas.len());
-    let Some(given) = &wish.assignments else {
+    let Some(given) = &requested.assignments else {
         return place(env.image, env.ctx.random, new, factor).map_err(|error| {
             ApiError::new(ErrorCode::InvalidReplicationFactor, error.to_string())
         });
@@ -104,11 +105,11 @@ fn assignments(
             format!("the request adds {new} partitions but contains {} assignments", given.len());
         return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
     }
-    let has = topic.partition_count();
+    let current = topic.partition_count();
     let check = |(index, given): (usize, &Vec<i32>)| {
         let found = check_assignment(env.image, index, given, Some(factor))?;
-        check_room(env.image, index, &found)?;
+        check_not_cordoned(env.image, index, &found)?;
         Ok(found)
     };
-    (has..).zip(given.iter().map(|assignment| &assignment.broker_ids)).map(check).collect()
+    (current..).zip(given.iter().map(|assignment| &assignment.broker_ids)).map(check).collect()
 }

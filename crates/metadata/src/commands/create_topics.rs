@@ -13,15 +13,15 @@ use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::{
-    Env, NEW_PARTITIONS_MAX, Run, active, check_assignment, check_room, count, first_of_each,
-    invalid,
+    Env, NEW_PARTITIONS_MAX, Run, active, check_assignment, check_not_cordoned, count,
+    first_of_each, invalid,
 };
 use crate::command::ApiError;
+use crate::configs::effective_broker;
 use crate::image::{ConfigMap, ConfigResource, LeaderRecovery, PartitionImage};
 use crate::names::{METADATA_TOPIC, validate_topic_name};
 use crate::placement::{default_directory, place};
 use crate::record::VersionedRecord;
-use crate::rules::effective_broker;
 use crate::snapshot::topic_record;
 
 struct Created {
@@ -41,10 +41,12 @@ impl Run for CreateTopicsRequest {
         // The names in this request by collision key: they must not collide with each other either.
         let mut keys: BTreeMap<String, String> = BTreeMap::new();
         for topic in first_of_each(&self.topics, |topic| &topic.name) {
-            let twice = counts.get(&*topic.name).is_some_and(|count| *count > 1);
+            let is_duplicate = counts.get(&*topic.name).is_some_and(|count| *count > 1);
             let created = match &request_error {
                 Some(error) => Err(error.clone()),
-                None if twice => Err(invalid("the request contains the topic more than once")),
+                None if is_duplicate => {
+                    Err(invalid("the request contains the topic more than once"))
+                }
                 None => check_name(env, &topic.name, &mut keys)
                     .and_then(|()| create(env, topic, &broker)),
             };
@@ -121,8 +123,11 @@ fn create(
     broker: &BrokerConfig,
 ) -> Result<Created, ApiError> {
     let configs = configs(topic, broker)?;
-    let assignments =
-        if topic.assignments.is_empty() { chosen(env, topic)? } else { given(env, topic)? };
+    let assignments = if topic.assignments.is_empty() {
+        automatic_assignment(env, topic)?
+    } else {
+        manual_assignment(env, topic)?
+    };
     let factor = assignments.first().map_or(0, Vec::len);
     let id = new_topic_id(env);
     let mut records = vec![topic_record(&topic.name, id)];
@@ -135,7 +140,7 @@ fn create(
         let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
         records.push(VersionedRecord::new(partition.to_record(id, index, version), version));
     }
-    env.mutate(count)?;
+    env.charge_mutations(count)?;
     let described = ottla_config::created_topic(&configs, broker).into_iter();
     let value = |value: ottla_config::Entry| CreatableTopicConfigs {
         name: value.name.into(),
@@ -173,13 +178,16 @@ fn configs(topic: &CreatableTopic, broker: &BrokerConfig) -> Result<ConfigMap, A
     let given: Vec<_> = topic.configs.iter().map(|c| (&*c.name, c.value.as_deref())).collect();
     let configs = ottla_config::for_new_topic(&given, broker)?;
     if ottla_config::enables_tiering(&configs) {
-        crate::rules::check_may_be_tiered(&topic.name)?;
+        crate::configs::check_may_be_tiered(&topic.name)?;
     }
     Ok(configs)
 }
 
 /// Places the replicas of a topic that has no manual assignment.
-fn chosen(env: &mut Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<BrokerId>>, ApiError> {
+fn automatic_assignment(
+    env: &mut Env<'_, '_>,
+    topic: &CreatableTopic,
+) -> Result<Vec<Vec<BrokerId>>, ApiError> {
     let factor = match topic.replication_factor {
         -1 => env.config.default_replication_factor,
         factor => factor,
@@ -204,7 +212,10 @@ fn chosen(env: &mut Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<Broke
 }
 
 /// Validates the manual replica assignment of a topic.
-fn given(env: &Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<BrokerId>>, ApiError> {
+fn manual_assignment(
+    env: &Env<'_, '_>,
+    topic: &CreatableTopic,
+) -> Result<Vec<Vec<BrokerId>>, ApiError> {
     if topic.replication_factor != -1 || topic.num_partitions != -1 {
         return Err(ApiError::new(
             ErrorCode::InvalidRequest,
@@ -228,7 +239,7 @@ fn given(env: &Env<'_, '_>, topic: &CreatableTopic) -> Result<Vec<Vec<BrokerId>>
             )));
         }
         let found = check_assignment(env.image, position, &assignment.broker_ids, factor)?;
-        check_room(env.image, position, &found)?;
+        check_not_cordoned(env.image, position, &found)?;
         replicas.push(found);
     }
     Ok(replicas)

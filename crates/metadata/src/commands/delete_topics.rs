@@ -25,13 +25,13 @@ impl Run for DeleteTopicsRequest {
         let mut records = Vec::new();
         let mut responses = Vec::new();
         let repeated = repeated(&states);
-        let mut answered: BTreeSet<(Option<String>, Uuid)> = BTreeSet::new();
+        let mut handled: BTreeSet<(Option<String>, Uuid)> = BTreeSet::new();
         let given: BTreeSet<_> = states.iter().map(key).collect();
         let is_ambiguous = |name: &str, id| {
             given.contains(&(Some(name.to_owned()), Uuid::ZERO)) && given.contains(&(None, id))
         };
         for state in &states {
-            if !answered.insert(key(state)) {
+            if !handled.insert(key(state)) {
                 continue;
             }
             let found = if self.timeout_ms <= 0 {
@@ -48,7 +48,7 @@ impl Run for DeleteTopicsRequest {
                     responses.extend(state.name.is_some().then(|| failure(&both, &error)));
                 }
                 Ok(topic) => {
-                    if let Err(error) = env.mutate(topic.partition_count()) {
+                    if let Err(error) = env.charge_mutations(topic.partition_count()) {
                         responses.push(failure(state, &error));
                         continue;
                     }

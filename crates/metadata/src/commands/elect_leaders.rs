@@ -24,19 +24,19 @@ impl Run for ElectLeadersRequest {
         let mut records = Vec::new();
         let mut results = Vec::new();
         match (&self.topic_partitions, kind) {
-            (None, Ok(kind)) => all(env, kind, &mut records, &mut results),
+            (None, Ok(kind)) => elect_all(env, kind, &mut records, &mut results),
             (None, Err(_)) => {}
             (Some(topics), kind) => {
-                for wish in topics {
-                    let topic = env.image.topic(&wish.topic);
+                for requested in topics {
+                    let topic = env.image.topic(&requested.topic);
                     let one = |index: &i32| {
                         let elected = kind
                             .map_err(ApiError::code)
                             .and_then(|kind| elect(env, topic, *index, kind));
                         partition_result(*index, elected, &mut records)
                     };
-                    let partition_result = wish.partitions.iter().map(one).collect();
-                    let topic = wish.topic.clone();
+                    let partition_result = requested.partitions.iter().map(one).collect();
+                    let topic = requested.topic.clone();
                     results.push(ReplicaElectionResult {
                         topic,
                         partition_result,
@@ -58,7 +58,7 @@ impl Run for ElectLeadersRequest {
 }
 
 /// Runs the election for all partitions. The response omits partitions that need no election.
-fn all(
+fn elect_all(
     env: &Env<'_, '_>,
     kind: Election,
     records: &mut Vec<VersionedRecord>,

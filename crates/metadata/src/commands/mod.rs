@@ -13,11 +13,11 @@ mod create_partitions;
 mod create_topics;
 mod delete_topics;
 mod elect_leaders;
-mod own;
+mod internal;
+mod isr_updates;
 mod reassignments;
 mod register_broker;
 mod scram;
-mod shutdown;
 mod tokens;
 mod unregister_broker;
 mod update_features;
@@ -40,7 +40,7 @@ use crate::record::VersionedRecord;
 use crate::recovery::Recovery;
 
 pub use alter_partition::fence_duplicates;
-pub(crate) use own::own_command;
+pub(crate) use internal::run_internal;
 pub(crate) use reassignments::reassign;
 pub use scram::credential_record;
 
@@ -51,10 +51,10 @@ pub(crate) const NEW_PARTITIONS_MAX: usize = 10_000;
 pub(crate) struct Env<'a, 'c> {
     pub(crate) image: &'a Image,
     /// The image without the records of an open metadata transaction.
-    pub(crate) shown: &'a Image,
+    pub(crate) visible: &'a Image,
     pub(crate) in_transaction: bool,
     pub(crate) config: &'a ControllerConfig,
-    pub(crate) beats: &'a mut Heartbeats,
+    pub(crate) heartbeats: &'a mut Heartbeats,
     pub(crate) detector: &'a mut Detector,
     pub(crate) recovery: &'a mut Recovery,
     pub(crate) healer: &'a mut Healer,
@@ -83,7 +83,7 @@ impl Env<'_, '_> {
     }
 
     /// Counts partitions that are created or deleted towards the sender's quota.
-    fn mutate(&mut self, partitions: usize) -> Result<(), ApiError> {
+    fn charge_mutations(&mut self, partitions: usize) -> Result<(), ApiError> {
         match &mut self.ctx.mutations {
             Some(quota) => Ok(quota.record(partitions)?),
             None => Ok(()),
@@ -168,7 +168,11 @@ fn check_assignment(
 }
 
 /// Rejects a new replica on a broker whose log directories are all cordoned.
-fn check_room(image: &Image, partition: usize, replicas: &[BrokerId]) -> Result<(), ApiError> {
+fn check_not_cordoned(
+    image: &Image,
+    partition: usize,
+    replicas: &[BrokerId],
+) -> Result<(), ApiError> {
     let is_closed = |id: &&BrokerId| image.broker(**id).is_some_and(is_cordoned);
     let Some(id) = replicas.iter().find(is_closed) else { return Ok(()) };
     let message = format!(

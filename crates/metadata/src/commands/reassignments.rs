@@ -12,7 +12,7 @@ use ottla_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
-use super::{Env, Run, append_item, check_assignment, check_room};
+use super::{Env, Run, append_item, check_assignment, check_not_cordoned};
 use crate::command::ApiError;
 use crate::controller::ControllerConfig;
 use crate::election::{self, PartitionChange};
@@ -29,10 +29,10 @@ impl Run for AlterPartitionReassignmentsRequest {
     ) -> (Vec<VersionedRecord>, AlterPartitionReassignmentsResponse) {
         let mut records = Vec::new();
         let mut responses = Vec::new();
-        for wish in &self.topics {
-            let topic = env.image.topic(&wish.name);
+        for requested in &self.topics {
+            let topic = env.image.topic(&requested.name);
             let mut partitions = Vec::new();
-            for partition in &wish.partitions {
+            for partition in &requested.partitions {
                 let target = partition.replicas.as_deref();
                 let index = PartitionIndex(partition.partition_index);
                 let may_change = self.allow_replication_factor_change;
@@ -47,7 +47,7 @@ impl Run for AlterPartitionReassignmentsRequest {
                     ..Default::default()
                 });
             }
-            let name = wish.name.clone();
+            let name = requested.name.clone();
             responses.push(alter_response::ReassignableTopicResponse {
                 name,
                 partitions,
@@ -98,7 +98,7 @@ pub(crate) fn reassign(
                 of.iter().copied().filter(|id| !from.contains(id)).collect()
             };
             change.adding = missing(&original, &target);
-            check_room(image, at, &missing(&partition.replicas, &target))?;
+            check_not_cordoned(image, at, &missing(&partition.replicas, &target))?;
             change.removing = missing(&target, &partition.replicas);
             change.replicas = target.iter().chain(&change.removing).copied().collect();
         }
@@ -144,9 +144,10 @@ impl Run for ListPartitionReassignmentsRequest {
             }
         };
         let ongoing = |topic: &TopicImage, wanted: Option<&[i32]>| {
-            let asked =
+            let is_requested =
                 |index: PartitionIndex| wanted.is_none_or(|wanted| wanted.contains(&index.0));
-            let found = topic.partitions().filter(|(index, p)| p.is_reassigning() && asked(*index));
+            let found =
+                topic.partitions().filter(|(index, p)| p.is_reassigning() && is_requested(*index));
             let partitions: Vec<_> = found.map(describe).collect();
             let name = crate::image::convert::text(&topic.name);
             (!partitions.is_empty()).then(|| list_response::OngoingTopicReassignment {
@@ -164,8 +165,8 @@ impl Run for ListPartitionReassignmentsRequest {
             }
             Some(wanted) => wanted
                 .iter()
-                .filter_map(|wish| {
-                    ongoing(env.image.topic(&wish.name)?, Some(&wish.partition_indexes))
+                .filter_map(|requested| {
+                    ongoing(env.image.topic(&requested.name)?, Some(&requested.partition_indexes))
                 })
                 .collect(),
         };

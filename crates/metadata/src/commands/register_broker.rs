@@ -7,7 +7,7 @@ use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::shutdown::remove_replicas;
+use super::isr_updates::remove_replicas;
 use super::{Env, Run};
 use crate::election::Departure;
 use crate::features::KRAFT_VERSION;
@@ -48,7 +48,7 @@ impl Run for BrokerRegistrationRequest {
         let record =
             VersionedRecord::new(broker.to_record(version), version.register_broker_record());
         records.push(record);
-        env.beats.touch(id, broker.epoch, env.ctx.now.monotonic, Offset::NONE);
+        env.heartbeats.touch(id, broker.epoch, env.ctx.now.monotonic, Offset::NONE);
         (records, BrokerRegistrationResponse { broker_epoch: broker.epoch, ..Default::default() })
     }
 }
@@ -91,8 +91,9 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
         // The broker of a combined node shares this process. If its registered incarnation has not
         // contacted this controller, that incarnation has exited and its session need not expire
         // first.
-        let dead = id == env.config.node_id && !env.beats.was_heard(id);
-        let live = env.beats.is_live(id, env.ctx.now.monotonic, env.config.session_timeout);
+        let dead = id == env.config.node_id && !env.heartbeats.has_contacted(id);
+        let live =
+            env.heartbeats.has_valid_session(id, env.ctx.now.monotonic, env.config.session_timeout);
         // Early fencing does not end the session: the process may only be paused.
         let holds_id = known.is_active() || env.detector.is_fenced_early(known);
         if live && !dead && holds_id && known.incarnation != request.incarnation_id {
@@ -124,7 +125,7 @@ fn check_directories(id: BrokerId, dirs: &[Uuid], env: &Env<'_, '_>) -> Result<(
 /// Checks that the broker supports every finalized feature level. It supports only level 0 of a
 /// feature that it does not list.
 fn check_features(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), ErrorCode> {
-    let can = |name: &str, level: i16| {
+    let supports = |name: &str, level: i16| {
         let listed = request.features.iter().find(|feature| *feature.name == *name);
         listed.is_some_and(|f| (f.min_supported_version..=f.max_supported_version).contains(&level))
     };
@@ -132,7 +133,7 @@ fn check_features(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Res
     let version = env.image.metadata_version();
     let required = env.image.features().chain(kraft);
     let mut required = required.chain([(crate::features::METADATA_VERSION, version.0)]);
-    if required.all(|(name, level)| can(name, level)) {
+    if required.all(|(name, level)| supports(name, level)) {
         Ok(())
     } else {
         Err(ErrorCode::UnsupportedVersion)

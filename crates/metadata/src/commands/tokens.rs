@@ -55,7 +55,7 @@ impl Run for CreateDelegationTokenRequest {
         };
         let (kind, name) = principal::split(&owner).unwrap_or_default();
         let by = principal::split(&requester).unwrap_or_default();
-        let mut answer = CreateDelegationTokenResponse {
+        let mut response = CreateDelegationTokenResponse {
             principal_type: text(kind),
             principal_name: text(name),
             token_requester_principal_type: text(by.0),
@@ -68,16 +68,17 @@ impl Run for CreateDelegationTokenRequest {
         let settings = match settings(env) {
             Ok(settings) => settings,
             Err(error) => {
-                answer.error_code = error.code();
-                return (Vec::new(), answer);
+                response.error_code = error.code();
+                return (Vec::new(), response);
             }
         };
         if self.renewers.iter().any(|renewer| &*renewer.principal_type != "User") {
-            answer.error_code = ErrorCode::InvalidPrincipalType.code();
-            return (Vec::new(), answer);
+            response.error_code = ErrorCode::InvalidPrincipalType.code();
+            return (Vec::new(), response);
         }
-        let most = settings.lifetime_max_ms;
-        let lifetime = if self.max_lifetime_ms > 0 { self.max_lifetime_ms.min(most) } else { most };
+        let limit = settings.lifetime_max_ms;
+        let lifetime =
+            if self.max_lifetime_ms > 0 { self.max_lifetime_ms.min(limit) } else { limit };
         let max = settings.now_ms.saturating_add(lifetime);
         let renewers = self.renewers.iter();
         let token = DelegationToken {
@@ -91,12 +92,12 @@ impl Run for CreateDelegationTokenRequest {
             expires: max.min(settings.now_ms.saturating_add(settings.expiry_ms)),
         };
         let id = env.ctx.random.uuid().to_string();
-        answer.issue_timestamp_ms = token.issued;
-        answer.expiry_timestamp_ms = token.expires;
-        answer.max_timestamp_ms = token.max;
-        answer.hmac = token_hmac(&settings.secret, &id).into();
-        answer.token_id = text(&id);
-        (vec![VersionedRecord::v0(token.to_record(&id))], answer)
+        response.issue_timestamp_ms = token.issued;
+        response.expiry_timestamp_ms = token.expires;
+        response.max_timestamp_ms = token.max;
+        response.hmac = token_hmac(&settings.secret, &id).into();
+        response.token_id = text(&id);
+        (vec![VersionedRecord::v0(token.to_record(&id))], response)
     }
 }
 
@@ -106,8 +107,8 @@ fn find_token(
     settings: &Settings,
     hmac: &[u8],
 ) -> Result<(String, DelegationToken), ErrorCode> {
-    let is_it = |id: &str| Secret::from(token_hmac(&settings.secret, id)).is(hmac);
-    let found = env.image.delegation_tokens().find(|(id, _)| is_it(id));
+    let has_hmac = |id: &str| Secret::from(token_hmac(&settings.secret, id)).is(hmac);
+    let found = env.image.delegation_tokens().find(|(id, _)| has_hmac(id));
     let (id, token) = found.ok_or(ErrorCode::DelegationTokenNotFound)?;
     Ok((id.to_owned(), token.clone()))
 }
@@ -185,7 +186,7 @@ fn removal(id: &str) -> VersionedRecord {
 /// Builds the records that remove all expired tokens.
 pub(super) fn remove_expired(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
     let now_ms = env.ctx.now.wall.0;
-    let is_over = |token: &DelegationToken| token.expires < now_ms;
-    let over = env.image.delegation_tokens().filter(|(_, token)| is_over(token));
-    over.map(|(id, _)| removal(id)).collect()
+    let is_expired = |token: &DelegationToken| token.expires < now_ms;
+    let expired = env.image.delegation_tokens().filter(|(_, token)| is_expired(token));
+    expired.map(|(id, _)| removal(id)).collect()
 }

@@ -7,7 +7,7 @@ use ottla_protocol::messages::{
     UnregisterBrokerRecord, UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
-use super::shutdown::remove_replicas;
+use super::isr_updates::remove_replicas;
 use super::{Env, Run};
 use crate::election::Departure;
 use crate::record::VersionedRecord;
@@ -32,7 +32,7 @@ impl Run for UnregisterBrokerRequest {
             broker_epoch: broker.epoch,
             ..Default::default()
         }));
-        env.beats.forget(id);
+        env.heartbeats.forget(id);
         env.recovery.forget(id);
         (records, UnregisterBrokerResponse { error_message: None, ..Default::default() })
     }

@@ -56,8 +56,8 @@ impl Run for UpdateFeaturesRequest {
             }
             apply(env, update, proposal).map(|applied| records.extend(applied))
         });
-        let refused = applied.err();
-        if self.validate_only || refused.is_some() {
+        let rejection = applied.err();
+        if self.validate_only || rejection.is_some() {
             records.clear();
         }
         let result = |update: &FeatureUpdateKey| UpdatableFeatureResult {
@@ -66,12 +66,12 @@ impl Run for UpdateFeaturesRequest {
             ..Default::default()
         };
         let response = UpdateFeaturesResponse {
-            error_code: refused.as_ref().map_or(0, |error| error.code.code()),
-            error_message: refused.as_ref().and_then(ApiError::text),
+            error_code: rejection.as_ref().map_or(0, |error| error.code.code()),
+            error_message: rejection.as_ref().and_then(ApiError::text),
             results: self
                 .feature_updates
                 .iter()
-                .filter(|_| refused.is_none())
+                .filter(|_| rejection.is_none())
                 .map(result)
                 .collect(),
             ..Default::default()
@@ -133,7 +133,7 @@ fn apply(
              below level {at}"
         ));
     }
-    all_nodes_can(env, name, level)?;
+    check_node_support(env, name, level)?;
     if name == KRAFT_VERSION {
         // kraft.version is stored in control records, which the quorum writes after this
         // validation.
@@ -153,7 +153,7 @@ fn apply(
 
 /// Checks that every registered node supports the feature level. A node that does not list the
 /// feature supports only level 0.
-fn all_nodes_can(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), ApiError> {
+fn check_node_support(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), ApiError> {
     let brokers = env.image.brokers().map(|broker| ("broker", broker.id, &broker.features));
     let controllers = env.image.controllers().map(|node| ("controller", node.id, &node.features));
     for (role, id, supported) in brokers.chain(controllers) {

@@ -19,7 +19,7 @@ use crate::image::{BrokerRegistration, Image};
 const SILENCE: Duration = Duration::from_secs(3);
 
 /// How long a false positive (early fencing of a broker that then returned) is remembered.
-const PATIENCE_TIME: Duration = Duration::from_mins(5);
+const FALSE_POSITIVE_RETENTION: Duration = Duration::from_mins(5);
 
 /// The age at which an observation no longer counts.
 const OBSERVATION_AGE_MAX: Duration = Duration::from_millis(1500);
@@ -80,8 +80,8 @@ struct Peer {
     suspicion: Suspicion,
     /// How often the broker was fenced early but returned within its session. The count expires at
     /// `false_positives_until`.
-    mistakes: u32,
-    patient_until: Monotonic,
+    false_positives: u32,
+    false_positives_until: Monotonic,
 }
 
 /// The progress of failure detection for a broker; reset by each of its heartbeats.
@@ -133,8 +133,8 @@ impl Detector {
             *peer = Peer { epoch: request.broker_epoch, ..Peer::default() };
         }
         if peer.holds_session(self.session_timeout, now) && !image.is_alive(id) {
-            peer.mistakes = peer.mistakes(now) + 1;
-            peer.patient_until = now.plus(PATIENCE_TIME);
+            peer.false_positives = peer.false_positives(now) + 1;
+            peer.false_positives_until = now.plus(FALSE_POSITIVE_RETENTION);
         }
         peer.receive(report, now);
         let is_active = takes_part && self.is_active(image);
@@ -282,7 +282,7 @@ impl Detector {
     ) -> Option<Verdict> {
         let peer = self.peers.get(&broker.id)?;
         let silence = peer.silence(now);
-        if silence < SILENCE * (1 << peer.mistakes(now).min(8)) {
+        if silence < SILENCE * (1 << peer.false_positives(now).min(8)) {
             return None;
         }
         let suspect = Suspect { id: broker.id, epoch: broker.epoch };
@@ -384,7 +384,7 @@ impl Peer {
         self.suspicion.is_fenced_early && self.silence(now) < timeout
     }
 
-    fn mistakes(&self, now: Monotonic) -> u32 {
-        if now < self.patient_until { self.mistakes } else { 0 }
+    fn false_positives(&self, now: Monotonic) -> u32 {
+        if now < self.false_positives_until { self.false_positives } else { 0 }
     }
 }

@@ -23,11 +23,11 @@ pub use self::planning::PlanningTask;
 use self::planning::{Planned, Planning};
 use self::reports::Reports;
 use self::step::Step;
+use crate::configs::effective_broker;
 use crate::controller::ControllerConfig;
 use crate::image::{ConfigResource, Image};
 use crate::placement::is_cordoned;
 use crate::record::VersionedRecord;
-use crate::rules::effective_broker;
 
 /// The interval between steps while there is work, and the longest interval otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);

@@ -96,11 +96,11 @@ impl Cluster {
     }
 
     pub(crate) fn start_broker(&mut self, id: i32, incarnation: Uuid) -> i64 {
-        let answer: m::BrokerRegistrationResponse = self.ask(registration(id, incarnation));
-        assert_eq!(answer.error_code, 0);
-        let beat = self.beat(id, false, false);
-        assert!(beat.is_caught_up && !beat.is_fenced, "{beat:?}");
-        answer.broker_epoch
+        let response: m::BrokerRegistrationResponse = self.request(registration(id, incarnation));
+        assert_eq!(response.error_code, 0);
+        let heartbeat = self.send_heartbeat(id, false, false);
+        assert!(heartbeat.is_caught_up && !heartbeat.is_fenced, "{heartbeat:?}");
+        response.broker_epoch
     }
 
     pub(crate) fn heartbeat(&self, id: i32) -> m::BrokerHeartbeatRequest {
@@ -113,13 +113,13 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn beat(
+    pub(crate) fn send_heartbeat(
         &mut self,
         id: i32,
         want_fence: bool,
         want_shut_down: bool,
     ) -> m::BrokerHeartbeatResponse {
-        self.ask(m::BrokerHeartbeatRequest { want_fence, want_shut_down, ..self.heartbeat(id) })
+        self.request(m::BrokerHeartbeatRequest { want_fence, want_shut_down, ..self.heartbeat(id) })
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -166,7 +166,7 @@ impl Cluster {
     }
 
     /// Runs a request and returns its response.
-    pub(crate) fn ask<R: TryFrom<Response, Error = Response>>(
+    pub(crate) fn request<R: TryFrom<Response, Error = Response>>(
         &mut self,
         request: impl Into<Command>,
     ) -> R {
@@ -234,8 +234,8 @@ impl Cluster {
         };
         let request =
             m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
-        let answer: m::CreateTopicsResponse = self.ask(request);
-        assert_eq!(answer.topics[0].error_code, 0, "{:?}", answer.topics[0].error_message);
-        answer.topics[0].topic_id
+        let response: m::CreateTopicsResponse = self.request(request);
+        assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
+        response.topics[0].topic_id
     }
 }

@@ -54,8 +54,8 @@ fn quotas_are_set_and_removed_for_valid_entities() {
         let what = format!("{entry:?}");
         let (records, response) =
             cluster.run(m::AlterClientQuotasRequest { entries: vec![entry], ..Default::default() });
-        let answer = m::AlterClientQuotasResponse::try_from(response).unwrap();
-        assert_eq!((answer.entries[0].error_code, records.len()), (code, written), "{what}");
+        let response = m::AlterClientQuotasResponse::try_from(response).unwrap();
+        assert_eq!((response.entries[0].error_code, records.len()), (code, written), "{what}");
     }
     assert_eq!(cluster.image().quotas().count(), 3);
     let al = QuotaEntity([("user".to_owned(), Some("al".to_owned()))].into());
@@ -99,9 +99,9 @@ fn scram_credentials_are_checked_user_by_user() {
         (request(vec![unset("al", 2)], vec![set("bo", 2, 5000)]), vec![0, 0]),
     ];
     for (request, codes) in rows {
-        let answer: m::AlterUserScramCredentialsResponse = cluster.ask(request.clone());
+        let response: m::AlterUserScramCredentialsResponse = cluster.request(request.clone());
         assert_eq!(
-            answer.results.iter().map(|r| r.error_code).collect::<Vec<_>>(),
+            response.results.iter().map(|r| r.error_code).collect::<Vec<_>>(),
             codes,
             "{request:?}"
         );
@@ -128,7 +128,7 @@ fn reassign(topic: &str, replicas: Option<&[i32]>) -> m::AlterPartitionReassignm
 }
 
 #[test]
-fn reassignments_answer_as_observed() {
+fn reassignment_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1]);
     cluster.create("t", &[&[1]]);
     let rows = [
@@ -140,9 +140,9 @@ fn reassignments_answer_as_observed() {
     ];
     for (request, code) in rows {
         let (records, response) = cluster.run(request.clone());
-        let answer = m::AlterPartitionReassignmentsResponse::try_from(response).unwrap();
+        let response = m::AlterPartitionReassignmentsResponse::try_from(response).unwrap();
         assert_eq!(
-            (answer.responses[0].partitions[0].error_code, records.len()),
+            (response.responses[0].partitions[0].error_code, records.len()),
             (code, 0),
             "{request:?}"
         );
@@ -155,7 +155,7 @@ fn a_reassignment_ends_when_its_replicas_are_in_sync() {
     let id = cluster.create("t", &[&[1, 2]]);
     cluster.records(reassign("t", Some(&[3, 1])));
     let list = m::ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
-    let listed: m::ListPartitionReassignmentsResponse = cluster.ask(list.clone());
+    let listed: m::ListPartitionReassignmentsResponse = cluster.request(list.clone());
     let ongoing = &listed.topics[0].partitions[0];
     assert_eq!(ongoing.replicas, [3, 1, 2]);
     assert_eq!(
@@ -190,7 +190,7 @@ fn a_reassignment_ends_when_its_replicas_are_in_sync() {
         "a replica is gone"
     );
     assert_eq!(partition.directories, [crate::common::dir(3), crate::common::dir(1)]);
-    let none: m::ListPartitionReassignmentsResponse = cluster.ask(list);
+    let none: m::ListPartitionReassignmentsResponse = cluster.request(list);
     assert_eq!(none.topics, []);
 }
 
@@ -201,12 +201,12 @@ fn a_cancelled_reassignment_leaves_the_partition_as_it_was() {
     let before = cluster.image().partition(id, P0).unwrap().clone();
     cluster.records(reassign("t", Some(&[3])));
     assert!(cluster.image().partition(id, P0).unwrap().is_reassigning());
-    let refused: m::AlterPartitionReassignmentsResponse =
-        cluster.ask(m::AlterPartitionReassignmentsRequest {
+    let rejected: m::AlterPartitionReassignmentsResponse =
+        cluster.request(m::AlterPartitionReassignmentsRequest {
             allow_replication_factor_change: false,
             ..reassign("t", Some(&[3]))
         });
-    assert_eq!(refused.responses[0].partitions[0].error_code, 38);
+    assert_eq!(rejected.responses[0].partitions[0].error_code, 38);
     cluster.records(reassign("t", None));
     let after = cluster.image().partition(id, P0).unwrap();
     assert_eq!(

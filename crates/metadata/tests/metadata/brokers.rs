@@ -9,7 +9,7 @@ use ottla_protocol::{MetadataRecord, Uuid};
 const P0: PartitionIndex = PartitionIndex(0);
 
 #[test]
-fn registration_answers_as_observed() {
+fn registration_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1]);
     let good = || registration(7, incarnation(7));
     let only =
@@ -40,9 +40,9 @@ fn registration_answers_as_observed() {
     ];
     for (what, request, code) in rows {
         let next = cluster.next;
-        let answer: m::BrokerRegistrationResponse = cluster.ask(request);
-        assert_eq!(answer.error_code, code, "{what}");
-        assert_eq!(answer.broker_epoch >= 0, code == 0, "{what}");
+        let response: m::BrokerRegistrationResponse = cluster.request(request);
+        assert_eq!(response.error_code, code, "{what}");
+        assert_eq!(response.broker_epoch >= 0, code == 0, "{what}");
         assert_eq!(cluster.next > next, code == 0, "{what}");
     }
     assert_eq!(
@@ -56,50 +56,58 @@ fn registration_answers_as_observed() {
 fn the_epoch_is_the_offset_of_the_registration() {
     let mut cluster = Cluster::new();
     let next = cluster.next;
-    let first: m::BrokerRegistrationResponse = cluster.ask(registration(7, incarnation(1)));
+    let first: m::BrokerRegistrationResponse = cluster.request(registration(7, incarnation(1)));
     assert_eq!(first.broker_epoch, next.0);
-    let same: m::BrokerRegistrationResponse = cluster.ask(registration(7, incarnation(1)));
+    let same: m::BrokerRegistrationResponse = cluster.request(registration(7, incarnation(1)));
     assert_eq!(same.broker_epoch, first.broker_epoch);
-    let other: m::BrokerRegistrationResponse = cluster.ask(registration(7, incarnation(2)));
+    let other: m::BrokerRegistrationResponse = cluster.request(registration(7, incarnation(2)));
     assert!(other.broker_epoch > first.broker_epoch);
     let registered = cluster.image().broker(BrokerId(7)).unwrap();
     assert_eq!((registered.epoch, registered.fenced), (other.broker_epoch, true));
 }
 
 #[test]
-fn heartbeats_answer_as_observed() {
+fn heartbeat_responses_match_kafka() {
     let mut cluster = Cluster::brokers(&[1]);
-    cluster.ask::<m::BrokerRegistrationResponse>(registration(7, incarnation(7)));
+    cluster.request::<m::BrokerRegistrationResponse>(registration(7, incarnation(7)));
     let good = cluster.heartbeat(7);
-    type Beat = m::BrokerHeartbeatRequest;
-    type Answer = (i16, bool, bool, bool);
-    let rows: Vec<(&str, Beat, Answer)> = vec![
+    type Heartbeat = m::BrokerHeartbeatRequest;
+    type Expected = (i16, bool, bool, bool);
+    let rows: Vec<(&str, Heartbeat, Expected)> = vec![
         (
             "wrong epoch",
-            Beat { broker_epoch: good.broker_epoch + 99, ..good.clone() },
+            Heartbeat { broker_epoch: good.broker_epoch + 99, ..good.clone() },
             (77, false, true, false),
         ),
-        ("unknown", Beat { broker_id: 55, ..good.clone() }, (77, false, true, false)),
-        ("behind", Beat { current_metadata_offset: 0, ..good.clone() }, (0, false, true, false)),
-        ("wants to be fenced", Beat { want_fence: true, ..good.clone() }, (0, true, true, false)),
+        ("unknown", Heartbeat { broker_id: 55, ..good.clone() }, (77, false, true, false)),
+        (
+            "behind",
+            Heartbeat { current_metadata_offset: 0, ..good.clone() },
+            (0, false, true, false),
+        ),
+        (
+            "wants to be fenced",
+            Heartbeat { want_fence: true, ..good.clone() },
+            (0, true, true, false),
+        ),
         ("caught up", good.clone(), (0, true, false, false)),
         ("again", good.clone(), (0, true, false, false)),
         (
             "unknown dir",
-            Beat { offline_log_dirs: vec![dir(9)], ..good.clone() },
+            Heartbeat { offline_log_dirs: vec![dir(9)], ..good.clone() },
             (0, true, false, false),
         ),
         (
             "all dirs",
-            Beat { offline_log_dirs: vec![dir(7)], ..good.clone() },
+            Heartbeat { offline_log_dirs: vec![dir(7)], ..good.clone() },
             (0, true, false, false),
         ),
-        ("shuts down", Beat { want_shut_down: true, ..good.clone() }, (0, true, true, true)),
-        ("again", Beat { want_shut_down: true, ..good.clone() }, (0, true, true, true)),
+        ("shuts down", Heartbeat { want_shut_down: true, ..good.clone() }, (0, true, true, true)),
+        ("again", Heartbeat { want_shut_down: true, ..good.clone() }, (0, true, true, true)),
         ("comes back", good.clone(), (0, true, false, false)),
     ];
     for (what, request, want) in rows {
-        let a: m::BrokerHeartbeatResponse = cluster.ask(request);
+        let a: m::BrokerHeartbeatResponse = cluster.request(request);
         let got = (a.error_code, a.is_caught_up, a.is_fenced, a.should_shut_down);
         assert_eq!(got, want, "{what}");
     }
@@ -132,7 +140,7 @@ fn a_lone_broker_shuts_down_and_comes_back_as_in_kafka() {
         ..registration(1, incarnation(2))
     };
     assert_eq!(cluster.records(back).len(), 1);
-    cluster.beat(1, false, false);
+    cluster.send_heartbeat(1, false, false);
     let partition = cluster.image().partition(topic, P0).unwrap();
     assert_eq!((partition.leader(), partition.leader_epoch), (Some(BrokerId(1)), LeaderEpoch(2)));
     assert_eq!((partition.isr.as_slice(), partition.elr.len()), (&[BrokerId(1)][..], 0));
@@ -165,7 +173,7 @@ fn the_controllers_own_broker_need_not_wait_for_its_last_session() {
     let topic = cluster.create("t", &[&[1, 2]]);
     cluster.controller.resign();
     cluster.controller.activate(cluster.now());
-    let other: m::BrokerRegistrationResponse = cluster.ask(registration(2, incarnation(8)));
+    let other: m::BrokerRegistrationResponse = cluster.request(registration(2, incarnation(8)));
     assert_eq!(other.error_code, 101, "broker 2 may live");
     cluster.start_broker(1, incarnation(9));
     let partition = cluster.image().partition(topic, P0).unwrap();
@@ -173,7 +181,7 @@ fn the_controllers_own_broker_need_not_wait_for_its_last_session() {
         (partition.leader(), partition.isr.as_slice()),
         (Some(BrokerId(2)), &[BrokerId(2)][..])
     );
-    let again: m::BrokerRegistrationResponse = cluster.ask(registration(1, incarnation(10)));
+    let again: m::BrokerRegistrationResponse = cluster.request(registration(1, incarnation(10)));
     assert_eq!(again.error_code, 101);
 }
 
@@ -182,7 +190,7 @@ fn leadership_moves_when_a_leader_is_fenced_and_the_follower_stays() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     let topic = cluster.create("t", &[&[1, 2]]);
     cluster.millis = 5000;
-    cluster.beat(2, false, false);
+    cluster.send_heartbeat(2, false, false);
     assert_eq!(
         cluster.controller.next_deadline(),
         Monotonic(5_000_000 - 4_500_000),
@@ -203,16 +211,16 @@ fn leadership_moves_when_a_leader_is_fenced_and_the_follower_stays() {
 }
 
 #[test]
-fn controlled_shutdown_waits_until_the_others_know() {
+fn controlled_shutdown_waits_until_active_brokers_have_the_new_leaders() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     let topic = cluster.create("t", &[&[1, 2]]);
-    let first = cluster.beat(1, false, true);
+    let first = cluster.send_heartbeat(1, false, true);
     assert_eq!((first.should_shut_down, first.is_fenced), (false, false));
     assert_eq!(cluster.image().partition(topic, P0).unwrap().leader(), Some(BrokerId(2)));
     assert!(cluster.image().broker(BrokerId(1)).unwrap().in_controlled_shutdown);
-    assert!(!cluster.beat(1, false, true).should_shut_down, "broker 2 may not know yet");
-    cluster.beat(2, false, false);
-    let last = cluster.beat(1, false, true);
+    assert!(!cluster.send_heartbeat(1, false, true).should_shut_down, "broker 2 may not know yet");
+    cluster.send_heartbeat(2, false, false);
+    let last = cluster.send_heartbeat(1, false, true);
     assert!(last.should_shut_down && last.is_fenced);
 }
 
@@ -233,19 +241,19 @@ fn producer_ids_come_in_blocks() {
         (unknown, (77, 0, 0)),
         (good, (0, 1000, 1000)),
     ] {
-        let a: m::AllocateProducerIdsResponse = cluster.ask(request.clone());
+        let a: m::AllocateProducerIdsResponse = cluster.request(request.clone());
         assert_eq!((a.error_code, a.producer_id_start, a.producer_id_len), want, "{request:?}");
     }
 }
 
 #[test]
-fn an_unregistered_broker_is_forgotten() {
+fn unregistering_a_broker_moves_its_leaderships() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     let topic = cluster.create("t", &[&[2, 1]]);
     let unregister = |broker_id| m::UnregisterBrokerRequest { broker_id, ..Default::default() };
-    let unknown: m::UnregisterBrokerResponse = cluster.ask(unregister(99));
+    let unknown: m::UnregisterBrokerResponse = cluster.request(unregister(99));
     assert_eq!(unknown.error_code, 102);
-    let live: m::UnregisterBrokerResponse = cluster.ask(unregister(2));
+    let live: m::UnregisterBrokerResponse = cluster.request(unregister(2));
     assert_eq!(live.error_code, 0);
     assert!(cluster.image().broker(BrokerId(2)).is_none());
     assert_eq!(cluster.image().partition(topic, P0).unwrap().leader(), Some(BrokerId(1)));
@@ -277,8 +285,8 @@ fn two_directories() -> (Cluster, [Uuid; 2]) {
     let mut cluster = Cluster::brokers(&[1]);
     let request = registration(2, incarnation(2));
     let both = m::BrokerRegistrationRequest { log_dirs: vec![dir(2), dir(20)], ..request };
-    cluster.ask::<m::BrokerRegistrationResponse>(both);
-    cluster.beat(2, false, false);
+    cluster.request::<m::BrokerRegistrationResponse>(both);
+    cluster.send_heartbeat(2, false, false);
     let topics = [cluster.create("t", &[&[2, 1], &[2, 1]]), cluster.create("alone", &[&[2]])];
     let holds = |id: Uuid, topic_id: Uuid, partition_index: i32| {
         let partitions = vec![assign::PartitionData { partition_index, ..Default::default() }];
@@ -306,7 +314,7 @@ fn directory_2_failed(cluster: &Cluster) -> m::BrokerHeartbeatRequest {
 }
 
 #[test]
-fn a_failed_directory_costs_its_broker_what_others_can_lead() {
+fn a_failed_directory_moves_the_leadership_of_replicated_partitions() {
     let (mut cluster, topics) = two_directories();
     assert_eq!(leaders(&cluster, &topics), [2, 2, 2]);
     assert_eq!(cluster.records(directory_2_failed(&cluster)).len(), 2);
@@ -318,7 +326,7 @@ fn a_failed_directory_costs_its_broker_what_others_can_lead() {
 #[test]
 fn a_replica_in_a_failed_directory_is_not_elected() {
     let (mut cluster, topics) = two_directories();
-    cluster.beat(1, true, false);
+    cluster.send_heartbeat(1, true, false);
     cluster.records(directory_2_failed(&cluster));
     assert_eq!(leaders(&cluster, &topics), [-1, 2, 2]);
     cluster.records(m::ElectLeadersRequest { topic_partitions: None, ..Default::default() });

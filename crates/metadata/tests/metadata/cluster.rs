@@ -24,7 +24,7 @@ fn update(feature: &str, level: i16, upgrade_type: i8) -> m::UpdateFeaturesReque
 }
 
 #[test]
-fn feature_updates_answer_as_observed() {
+fn feature_update_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1]);
     let rows = [
         ("metadata.version", 34, 1, 95),
@@ -44,14 +44,18 @@ fn feature_updates_answer_as_observed() {
         ("eligible.leader.replicas.version", 1, 1, 0),
     ];
     for (feature, level, kind, code) in rows {
-        let answer: m::UpdateFeaturesResponse = cluster.ask(update(feature, level, kind));
-        assert_eq!(answer.error_code, code, "{feature} {level} {kind}: {:?}", answer.error_message);
-        assert_eq!(answer.results.len(), usize::from(code == 0), "{feature} {level} {kind}");
+        let response: m::UpdateFeaturesResponse = cluster.request(update(feature, level, kind));
+        assert_eq!(
+            response.error_code, code,
+            "{feature} {level} {kind}: {:?}",
+            response.error_message
+        );
+        assert_eq!(response.results.len(), usize::from(code == 0), "{feature} {level} {kind}");
         if code == 0 && feature != "kraft.version" {
             assert_eq!(cluster.image().feature(feature), level, "{feature}");
         }
     }
-    let empty: m::UpdateFeaturesResponse = cluster.ask(m::UpdateFeaturesRequest::default());
+    let empty: m::UpdateFeaturesResponse = cluster.request(m::UpdateFeaturesRequest::default());
     assert_eq!(empty.error_code, 0);
 }
 
@@ -73,14 +77,15 @@ fn metadata_version_can_be_downgraded_unless_the_format_changed() {
             ..Default::default()
         };
         cluster.append(&[ottla_metadata::VersionedRecord::v0(level)]);
-        let response: m::UpdateFeaturesResponse = cluster.ask(update("metadata.version", to, 2));
+        let response: m::UpdateFeaturesResponse =
+            cluster.request(update("metadata.version", to, 2));
         assert_eq!(response.error_code, code, "{from} to {to}");
         assert_eq!(cluster.image().metadata_version().0, if code == 0 { to } else { from });
     }
 }
 
 #[test]
-fn a_level_that_a_registered_broker_cannot_do_is_refused() {
+fn a_level_that_a_registered_broker_does_not_support_is_rejected() {
     let mut cluster = Cluster::new();
     cluster.records(update("share.version", 1, 2));
     let mut request = registration(1, incarnation(1));
@@ -88,23 +93,23 @@ fn a_level_that_a_registered_broker_cannot_do_is_refused() {
         feature.max_supported_version = 1;
     }
     cluster.records(request);
-    let answer: m::UpdateFeaturesResponse = cluster.ask(update("share.version", 2, 1));
-    assert_eq!(answer.error_code, 95);
-    assert!(answer.error_message.unwrap().contains("broker 1"));
+    let response: m::UpdateFeaturesResponse = cluster.request(update("share.version", 2, 1));
+    assert_eq!(response.error_code, 95);
+    assert!(response.error_message.unwrap().contains("broker 1"));
 }
 
 #[test]
-fn controllers_come_and_go() {
+fn controllers_register_and_unregister() {
     let mut cluster = Cluster::new();
     for id in [1, 70] {
         let request = m::ControllerRegistrationRequest { controller_id: id, ..Default::default() };
-        let answer: m::ControllerRegistrationResponse = cluster.ask(request);
-        assert_eq!(answer.error_code, 0);
+        let response: m::ControllerRegistrationResponse = cluster.request(request);
+        assert_eq!(response.error_code, 0);
     }
     for (id, code) in [(99, 136), (1, 42), (70, 0), (70, 136)] {
         let request = m::UnregisterControllerRequest { controller_id: id, ..Default::default() };
-        let answer: m::UnregisterControllerResponse = cluster.ask(request);
-        assert_eq!(answer.error_code, code, "{id}");
+        let response: m::UnregisterControllerResponse = cluster.request(request);
+        assert_eq!(response.error_code, code, "{id}");
     }
 }
 
@@ -118,25 +123,25 @@ fn elect(kind: i8, topic: &str) -> m::ElectLeadersRequest {
 }
 
 #[test]
-fn elections_answer_as_observed() {
+fn election_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     cluster.create("t", &[&[2, 1]]);
     cluster.create("lone", &[&[2]]);
     let code = |cluster: &mut Cluster, kind, topic: &str| {
-        let answer: m::ElectLeadersResponse = cluster.ask(elect(kind, topic));
-        (answer.error_code, answer.replica_election_results[0].partition_result[0].error_code)
+        let response: m::ElectLeadersResponse = cluster.request(elect(kind, topic));
+        (response.error_code, response.replica_election_results[0].partition_result[0].error_code)
     };
     assert_eq!(code(&mut cluster, 0, "t"), (0, 84));
     assert_eq!(code(&mut cluster, 1, "t"), (0, 84));
     assert_eq!(code(&mut cluster, 0, "nosuch"), (0, 3));
     assert_eq!(code(&mut cluster, 7, "t"), (42, 42));
     let all = m::ElectLeadersRequest { topic_partitions: None, ..elect(0, "t") };
-    let none: m::ElectLeadersResponse = cluster.ask(all.clone());
+    let none: m::ElectLeadersResponse = cluster.request(all.clone());
     assert_eq!(none.replica_election_results, []);
-    cluster.beat(2, true, false);
+    cluster.send_heartbeat(2, true, false);
     assert_eq!(code(&mut cluster, 0, "t"), (0, 80));
     assert_eq!(code(&mut cluster, 1, "lone"), (0, 83));
-    cluster.beat(2, false, false);
+    cluster.send_heartbeat(2, false, false);
     let topic = cluster.image().topic("t").unwrap();
     let (id, partition) = (topic.id, topic.partition(P0).unwrap());
     assert_eq!(
@@ -144,13 +149,13 @@ fn elections_answer_as_observed() {
         (Some(BrokerId(1)), &[BrokerId(1)][..])
     );
     let epoch = cluster.heartbeat(1).broker_epoch;
-    let joined: m::AlterPartitionResponse = cluster.ask(alter(
+    let joined: m::AlterPartitionResponse = cluster.request(alter(
         (1, epoch),
         id,
         ap::PartitionData { leader_epoch: 1, partition_epoch: 1, ..isr(&[(1, -1), (2, -1)]) },
     ));
     assert_eq!(joined.topics[0].partitions[0].error_code, 0);
-    let elected: m::ElectLeadersResponse = cluster.ask(all);
+    let elected: m::ElectLeadersResponse = cluster.request(all);
     assert_eq!(elected.replica_election_results[0].partition_result[0].error_code, 0);
     let partition = cluster.image().partition(id, P0).unwrap();
     assert_eq!((partition.leader(), partition.leader_epoch), (Some(BrokerId(2)), LeaderEpoch(2)));
@@ -178,7 +183,7 @@ fn alter(
 }
 
 #[test]
-fn isr_changes_answer_as_observed() {
+fn alter_partition_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1, 7]);
     let id = cluster.create("t", &[&[7, 1]]);
     let mine = (7, cluster.heartbeat(7).broker_epoch);
@@ -207,13 +212,13 @@ fn isr_changes_answer_as_observed() {
         ),
     ];
     for (what, request, code) in rows {
-        let answer: m::AlterPartitionResponse = cluster.ask(request);
-        assert_eq!(answer.error_code, 0, "{what}");
-        let partition = &answer.topics[0].partitions[0];
+        let response: m::AlterPartitionResponse = cluster.request(request);
+        assert_eq!(response.error_code, 0, "{what}");
+        let partition = &response.topics[0].partitions[0];
         assert_eq!(partition.error_code, code, "{what}");
         assert_eq!(partition.leader_id, if code == 0 { 7 } else { 0 }, "{what}");
     }
-    let stale: m::AlterPartitionResponse = cluster.ask(alter((7, mine.1 - 1), id, own()));
+    let stale: m::AlterPartitionResponse = cluster.request(alter((7, mine.1 - 1), id, own()));
     assert_eq!((stale.error_code, stale.topics.len()), (77, 0));
     let partition = cluster.image().partition(id, P0).unwrap();
     assert_eq!((partition.partition_epoch, partition.leader_epoch), (3, LeaderEpoch(0)));
@@ -241,7 +246,7 @@ fn replicas_below_min_isr_stay_eligible_until_the_isr_is_full_again() {
         ..Default::default()
     });
     cluster.millis = 5000;
-    cluster.beat(1, false, false);
+    cluster.send_heartbeat(1, false, false);
     cluster.millis = 9000;
     cluster.records(Command::FenceStale);
     let partition = cluster.image().partition(id, P0).unwrap();
@@ -255,13 +260,13 @@ fn replicas_below_min_isr_stay_eligible_until_the_isr_is_full_again() {
     let mine = (1, cluster.heartbeat(1).broker_epoch);
     let data =
         ap::PartitionData { partition_epoch: partition.partition_epoch, ..isr(&[mine, (2, -1)]) };
-    let answer: m::AlterPartitionResponse = cluster.ask(alter(mine, id, data));
-    assert_eq!(answer.topics[0].partitions[0].isr, [1, 2]);
+    let response: m::AlterPartitionResponse = cluster.request(alter(mine, id, data));
+    assert_eq!(response.topics[0].partitions[0].isr, [1, 2]);
     assert_eq!(cluster.image().partition(id, P0).unwrap().elr.len(), 0);
 }
 
 #[test]
-fn directories_are_assigned_as_observed() {
+fn directory_assignment_matches_kafka() {
     let mut cluster = Cluster::brokers(&[7]);
     let id = cluster.create("t", &[&[7]]);
     let epoch = cluster.heartbeat(7).broker_epoch;
@@ -277,14 +282,14 @@ fn directories_are_assigned_as_observed() {
             ..Default::default()
         }
     };
-    let code = |answer: m::AssignReplicasToDirsResponse| {
-        answer.directories[0].topics[0].partitions[0].error_code
+    let code = |response: m::AssignReplicasToDirsResponse| {
+        response.directories[0].topics[0].partitions[0].error_code
     };
     assert!(cluster.records(request(epoch, dir(7), id)).is_empty(), "it is there already");
-    assert_eq!(code(cluster.ask(request(epoch, dir(9), id))), 0);
+    assert_eq!(code(cluster.request(request(epoch, dir(9), id))), 0);
     assert_eq!(cluster.image().partition(id, P0).unwrap().directories, [dir(9)]);
-    assert_eq!(code(cluster.ask(request(epoch, dir(7), Uuid::from_u128(77)))), 100);
-    let stale: m::AssignReplicasToDirsResponse = cluster.ask(request(epoch - 1, dir(7), id));
+    assert_eq!(code(cluster.request(request(epoch, dir(7), Uuid::from_u128(77)))), 100);
+    let stale: m::AssignReplicasToDirsResponse = cluster.request(request(epoch - 1, dir(7), id));
     assert_eq!(stale.error_code, 77);
 }
 
@@ -292,14 +297,14 @@ fn directories_are_assigned_as_observed() {
 fn a_delayed_duplicate_of_a_rejected_proposal_is_not_committed() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     let id = cluster.create("t", &[&[1, 2]]);
-    cluster.beat(2, true, false);
+    cluster.send_heartbeat(2, true, false);
     let leader = (1, cluster.heartbeat(1).broker_epoch);
     let mut request =
         alter(leader, id, ap::PartitionData { partition_epoch: 1, ..isr(&[leader, (2, -1)]) });
     ottla_metadata::fence_duplicates(&mut request);
     for code in [107, 95] {
-        let response: m::AlterPartitionResponse = cluster.ask(request.clone());
+        let response: m::AlterPartitionResponse = cluster.request(request.clone());
         assert_eq!(response.topics[0].partitions[0].error_code, code);
-        cluster.beat(2, false, false);
+        cluster.send_heartbeat(2, false, false);
     }
 }

@@ -39,7 +39,7 @@ fn request(resources: Vec<alter::AlterConfigsResource>) -> m::IncrementalAlterCo
 }
 
 #[test]
-fn alterations_answer_as_observed() {
+fn alter_configs_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1]);
     cluster.create("t", &[&[1]]);
     let set = |key, value| vec![(key, SET, Some(value))];
@@ -78,9 +78,9 @@ fn alterations_answer_as_observed() {
         (TOPIC, "t", set("min.insync.replicas", "0"), 40),
     ];
     for (kind, name, changes, code) in rows {
-        let answer: m::IncrementalAlterConfigsResponse =
-            cluster.ask(request(vec![resource(kind, name, &changes)]));
-        let result = &answer.responses[0];
+        let response: m::IncrementalAlterConfigsResponse =
+            cluster.request(request(vec![resource(kind, name, &changes)]));
+        let result = &response.responses[0];
         assert_eq!(
             result.error_code, code,
             "{kind} {name} {changes:?}: {:?}",
@@ -99,12 +99,12 @@ fn alterations_answer_as_observed() {
 }
 
 #[test]
-fn a_resource_named_twice_is_refused_both_times() {
+fn both_entries_of_a_duplicate_resource_are_rejected() {
     let mut cluster = Cluster::brokers(&[1]);
     cluster.create("t", &[&[1]]);
     let one = || resource(TOPIC, "t", &[("retention.ms", SET, Some("5"))]);
-    let answer: m::IncrementalAlterConfigsResponse = cluster.ask(request(vec![one(), one()]));
-    assert_eq!(answer.responses.iter().map(|r| r.error_code).collect::<Vec<_>>(), [42, 42]);
+    let response: m::IncrementalAlterConfigsResponse = cluster.request(request(vec![one(), one()]));
+    assert_eq!(response.responses.iter().map(|r| r.error_code).collect::<Vec<_>>(), [42, 42]);
     let dry = m::IncrementalAlterConfigsRequest { validate_only: true, ..request(vec![one()]) };
     assert!(cluster.records(dry).is_empty());
 }
@@ -125,7 +125,7 @@ fn a_new_min_isr_clears_the_eligible_leader_replicas() {
 }
 
 #[test]
-fn replacing_drops_what_is_not_named_but_the_clusters_min_isr() {
+fn alter_configs_deletes_omitted_keys_except_the_cluster_wide_min_isr() {
     let mut cluster = Cluster::brokers(&[1]);
     cluster.create("t", &[&[1]]);
     let sets = [("retention.ms", SET, Some("5")), ("segment.ms", SET, Some("7"))];
@@ -135,19 +135,19 @@ fn replacing_drops_what_is_not_named_but_the_clusters_min_isr() {
         value: Some(value.into()),
         ..Default::default()
     };
-    let wish = |kind, name: &str, configs| replace::AlterConfigsResource {
+    let requested = |kind, name: &str, configs| replace::AlterConfigsResource {
         resource_type: kind,
         resource_name: name.into(),
         configs,
         ..Default::default()
     };
     let resources = vec![
-        wish(TOPIC, "t", vec![config("segment.ms", "8")]),
-        wish(BROKER, "", vec![config("log.retention.ms", "5")]),
+        requested(TOPIC, "t", vec![config("segment.ms", "8")]),
+        requested(BROKER, "", vec![config("log.retention.ms", "5")]),
     ];
-    let answer: m::AlterConfigsResponse =
-        cluster.ask(m::AlterConfigsRequest { resources, ..Default::default() });
-    assert_eq!(answer.responses.iter().map(|r| r.error_code).collect::<Vec<_>>(), [0, 0]);
+    let response: m::AlterConfigsResponse =
+        cluster.request(m::AlterConfigsRequest { resources, ..Default::default() });
+    assert_eq!(response.responses.iter().map(|r| r.error_code).collect::<Vec<_>>(), [0, 0]);
     let map = cluster.image().config(&ConfigResource::topic("t")).unwrap();
     assert_eq!(
         map.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect::<Vec<_>>(),
@@ -185,7 +185,7 @@ fn internal_topics_are_never_tiered_and_tiered_topics_never_compacted() {
         };
         let create =
             m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1, ..Default::default() };
-        let response: m::CreateTopicsResponse = cluster.ask(create);
+        let response: m::CreateTopicsResponse = cluster.request(create);
         assert_eq!(response.topics[0].error_code, code, "{name}");
     }
     cluster.create(METADATA, &[&[1]]);
@@ -201,7 +201,7 @@ fn internal_topics_are_never_tiered_and_tiered_topics_never_compacted() {
         (BROKER, "", "log.cleanup.policy", "compact", 0),
     ] {
         let response: m::IncrementalAlterConfigsResponse =
-            cluster.ask(request(vec![resource(kind, name, &[(key, SET, Some(value))])]));
+            cluster.request(request(vec![resource(kind, name, &[(key, SET, Some(value))])]));
         let result = &response.responses[0];
         assert_eq!(result.error_code, code, "{name} {key}={value}: {:?}", result.error_message);
     }

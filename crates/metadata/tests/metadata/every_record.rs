@@ -13,7 +13,7 @@ use ottla_protocol::{MetadataRecord, Uuid};
 fn full() -> Image {
     let mut cluster = Cluster::brokers(&[1, 2]);
     cluster.create("a.b", &[&[1, 2], &[2, 1]]);
-    cluster.beat(2, true, false);
+    cluster.send_heartbeat(2, true, false);
     let mut image = cluster.image().clone();
     let records: Vec<MetadataRecord> = vec![
         m::RegisterControllerRecord {
@@ -96,7 +96,7 @@ fn every_record_type_survives_a_snapshot() {
 }
 
 #[test]
-fn what_was_removed_is_gone() {
+fn a_snapshot_omits_removed_metadata() {
     let mut image = full();
     let topic = image.topic("a.b").unwrap().id;
     let epoch = |id| image.broker(BrokerId(id)).unwrap().epoch;
@@ -141,11 +141,11 @@ fn what_was_removed_is_gone() {
 }
 
 #[test]
-fn a_record_that_does_not_fit_is_an_error_and_changes_nothing() {
+fn an_inconsistent_record_is_an_error_and_changes_nothing() {
     let image = full();
     let nowhere = Uuid::from_u128(77);
     let topic_id = image.topic("a.b").unwrap().id;
-    let misfits: Vec<MetadataRecord> = vec![
+    let inconsistent: Vec<MetadataRecord> = vec![
         m::TopicRecord { name: "a.b".into(), topic_id: nowhere, ..Default::default() }.into(),
         m::PartitionRecord { topic_id: nowhere, ..Default::default() }.into(),
         m::PartitionRecord {
@@ -170,7 +170,7 @@ fn a_record_that_does_not_fit_is_an_error_and_changes_nothing() {
         m::BrokerRegistrationChangeRecord { broker_id: 9, ..Default::default() }.into(),
         m::BeginTransactionRecord::default().into(),
     ];
-    for record in &misfits {
+    for record in &inconsistent {
         let mut changed = image.clone();
         assert!(changed.apply(record).is_err(), "{record:?}");
         assert_eq!(changed, image, "{record:?}");
@@ -178,7 +178,7 @@ fn a_record_that_does_not_fit_is_an_error_and_changes_nothing() {
 }
 
 #[test]
-fn a_change_shares_what_it_does_not_touch() {
+fn images_share_unchanged_partitions() {
     let before = full();
     let mut after = before.clone();
     let topic_id = before.topic("a.b").unwrap().id;

@@ -52,7 +52,7 @@ impl World {
             let rack = Some(format!("rack-{}", id % 2).into());
             let request = registration(id, incarnation(id as u128));
             cluster.run(m::BrokerRegistrationRequest { rack, ..request });
-            cluster.beat(id, false, false);
+            cluster.send_heartbeat(id, false, false);
         }
         cluster.create("t", &[&ids]);
         let brokers = ids.iter().map(|id| (*id, Broker::default())).collect();
@@ -91,7 +91,7 @@ impl World {
             }
         }
         if let Some(request) = broker.in_flight.take_if(|_| !self.muted.contains(&id)) {
-            let interval = broker.observer.on_response(&self.cluster.ask(request), now);
+            let interval = broker.observer.on_response(&self.cluster.request(request), now);
             let interval_ms = interval.map_or(2000, |interval| interval.as_millis() as u64);
             broker.next_heartbeat_ms = self.cluster.millis + interval_ms;
             broker.heartbeats += 1;
@@ -244,7 +244,7 @@ fn early_fencing_does_not_admit_a_second_process_with_the_same_id() {
     assert_eq!(world.freeze(3), 3);
     for error in [ErrorCode::DuplicateBrokerRegistration, ErrorCode::None] {
         let response: m::BrokerRegistrationResponse =
-            world.cluster.ask(registration(3, incarnation(99)));
+            world.cluster.request(registration(3, incarnation(99)));
         assert_eq!(response.error_code, error.code());
         world.run_for(6500);
     }
@@ -362,8 +362,8 @@ fn a_broker_that_becomes_the_last_isr_member_after_the_verdict_keeps_its_session
         world.cluster.controller.review_silent_brokers(Duration::ZERO, now);
     }
     // Broker 2 leaves the ISR and is unfenced again before the controller acts on the verdict.
-    world.cluster.beat(2, true, false);
-    world.cluster.beat(2, false, false);
+    world.cluster.send_heartbeat(2, true, false);
+    world.cluster.send_heartbeat(2, false, false);
     world.cluster.run(Command::FenceStale);
     assert!(world.cluster.image().is_alive(BrokerId(3)));
 }

@@ -42,7 +42,7 @@ impl Healing {
 
     fn kill(&mut self, id: i32) {
         self.running.remove(&id);
-        self.cluster.beat(id, true, false);
+        self.cluster.send_heartbeat(id, true, false);
     }
 
     fn start(&mut self, id: i32) {
@@ -58,7 +58,7 @@ impl Healing {
             self.cluster.millis += 1000;
             for (id, free) in self.running.clone() {
                 let is_requested =
-                    StorageReport::is_requested(&self.cluster.beat(id, false, false));
+                    StorageReport::is_requested(&self.cluster.send_heartbeat(id, false, false));
                 if let Some(free) = free.filter(|_| is_requested) {
                     self.report(id, free);
                 }
@@ -102,12 +102,13 @@ impl Healing {
             };
             let data =
                 TopicData { topic_id: topic.id, partitions: vec![partition], ..Default::default() };
-            let response: m::AlterPartitionResponse = self.cluster.ask(m::AlterPartitionRequest {
-                broker_id: state.leader.0,
-                broker_epoch: self.cluster.heartbeat(state.leader.0).broker_epoch,
-                topics: vec![data],
-                ..Default::default()
-            });
+            let response: m::AlterPartitionResponse =
+                self.cluster.request(m::AlterPartitionRequest {
+                    broker_id: state.leader.0,
+                    broker_epoch: self.cluster.heartbeat(state.leader.0).broker_epoch,
+                    topics: vec![data],
+                    ..Default::default()
+                });
             assert_eq!(response.topics[0].partitions[0].error_code, 0);
         }
     }

@@ -63,8 +63,9 @@ fn the_first_activation_writes_what_kafka_writes() {
     let theirs = versioned(&data_batches(LOG)[0]);
     let ours = |min_isr| bootstrap::activation_records(&bootstrap::format_records(&[]), min_isr);
     assert_eq!(ours(1), theirs);
-    let of_the_file = ConfigResource::default_broker().to_record("min.insync.replicas", Some("2"));
-    assert!(ours(2).contains(&of_the_file));
+    let static_min_isr =
+        ConfigResource::default_broker().to_record("min.insync.replicas", Some("2"));
+    assert!(ours(2).contains(&static_min_isr));
 }
 
 #[test]
@@ -109,7 +110,7 @@ fn a_snapshot_gives_the_same_image_after_every_batch() {
 }
 
 #[test]
-fn an_open_transaction_is_not_shown() {
+fn an_open_transaction_is_not_visible() {
     let batch = data_batches(LOG)[0];
     let records: Vec<_> = versioned(&batch).into_iter().map(|record| record.record).collect();
     let (_, open) = records.split_last().unwrap();

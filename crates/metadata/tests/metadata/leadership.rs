@@ -22,7 +22,7 @@ fn propose(cluster: &mut Cluster, isr: &[i32]) -> i16 {
         topics: vec![TopicData { topic_id, partitions: vec![partition], ..Default::default() }],
         ..Default::default()
     };
-    cluster.ask::<m::AlterPartitionResponse>(request).topics[0].partitions[0].error_code
+    cluster.request::<m::AlterPartitionResponse>(request).topics[0].partitions[0].error_code
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn a_reassignment_waits_for_a_retained_replica_only_if_the_replication_factor_sh
     for (target, waits) in [(vec![1, 2, 4], false), (vec![2, 4], true)] {
         let mut cluster = Cluster::brokers(&[1, 2, 3, 4]);
         cluster.create("t", &[&[1, 2, 3]]);
-        cluster.beat(2, true, false);
+        cluster.send_heartbeat(2, true, false);
         let partitions =
             vec![ReassignablePartition { replicas: Some(target), ..Default::default() }];
         let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
@@ -58,7 +58,7 @@ fn a_rack_that_is_down_gets_a_replica_before_another_rack_gets_two() {
     for (id, rack) in [(1, "a"), (2, "a"), (3, "b"), (4, "c")] {
         let request = registration(id, incarnation(id as u128));
         cluster.run(m::BrokerRegistrationRequest { rack: Some(rack.into()), ..request });
-        cluster.beat(id, id == 4, false);
+        cluster.send_heartbeat(id, id == 4, false);
     }
     let random = &mut ottla_metadata::SplitMix64(1);
     for factor in [2, 3] {
@@ -102,7 +102,7 @@ fn enabling_unclean_elections_elects_leaders_in_bounded_rounds() {
     let mut cluster = Cluster::brokers(&[1, 2]);
     cluster.create("t", &vec![&[1, 2][..]; 1200]);
     for (id, fenced) in [(2, true), (1, true), (2, false)] {
-        cluster.beat(id, fenced, false);
+        cluster.send_heartbeat(id, fenced, false);
     }
     assert!(cluster.controller.take_notices()[0].starts_with("partition t-0 stays offline"));
     assert_eq!(check_at(&mut cluster, 300_000), 0);

@@ -27,7 +27,7 @@ fn crashed_apart(millis: u64) -> [Cluster; 2] {
         cluster.create("t", &[&[1, 2, 3]]);
         for id in 1..=3 {
             cluster.millis += millis;
-            cluster.beat(id, true, false);
+            cluster.send_heartbeat(id, true, false);
         }
         cluster
     })
@@ -100,9 +100,9 @@ fn a_replaced_directory_is_not_trusted_after_clean_restarts() {
                 ..unclean(&cluster, 3)
             });
             cluster.assign(3, dir(30));
-            cluster.beat(3, false, false);
+            cluster.send_heartbeat(3, false, false);
             assert_eq!(cluster.partition().leader(), None);
-            cluster.beat(3, true, false);
+            cluster.send_heartbeat(3, true, false);
         }
         report(&mut cluster, 3, 0);
         report(&mut cluster, 1, 100);
@@ -124,7 +124,7 @@ fn reports_of_an_earlier_process_or_leader_epoch_do_not_count() {
     for mut cluster in crashed() {
         restart(&mut cluster, &[1, 2, 3]);
         report(&mut cluster, 1, 100);
-        cluster.beat(1, true, false);
+        cluster.send_heartbeat(1, true, false);
         restart(&mut cluster, &[1]);
         let stale = LogReport { leader_epoch: LeaderEpoch(0), ..log(&cluster, 0, 100) };
         send(&mut cluster, 1, &[stale]);
@@ -162,13 +162,13 @@ fn a_live_replica_whose_directory_failed_long_before_the_outage_is_skipped() {
         let mut cluster = Cluster::brokers(&[1]);
         let log_dirs = vec![dir(3), dir(30)];
         cluster.run(m::BrokerRegistrationRequest { log_dirs, ..unclean(&cluster, 3) });
-        cluster.beat(3, false, false);
+        cluster.send_heartbeat(3, false, false);
         cluster.create("t", &[&[1, 3]]);
         cluster.assign(3, dir(30));
         let offline_log_dirs = vec![dir(30)];
         cluster.run(m::BrokerHeartbeatRequest { offline_log_dirs, ..cluster.heartbeat(3) });
         cluster.millis += failed_ms;
-        cluster.beat(1, true, false);
+        cluster.send_heartbeat(1, true, false);
         restart(&mut cluster, &[1]);
         send(&mut cluster, 3, &[]);
         assert_eq!(report(&mut cluster, 1, 100), -1);
@@ -233,7 +233,7 @@ fn an_unclean_election_clears_the_elr() {
     cluster.configure("min.insync.replicas", "2");
     cluster.configure("unclean.leader.election.enable", "true");
     for id in 1..=3 {
-        cluster.beat(id, true, false);
+        cluster.send_heartbeat(id, true, false);
     }
     assert_eq!(report(&mut cluster, 1, 5), 1);
     assert_eq!(cluster.partition().elr, []);

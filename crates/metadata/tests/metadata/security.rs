@@ -10,7 +10,7 @@ use ottla_protocol::messages::create_acls_request::AclCreation;
 use ottla_protocol::messages::delete_acls_request::DeleteAclsFilter;
 
 /// Builds an ACL that allows `principal` to read `topic`.
-fn rule(principal: &str, topic: &str) -> AclCreation {
+fn acl(principal: &str, topic: &str) -> AclCreation {
     AclCreation {
         resource_type: 2,
         resource_name: topic.into(),
@@ -24,9 +24,9 @@ fn rule(principal: &str, topic: &str) -> AclCreation {
 }
 
 #[test]
-fn a_rule_is_made_once_and_only_if_it_means_something() {
+fn acls_are_validated_and_deduplicated() {
     let mut cluster = Cluster::new();
-    let good = rule("User:al", "t");
+    let good = acl("User:al", "t");
     let with = |change: fn(&mut AclCreation)| {
         let mut creation = good.clone();
         change(&mut creation);
@@ -35,22 +35,22 @@ fn a_rule_is_made_once_and_only_if_it_means_something() {
     let rows = [
         (vec![good.clone(), good.clone()], vec![0, 0], 1),
         (vec![good.clone()], vec![0], 0),
-        (vec![with(|rule| rule.host = "10.0.0.0/8".into())], vec![0], 1),
-        (vec![with(|rule| rule.host = "10.0.0.0/33".into())], vec![42], 0),
-        (vec![with(|rule| rule.host = "".into())], vec![42], 0),
-        (vec![with(|rule| rule.principal = "al".into())], vec![42], 0),
-        (vec![with(|rule| rule.resource_name = "".into())], vec![42], 0),
-        (vec![with(|rule| rule.resource_type = 4)], vec![42], 0),
-        (vec![with(|rule| rule.operation = 1)], vec![42], 0),
-        (vec![with(|rule| rule.resource_pattern_type = 2)], vec![42], 0),
-        (vec![with(|rule| rule.permission_type = 1), rule("User:bo", "t")], vec![42, 0], 1),
+        (vec![with(|acl| acl.host = "10.0.0.0/8".into())], vec![0], 1),
+        (vec![with(|acl| acl.host = "10.0.0.0/33".into())], vec![42], 0),
+        (vec![with(|acl| acl.host = "".into())], vec![42], 0),
+        (vec![with(|acl| acl.principal = "al".into())], vec![42], 0),
+        (vec![with(|acl| acl.resource_name = "".into())], vec![42], 0),
+        (vec![with(|acl| acl.resource_type = 4)], vec![42], 0),
+        (vec![with(|acl| acl.operation = 1)], vec![42], 0),
+        (vec![with(|acl| acl.resource_pattern_type = 2)], vec![42], 0),
+        (vec![with(|acl| acl.permission_type = 1), acl("User:bo", "t")], vec![42, 0], 1),
     ];
-    for (creations, codes, made) in rows {
+    for (creations, codes, created) in rows {
         let request = m::CreateAclsRequest { creations, ..Default::default() };
         let (records, response) = cluster.run(request.clone());
-        let answer = m::CreateAclsResponse::try_from(response).unwrap();
-        let told: Vec<_> = answer.results.iter().map(|result| result.error_code).collect();
-        assert_eq!((told, records.len()), (codes, made), "{request:?}");
+        let response = m::CreateAclsResponse::try_from(response).unwrap();
+        let actual: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
+        assert_eq!((actual, records.len()), (codes, created), "{request:?}");
     }
     let of = |principal: Option<&str>| DeleteAclsFilter {
         resource_type_filter: 1,
@@ -64,14 +64,14 @@ fn a_rule_is_made_once_and_only_if_it_means_something() {
     };
     let filters = vec![of(Some("User:al")), of(None), of(Some("User:zo"))];
     let (records, response) = cluster.run(m::DeleteAclsRequest { filters, ..Default::default() });
-    let answer = m::DeleteAclsResponse::try_from(response).unwrap();
-    let found: Vec<_> = answer.filter_results.iter().map(|r| r.matching_acls.len()).collect();
+    let response = m::DeleteAclsResponse::try_from(response).unwrap();
+    let found: Vec<_> = response.filter_results.iter().map(|r| r.matching_acls.len()).collect();
     assert_eq!((found, records.len()), (vec![2, 3, 0], 3), "a rule is deleted once");
     assert!(cluster.image().rules().is_empty());
 }
 
 #[test]
-fn a_token_lives_as_long_as_it_is_renewed_and_may() {
+fn a_token_can_be_renewed_up_to_its_maximum_lifetime() {
     let secret = [("delegation.token.secret.key", "secret")];
     let (broker, _) = BrokerConfig::load(None, &secret).unwrap();
     let config = crate::common::config();
@@ -84,9 +84,9 @@ fn a_token_lives_as_long_as_it_is_renewed_and_may() {
     let hours = |count: i64| count * 3_600_000;
     let create =
         m::CreateDelegationTokenRequest { max_lifetime_ms: hours(48), ..Default::default() };
-    let made: m::CreateDelegationTokenResponse = cluster.ask(create);
-    assert_eq!((made.error_code, made.hmac.len()), (0, 64));
-    assert_eq!(made.expiry_timestamp_ms, made.issue_timestamp_ms + hours(24));
+    let created: m::CreateDelegationTokenResponse = cluster.request(create);
+    assert_eq!((created.error_code, created.hmac.len()), (0, 64));
+    assert_eq!(created.expiry_timestamp_ms, created.issue_timestamp_ms + hours(24));
     let renew = |hmac: &[u8], period| m::RenewDelegationTokenRequest {
         hmac: hmac.to_vec().into(),
         renew_period_ms: period,
@@ -94,20 +94,20 @@ fn a_token_lives_as_long_as_it_is_renewed_and_may() {
     };
     cluster.millis += 3_600_000;
     for (request, code, expiry) in [
-        (renew(&made.hmac, hours(2)), 0, made.issue_timestamp_ms + hours(3)),
-        (renew(&made.hmac, -1), 0, made.issue_timestamp_ms + hours(25)),
-        (renew(&made.hmac, hours(100)), 0, made.issue_timestamp_ms + hours(25)),
+        (renew(&created.hmac, hours(2)), 0, created.issue_timestamp_ms + hours(3)),
+        (renew(&created.hmac, -1), 0, created.issue_timestamp_ms + hours(25)),
+        (renew(&created.hmac, hours(100)), 0, created.issue_timestamp_ms + hours(25)),
         (renew(&[1; 64], -1), 62, -1),
     ] {
-        let answer: m::RenewDelegationTokenResponse = cluster.ask(request);
-        assert_eq!((answer.error_code, answer.expiry_timestamp_ms), (code, expiry));
+        let response: m::RenewDelegationTokenResponse = cluster.request(request);
+        assert_eq!((response.error_code, response.expiry_timestamp_ms), (code, expiry));
     }
     cluster.millis += 23 * 3_600_000 + 1;
-    let last: m::RenewDelegationTokenResponse = cluster.ask(renew(&made.hmac, -1));
-    assert_eq!(last.expiry_timestamp_ms, made.max_timestamp_ms);
+    let last: m::RenewDelegationTokenResponse = cluster.request(renew(&created.hmac, -1));
+    assert_eq!(last.expiry_timestamp_ms, created.max_timestamp_ms);
     // The controller removes the token once it has expired.
     cluster.millis += 50 * 3_600_000;
-    let late: m::RenewDelegationTokenResponse = cluster.ask(renew(&made.hmac, -1));
+    let late: m::RenewDelegationTokenResponse = cluster.request(renew(&created.hmac, -1));
     assert_eq!(late.error_code, 66);
     for command in cluster.controller.due(cluster.now()) {
         cluster.run(command);
@@ -117,7 +117,7 @@ fn a_token_lives_as_long_as_it_is_renewed_and_may() {
 
 #[test]
 fn without_a_secret_there_are_no_tokens() {
-    let answer: m::CreateDelegationTokenResponse =
-        Cluster::new().ask(m::CreateDelegationTokenRequest::default());
-    assert_eq!(answer.error_code, 61);
+    let response: m::CreateDelegationTokenResponse =
+        Cluster::new().request(m::CreateDelegationTokenRequest::default());
+    assert_eq!(response.error_code, 61);
 }

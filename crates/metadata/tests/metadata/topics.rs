@@ -39,15 +39,15 @@ fn create(topics: Vec<CreatableTopic>) -> m::CreateTopicsRequest {
 }
 
 #[test]
-fn a_topic_is_its_record_its_configs_and_its_partitions() {
+fn creating_a_topic_writes_topic_config_and_partition_records() {
     let mut cluster = Cluster::brokers(&[1]);
     let config = CreatableTopicConfig {
         name: "retention.ms".into(),
         value: Some("1000".into()),
         ..Default::default()
     };
-    let wish = CreatableTopic { configs: vec![config], ..topic("a.b", 3, 1) };
-    let (records, response) = cluster.run(create(vec![wish]));
+    let requested = CreatableTopic { configs: vec![config], ..topic("a.b", 3, 1) };
+    let (records, response) = cluster.run(create(vec![requested]));
     let names: Vec<_> = records.iter().map(|r| ottla_metadata::record_name(&r.record)).collect();
     assert_eq!(
         names,
@@ -59,8 +59,8 @@ fn a_topic_is_its_record_its_configs_and_its_partitions() {
         (partition.isr.as_slice(), partition.directories.as_slice()),
         (&[1][..], &[dir(1)][..])
     );
-    let answer = m::CreateTopicsResponse::try_from(response).unwrap();
-    let result = &answer.topics[0];
+    let response = m::CreateTopicsResponse::try_from(response).unwrap();
+    let result = &response.topics[0];
     assert_eq!((result.error_code, result.num_partitions, result.replication_factor), (0, 3, 1));
     assert_eq!(result.configs.as_ref().map(Vec::len), Some(37));
     let image = cluster.image();
@@ -69,7 +69,7 @@ fn a_topic_is_its_record_its_configs_and_its_partitions() {
 }
 
 #[test]
-fn create_topics_answers_as_observed() {
+fn create_topics_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1]);
     cluster.create("old", &[&[1]]);
     cluster.create("ct_c", &[&[1]]);
@@ -105,10 +105,10 @@ fn create_topics_answers_as_observed() {
         ("metadata log", topic("__cluster_metadata", 1, 1), 42),
         ("10001 partitions", topic("n2", 10_001, 1), 44),
     ];
-    for (what, wish, code) in rows {
+    for (what, requested, code) in rows {
         let before = cluster.image().topic_count();
-        let answer: m::CreateTopicsResponse = cluster.ask(create(vec![wish]));
-        let result = &answer.topics[0];
+        let response: m::CreateTopicsResponse = cluster.request(create(vec![requested]));
+        let result = &response.topics[0];
         assert_eq!(result.error_code, code, "{what}: {:?}", result.error_message);
         assert_eq!(result.error_message.is_some(), code != 0, "{what}");
         assert_eq!(cluster.image().topic_count(), before + usize::from(code == 0), "{what}");
@@ -124,19 +124,20 @@ fn create_topics_answers_as_observed() {
 }
 
 #[test]
-fn a_request_is_checked_against_itself() {
+fn duplicate_and_colliding_names_in_one_request_are_rejected() {
     let mut cluster = Cluster::brokers(&[1]);
     let twice = create(vec![topic("a", 1, 1), topic("b", 1, 1), topic("a", 2, 1)]);
-    let answer: m::CreateTopicsResponse = cluster.ask(twice);
-    let codes: Vec<_> = answer.topics.iter().map(|t| (t.name.to_string(), t.error_code)).collect();
+    let response: m::CreateTopicsResponse = cluster.request(twice);
+    let codes: Vec<_> =
+        response.topics.iter().map(|t| (t.name.to_string(), t.error_code)).collect();
     assert_eq!(codes, [("a".to_owned(), 42), ("b".to_owned(), 0)]);
     let colliding: m::CreateTopicsResponse =
-        cluster.ask(create(vec![topic("x.y", 1, 1), topic("x_y", 1, 1)]));
+        cluster.request(create(vec![topic("x.y", 1, 1), topic("x_y", 1, 1)]));
     assert_eq!((colliding.topics[0].error_code, colliding.topics[1].error_code), (0, 17));
-    let none: m::CreateTopicsResponse = cluster.ask(create(vec![]));
+    let none: m::CreateTopicsResponse = cluster.request(create(vec![]));
     assert_eq!(none.topics.len(), 0);
     let late = m::CreateTopicsRequest { timeout_ms: 0, ..create(vec![topic("c", 1, 1)]) };
-    let late: m::CreateTopicsResponse = cluster.ask(late);
+    let late: m::CreateTopicsResponse = cluster.request(late);
     assert_eq!((late.topics[0].error_code, &late.topics[0].error_message), (7, &None));
     let dry = m::CreateTopicsRequest { validate_only: true, ..create(vec![topic("d", 4, 1)]) };
     let (records, response) = cluster.run(dry);
@@ -145,7 +146,7 @@ fn a_request_is_checked_against_itself() {
 }
 
 #[test]
-fn delete_topics_answers_as_observed() {
+fn delete_topics_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1]);
     let ids: Vec<Uuid> =
         ["d1", "d2", "d3", "d4"].iter().map(|name| cluster.create(name, &[&[1]])).collect();
@@ -166,8 +167,8 @@ fn delete_topics_answers_as_observed() {
         let what = format!("{state:?}");
         let request =
             m::DeleteTopicsRequest { topics: vec![state], timeout_ms: 1000, ..Default::default() };
-        let answer: m::DeleteTopicsResponse = cluster.ask(request);
-        let result = &answer.responses[0];
+        let response: m::DeleteTopicsResponse = cluster.request(request);
+        let result = &response.responses[0];
         assert_eq!((result.error_code, result.name.as_deref()), (code, name), "{what}");
     }
     assert!(cluster.image().topic("d1").is_none() && cluster.image().topic_by_id(ids[1]).is_none());
@@ -176,12 +177,12 @@ fn delete_topics_answers_as_observed() {
         timeout_ms: 1000,
         ..Default::default()
     };
-    let old: m::DeleteTopicsResponse = cluster.ask(old);
+    let old: m::DeleteTopicsResponse = cluster.request(old);
     let codes: Vec<_> = old.responses.iter().map(|r| r.error_code).collect();
     assert_eq!(codes, [42, 0]);
     let both = vec![by(Some("d4"), Uuid::ZERO), by(None, ids[3])];
     let both = m::DeleteTopicsRequest { topics: both, timeout_ms: 1000, ..Default::default() };
-    let both: m::DeleteTopicsResponse = cluster.ask(both);
+    let both: m::DeleteTopicsResponse = cluster.request(both);
     assert_eq!(both.responses.iter().map(|r| r.error_code).collect::<Vec<_>>(), [42]);
     assert!(cluster.image().topic("d4").is_some(), "an invalid request deletes nothing");
 }
@@ -206,10 +207,10 @@ fn deleting_a_topic_frees_its_name_and_drops_its_configs() {
 }
 
 #[test]
-fn create_partitions_answers_as_observed() {
+fn create_partitions_errors_match_kafka() {
     let mut cluster = Cluster::brokers(&[1]);
     cluster.create("t", &[&[1]]);
-    let wish = |name: &str, count: i32, given: Option<&[&[i32]]>| CreatePartitionsTopic {
+    let requested = |name: &str, count: i32, given: Option<&[&[i32]]>| CreatePartitionsTopic {
         name: name.into(),
         count,
         assignments: given.map(|all| {
@@ -222,34 +223,37 @@ fn create_partitions_answers_as_observed() {
         ..Default::default()
     };
     let rows = [
-        ("1 to 3", wish("t", 3, None), 0, false),
-        ("same", wish("t", 3, None), 37, true),
-        ("fewer", wish("t", 2, None), 37, true),
-        ("0", wish("t", 0, None), 37, true),
-        ("unknown", wish("no", 2, None), 3, false),
-        ("too few assignments", wish("t", 5, Some(&[&[1]])), 39, true),
-        ("unknown broker", wish("t", 4, Some(&[&[77]])), 39, true),
-        ("other factor", wish("t", 4, Some(&[&[1, 1]])), 39, true),
-        ("assigned", wish("t", 4, Some(&[&[1]])), 0, false),
-        ("too many", wish("t", 20_000, None), 44, true),
+        ("1 to 3", requested("t", 3, None), 0, false),
+        ("same", requested("t", 3, None), 37, true),
+        ("fewer", requested("t", 2, None), 37, true),
+        ("0", requested("t", 0, None), 37, true),
+        ("unknown", requested("no", 2, None), 3, false),
+        ("too few assignments", requested("t", 5, Some(&[&[1]])), 39, true),
+        ("unknown broker", requested("t", 4, Some(&[&[77]])), 39, true),
+        ("other factor", requested("t", 4, Some(&[&[1, 1]])), 39, true),
+        ("assigned", requested("t", 4, Some(&[&[1]])), 0, false),
+        ("too many", requested("t", 20_000, None), 44, true),
     ];
-    for (what, wish, code, message) in rows {
-        let request =
-            m::CreatePartitionsRequest { topics: vec![wish], timeout_ms: 1, ..Default::default() };
-        let answer: m::CreatePartitionsResponse = cluster.ask(request);
-        let result = &answer.results[0];
+    for (what, requested, code, message) in rows {
+        let request = m::CreatePartitionsRequest {
+            topics: vec![requested],
+            timeout_ms: 1,
+            ..Default::default()
+        };
+        let response: m::CreatePartitionsResponse = cluster.request(request);
+        let result = &response.results[0];
         assert_eq!((result.error_code, result.error_message.is_some()), (code, message), "{what}");
     }
     assert_eq!(cluster.image().topic("t").unwrap().partition_count(), 4);
     let twice = m::CreatePartitionsRequest {
-        topics: vec![wish("t", 9, None), wish("t", 9, None)],
+        topics: vec![requested("t", 9, None), requested("t", 9, None)],
         timeout_ms: 1,
         ..Default::default()
     };
-    let twice: m::CreatePartitionsResponse = cluster.ask(twice);
+    let twice: m::CreatePartitionsResponse = cluster.request(twice);
     assert_eq!((twice.results.len(), twice.results[0].error_code), (1, 42));
     let dry = m::CreatePartitionsRequest {
-        topics: vec![wish("t", 9, None)],
+        topics: vec![requested("t", 9, None)],
         timeout_ms: 1,
         validate_only: true,
         ..Default::default()
@@ -295,7 +299,7 @@ fn replicas_are_spread_over_brokers_and_racks() {
         let mut request = crate::common::registration(id, crate::common::incarnation(id as u128));
         request.rack = Some(rack.into());
         cluster.records(request);
-        cluster.beat(id, false, false);
+        cluster.send_heartbeat(id, false, false);
     }
     cluster.records(create(vec![topic("t", 60, 3)]));
     let image = cluster.image();
@@ -316,7 +320,7 @@ fn replicas_are_spread_over_brokers_and_racks() {
 #[test]
 fn fenced_brokers_get_replicas_only_when_live_ones_are_too_few() {
     let mut cluster = Cluster::brokers(&[1, 2, 3]);
-    cluster.beat(3, true, false);
+    cluster.send_heartbeat(3, true, false);
     cluster.records(create(vec![topic("two", 12, 2), topic("three", 1, 3)]));
     let image = cluster.image();
     for (_, partition) in image.topic("two").unwrap().partitions() {
@@ -337,7 +341,7 @@ fn an_image_tells_which_partitions_have_changed() {
     cluster.run(Command::NoOp);
     assert!(cluster.image().shares_layout_with(&before));
 
-    cluster.beat(3, true, false);
+    cluster.send_heartbeat(3, true, false);
     assert!(!cluster.image().shares_layout_with(&before));
     let (old, new) = (before.topic("t").unwrap(), cluster.image().topic("t").unwrap());
     let changed: Vec<_> =

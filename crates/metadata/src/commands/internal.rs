@@ -3,13 +3,13 @@
 
 use ottla_protocol::messages as m;
 
-use super::{Env, shutdown, tokens};
+use super::{Env, isr_updates, tokens};
 use crate::bootstrap;
 use crate::command::{Command, Response};
 use crate::record::VersionedRecord;
 
 /// Runs a command that the controller itself has scheduled.
-pub(crate) fn own_command(
+pub(crate) fn run_internal(
     command: Command,
     env: &mut Env<'_, '_>,
 ) -> (Vec<VersionedRecord>, Response) {
@@ -30,7 +30,7 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
     if env.in_transaction {
         records.push(bootstrap::abort_record("the active controller changed"));
     }
-    if env.shown.features().next().is_none() {
+    if env.visible.features().next().is_none() {
         records.extend(bootstrap::activation_records(
             &env.config.bootstrap,
             env.config.min_insync_replicas,
@@ -40,14 +40,14 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
 }
 
 fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedRecord> {
-    let stale = env.beats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
+    let stale = env.heartbeats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
     // Fence one broker at a time, so that the next broker's elections see this one as fenced.
     let id = stale.first().copied().or_else(|| env.detector.take_verdict(env.image));
     let Some(broker) = id.and_then(|id| env.image.broker(id)).filter(|broker| !broker.fenced)
     else {
         return Vec::new();
     };
-    let mut records = shutdown::partitions_without(env, broker.id);
-    records.push(shutdown::fence_record(broker));
+    let mut records = isr_updates::remove_broker(env, broker.id);
+    records.push(isr_updates::fence_record(broker));
     records
 }

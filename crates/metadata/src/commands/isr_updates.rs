@@ -21,13 +21,13 @@ pub(super) fn fence_record(broker: &BrokerRegistration) -> VersionedRecord {
 }
 
 /// Removes a fenced or stopping broker from all ISRs. Its logs count as intact.
-pub(super) fn partitions_without(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
+pub(super) fn remove_broker(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
     remove_replicas(env, env.image, id, |_, _| Some(Departure::Clean))
 }
 
 /// Removes a broker's replicas in the `failed` directories from their ISRs. A partition's only
 /// replica stays the leader, so that clients get the storage error from its broker.
-pub(super) fn partitions_in(
+pub(super) fn remove_failed_directories(
     env: &Env<'_, '_>,
     id: BrokerId,
     failed: &[Uuid],
@@ -79,7 +79,7 @@ pub(super) fn remove_replicas(
 }
 
 /// Elects leaders for the leaderless partitions with a replica on a broker that is being unfenced.
-pub(super) fn partitions_with(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
+pub(super) fn elect_on_unfence(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
     let (image, config) = (env.image, env.config);
     let hosted = image.leaderless_partitions().filter(|one| one.partition.replicas.contains(&id));
     let elect = |Indexed { id: PartitionId { index, .. }, topic, partition }| {
@@ -95,7 +95,7 @@ pub(super) fn partitions_with(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedR
 }
 
 /// The elections that unclean recovery can decide once `earlier`, the records of `broker`'s heartbeat, are applied.
-pub(super) fn recovered_partitions(
+pub(super) fn elect_recovered(
     env: &mut Env<'_, '_>,
     broker: BrokerId,
     earlier: &[VersionedRecord],
