@@ -152,7 +152,8 @@ macro_rules! commands {
         #[derive(Debug, Clone, PartialEq)]
         pub enum Response {
             $(#[doc = concat!("The response to [`Command::", stringify!($name), "`].")] $name(m::$response),)*
-            /// The response to an internal command, which returns no data.
+            /// No data: the response to an internal command, or to a request that was dropped
+            /// because its records cannot be encoded. The client then gets UNKNOWN_SERVER_ERROR.
             Done,
         }
 

@@ -179,6 +179,10 @@ impl Controller {
             ctx,
         };
         let (records, response) = run(command, &mut env);
+        // A failed append takes the metadata log offline, which no request may cause.
+        if !records.iter().all(crate::record::VersionedRecord::is_encodable) {
+            return Ok(Outcome { records: Vec::new(), atomic: false, response: Response::Done });
+        }
         if !records.is_empty() {
             self.last_append = now;
         }

@@ -23,6 +23,13 @@ impl VersionedRecord {
     pub fn new(record: impl Into<MetadataRecord>, version: i16) -> Self {
         Self { record: record.into(), version }
     }
+
+    /// Whether the record can be written to the log, which limits a string to 32,767 bytes.
+    /// Partition records are not checked: they have no strings, and come in large numbers.
+    pub(crate) fn is_encodable(&self) -> bool {
+        matches!(self.record, MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_))
+            || self.record.encode(self.version).is_ok()
+    }
 }
 
 /// The name of a record's type in Kafka's schemas, such as `TopicRecord`.

@@ -277,6 +277,10 @@ fn records(
 ) -> Result<Vec<VersionedRecord>, ApiError> {
     let mut records: Vec<_> =
         delta.iter().map(|(key, value)| resource.to_record(key, value.as_deref())).collect();
+    if let Some(((key, _), _)) = delta.iter().zip(&records).find(|(_, one)| !one.is_encodable()) {
+        let message = format!("the value of {key} would exceed the limit of {} bytes", i16::MAX);
+        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+    }
     let Some((_, value)) =
         delta.iter().find(|(key, _)| key == MIN_ISR).filter(|_| env.image.elr_enabled())
     else {

@@ -22,7 +22,11 @@ impl Run for AssignReplicasToDirsRequest {
     type Response = AssignReplicasToDirsResponse;
 
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, AssignReplicasToDirsResponse) {
-        if let Err(code) = env.broker(self.broker_id, self.broker_epoch) {
+        let sender = match env.image.metadata_version().has_directories() {
+            true => env.broker(self.broker_id, self.broker_epoch),
+            false => Err(ErrorCode::UnsupportedVersion),
+        };
+        if let Err(code) = sender {
             return (
                 Vec::new(),
                 AssignReplicasToDirsResponse { error_code: code.code(), ..Default::default() },

@@ -195,8 +195,11 @@ impl<'a> Step<'a> {
         entries.retain(|other| *other != entry);
         entries.extend(is_throttled.then_some(entry.as_str()));
         let value = (!entries.is_empty()).then(|| entries.join(","));
-        self.push(Some(resource.to_record(THROTTLED_REPLICAS, value.as_deref())));
-        true
+        let record = resource.to_record(THROTTLED_REPLICAS, value.as_deref());
+        // If an operator's entries fill the list, the replica is copied without a throttle.
+        let fits = record.is_encodable();
+        self.push(fits.then_some(record));
+        fits
     }
 
     fn push(&mut self, record: Option<VersionedRecord>) {

@@ -308,3 +308,16 @@ fn a_delayed_duplicate_of_a_rejected_proposal_is_not_committed() {
         cluster.send_heartbeat(2, false, false);
     }
 }
+
+#[test]
+fn directories_are_not_assigned_before_the_metadata_version_supports_them() {
+    let levels = [("metadata.version", 16), ("eligible.leader.replicas.version", 0)];
+    let bootstrap = ottla_metadata::bootstrap::format_records(&levels);
+    let mut cluster =
+        Cluster::with(ottla_metadata::ControllerConfig { bootstrap, ..crate::common::config() });
+    cluster.start_broker(1, incarnation(1));
+    cluster.create("t", &[&[1]]);
+    let log_end = cluster.next;
+    cluster.assign(1, dir(1));
+    assert_eq!(cluster.next, log_end);
+}

@@ -206,3 +206,16 @@ fn internal_topics_are_never_tiered_and_tiered_topics_never_compacted() {
         assert_eq!(result.error_code, code, "{name} {key}={value}: {:?}", result.error_message);
     }
 }
+
+#[test]
+fn appending_beyond_the_size_limit_of_a_value_is_rejected() {
+    let mut cluster = Cluster::brokers(&[1]);
+    cluster.create("t", &[&[1]]);
+    for (broker, code) in [(1, 0), (2, 40)] {
+        let list = (0..3000).map(|index| format!("{index}:{broker}")).collect::<Vec<_>>().join(",");
+        let change = ("leader.replication.throttled.replicas", APPEND, Some(list.as_str()));
+        let response: m::IncrementalAlterConfigsResponse =
+            cluster.request(request(vec![resource(TOPIC, "t", &[change])]));
+        assert_eq!(response.responses[0].error_code, code);
+    }
+}

@@ -431,3 +431,13 @@ fn a_blocked_plan_is_repeated_less_often_in_a_large_cluster() {
     healing.wait(20);
     assert_eq!(healing.adding(), [3]);
 }
+
+#[test]
+fn a_full_throttle_list_does_not_stop_a_move() {
+    let mut healing = Healing::new(3, &[&[1, 3]]);
+    let full = vec!["7:7"; 8192].join(",");
+    healing.cluster.append(&[ConfigResource::topic("t").to_record(THROTTLED, Some(&full))]);
+    healing.kill(3);
+    healing.wait(DELAY_SECONDS + 10);
+    assert_eq!(healing.adding(), [2]);
+}

@@ -121,3 +121,17 @@ fn without_a_secret_there_are_no_tokens() {
         Cluster::new().request(m::CreateDelegationTokenRequest::default());
     assert_eq!(response.error_code, 61);
 }
+
+#[test]
+fn a_token_that_does_not_fit_into_a_record_is_not_created() {
+    let secret = [("delegation.token.secret.key", "secret")];
+    let broker = Arc::new(BrokerConfig::load(None, &secret).unwrap().0);
+    let mut cluster = Cluster::with(ControllerConfig { broker, ..crate::common::config() });
+    let renewers = vec![m::create_delegation_token_request::CreatableRenewers {
+        principal_type: "User".into(),
+        principal_name: "x".repeat(32_767).into(),
+        ..Default::default()
+    }];
+    let outcome = cluster.run(m::CreateDelegationTokenRequest { renewers, ..Default::default() });
+    assert_eq!(outcome, (Vec::new(), ottla_metadata::Response::Done));
+}
