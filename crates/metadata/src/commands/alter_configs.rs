@@ -17,8 +17,7 @@ use super::{Env, Run, append_item, count, invalid};
 use crate::command::ApiError;
 use crate::configs::{check_may_be_tiered, effective_broker, values};
 use crate::healing::LEDGER_KEY;
-use crate::image::ConfigResource;
-use crate::image::convert::text;
+use crate::image::{ConfigResource, TopicImage};
 use crate::record::VersionedRecord;
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -301,9 +300,29 @@ fn records(
         );
         return Err(ApiError::new(ErrorCode::InvalidConfig, message));
     }
-    if is_broker || resource.kind == ConfigResource::TOPIC {
-        let topic_name = if is_broker { text("") } else { text(&resource.name) };
-        records.push(VersionedRecord::v0(m::ClearElrRecord { topic_name, ..Default::default() }));
+    if is_broker {
+        records.extend(env.image.topics().flat_map(|topic| clear_elrs(env, topic)));
+    } else if resource.kind == ConfigResource::TOPIC
+        && let Some(topic) = env.image.topic(&resource.name)
+    {
+        records.extend(clear_elrs(env, topic));
     }
     Ok(records)
+}
+
+/// Clears a topic's ELRs with one record per partition. Kafka writes a ClearElrRecord instead, but
+/// earlier Ottla releases replay that record without bumping the partition epochs.
+fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<VersionedRecord> {
+    let version = env.image.metadata_version().partition_record();
+    let with_elr = topic
+        .partitions()
+        .filter(|(_, state)| !state.elr.is_empty() || !state.last_known_elr.is_empty());
+    let changes = with_elr.map(|(index, _)| m::PartitionChangeRecord {
+        topic_id: topic.id,
+        partition_id: index.0,
+        eligible_leader_replicas: Some(Vec::new()),
+        last_known_elr: Some(Vec::new()),
+        ..Default::default()
+    });
+    changes.map(|change| VersionedRecord::new(change, version)).collect()
 }

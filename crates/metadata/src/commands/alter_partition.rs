@@ -53,7 +53,7 @@ impl Run for AlterPartitionRequest {
                 AlterPartitionResponse { error_code: code.code(), ..Default::default() },
             );
         }
-        let mut records = Vec::new();
+        let mut records = realign_epochs(env, self);
         let mut topics = Vec::new();
         let fences_duplicates = fences_duplicates(self);
         for proposal in &self.topics {
@@ -84,6 +84,35 @@ impl Run for AlterPartitionRequest {
         }
         (records, AlterPartitionResponse { topics, ..Default::default() })
     }
+}
+
+/// Restates the partitions whose current leader has another partition epoch than the controller.
+///
+/// Usually the leader only lags, and the record changes nothing. But each node counts the epoch
+/// itself, and earlier releases did not count a ClearElrRecord. Such a drift would block ISR
+/// changes forever; a PartitionRecord ends it, because it carries the epoch itself.
+fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<VersionedRecord> {
+    /// The largest difference that counts as drift, so that no request can exhaust the epoch.
+    const DRIFT_MAX: u32 = 100;
+    let version = env.image.metadata_version().partition_record();
+    let mut records = Vec::new();
+    for topic in &request.topics {
+        for proposal in &topic.partitions {
+            let index = PartitionIndex(proposal.partition_index);
+            let Some(state) = env.image.partition(topic.topic_id, index) else { continue };
+            let is_leader = state.leader.0 == request.broker_id
+                && state.leader_epoch.0 == proposal.leader_epoch;
+            let drift = state.partition_epoch.abs_diff(proposal.partition_epoch);
+            if is_leader && (1..=DRIFT_MAX).contains(&drift) {
+                let mut record = state.to_record(topic.topic_id, index, version);
+                // The leader drops its proposal only when it sees a higher epoch.
+                record.partition_epoch =
+                    state.partition_epoch.max(proposal.partition_epoch.saturating_add(1));
+                records.push(VersionedRecord::new(record, version));
+            }
+        }
+    }
+    records
 }
 
 /// The result of an accepted ISR proposal.

@@ -185,7 +185,8 @@ impl Image {
         Ok(())
     }
 
-    /// Clears the ELRs of a topic, or of all topics if `name` is empty.
+    /// Clears the ELRs of a topic, or of all topics if `name` is empty. As in Kafka, this bumps the
+    /// epoch of each partition that changes.
     fn clear_elr_record(&mut self, name: &str) {
         let ids: Vec<Uuid> = match name {
             "" => self.topics.keys().copied().collect(),
@@ -202,6 +203,7 @@ impl Image {
             for (index, mut partition) in found {
                 partition.elr.clear();
                 partition.last_known_elr.clear();
+                partition.partition_epoch = partition.partition_epoch.saturating_add(1);
                 Arc::make_mut(topic).partitions.insert(index, Arc::new(partition));
             }
         }

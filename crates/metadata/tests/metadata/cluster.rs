@@ -321,3 +321,30 @@ fn directories_are_not_assigned_before_the_metadata_version_supports_them() {
     cluster.assign(1, dir(1));
     assert_eq!(cluster.next, log_end);
 }
+
+#[test]
+fn a_leader_whose_partition_epoch_has_drifted_agrees_with_the_controller_after_one_proposal() {
+    for (partition_epoch, code, repaired) in [(0, 95, 1), (2, 41, 3)] {
+        let mut cluster = Cluster::brokers(&[1, 2]);
+        let id = cluster.create("t", &[&[1, 2]]);
+        cluster.send_heartbeat(2, true, false);
+        let mut leaders_image = cluster.image().clone();
+        let drifted =
+            m::PartitionRecord { partition_epoch, ..cluster.partition().to_record(id, P0, 2) };
+        leaders_image.apply(&drifted.into()).unwrap();
+
+        let leader = (1, cluster.heartbeat(1).broker_epoch);
+        let proposal = ap::PartitionData { partition_epoch, ..isr(&[leader, (2, -1)]) };
+        let (records, response) = cluster.run(alter(leader, id, proposal));
+        let response = m::AlterPartitionResponse::try_from(response).unwrap();
+        assert_eq!(response.topics[0].partitions[0].error_code, code);
+        for record in &records {
+            leaders_image.apply(&record.record).unwrap();
+        }
+        assert_eq!(leaders_image.partition(id, P0), Some(cluster.partition()));
+        assert_eq!(
+            (cluster.partition().partition_epoch, cluster.partition().isr.len()),
+            (repaired, 1)
+        );
+    }
+}

@@ -111,17 +111,26 @@ fn both_entries_of_a_duplicate_resource_are_rejected() {
 
 #[test]
 fn a_new_min_isr_clears_the_eligible_leader_replicas() {
-    let mut cluster = Cluster::brokers(&[1]);
-    cluster.create("t", &[&[1]]);
     for (kind, name) in [(TOPIC, "t"), (BROKER, "")] {
-        let records = cluster.records(request(vec![resource(
-            kind,
-            name,
-            &[("min.insync.replicas", SET, Some("2"))],
-        )]));
+        let mut cluster = Cluster::brokers(&[1, 2]);
+        cluster.create("t", &[&[1], &[2]]);
+        cluster.send_heartbeat(1, true, false);
+        let change = ("min.insync.replicas", SET, Some("2"));
+        let records = cluster.records(request(vec![resource(kind, name, &[change])]));
         let names: Vec<_> = records.iter().map(|record| record_name(&record.record)).collect();
-        assert_eq!(names, ["ConfigRecord", "ClearElrRecord"], "{kind} {name}");
+        assert_eq!(names, ["ConfigRecord", "PartitionChangeRecord"], "{kind} {name}");
+        assert_eq!((cluster.partition().elr.len(), cluster.partition().partition_epoch), (0, 2));
     }
+}
+
+#[test]
+fn a_clear_elr_record_bumps_the_epochs_of_the_partitions_that_it_changes() {
+    let mut cluster = Cluster::brokers(&[1, 2]);
+    cluster.create("t", &[&[1], &[2]]);
+    cluster.send_heartbeat(1, true, false);
+    cluster.append(&[ottla_metadata::VersionedRecord::v0(m::ClearElrRecord::default())]);
+    let partitions = cluster.image().topic("t").unwrap().partitions();
+    assert_eq!(partitions.map(|(_, state)| state.partition_epoch).collect::<Vec<_>>(), [2, 0]);
 }
 
 #[test]
