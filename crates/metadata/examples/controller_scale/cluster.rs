@@ -275,7 +275,9 @@ impl Cluster {
                 ..Default::default()
             });
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            assert!(response.error_code == 0 && partitions.all(|one| one.error_code == 0));
+            let accepted = [0, ottla_protocol::ErrorCode::NewLeaderElected.code()];
+            assert_eq!(response.error_code, 0);
+            assert!(partitions.all(|one| accepted.contains(&one.error_code)));
         }
     }
 

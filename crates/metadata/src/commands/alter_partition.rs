@@ -187,6 +187,10 @@ fn alter(
         }
         _ => old.clone(),
     };
+    // The proposal completed a reassignment that removes the sender.
+    if after.leader != leader {
+        return Ok(Altered::HandedOver(record));
+    }
     Ok(Altered::Isr(Some(record), Box::new(after)))
 }
 

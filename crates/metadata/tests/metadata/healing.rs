@@ -109,7 +109,9 @@ impl Healing {
                     topics: vec![data],
                     ..Default::default()
                 });
-            assert_eq!(response.topics[0].partitions[0].error_code, 0);
+            let removes_leader = state.removing.contains(&state.leader);
+            let code = response.topics[0].partitions[0].error_code;
+            assert!(code == 0 || (code == 108 && removes_leader), "error {code}");
         }
     }
 

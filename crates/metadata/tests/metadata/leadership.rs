@@ -109,3 +109,27 @@ fn enabling_unclean_elections_elects_leaders_in_bounded_rounds() {
     cluster.configure("unclean.leader.election.enable", "TRUE");
     assert_eq!([600_000, 600_100].map(|ms| check_at(&mut cluster, ms)), [1000, 200]);
 }
+
+/// Reassigns the first partition of topic `t`. Returns the error code.
+fn reassign(cluster: &mut Cluster, target: &[i32], allow_replication_factor_change: bool) -> i16 {
+    use m::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
+    let partitions =
+        vec![ReassignablePartition { replicas: Some(target.to_vec()), ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: "t".into(), partitions, ..Default::default() }];
+    let request = m::AlterPartitionReassignmentsRequest {
+        topics,
+        allow_replication_factor_change,
+        ..Default::default()
+    };
+    let response: m::AlterPartitionReassignmentsResponse = cluster.request(request);
+    response.responses[0].partitions[0].error_code
+}
+
+#[test]
+fn a_leader_that_completes_its_own_removal_gets_new_leader_elected() {
+    let mut cluster = Cluster::brokers(&[1, 2]);
+    cluster.create("t", &[&[1]]);
+    reassign(&mut cluster, &[2], true);
+    assert_eq!(propose(&mut cluster, &[1, 2]), ErrorCode::NewLeaderElected.code());
+    assert_eq!(cluster.partition().leader, BrokerId(2));
+}
