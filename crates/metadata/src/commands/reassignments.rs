@@ -85,11 +85,11 @@ pub(crate) fn reassign(
         Some(target) => {
             let at = usize::try_from(index.0).unwrap_or(0);
             let target = check_assignment(image, at, target, None)?;
-            let original = original(partition);
-            if !factor_may_change && target.len() != original.len() {
+            let factor = partition.replicas.len().saturating_sub(partition.removing.len());
+            if !factor_may_change && target.len() != factor {
                 let message = format!(
                     "the request does not allow changing the replication factor from {} to {}",
-                    original.len(),
+                    factor,
                     target.len()
                 );
                 return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
@@ -97,7 +97,7 @@ pub(crate) fn reassign(
             let missing = |from: &[BrokerId], of: &[BrokerId]| -> Vec<BrokerId> {
                 of.iter().copied().filter(|id| !from.contains(id)).collect()
             };
-            change.adding = missing(&original, &target);
+            change.adding = missing(&original(partition), &target);
             check_not_cordoned(image, at, &missing(&partition.replicas, &target))?;
             change.removing = missing(&target, &partition.replicas);
             change.replicas = target.iter().chain(&change.removing).copied().collect();

@@ -204,7 +204,7 @@ fn a_cancelled_reassignment_leaves_the_partition_as_it_was() {
     let rejected: m::AlterPartitionReassignmentsResponse =
         cluster.request(m::AlterPartitionReassignmentsRequest {
             allow_replication_factor_change: false,
-            ..reassign("t", Some(&[3]))
+            ..reassign("t", Some(&[3, 1]))
         });
     assert_eq!(rejected.responses[0].partitions[0].error_code, 38);
     cluster.records(reassign("t", None));

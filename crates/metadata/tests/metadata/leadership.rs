@@ -133,3 +133,12 @@ fn a_leader_that_completes_its_own_removal_gets_new_leader_elected() {
     assert_eq!(propose(&mut cluster, &[1, 2]), ErrorCode::NewLeaderElected.code());
     assert_eq!(cluster.partition().leader, BrokerId(2));
 }
+
+#[test]
+fn the_replication_factor_of_a_reassigning_partition_is_that_of_its_target() {
+    let mut cluster = Cluster::brokers(&[1, 2, 3]);
+    cluster.create("t", &[&[1]]);
+    reassign(&mut cluster, &[1, 2], true);
+    assert_eq!(reassign(&mut cluster, &[1, 3], false), 0);
+    assert_eq!(reassign(&mut cluster, &[3], false), ErrorCode::InvalidReplicationFactor.code());
+}
