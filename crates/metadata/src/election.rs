@@ -285,11 +285,18 @@ pub(crate) fn min_isr(image: &Image, topic: &str, static_value: i32) -> usize {
     usize::try_from(value).unwrap_or(1)
 }
 
-/// Whether `unclean.leader.election.enable` is in effect for a topic.
-pub(crate) fn allows_unclean(image: &Image, topic: &str, static_value: bool) -> bool {
+/// Whether `unclean.leader.election.enable` is in effect for a topic. The topic's override comes
+/// first, then the dynamic config of the active `controller`, then the cluster-wide default.
+pub(crate) fn allows_unclean(
+    image: &Image,
+    topic: &str,
+    controller: BrokerId,
+    static_value: bool,
+) -> bool {
     const KEY: &str = "unclean.leader.election.enable";
     image
         .config_value(&ConfigResource::topic(topic), KEY)
+        .or_else(|| image.config_value(&ConfigResource::broker(controller), KEY))
         .or_else(|| image.config_value(&ConfigResource::default_broker(), KEY))
         .map_or(static_value, |value| value.trim().eq_ignore_ascii_case("true"))
 }

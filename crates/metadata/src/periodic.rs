@@ -64,7 +64,7 @@ impl ElectionCheck {
             }
             Kind::Unclean => {
                 let electable = image.leaderless_partitions().filter(|one| {
-                    allows_unclean(image, &one.topic.name, config.unclean_election)
+                    allows_unclean(image, &one.topic.name, config.node_id, config.unclean_election)
                         && one.partition.replicas.iter().any(|id| can_lead(one, *id))
                 });
                 electable.take(ELECTIONS_MAX).collect()

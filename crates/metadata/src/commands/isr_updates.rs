@@ -49,8 +49,12 @@ pub(super) fn remove_replicas(
     let mut records = Vec::new();
     for topic in image.topics() {
         let min_isr = election::min_isr(image, &topic.name, env.config.min_insync_replicas);
-        let unclean_election =
-            election::allows_unclean(image, &topic.name, env.config.unclean_election);
+        let unclean_election = election::allows_unclean(
+            image,
+            &topic.name,
+            env.config.node_id,
+            env.config.unclean_election,
+        );
         for (index, partition) in topic.partitions() {
             let in_isr = partition.leader == id || partition.isr.contains(&id);
             if !in_isr && !partition.elr.contains(&id) && !partition.last_known_elr.contains(&id) {
@@ -86,7 +90,7 @@ pub(super) fn elect_on_unfence(env: &Env<'_, '_>, id: BrokerId) -> Vec<Versioned
         let min_isr = election::min_isr(image, &topic.name, config.min_insync_replicas);
         let mut change = PartitionChange::new(image, topic, index, partition, min_isr);
         change.with = Some(id);
-        if election::allows_unclean(image, &topic.name, config.unclean_election) {
+        if election::allows_unclean(image, &topic.name, config.node_id, config.unclean_election) {
             change.election = Election::Unclean;
         }
         change.build()

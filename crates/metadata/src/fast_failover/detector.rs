@@ -321,10 +321,11 @@ impl Detector {
 
     /// Whether fencing the broker could elect a replica outside the ISR, which loses committed records.
     fn risks_unclean_election(&self, image: &Image, id: BrokerId) -> bool {
+        let controller = self.node_id.unwrap_or(BrokerId::NONE);
         image.topics().any(|topic| {
             let mut partitions = topic.partitions();
             partitions.any(|(_, state)| state.replicas.len() > 1 && state.isr.as_slice() == [id])
-                && allows_unclean(image, &topic.name, self.unclean_election)
+                && allows_unclean(image, &topic.name, controller, self.unclean_election)
         })
     }
 

@@ -142,3 +142,20 @@ fn the_replication_factor_of_a_reassigning_partition_is_that_of_its_target() {
     assert_eq!(reassign(&mut cluster, &[1, 3], false), 0);
     assert_eq!(reassign(&mut cluster, &[3], false), ErrorCode::InvalidReplicationFactor.code());
 }
+
+#[test]
+fn the_active_controllers_own_dynamic_config_decides_unclean_elections() {
+    use ottla_metadata::ConfigResource;
+    const KEY: &str = "unclean.leader.election.enable";
+    for (cluster_wide, own, leader) in [("false", "true", 2), ("true", "false", -1)] {
+        let mut cluster = Cluster::brokers(&[1, 2, 3]);
+        cluster.create("t", &[&[3, 2]]);
+        cluster.append(&[
+            ConfigResource::default_broker().to_record(KEY, Some(cluster_wide)),
+            ConfigResource::broker(BrokerId(1)).to_record(KEY, Some(own)),
+        ]);
+        propose(&mut cluster, &[3]);
+        cluster.send_heartbeat(3, true, false);
+        assert_eq!(cluster.partition().leader.0, leader, "{own}");
+    }
+}
