@@ -133,7 +133,9 @@ fn target(env: &Env<'_, '_>, (kind, name): (i8, &str)) -> Result<Target, ApiErro
                 .parse()
                 .map(BrokerId)
                 .map_err(|_| invalid(format!("{name:?} is not a valid broker ID")))?;
-            if id != env.config.node_id && env.image.broker(id).is_none() {
+            let is_registered =
+                env.image.broker(id).is_some() || env.image.controller(id).is_some();
+            if id != env.config.node_id && !is_registered {
                 return Err(invalid(format!("broker {id} is not registered")));
             }
             Ok(Target::Broker(BrokerLayer::OneBroker, ConfigResource::broker(id), id))

@@ -228,3 +228,11 @@ fn appending_beyond_the_size_limit_of_a_value_is_rejected() {
         assert_eq!(response.responses[0].error_code, code);
     }
 }
+
+#[test]
+fn a_standby_controller_can_have_dynamic_configs() {
+    let mut cluster = Cluster::new();
+    cluster.run(m::ControllerRegistrationRequest { controller_id: 70, ..Default::default() });
+    let change = ("unclean.leader.election.enable", SET, Some("true"));
+    assert_eq!(cluster.records(request(vec![resource(BROKER, "70", &[change])])).len(), 1);
+}
