@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::update_features_request::FeatureUpdateKey;
 use ottla_protocol::messages::update_features_response::UpdatableFeatureResult;
 use ottla_protocol::messages::{FeatureLevelRecord, UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -92,8 +93,7 @@ fn apply(
         (kind, _) => kind,
     };
     if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&upgrade_type) {
-        let message = format!("unknown upgrade type {upgrade_type}");
-        return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        return invalid(format!("unknown upgrade type {upgrade_type}"));
     }
     let Some(feature) = features::find(name) else {
         return invalid(format!("unknown feature {name:?}"));
@@ -142,6 +142,9 @@ fn apply(
             false => invalid(format!("the quorum has not raised kraft.version to {level}; retry")),
         };
     }
+    if level > current {
+        check_voters_registered(env)?;
+    }
     let record =
         FeatureLevelRecord { name: text(name), feature_level: level, ..Default::default() };
     let mut records = vec![VersionedRecord::v0(record)];
@@ -164,6 +167,19 @@ fn check_node_support(env: &Env<'_, '_>, name: &str, level: i16) -> Result<(), A
         }
     }
     Ok(())
+}
+
+/// Checks that every voter of a static quorum has registered the feature levels that it supports.
+fn check_voters_registered(env: &Env<'_, '_>) -> Result<(), ApiError> {
+    if env.config.kraft_version > 0 || !env.image.metadata_version().has_controller_registration() {
+        return Ok(());
+    }
+    let mut voters = env.config.broker.quorum_voters().into_iter().map(|voter| BrokerId(voter.id));
+    let is_unknown =
+        |id: &BrokerId| *id != env.config.node_id && env.image.controller(*id).is_none();
+    let Some(id) = voters.find(is_unknown) else { return Ok(()) };
+    let message = format!("controller {id} has not registered its supported levels; start it");
+    Err(ApiError::new(ErrorCode::InvalidUpdateVersion, message))
 }
 
 /// Builds the config records that ELR requires (KIP-966): all nodes must agree on

@@ -37,7 +37,7 @@ fn feature_update_errors_match_kafka() {
         ("share.version", 1, 2, 0),
         ("share.version", 0, 2, 0),
         ("share.version", 2, 1, 0),
-        ("share.version", 2, 9, 42),
+        ("share.version", 2, 9, 95),
         ("kraft.version", 1, 1, 0),
         ("kraft.version", 0, 2, 95),
         ("eligible.leader.replicas.version", 0, 3, 0),
@@ -347,4 +347,28 @@ fn a_leader_whose_partition_epoch_has_drifted_agrees_with_the_controller_after_o
             (repaired, 1)
         );
     }
+}
+
+#[test]
+fn a_feature_upgrade_waits_until_every_static_voter_has_registered() {
+    let settings = [("controller.quorum.voters", "1@localhost:9093,2@localhost:9094")];
+    let broker = ottla_config::BrokerConfig::load(None, &settings).unwrap().0.into();
+    let mut cluster = Cluster::with(ottla_metadata::ControllerConfig {
+        broker,
+        kraft_version: 0,
+        ..crate::common::config()
+    });
+    assert_eq!(cluster.records(update("share.version", 0, 2)).len(), 1);
+    assert_eq!(cluster.records(update("share.version", 1, 1)), []);
+    let features = vec![m::controller_registration_request::Feature {
+        name: "share.version".into(),
+        max_supported_version: 1,
+        ..Default::default()
+    }];
+    cluster.run(m::ControllerRegistrationRequest {
+        controller_id: 2,
+        features,
+        ..Default::default()
+    });
+    assert_eq!(cluster.records(update("share.version", 1, 1)).len(), 1);
 }
