@@ -314,7 +314,8 @@ impl Image {
     }
 
     fn feature_record(&mut self, record: &m::FeatureLevelRecord) {
-        if record.feature_level == 0 {
+        // Only control records set kraft.version, but older Kafka also wrote it here (KAFKA-18979).
+        if record.feature_level == 0 || record.name == crate::features::KRAFT_VERSION {
             self.features.remove::<str>(&record.name);
         } else {
             self.features.insert(Arc::from(&*record.name), record.feature_level);

@@ -191,3 +191,15 @@ fn images_share_unchanged_partitions() {
     assert_ne!(of(&before, 0), of(&after, 0));
     assert!(Arc::ptr_eq(&of(&before, 1), &of(&after, 1)));
 }
+
+#[test]
+fn a_feature_level_record_for_kraft_version_is_ignored() {
+    let mut image = Image::default();
+    let record = m::FeatureLevelRecord {
+        name: "kraft.version".into(),
+        feature_level: 1,
+        ..Default::default()
+    };
+    image.apply(&record.into()).unwrap();
+    assert_eq!(image.features().count(), 0);
+}
