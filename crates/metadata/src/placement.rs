@@ -118,9 +118,11 @@ fn place_partition(racks: &[Rack], partition: usize, replicas: usize) -> Vec<Bro
     let mut chosen: Vec<BrokerId> = Vec::with_capacity(replicas);
     chosen.extend(pick(&lead_rack.active, round));
     let first = racks.iter().position(|rack| std::ptr::eq(rack, *lead_rack)).unwrap_or(0);
+    // Vary the first follower's rack, so that a broker's leaderships fail over to all other racks.
+    let skipped = (round / lead_rack.active.len().max(1)) % racks.len().saturating_sub(1).max(1);
     while chosen.len() < replicas {
         let candidates = (1..=racks.len()).filter_map(|step| {
-            let rack = pick(racks, first + chosen.len() - 1 + step)?;
+            let rack = pick(racks, first + skipped + chosen.len() - 1 + step)?;
             Some((rack, next_in(rack, &chosen, round)?))
         });
         // Prefer rack diversity to unfenced brokers, because the assignment outlasts an outage.

@@ -159,3 +159,19 @@ fn the_active_controllers_own_dynamic_config_decides_unclean_elections() {
         assert_eq!(cluster.partition().leader.0, leader, "{own}");
     }
 }
+
+#[test]
+fn the_leaderships_of_a_broker_fail_over_to_all_other_racks() {
+    let mut cluster = Cluster::new();
+    for (id, rack) in [(1, "a"), (2, "b"), (3, "c")] {
+        let request = registration(id, incarnation(id as u128));
+        cluster.run(m::BrokerRegistrationRequest { rack: Some(rack.into()), ..request });
+        cluster.send_heartbeat(id, false, false);
+    }
+    let random = &mut ottla_metadata::SplitMix64(1);
+    for factor in [2, 3] {
+        let placed = ottla_metadata::placement::place(cluster.image(), random, 6, factor).unwrap();
+        let pairs: std::collections::BTreeSet<_> = placed.iter().map(|ids| &ids[..2]).collect();
+        assert_eq!(pairs.len(), 6, "{placed:?}");
+    }
+}
