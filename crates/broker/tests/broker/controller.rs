@@ -1,6 +1,8 @@
 //! What other nodes ask of the controller's listener: they register, follow the metadata log, hand
 //! requests on. As Kafka 4.4.0 was observed to answer.
 
+mod admin;
+
 use std::sync::{Arc, Barrier, Once};
 
 use crate::support::{Client, Node, formatted};

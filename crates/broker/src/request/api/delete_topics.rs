@@ -72,6 +72,9 @@ fn failed(name: Option<ByteString>, topic_id: Uuid, error: ErrorCode) -> Deletab
 
 /// Authorizes a topic's deletion. Without Describe on a topic, a client learns neither the name behind an id
 /// nor whether a name exists. An unknown id is reported to any client.
+///
+/// A topic that this node's image lacks may already exist in the controller's uncommitted state, so
+/// the request reaches the controller only for names that the client may delete.
 fn check(
     ctx: &Context<'_>,
     name: Option<&ByteString>,
@@ -82,7 +85,12 @@ fn check(
         None => ctx.image.topic_by_id(id),
     };
     let resolved_name = found.map(|topic| ByteString::from(&*topic.name));
-    let Some(topic_name) = name.cloned().or(resolved_name) else { return Ok(()) };
+    let Some(topic_name) = name.cloned().or(resolved_name) else {
+        // An unknown id has no name to authorize. The controller rejects a zero id itself.
+        let is_allowed =
+            id.is_zero() || ctx.authorize_quietly(Operation::Delete, Resource::Cluster);
+        return if is_allowed { Ok(()) } else { Err(failed(None, id, ErrorCode::UnknownTopicId)) };
+    };
     let resource = Resource::Topic(&topic_name);
     let operation = if found.is_some() { Operation::Delete } else { Operation::Describe };
     ctx.check(operation, resource).map_err(|error| {
@@ -90,5 +98,9 @@ fn check(
         let message = Some(NOT_AUTHORIZED.into());
         let visible_name = is_visible.then(|| topic_name.clone());
         DeletableTopicResult { error_message: message, ..failed(visible_name, id, error) }
-    })
+    })?;
+    if found.is_none() && !ctx.authorize_quietly(Operation::Delete, resource) {
+        return Err(failed(name.cloned(), id, ErrorCode::UnknownTopicOrPartition));
+    }
+    Ok(())
 }
