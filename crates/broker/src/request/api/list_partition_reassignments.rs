@@ -18,7 +18,9 @@ impl Handler for ListPartitionReassignments {
         ctx: &Context<'_>,
         request: ListPartitionReassignmentsRequest,
     ) -> Reply<ListPartitionReassignmentsResponse> {
-        let timeout_ms = request.timeout_ms;
+        // Kafka ignores this request's timeout, so clients may leave it at 0.
+        let timeout_ms =
+            if request.timeout_ms > 0 { request.timeout_ms } else { forward::TIMEOUT_MS };
         forward::forward(ctx, request, timeout_ms, |error| ListPartitionReassignmentsResponse {
             error_code: error.code(),
             ..ListPartitionReassignmentsResponse::default()

@@ -33,7 +33,10 @@ impl Handler for UpdateFeatures {
             let wait = wait_until(deadline, move |ctx, expired| upgrade.poll(ctx, expired));
             return Reply::now_or_wait(ctx, wait, false);
         }
-        let (updates, timeout_ms) = (request.feature_updates.clone(), request.timeout_ms);
+        let updates = request.feature_updates.clone();
+        // Kafka ignores this request's timeout, so clients may leave it at 0.
+        let timeout_ms =
+            if request.timeout_ms > 0 { request.timeout_ms } else { forward::TIMEOUT_MS };
         forward::forward(ctx, request, timeout_ms, move |error| rejection(&updates, error, None))
     }
 }

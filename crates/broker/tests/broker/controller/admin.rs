@@ -52,3 +52,16 @@ fn deleting_a_topic_requires_delete_on_it_even_before_its_creation_commits() {
         assert_eq!(bob.call(&node, 5, &delete).responses[0].error_code, code, "{name} {operation}");
     }
 }
+
+#[test]
+fn a_feature_update_without_a_timeout_waits_for_its_commit() {
+    let node = node();
+    let feature_updates = vec![m::update_features_request::FeatureUpdateKey {
+        feature: "share.version".into(),
+        max_version_level: 0,
+        upgrade_type: 2,
+        ..Default::default()
+    }];
+    let request = m::UpdateFeaturesRequest { feature_updates, timeout_ms: 0, ..Default::default() };
+    assert_eq!(node.connect().call(&node, 1, &request).error_code, 0);
+}
