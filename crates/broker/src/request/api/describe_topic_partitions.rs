@@ -84,8 +84,6 @@ impl Handler for DescribeTopicPartitions {
                 break;
             }
         }
-        // Topics with errors come first, as in Kafka.
-        response.topics.sort_by_key(|topic| topic.error_code == 0);
         Reply::Now(response)
     }
 }

@@ -65,3 +65,17 @@ fn a_feature_update_without_a_timeout_waits_for_its_commit() {
     let request = m::UpdateFeaturesRequest { feature_updates, timeout_ms: 0, ..Default::default() };
     assert_eq!(node.connect().call(&node, 1, &request).error_code, 0);
 }
+
+#[test]
+fn described_topics_are_sorted_by_name_whether_or_not_they_exist() {
+    use m::describe_topic_partitions_request::TopicRequest;
+    let node = node();
+    let mut client = node.connect();
+    create_topic(&node, &mut client, "m", 1);
+    let topics =
+        ["z", "m", "a"].map(|name| TopicRequest { name: name.into(), ..Default::default() });
+    let request =
+        m::DescribeTopicPartitionsRequest { topics: topics.to_vec(), ..Default::default() };
+    let described = client.call(&node, 0, &request).topics;
+    assert_eq!(described.iter().map(|topic| topic.error_code).collect::<Vec<_>>(), [3, 0, 3]);
+}
