@@ -67,7 +67,7 @@ final class AdminSteps {
             case 7, 8 -> credentials();
             case 9 -> world.send("UpdateFeatures", draw.between(1, 2), "admin", to, object("validateOnly", true,
                 "featureUpdates", draw.list(1, 1, () -> object("maxVersionLevel", draw.of(-1, 0, 1, 2, 20, 99),
-                    "upgradeType", draw.between(1, 3),
+                    "upgradeType", draw.between(0, 4),
                     "feature", draw.of("group", "share", "streams", "transaction", "metadata", "kraft", "x") + ".version"))));
             default -> acls();
         }
