@@ -1,4 +1,5 @@
-//! OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete: decisions over groups and offsets.
+//! Handles OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete, like Kafka's
+//! `OffsetMetadataManager`. The handlers only emit records; offsets change when those are replayed.
 
 use bytestring::ByteString;
 use ottla_protocol::ids::{Now, Offset, ProducerEpoch, ProducerId};
@@ -22,19 +23,19 @@ use crate::offsets::{CommitMetadata, Committed, OffsetKey, commit_response, txn_
 use crate::records;
 use crate::shard::GroupShard;
 
-/// From this version on a commit to a group that does not exist says so (KIP-848).
+/// The first OffsetCommit version that returns GROUP_ID_NOT_FOUND for an unknown group (KIP-848).
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 /// The first version of OffsetCommit with a member epoch (KIP-848).
 const MEMBER_EPOCH_FROM: i16 = 9;
 /// The first version of TxnOffsetCommit with GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
 const TXN_SPECIFIC_ERRORS_FROM: i16 = 6;
 
-/// Who commits, in OffsetCommit and TxnOffsetCommit alike.
+/// The identity of the client that sent an OffsetCommit or TxnOffsetCommit request.
 pub(crate) struct Committer<'a> {
     pub(crate) group: &'a ByteString,
     pub(crate) member_id: &'a ByteString,
     pub(crate) instance: Option<&'a ByteString>,
-    /// The generation, or the epoch of a member of a consumer group.
+    /// The generation id in a classic group, or the member epoch in a consumer or streams group.
     pub(crate) generation: i32,
     pub(crate) transactional: bool,
     pub(crate) api_version: i16,
@@ -56,7 +57,7 @@ impl Committer<'_> {
         has_epoch.then_some(()).ok_or(ErrorCode::UnsupportedVersion)
     }
 
-    /// Whether this is a producer that names only the group, as all did before KIP-447.
+    /// Whether the commit is transactional and has no member id or generation, as before KIP-447.
     pub(crate) fn is_anonymous_producer(&self) -> bool {
         self.transactional
             && self.generation == -1
@@ -64,7 +65,7 @@ impl Committer<'_> {
             && self.instance.is_none()
     }
 
-    fn no_group(&self) -> ErrorCode {
+    fn unknown_group_error(&self) -> ErrorCode {
         let from =
             if self.transactional { TXN_SPECIFIC_ERRORS_FROM } else { GROUP_ID_NOT_FOUND_FROM };
         if self.api_version >= from {
@@ -90,7 +91,7 @@ impl GroupShard {
         ctx: &CommandContext,
         out: &mut Output,
     ) -> OffsetCommitResponse {
-        let who = Committer {
+        let committer = Committer {
             group: &request.group_id,
             member_id: &request.member_id,
             instance: request.group_instance_id.as_ref(),
@@ -101,14 +102,14 @@ impl GroupShard {
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|p| (&topic.name, topic.topic_id, p.partition_index))
         });
-        if let Err(error) = self.check_commit(&who, partitions) {
+        if let Err(error) = self.check_commit(&committer, partitions) {
             return commit_response(request, error.code());
         }
-        self.renew_committer(&who, ctx.now);
+        self.renew_committer(&committer, ctx.now);
         let mut response = commit_response(request, 0);
         let expire = expire_timestamp(request.retention_time_ms, ctx.now);
-        for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
-            for (partition, answer) in topic.partitions.iter().zip(&mut answers.partitions) {
+        for (topic, results) in request.topics.iter().zip(&mut response.topics) {
+            for (partition, result) in topic.partitions.iter().zip(&mut results.partitions) {
                 let commit = PartitionCommit {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
@@ -118,7 +119,7 @@ impl GroupShard {
                 let key = (&request.group_id, &topic.name, partition.partition_index);
                 match self.commit_record(key, &commit, ctx.now, expire) {
                     Ok(record) => out.records.push(record),
-                    Err(error) => answer.error_code = error.code(),
+                    Err(error) => result.error_code = error.code(),
                 }
             }
         }
@@ -131,7 +132,7 @@ impl GroupShard {
         ctx: &CommandContext,
         out: &mut Output,
     ) -> TxnOffsetCommitResponse {
-        let who = Committer {
+        let committer = Committer {
             group: &request.group_id,
             member_id: &request.member_id,
             instance: request.group_instance_id.as_ref(),
@@ -142,12 +143,12 @@ impl GroupShard {
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|p| (&topic.name, topic.topic_id, p.partition_index))
         });
-        if let Err(error) = self.check_commit(&who, partitions) {
+        if let Err(error) = self.check_commit(&committer, partitions) {
             return txn_commit_response(request, error.code());
         }
         let mut response = txn_commit_response(request, 0);
-        for (topic, answers) in request.topics.iter().zip(&mut response.topics) {
-            for (partition, answer) in topic.partitions.iter().zip(&mut answers.partitions) {
+        for (topic, results) in request.topics.iter().zip(&mut response.topics) {
+            for (partition, result) in topic.partitions.iter().zip(&mut results.partitions) {
                 let commit = PartitionCommit {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
@@ -157,7 +158,7 @@ impl GroupShard {
                 let key = (&request.group_id, &topic.name, partition.partition_index);
                 match self.commit_record(key, &commit, ctx.now, -1) {
                     Ok(record) => out.records.push(record),
-                    Err(error) => answer.error_code = error.code(),
+                    Err(error) => result.error_code = error.code(),
                 }
             }
         }
@@ -168,7 +169,7 @@ impl GroupShard {
         response
     }
 
-    /// Answers a fetch. The group need not exist: then nothing is committed.
+    /// Handles one group of an OffsetFetch request. An unknown group has no committed offsets.
     pub(crate) fn offset_fetch(
         &self,
         group: &OffsetFetchRequestGroup,
@@ -185,7 +186,7 @@ impl GroupShard {
         let offsets =
             if require_stable { self.offsets.latest(id) } else { self.offsets.replicated(id) };
         let exists = |found: &Committed| !self.topics.is_deleted(found.topic_id);
-        let one = |topic: &ByteString, id: Uuid, partition: i32| {
+        let fetch_partition = |topic: &ByteString, id: Uuid, partition: i32| {
             if require_stable
                 && offsets.is_pending(topic, partition)
                 && self.is_unstable(&OffsetKey::from((&group.group_id, topic, partition)))
@@ -203,8 +204,10 @@ impl GroupShard {
             Some(topics) => topics
                 .iter()
                 .map(|t| {
-                    let partitions =
-                        t.partition_indexes.iter().map(|p| one(&t.name, t.topic_id, *p));
+                    let partitions = t
+                        .partition_indexes
+                        .iter()
+                        .map(|p| fetch_partition(&t.name, t.topic_id, *p));
                     fetched_topic(&t.name, t.topic_id, partitions)
                 })
                 .collect(),
@@ -214,8 +217,8 @@ impl GroupShard {
                 .filter_map(|(name, partitions)| {
                     let existing = partitions.iter().filter(|(_, found)| exists(found));
                     let topic_id = existing.clone().map(|(_, found)| found.topic_id).max()?;
-                    let partitions =
-                        existing.map(|(partition, _)| one(name, Uuid::ZERO, *partition));
+                    let partitions = existing
+                        .map(|(partition, _)| fetch_partition(name, Uuid::ZERO, *partition));
                     Some(fetched_topic(name, topic_id, partitions))
                 })
                 .collect(),
@@ -238,10 +241,10 @@ impl GroupShard {
             let subscribed = self.is_subscribed_to(id, &topic.name);
             let error =
                 if subscribed { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
-            let mut answers = Vec::with_capacity(topic.partitions.len());
+            let mut results = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let index = partition.partition_index;
-                answers.push(OffsetDeleteResponsePartition {
+                results.push(OffsetDeleteResponsePartition {
                     partition_index: index,
                     error_code: error.code(),
                 });
@@ -251,12 +254,12 @@ impl GroupShard {
             }
             response
                 .topics
-                .push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: answers });
+                .push(OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: results });
         }
         response
     }
 
-    /// Whether a member of a consumer or streams group may read offsets in the epoch that it names.
+    /// Validates the member id and epoch of an OffsetFetch for a consumer or streams group.
     fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
         let (id, epoch) = (&request.group_id, request.member_epoch);
         if request.member_id.is_none() && epoch < 0 {
@@ -282,44 +285,50 @@ impl GroupShard {
     /// Validates the committer. An epoch that is stale for one of the partitions fails the whole request.
     fn check_commit<'a>(
         &self,
-        who: &Committer<'_>,
+        committer: &Committer<'_>,
         mut partitions: impl Iterator<Item = (&'a ByteString, Uuid, i32)>,
     ) -> Result<(), ErrorCode> {
-        // OffsetCommit, unlike the rest, has always worked for the empty group id.
-        if who.transactional && who.group.is_empty() {
+        // OffsetCommit accepts an empty group id for compatibility; TxnOffsetCommit does not.
+        if committer.transactional && committer.group.is_empty() {
             return Err(ErrorCode::InvalidGroupId);
         }
-        if self.shares.contains_key(who.group) {
+        if self.shares.contains_key(committer.group) {
             return Err(ErrorCode::GroupIdNotFound);
         }
-        if let Some(group) = self.consumers.get(who.group) {
-            group.check_commit(who)?;
-            return partitions.try_for_each(|(_, id, index)| group.may_commit(who, id, index));
+        if let Some(group) = self.consumers.get(committer.group) {
+            group.check_commit(committer)?;
+            return partitions
+                .try_for_each(|(_, id, index)| group.may_commit(committer, id, index));
         }
-        if let Some(group) = self.streams.get(who.group) {
-            group.check_commit(who)?;
-            return partitions.try_for_each(|(name, _, index)| group.may_commit(who, name, index));
+        if let Some(group) = self.streams.get(committer.group) {
+            group.check_commit(committer)?;
+            return partitions
+                .try_for_each(|(name, _, index)| group.may_commit(committer, name, index));
         }
-        match self.groups.get(who.group) {
-            Some(group) => check_committer(group, who),
-            // A consumer that manages its partitions itself, or a tool: a "simple" group appears
-            // when the record is replayed.
-            None if who.generation < 0 && self.groups_count() < self.config.groups_max => Ok(()),
-            None if who.generation < 0 => Err(ErrorCode::CoordinatorNotAvailable),
-            None => Err(who.no_group()),
+        match self.groups.get(committer.group) {
+            Some(group) => check_committer(group, committer),
+            // An admin client or a consumer with manual assignment may commit to an unknown group.
+            // Replaying the record creates a simple consumer group.
+            None if committer.generation < 0 && self.groups_count() < self.config.groups_max => {
+                Ok(())
+            }
+            None if committer.generation < 0 => Err(ErrorCode::CoordinatorNotAvailable),
+            None => Err(committer.unknown_group_error()),
         }
     }
 
-    /// A commit is a sign of life.
-    fn renew_committer(&mut self, who: &Committer<'_>, now: Now) {
-        let id = who.member_id;
-        let alive = self.groups.get(who.group).is_some_and(|group| {
+    /// Restarts the session timeout of a classic group's member: a commit counts as a heartbeat.
+    fn renew_committer(&mut self, committer: &Committer<'_>, now: Now) {
+        let id = committer.member_id;
+        let alive = self.groups.get(committer.group).is_some_and(|group| {
             (group.is(GroupState::Stable) || group.is(GroupState::PreparingRebalance))
                 && group.members.contains_key(id)
         });
         if alive {
             let mut out = Output::default();
-            self.with_group(who.group, now, &mut out, |group, step| group.renew_session(step, id));
+            self.with_group(committer.group, now, &mut out, |group, step| {
+                group.renew_session(step, id)
+            });
         }
     }
 
@@ -331,10 +340,10 @@ impl GroupShard {
         expire_timestamp: i64,
     ) -> Result<LogRecord, ErrorCode> {
         if self.topics.is_deleted(commit.topic_id) {
-            return Err(ErrorCode::UnknownTopicOrPartition); // Since the handler looked.
+            return Err(ErrorCode::UnknownTopicOrPartition); // Deleted since the handler checked.
         }
         let max = self.config.offset_metadata_max;
-        // The length in UTF-8 bounds the one in UTF-16, which Kafka compares, from above.
+        // Kafka limits the metadata's UTF-16 length. The UTF-8 length is a cheap upper bound of it.
         let too_large = |text: &ByteString| text.len() > max && text.encode_utf16().count() > max;
         if commit.metadata.is_some_and(too_large) {
             return Err(ErrorCode::OffsetMetadataTooLarge);
@@ -372,20 +381,21 @@ impl GroupShard {
     }
 }
 
-fn check_committer(group: &ClassicGroup, who: &Committer<'_>) -> Result<(), ErrorCode> {
+fn check_committer(group: &ClassicGroup, committer: &Committer<'_>) -> Result<(), ErrorCode> {
     let empty = group.is(GroupState::Empty);
-    if who.generation < 0 && empty {
+    if committer.generation < 0 && empty {
         return Ok(());
     }
-    if who.generation >= 0 || !who.member_id.is_empty() || who.instance.is_some() {
-        group.check_member(who.member_id, who.instance)?;
-        if who.generation != group.generation {
+    if committer.generation >= 0 || !committer.member_id.is_empty() || committer.instance.is_some()
+    {
+        group.check_member(committer.member_id, committer.instance)?;
+        if committer.generation != group.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-    } else if !who.transactional && !empty {
+    } else if !committer.transactional && !empty {
         return Err(ErrorCode::UnknownMemberId);
     }
-    if !who.transactional && group.is(GroupState::CompletingRebalance) {
+    if !committer.transactional && group.is(GroupState::CompletingRebalance) {
         return Err(ErrorCode::RebalanceInProgress);
     }
     Ok(())
@@ -395,9 +405,10 @@ fn expire_timestamp(retention_ms: i64, now: Now) -> i64 {
     if retention_ms == -1 { -1 } else { now.wall.0.saturating_add(retention_ms) }
 }
 
-/// An offset committed for a topic that was deleted and created again is not this topic's.
-fn same_topic(ours: Uuid, theirs: Uuid) -> bool {
-    ours.is_zero() || theirs.is_zero() || ours == theirs
+/// Whether two topic ids match; a zero id is unknown and matches any. The check hides offsets of a
+/// deleted topic from a new topic with the same name.
+fn same_topic(stored: Uuid, requested: Uuid) -> bool {
+    stored.is_zero() || requested.is_zero() || stored == requested
 }
 
 fn fetched_topic(

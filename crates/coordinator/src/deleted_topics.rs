@@ -1,8 +1,9 @@
-//! What becomes of the offsets committed for a topic that is deleted: nobody is given one from the
-//! moment the shard knows, and tombstones follow in batches, for groups of every kind and state.
+//! Deletes the committed offsets of deleted topics, like Kafka's
+//! `OffsetMetadataManager.onPartitionsDeleted`.
 //!
-//! A topic is told from a later one of its name by its id. What a batch cannot do is left to the next;
-//! what a crash cuts short is found again after loading.
+//! OffsetFetch hides such offsets as soon as the shard's metadata image lacks their topic id. A
+//! scan then writes tombstones in bounded batches, for groups of every type and state. The scan
+//! also runs after each load, which completes a deletion that a crash interrupted.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,25 +18,25 @@ use crate::records;
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
-/// Most bytes of one batch of tombstones, whatever `max.message.bytes` allows.
+/// The size limit of a batch of tombstones, even if `max.message.bytes` is larger.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// What a record adds to its key in a batch, and a batch to its records, at most.
+/// An upper bound on a record's framing bytes, and on the size of a batch header.
 const OVERHEAD_BYTES: usize = 64;
-/// Offsets that one step looks at: a few milliseconds, in which the shard's groups wait.
-const LOOKS_MAX: usize = 10_000;
-/// Between two steps others have their turn.
+/// The maximum offsets scanned per step, so that requests wait for a few milliseconds at most.
+const SCANNED_MAX: usize = 10_000;
+/// The delay between two steps of the scan, during which the shard serves requests.
 const PAUSE_MS: i64 = 1;
-/// After how long tombstones are tried again that the log refused, because the disk is full perhaps.
+/// The delay before retrying tombstones whose append failed, for example on a full disk.
 const RETRY_MS: i64 = 5_000;
 
-/// The topics that exist, as a shard knows them.
+/// The shard's view of the cluster's topics, and the position of its scan for deleted topics.
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
-    /// `None`: nobody said; then no topic counts as deleted.
+    /// The latest metadata image. Until one is set, no topic is considered deleted.
     image: Option<Arc<Image>>,
-    /// How often there was news.
+    /// The number of metadata images received.
     changes: u64,
-    /// Where the next batch of tombstones begins.
+    /// The key at which the scan for offsets of deleted topics resumes.
     next: Option<OffsetKey>,
 }
 
@@ -45,22 +46,23 @@ impl Topics {
         self.changes += 1;
     }
 
-    /// The metadata of today; empty if nobody said.
+    /// Returns the latest metadata image, or an empty one if none has been set.
     pub(crate) fn image(&self) -> Arc<Image> {
         self.image.clone().unwrap_or_default()
     }
 
-    /// Another number with each change of the metadata, and never 0 once there is any.
+    /// Returns a counter that increases with each metadata image; 0 until the first.
     pub(crate) fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Whether there is no topic with this id.
+    /// Whether the metadata image lacks this topic id; `false` until an image is set.
     pub(crate) fn is_deleted(&self, id: Uuid) -> bool {
         self.image.as_ref().is_some_and(|image| image.topic_by_id(id).is_none())
     }
 
-    /// A record that does not say which topic it means was written for the one with the name.
+    /// Fills in the topic id of an offset that was stored without one, by looking up the topic
+    /// name.
     pub(crate) fn identify(&self, name: &str, committed: &mut Committed) {
         if committed.topic_id.is_zero()
             && let Some(topic) = self.image.as_ref().and_then(|image| image.topic(name))
@@ -71,20 +73,21 @@ impl Topics {
 }
 
 impl GroupShard {
-    /// Whether an open transaction commits an offset here, for a topic that exists.
+    /// Whether `key` has a pending transactional offset for a topic that still exists.
     pub(crate) fn is_unstable(&self, key: &OffsetKey) -> bool {
         self.offsets.pending_of(key).any(|committed| !self.topics.is_deleted(committed.topic_id))
     }
 
-    /// Whether all that is stored here is of deleted topics: a tombstone takes nothing else along.
-    fn is_void(&self, key: &OffsetKey) -> bool {
+    /// Whether all committed and pending offsets of `key` belong to deleted topics, so that a
+    /// tombstone cannot remove an offset of a recreated topic.
+    fn has_only_deleted_offsets(&self, key: &OffsetKey) -> bool {
         let committed =
             self.offsets.group(&key.group).and_then(|g| g.get(&key.topic, key.partition));
         committed.is_none_or(|committed| self.topics.is_deleted(committed.topic_id))
             && !self.is_unstable(key)
     }
 
-    /// Goes through all offsets, from the first one on.
+    /// Schedules a full scan for offsets of deleted topics.
     pub(crate) fn look_for_deleted_topics(&mut self, now: Now) {
         if self.topics.image.is_some() {
             self.topics.next = None;
@@ -92,42 +95,42 @@ impl GroupShard {
         }
     }
 
-    /// The log refused the tombstones of a step that began at `from`.
+    /// Schedules the scan to resume at `from` after its tombstones failed to append.
     pub(crate) fn delete_again_later(&mut self, from: Option<OffsetKey>, now: Now) {
         self.topics.next = from;
         self.timers.set(Timer::DeletedTopics, now.monotonic.plus_millis(RETRY_MS));
     }
 
-    /// One batch of tombstones, or a look at as many offsets as a step may take.
+    /// Runs one step of the scan, until the batch is full or [`SCANNED_MAX`] offsets are checked.
     pub(crate) fn delete_offsets_of_deleted_topics(&mut self, now: Now, out: &mut Output) {
         let from = self.topics.next.take();
-        let mut room = BATCH_BYTES_MAX.min(self.config.message_bytes_max);
-        let mut looks = LOOKS_MAX;
+        let mut bytes_left = BATCH_BYTES_MAX.min(self.config.message_bytes_max);
+        let mut offsets_left = SCANNED_MAX;
         let mut last = None;
         let mut is_done = true;
         for (key, committed) in self.offsets.committed_from(from.as_ref()) {
             last = Some(key);
-            if looks == 0 || room == 0 {
+            if offsets_left == 0 || bytes_left == 0 {
                 is_done = false;
                 break;
             }
-            looks -= 1;
-            // One that an open transaction commits as well is among those below.
+            offsets_left -= 1;
+            // Keys with a pending transactional offset are handled by the next loop.
             if self.topics.is_deleted(committed.topic_id) && !self.offsets.is_pending(key) {
                 let (group, topic, partition) = key;
                 let tombstone = records::offset_tombstone(group, topic, partition);
-                room = room.saturating_sub(tombstone.key.len() + OVERHEAD_BYTES);
+                bytes_left = bytes_left.saturating_sub(tombstone.key.len() + OVERHEAD_BYTES);
                 out.records.push(tombstone);
             }
         }
         let pending = if is_done { self.offsets.pending() } else { BTreeSet::new() };
-        for key in pending.into_iter().filter(|key| self.is_void(key)) {
-            if room == 0 {
+        for key in pending.into_iter().filter(|key| self.has_only_deleted_offsets(key)) {
+            if bytes_left == 0 {
                 is_done = false;
                 break;
             }
             let tombstone = records::offset_tombstone(&key.group, &key.topic, key.partition);
-            room = room.saturating_sub(tombstone.key.len() + OVERHEAD_BYTES);
+            bytes_left = bytes_left.saturating_sub(tombstone.key.len() + OVERHEAD_BYTES);
             out.records.push(tombstone);
         }
         if !is_done {

@@ -1,13 +1,13 @@
-//! FindCoordinator: what a key belongs to, without knowing who leads it.
+//! Maps a FindCoordinator key to a partition of an internal topic. The caller finds its leader.
 
 use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::partitioner::partition_for;
 
-/// Share coordinators (KIP-932) are asked for from this version of FindCoordinator on.
+/// The first FindCoordinator version with share coordinator keys (KIP-932).
 const SHARE_FROM: i16 = 6;
 
-/// What is looked for.
+/// The type of coordinator that a FindCoordinator request looks up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CoordinatorKind {
     /// Key type 0: a group id.
@@ -19,10 +19,10 @@ pub enum CoordinatorKind {
 }
 
 impl CoordinatorKind {
-    /// The kind with this key type on the wire.
+    /// Decodes the `key_type` field of a FindCoordinator request.
     ///
     /// # Errors
-    /// INVALID_REQUEST: no such type, or not in this version of FindCoordinator.
+    /// INVALID_REQUEST if the key type is unknown or too new for `api_version`.
     pub fn from_key_type(key_type: i8, api_version: i16) -> Result<Self, ErrorCode> {
         match key_type {
             0 => Ok(Self::Group),
@@ -42,11 +42,11 @@ impl CoordinatorKind {
         }
     }
 
-    /// The partition of [`CoordinatorKind::topic`], which has `partitions`, whose leader
-    /// coordinates `key`.
+    /// Returns the partition of [`CoordinatorKind::topic`] that owns `key`, given the topic's
+    /// partition count.
     ///
     /// # Errors
-    /// INVALID_REQUEST: a share key that is not `group:topicId:partition`.
+    /// INVALID_REQUEST if a share key does not have the form `group:topicId:partition`.
     pub fn partition(self, key: &str, partitions: i32) -> Result<i32, ErrorCode> {
         if self == Self::Share && !is_share_key(key) {
             return Err(ErrorCode::InvalidRequest);

@@ -1,4 +1,4 @@
-//! The shapes of OffsetFetch: one group before version 8, several from then on (KIP-709).
+//! Converts OffsetFetch between its single-group form and the batched form of version 8 (KIP-709).
 
 use ottla_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
@@ -8,12 +8,12 @@ use ottla_protocol::messages::offset_fetch_response::{
 };
 use ottla_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
-/// From this version on a request names several groups.
+/// The first OffsetFetch version with several groups per request.
 const GROUPS_FROM: i16 = 8;
-/// From this version on there is an error for the whole request.
+/// The first OffsetFetch version with a top-level error code.
 const TOP_LEVEL_ERROR_FROM: i16 = 2;
 
-/// The groups that a request of `version` asks for, in the form of version 8.
+/// Returns the groups of an OffsetFetch request of any version, in the batched form of version 8.
 #[must_use]
 pub fn offset_fetch_groups(
     request: &OffsetFetchRequest,
@@ -37,7 +37,7 @@ pub fn offset_fetch_groups(
     }]
 }
 
-/// The response of `version` to `request`, from the answers for its groups in their order.
+/// Builds an OffsetFetch response of `version` from the results of the request's groups, in order.
 #[must_use]
 pub fn offset_fetch_response(
     request: &OffsetFetchRequest,
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_one_group_is_one_of_several() {
+    fn a_single_group_request_converts_to_the_batched_form() {
         let groups = offset_fetch_groups(&single(), 7);
         assert_eq!(groups.len(), 1);
         assert_eq!(&*groups[0].group_id, "g");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_where_the_version_has_a_place_for_it() {
+    fn each_version_reports_a_group_error_in_its_own_field() {
         for (version, top, partition, group) in [
             (1, 16, Some(16), None),
             (2, 16, None, None),

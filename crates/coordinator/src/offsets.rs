@@ -1,4 +1,6 @@
-//! Committed offsets: the store, which changes only in replay, and the shapes of its answers.
+//! Stores committed and pending transactional offsets, like Kafka's `OffsetMetadataManager`.
+//!
+//! The store changes only when a record or a transaction marker is replayed.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,15 +27,15 @@ use crate::uncommitted::Uncommitted;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Committed {
     pub(crate) offset: i64,
-    /// -1: unknown.
+    /// The leader epoch of the last consumed record, or -1 if unknown.
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: CommitMetadata,
     pub(crate) commit_timestamp: i64,
-    /// Set only by commits of versions that carry a retention; -1: none.
+    /// The expiry time derived from `retention_time_ms` (OffsetCommit v2 to v4), or -1 if unset.
     pub(crate) expire_timestamp: i64,
-    /// Zero: unknown.
+    /// The id of the topic at the time of the commit, or zero if unknown.
     pub(crate) topic_id: Uuid,
-    /// Where its record stands in the log.
+    /// The offset of the commit's record in `__consumer_offsets`.
     pub(crate) at: Offset,
 }
 
@@ -45,7 +47,7 @@ pub(crate) struct CommitMetadata(Option<Box<ByteString>>);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GroupOffsets {
     pub(crate) committed: BTreeMap<ByteString, BTreeMap<i32, Committed>>,
-    /// Producers with an open transaction that commits here.
+    /// The producers that have a pending transactional offset, by topic and partition.
     pending: BTreeMap<ByteString, BTreeMap<i32, BTreeSet<ProducerId>>>,
 }
 
@@ -53,9 +55,9 @@ pub(crate) struct GroupOffsets {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Offsets {
     groups: BTreeMap<ByteString, GroupOffsets>,
-    /// What each open transaction commits when it ends well.
+    /// The pending offsets of each open transaction, which take effect if it commits.
     transactions: BTreeMap<ProducerId, BTreeMap<OffsetKey, Committed>>,
-    /// The values that records above the high watermark replaced.
+    /// The previous values of offsets that changed above the high watermark, for committed reads.
     replaced: Uncommitted<(OffsetKey, Option<Committed>)>,
 }
 
@@ -77,7 +79,7 @@ impl From<KeyRef<'_>> for OffsetKey {
 }
 
 impl Committed {
-    /// As its record says.
+    /// Converts the value of the record at offset `at` of `__consumer_offsets`.
     pub(crate) fn from_value(value: &OffsetCommitValue, at: Offset) -> Self {
         Self {
             offset: value.offset,
@@ -106,7 +108,7 @@ impl GroupOffsets {
         self.committed.get(topic)?.get(&partition)
     }
 
-    /// Whether an open transaction commits an offset for this partition.
+    /// Whether the partition has a pending transactional offset.
     pub(crate) fn is_pending(&self, topic: &str, partition: i32) -> bool {
         self.pending.get(topic).is_some_and(|partitions| partitions.contains_key(&partition))
     }
@@ -191,12 +193,12 @@ impl Offsets {
         })
     }
 
-    /// All partitions that open transactions commit offsets for.
+    /// Returns the keys of all pending transactional offsets.
     pub(crate) fn pending(&self) -> BTreeSet<&OffsetKey> {
         self.transactions.values().flat_map(BTreeMap::keys).collect()
     }
 
-    /// What open transactions commit for a partition.
+    /// Returns the pending offsets of `key`, one per open transaction.
     pub(crate) fn pending_of(&self, key: &OffsetKey) -> impl Iterator<Item = &Committed> {
         let group = self.groups.get(&key.group);
         let producers = group.and_then(|g| g.pending.get(&key.topic)?.get(&key.partition));
@@ -204,13 +206,13 @@ impl Offsets {
         transactions.filter_map(move |transaction| transaction.get(key))
     }
 
-    /// Whether an open transaction commits an offset for a partition.
+    /// Whether the group has a pending transactional offset for the partition.
     pub(crate) fn is_pending(&self, (group, topic, partition): KeyRef<'_>) -> bool {
         self.groups.get(group).is_some_and(|offsets| offsets.is_pending(topic, partition))
     }
 
-    /// The offsets that a group has committed for a topic, if there are any. A change through this reference is not
-    /// tracked until the high watermark passes it, so it is only for loading.
+    /// Returns a group's committed offsets for a topic. Use only while loading: changes through
+    /// this reference are visible to reads without waiting for the high watermark.
     pub(crate) fn loaded_topic(
         &mut self,
         key: &OffsetKey,
@@ -218,7 +220,8 @@ impl Offsets {
         self.groups.get_mut(&key.group)?.committed.get_mut(&key.topic)
     }
 
-    /// A committed offset is in the log, perhaps as part of a transaction.
+    /// Replays an offset commit. With a producer id, the offset is pending until the transaction
+    /// ends.
     pub(crate) fn put(&mut self, key: OffsetKey, committed: Committed, producer: ProducerId) {
         if producer == ProducerId::NONE {
             self.commit(key, committed);
@@ -230,7 +233,7 @@ impl Offsets {
         self.transactions.entry(producer).or_default().insert(key, committed);
     }
 
-    /// A tombstone is in the log: offsets of open transactions before it are void too.
+    /// Replays an offset tombstone, which also removes the key's pending transactional offsets.
     pub(crate) fn delete(&mut self, key: &OffsetKey) {
         let Some(group) = self.groups.get_mut(&key.group) else { return };
         let old = remove_nested(&mut group.committed, &key.topic, key.partition);
@@ -247,7 +250,8 @@ impl Offsets {
         self.drop_if_unused(&key.group);
     }
 
-    /// The marker that ends a producer's transaction is in the log. Returns the groups it touched.
+    /// Replays a transaction marker: commits or drops the producer's pending offsets. Returns the
+    /// affected groups.
     pub(crate) fn end_transaction(
         &mut self,
         producer: ProducerId,
@@ -256,8 +260,8 @@ impl Offsets {
         let mut touched = BTreeSet::new();
         for (key, committed) in self.transactions.remove(&producer).unwrap_or_default() {
             touched.insert(key.group.clone());
-            self.unpend(&key, producer);
-            // Compaction keeps the later record per key; so do we.
+            self.remove_pending(&key, producer);
+            // The commit that is later in the log wins, which matches what compaction retains.
             let newer = self
                 .groups
                 .get(&key.group)
@@ -279,7 +283,7 @@ impl Offsets {
         self.replaced.push((key, old));
     }
 
-    fn unpend(&mut self, key: &OffsetKey, producer: ProducerId) {
+    fn remove_pending(&mut self, key: &OffsetKey, producer: ProducerId) {
         let Some(group) = self.groups.get_mut(&key.group) else { return };
         let Some(partitions) = group.pending.get_mut(&key.topic) else { return };
         if let Some(producers) = partitions.get_mut(&key.partition) {
@@ -298,7 +302,7 @@ impl Offsets {
     }
 }
 
-/// The answer to `request` with `code` for every partition.
+/// Builds an OffsetCommit response with the error `code` for every requested partition.
 pub(crate) fn commit_response(request: &OffsetCommitRequest, code: i16) -> OffsetCommitResponse {
     let topics = request.topics.iter().map(|topic| OffsetCommitResponseTopic {
         name: topic.name.clone(),
@@ -317,7 +321,7 @@ pub(crate) fn commit_response(request: &OffsetCommitRequest, code: i16) -> Offse
     OffsetCommitResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// The answer to `request` with `code` for every partition.
+/// Builds a TxnOffsetCommit response with the error `code` for every requested partition.
 pub(crate) fn txn_commit_response(
     request: &TxnOffsetCommitRequest,
     code: i16,

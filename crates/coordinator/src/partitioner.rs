@@ -1,4 +1,4 @@
-//! Which partition of `__consumer_offsets` (and so which broker) coordinates a group.
+//! Maps a group id, transactional id or share key to its coordinator's partition, as Kafka does.
 
 /// Java's `String.hashCode`: over the UTF-16 code units of `text`, with wrap-around.
 #[must_use]
@@ -6,10 +6,10 @@ pub fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))
 }
 
-/// The partition that coordinates `group_id` (or, by the same rule, a transactional id) when the
-/// log has `partitions` partitions. A count below 1 counts as 1.
+/// Returns the coordinator partition of a group id or transactional id. A partition count below 1
+/// is treated as 1.
 ///
-/// The absolute value is taken, not a mask; `i32::MIN`, which has none, counts as 0.
+/// Like Kafka's `Utils.abs`, this uses the hash's absolute value, and 0 for `i32::MIN`.
 #[must_use]
 pub fn partition_for(group_id: &str, partitions: i32) -> i32 {
     java_string_hash(group_id).checked_abs().unwrap_or(0) % partitions.max(1)

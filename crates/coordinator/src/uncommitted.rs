@@ -9,7 +9,7 @@ use crate::machine::LogPosition;
 /// Uncommitted changes, oldest first. Bounded by the records above the high watermark.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Uncommitted<T> {
-    /// Each with the base offset of its batch, which is committed as a whole.
+    /// Each change with the base offset of its batch; a batch is committed as a whole.
     changes: VecDeque<(Offset, T)>,
     /// The base offset of the current step's batch; `None` while loading.
     batch: Option<Offset>,

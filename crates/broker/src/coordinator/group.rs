@@ -1,4 +1,6 @@
 //! The group coordinator: one shard per partition of `__consumer_offsets` that this broker leads.
+//!
+//! Kafka's counterpart is `GroupCoordinatorService`.
 
 use ottla_config::{BrokerConfig, Key, TopicConfig, keys};
 use ottla_coordinator::{

@@ -1,4 +1,6 @@
 //! Allocates producer ids from blocks that the controller assigns, so they are unique in a cluster (KIP-730).
+//!
+//! Kafka's counterpart is `RPCProducerIdManager`.
 
 use std::sync::Arc;
 

@@ -4,6 +4,8 @@
 //! replayed at once. The responses and actions wait until the high watermark covers everything appended so
 //! far, except that a read of committed state responds at once. Responses are completed and actions run after
 //! the lock is released. Loading a shard replays the whole partition in the same way.
+//!
+//! Kafka's counterpart is `CoordinatorRuntime`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};

@@ -1,4 +1,6 @@
 //! Appends a coordinator's records to a partition of its topic, and replays them from it.
+//!
+//! Kafka's counterparts are `CoordinatorPartitionWriter` and `CoordinatorLoaderImpl`.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,6 @@
 //! The share coordinator on this broker (KIP-932).
+//!
+//! Kafka's counterpart is `ShareCoordinatorService`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! A share partition has at most one request in flight to another broker, so a read follows earlier writes.
 //! Queued writes are merged. Repeating a write is safe: the start offset and delivery states only move
 //! forward.
+//!
+//! Kafka's counterpart is `PersisterStateManager`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

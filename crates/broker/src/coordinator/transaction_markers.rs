@@ -4,6 +4,8 @@
 //! partition; a marker for `__consumer_offsets` is also applied to the group shard. The result is reported
 //! when the high watermark passes the marker, at once or in [`CoordinatorJob::FinishMarkers`]. The shard
 //! retries failures.
+//!
+//! Kafka's counterpart is `TransactionMarkerChannelManager`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

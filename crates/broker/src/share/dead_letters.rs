@@ -433,7 +433,8 @@ impl SharePartitionManager {
         Ok(Some(Sources::parse(&bytes, first, last)))
     }
 
-    /// Reads remote-only batches. Returns `None` while they are awaited, and none after [`REMOTE_WAIT_MS`].
+    /// Reads batches from remote storage. Returns `None` while waiting, and empty bytes after
+    /// [`REMOTE_WAIT_MS`].
     fn remote_sources(&self, work: &mut DeadLetterWork, read: &Read, now: Now) -> Option<Bytes> {
         let waiter = Waiter::new(Arc::new(NoWake));
         waiter.spend();

@@ -4,6 +4,8 @@
 //! and acknowledge records under that object's lock. Changes are written to the coordinator after the lock is
 //! released, and an acknowledgement waits for that write. If the write fails, the state in memory is
 //! discarded and read again.
+//!
+//! Kafka's counterpart is `SharePartitionManager`.
 
 mod dead_letters;
 mod partition;

@@ -51,7 +51,8 @@ struct State {
     state_epoch: i32,
     waiting: WaitList,
     last_fetch: Monotonic,
-    /// When the lookup of the start offset began. A target that followed the clock could outrun the downloads.
+    /// The reference time for `by_duration`. It is fixed, so that a slow remote lookup has a stable
+    /// target.
     reset_at: Option<Timestamp>,
 }
 

@@ -1,5 +1,7 @@
 //! Share sessions (KIP-932): the partitions that each member fetches from this broker. A session ends with
 //! the connection that opened it, and is never evicted.
+//!
+//! Kafka's counterpart is `ShareSessionCache`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

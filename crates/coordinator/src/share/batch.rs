@@ -1,25 +1,27 @@
-//! Ranges of records in a state of delivery, as they are stored.
+//! The persisted delivery state of a share partition's offset ranges. Overlapping ranges are merged
+//! as by Kafka's `PersisterStateBatchCombiner`.
 
 use std::collections::BTreeMap;
 
-/// What became of a record that was handed out. Ordered by how final it is.
+/// The delivery state of a record in a share partition. When stored ranges with the same delivery
+/// count overlap, the greater state wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum DeliveryState {
-    /// Nobody has it.
+    /// Any member of the group may acquire the record.
     #[default]
     Available = 0,
-    /// A member has it. Never stored.
+    /// A member holds the record's acquisition lock. This state is never persisted.
     Acquired = 1,
-    /// Done.
+    /// A member has processed and accepted the record.
     Acknowledged = 2,
-    /// Given up, and on its way to a topic for such records.
+    /// The record will not be delivered again, and is being written to the dead-letter topic.
     Archiving = 3,
-    /// Given up.
+    /// The record will not be delivered again, although no member accepted it.
     Archived = 4,
 }
 
 impl DeliveryState {
-    /// By its number in records and requests.
+    /// Decodes a persisted delivery state. `Acquired` and unknown values become `Available`.
     #[must_use]
     pub const fn from_number(number: i8) -> Self {
         match number {
@@ -30,39 +32,39 @@ impl DeliveryState {
         }
     }
 
-    /// Whether nothing is left to do for it.
+    /// Whether the state is terminal, so that the start offset may advance past the record.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Acknowledged | Self::Archived)
     }
 }
 
-/// Records in the same state.
+/// A range of offsets with the same delivery state and delivery count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateBatch {
-    /// The first offset.
+    /// The first offset of the range.
     pub first: i64,
-    /// The last offset.
+    /// The last offset of the range, inclusive.
     pub last: i64,
-    /// What became of them.
+    /// The delivery state of every record in the range.
     pub state: DeliveryState,
-    /// How often they were handed out.
+    /// The delivery count of every record in the range.
     pub count: i16,
 }
 
 impl StateBatch {
-    /// Whether there can be such records.
+    /// Whether the range is non-empty, has no negative offset, and `last + 1` does not overflow.
     pub(super) const fn is_valid(&self) -> bool {
         0 <= self.first && self.first <= self.last && self.last < i64::MAX
     }
 }
 
-/// Batches by their first offset, without overlaps.
+/// Non-overlapping state batches, keyed by first offset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct StateBatches(BTreeMap<i64, StateBatch>);
 
 impl StateBatches {
-    /// Adds a batch. Where it overlaps others, the higher count counts, and of equal ones the more final
+    /// Inserts a batch. Where batches overlap, the higher delivery count wins, then the greater
     /// state.
     pub(super) fn put(&mut self, new: StateBatch) {
         if !new.is_valid() {
@@ -75,32 +77,32 @@ impl StateBatches {
         let mut at = new.first;
         for old in overlapped {
             self.0.remove(&old.first);
-            self.keep(StateBatch { last: new.first - 1, ..old });
-            self.keep(StateBatch { first: at, last: old.first - 1, ..new });
+            self.insert_non_empty(StateBatch { last: new.first - 1, ..old });
+            self.insert_non_empty(StateBatch { first: at, last: old.first - 1, ..new });
             let (first, last) = (old.first.max(new.first), old.last.min(new.last));
             let wins = (new.count, new.state) >= (old.count, old.state);
-            self.keep(StateBatch { first, last, ..if wins { new } else { old } });
-            self.keep(StateBatch { first: new.last + 1, ..old });
+            self.insert_non_empty(StateBatch { first, last, ..if wins { new } else { old } });
+            self.insert_non_empty(StateBatch { first: new.last + 1, ..old });
             at = last + 1;
         }
-        self.keep(StateBatch { first: at, ..new });
+        self.insert_non_empty(StateBatch { first: at, ..new });
     }
 
-    fn keep(&mut self, batch: StateBatch) {
+    fn insert_non_empty(&mut self, batch: StateBatch) {
         if batch.first <= batch.last {
             self.0.insert(batch.first, batch);
         }
     }
 
-    /// Forgets what lies before an offset.
-    pub(super) fn begin_at(&mut self, start: i64) {
+    /// Drops the state of all offsets below `start`.
+    pub(super) fn prune_below(&mut self, start: i64) {
         while let Some(first) = self.0.first_entry().filter(|first| *first.key() < start) {
             let batch = first.remove();
-            self.keep(StateBatch { first: start, ..batch });
+            self.insert_non_empty(StateBatch { first: start, ..batch });
         }
     }
 
-    /// As few batches as there can be.
+    /// Returns the batches in order, merging adjacent ones with the same state and delivery count.
     pub(super) fn to_vec(&self) -> Vec<StateBatch> {
         let mut merged: Vec<StateBatch> = Vec::with_capacity(self.0.len());
         for batch in self.0.values() {

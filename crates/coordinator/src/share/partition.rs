@@ -1,8 +1,8 @@
-//! A partition as one share group reads it (KIP-932): which records are with whom, how often each was
-//! handed out, and which are done with.
+//! Tracks the acquisition locks, delivery counts and delivery states of one partition's records for
+//! one share group (KIP-932), like Kafka's `SharePartition`.
 //!
-//! What is in flight is a window over the log, in ranges of records with the same fate. It begins with
-//! the first record that is not done with and ends behind the last one that was ever handed out.
+//! The in-flight window begins at the first record that is not in a terminal state, and includes
+//! every later record that has been delivered. Its ranges cover it without gaps or overlaps.
 
 use std::collections::BTreeMap;
 
@@ -12,84 +12,86 @@ use ottla_protocol::ids::Monotonic;
 
 use super::batch::{DeliveryState, StateBatch};
 
-/// How a fetch counts records.
+/// How a ShareFetch applies its record limit (`share.acquire.mode`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AcquireMode {
-    /// Whole batches of the log, as many as begin within the limit.
+    /// `batch_optimized`: acquires whole batches, so the last one may exceed the record limit.
     Batches,
-    /// Not one record more.
+    /// `record_limit`: never acquires more records than the limit.
     Records,
 }
 
-/// What a member asks for.
+/// The limits of a ShareFetch request on the records that it acquires.
 #[derive(Debug, Clone, Copy)]
 pub struct Acquire {
-    /// How records are counted.
+    /// Whether `records_max` may be exceeded to complete a batch.
     pub mode: AcquireMode,
-    /// Most records.
+    /// The request's `max_records`.
     pub records_max: i64,
-    /// Ranges of the answer end at the batch that fills so many records.
+    /// The preferred size of an acquired range, in records. Ranges are split at batch boundaries.
     pub batch_size: i64,
 }
 
-/// What the group's settings say.
+/// The group settings that govern a share partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShareLimits {
-    /// `share.delivery.count.limit`.
+    /// `share.delivery.count.limit`: the maximum delivery attempts per record.
     pub delivery_count: i16,
-    /// `share.partition.max.record.locks`: records of the window.
+    /// `share.partition.max.record.locks`: the maximum records in the in-flight window.
     pub window: i64,
-    /// `share.record.lock.duration.ms`.
+    /// `share.record.lock.duration.ms`: the timeout of an acquisition lock.
     pub lock_ms: i64,
-    /// Whether the group has a dead-letter topic, where what is given up goes first (KIP-1191).
+    /// Whether failed records are written to a dead-letter topic before they are archived
+    /// (KIP-1191).
     pub dead_letters: bool,
 }
 
-/// Records that a member has now.
+/// A range of records that a fetch has acquired for a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acquired {
-    /// The first offset.
+    /// The first offset of the range.
     pub first: i64,
-    /// The last offset.
+    /// The last offset of the range, inclusive.
     pub last: i64,
-    /// How often they were handed out, this time included.
+    /// The records' delivery count, including this delivery.
     pub count: i16,
 }
 
-/// What a member says of records.
+/// An acknowledgement batch of a ShareFetch or ShareAcknowledge request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acknowledge {
-    /// The first offset.
+    /// The first offset of the range.
     pub first: i64,
-    /// The last offset.
+    /// The last offset of the range, inclusive.
     pub last: i64,
-    /// One type for all, or one for each.
+    /// The acknowledge types: either one for the whole range, or one per offset.
     pub types: Vec<i8>,
 }
 
-/// Records that a group gave up, and that go to its dead-letter topic.
+/// A range of records to write to the group's dead-letter topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DeadLetters {
-    /// The first offset.
+    /// The first offset of the range.
     pub first: i64,
-    /// The last offset.
+    /// The last offset of the range, inclusive.
     pub last: i64,
-    /// How often they were handed out.
+    /// The delivery count of every record in the range.
     pub count: i16,
-    /// A member rejected them; else they were handed out too often.
+    /// `true` if a member rejected the records, `false` if they reached the delivery count limit.
     pub rejected: bool,
 }
 
-/// What has to be stored.
+/// A change of a share partition's state that must be written to the share coordinator.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareChange {
     /// The start offset before the change.
     pub start_offset: i64,
-    /// How many records from there on are done with, after it.
+    /// The number of records at or above `start_offset` that are in a terminal state after the
+    /// change.
     pub complete_count: i32,
-    /// The records that changed.
+    /// The new state of the offset ranges that changed.
     pub batches: Vec<StateBatch>,
-    /// Those of them that go to the dead-letter topic as soon as the change is stored.
+    /// The ranges to write to the dead-letter topic once the change is persisted.
     pub dead_letters: Vec<DeadLetters>,
 }
 
@@ -100,7 +102,7 @@ struct Range {
     count: i16,
     lock: Option<Lock>,
     /// The length of the range from which this one was split to isolate a failing record.
-    whole: Option<i64>,
+    original_len: Option<i64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,32 +111,33 @@ struct Lock {
     until: Monotonic,
 }
 
-/// See the module.
+/// The in-flight records of one partition for one share group, with their locks and delivery
+/// counts.
 #[derive(Debug, Clone)]
 pub struct SharePartition {
     limits: ShareLimits,
     start: i64,
-    /// One past the last record that was ever handed out.
+    /// The exclusive end offset of the in-flight window.
     end: i64,
-    /// By their first offsets; they cover the window.
+    /// The ranges that cover `start..end`, keyed by first offset.
     ranges: BTreeMap<i64, Range>,
 }
 
-/// What a type of acknowledgement does.
+/// The effect of an acknowledge type on an acquired record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum AckAction {
     Done(DeliveryState),
     Reject,
     Release,
     Renew,
 }
 
-impl Verdict {
+impl AckAction {
     const fn from_type(kind: i8) -> Option<Self> {
         Some(match kind {
             1 => Self::Done(DeliveryState::Acknowledged),
             2 => Self::Release,
-            // A gap.
+            // Type 0 reports a gap: the offset has no record to deliver.
             0 => Self::Done(DeliveryState::Archived),
             3 => Self::Reject,
             4 => Self::Renew,
@@ -144,7 +147,7 @@ impl Verdict {
 }
 
 impl SharePartition {
-    /// The partition as it is stored.
+    /// Restores a share partition from its persisted start offset and state batches.
     #[must_use]
     pub fn new(limits: ShareLimits, start: i64, batches: &[StateBatch]) -> Self {
         let mut partition = Self { limits, start, end: start, ranges: BTreeMap::new() };
@@ -155,7 +158,7 @@ impl SharePartition {
             if batch.last < first {
                 continue;
             }
-            // Locks are not stored: what is missing was with somebody.
+            // Acquisitions are not persisted, so offsets between stored batches become available.
             partition.append(first - 1, DeliveryState::Available, 0);
             partition.append(batch.last, batch.state, batch.count);
         }
@@ -165,17 +168,18 @@ impl SharePartition {
 
     fn append(&mut self, last: i64, state: DeliveryState, count: i16) {
         if last >= self.end {
-            self.ranges.insert(self.end, Range { last, state, count, lock: None, whole: None });
+            self.ranges
+                .insert(self.end, Range { last, state, count, lock: None, original_len: None });
             self.end = last + 1;
         }
     }
 
-    /// Changes the limits from now on.
+    /// Replaces the group settings. Existing acquisition locks keep their deadlines.
     pub fn set_limits(&mut self, limits: ShareLimits) {
         self.limits = limits;
     }
 
-    /// The first offset that is not done with.
+    /// The share partition's start offset: the first offset that is not in a terminal state.
     #[must_use]
     pub fn start(&self) -> i64 {
         self.start
@@ -188,8 +192,8 @@ impl SharePartition {
         self.end
     }
 
-    /// From where on to read for the next one who asks. `None`: there is nothing to hand out until some of
-    /// the window is done with.
+    /// Returns the offset at which the next fetch reads the log, or `None` if the in-flight window
+    /// is full and has no available record.
     #[must_use]
     pub fn next_offset(&self) -> Option<i64> {
         let mut ranges = self.ranges.iter();
@@ -200,7 +204,7 @@ impl SharePartition {
         }
     }
 
-    /// The log begins at `offset` now: what was before it is gone.
+    /// Advances the start offset to the log start offset, dropping the state of deleted records.
     pub fn log_starts_at(&mut self, offset: i64) {
         if offset <= self.start {
             return;
@@ -211,11 +215,12 @@ impl SharePartition {
         self.advance();
     }
 
-    /// Hands records of these batches of the log (first and last offsets, in order) to a member.
+    /// Acquires available records for a member. `batches` has the first and last offset of each
+    /// batch that was read from the log, in ascending order.
     pub fn acquire(
         &mut self,
         member: &ByteString,
-        want: &Acquire,
+        request: &Acquire,
         batches: &[(i64, i64)],
         now: Monotonic,
     ) -> Vec<Acquired> {
@@ -223,19 +228,19 @@ impl SharePartition {
         let mut acquired: Vec<Acquired> = Vec::new();
         let mut total = 0;
         for (first, last) in batches {
-            if total >= want.records_max {
+            if total >= request.records_max {
                 break;
             }
-            let starts_anew =
-                acquired.last().is_some_and(|a| a.last - a.first + 1 >= want.batch_size);
-            let mut joins = !starts_anew;
+            let starts_new_range =
+                acquired.last().is_some_and(|a| a.last - a.first + 1 >= request.batch_size);
+            let mut joins = !starts_new_range;
             let mut last = *last;
             if last >= self.end && self.end - self.start >= self.limits.window {
                 last = self.end - 1;
             }
             self.append(last, DeliveryState::Available, 0);
             let mut at = (*first).max(self.start);
-            while at <= last && total < want.records_max {
+            while at <= last && total < request.records_max {
                 let Some((from, range)) = self.ranges.range(..=at).next_back() else { break };
                 let (key, from, mut until) = (*from, at.max(*from), range.last.min(last));
                 if range.state != DeliveryState::Available {
@@ -243,20 +248,22 @@ impl SharePartition {
                     continue;
                 }
                 let count = range.count;
-                let whole = range.whole.unwrap_or(range.last - from + 1);
-                let piece = self.piece(count, whole);
-                if let Some(piece) = piece {
+                let original_len = range.original_len.unwrap_or(range.last - from + 1);
+                let redelivery_limit = self.redelivery_limit(count, original_len);
+                if let Some(redelivery_limit) = redelivery_limit {
                     if !acquired.is_empty() {
                         return acquired;
                     }
-                    // A piece may span batches.
+                    // A throttled redelivery may span several batches of the log.
                     let read = batches.last().map_or(last, |(_, last)| *last);
-                    let allowed = read.min(from.saturating_add(want.records_max - 1)).max(last);
-                    until = range.last.min(allowed).min(from + piece - 1);
-                    self.ranges.entry(key).and_modify(|range| range.whole = Some(whole));
+                    let allowed = read.min(from.saturating_add(request.records_max - 1)).max(last);
+                    until = range.last.min(allowed).min(from + redelivery_limit - 1);
+                    self.ranges
+                        .entry(key)
+                        .and_modify(|range| range.original_len = Some(original_len));
                 }
-                if want.mode == AcquireMode::Records {
-                    until = until.min(from + want.records_max - total - 1);
+                if request.mode == AcquireMode::Records {
+                    until = until.min(from + request.records_max - total - 1);
                 }
                 self.split(from);
                 self.split(until + 1);
@@ -273,7 +280,7 @@ impl SharePartition {
                     }
                     _ => acquired.push(Acquired { first: from, last: until, count }),
                 }
-                if piece.is_some() {
+                if redelivery_limit.is_some() {
                     return acquired;
                 }
                 (joins, at) = (true, until + 1);
@@ -282,54 +289,56 @@ impl SharePartition {
         acquired
     }
 
-    /// Records that were handed out often without success come in ever smaller pieces, in the end alone:
-    /// one of them may be what makes the members fail. `None`: they are above suspicion.
-    fn piece(&self, count: i16, whole: i64) -> Option<i64> {
+    /// Returns how many records with this delivery count may be acquired together; `None` for no
+    /// limit. The limit halves with each failed delivery and is 1 for the last attempt, which
+    /// isolates a record that makes consumers fail.
+    fn redelivery_limit(&self, count: i16, original_len: i64) -> Option<i64> {
         let limit = self.limits.delivery_count;
-        let suspicious = 2.max(limit / 2 + limit % 2);
-        if count < suspicious {
+        let throttle_from = 2.max(limit / 2 + limit % 2);
+        if count < throttle_from {
             return None;
         }
         if limit > 2 && count + 1 >= limit {
             return Some(1);
         }
-        let halvings = u32::from((count - suspicious + 1).unsigned_abs()).min(62);
-        Some((whole >> halvings).max(1))
+        let halvings = u32::from((count - throttle_from + 1).unsigned_abs()).min(62);
+        Some((original_len >> halvings).max(1))
     }
 
-    /// Applies what a member says of records. One error undoes all.
+    /// Applies a member's acknowledgements atomically: after an error, nothing has changed.
     ///
     /// # Errors
-    /// INVALID_REQUEST: what it says makes no sense. INVALID_RECORD_STATE: it does not have them.
+    /// INVALID_REQUEST if a batch is malformed or exceeds the in-flight window;
+    /// INVALID_RECORD_STATE if the member does not hold the lock of every record.
     pub fn acknowledge(
         &mut self,
         member: &ByteString,
-        said: &[Acknowledge],
+        acknowledgements: &[Acknowledge],
         now: Monotonic,
     ) -> Result<Option<ShareChange>, ErrorCode> {
         let mut runs = Vec::new();
-        for one in said {
-            let distance = one.last.checked_sub(one.first).filter(|distance| *distance >= 0);
+        for batch in acknowledgements {
+            let distance = batch.last.checked_sub(batch.first).filter(|distance| *distance >= 0);
             let length = distance.and_then(|distance| distance.checked_add(1));
             let length = length.ok_or(ErrorCode::InvalidRequest)?;
-            let is_single = one.types.len() == 1;
-            if !is_single && i64::try_from(one.types.len()) != Ok(length) {
+            let is_single = batch.types.len() == 1;
+            if !is_single && i64::try_from(batch.types.len()) != Ok(length) {
                 return Err(ErrorCode::InvalidRequest);
             }
-            let mut first = one.first;
-            for types in one.types.chunk_by(|a, b| a == b) {
-                let kind = types.first().and_then(|kind| Verdict::from_type(*kind));
-                let verdict = kind.ok_or(ErrorCode::InvalidRequest)?;
+            let mut first = batch.first;
+            for types in batch.types.chunk_by(|a, b| a == b) {
+                let kind = types.first().and_then(|kind| AckAction::from_type(*kind));
+                let action = kind.ok_or(ErrorCode::InvalidRequest)?;
                 let run = i64::try_from(types.len()).unwrap_or(i64::MAX);
-                let last = if is_single { one.last } else { first + (run - 1) };
-                runs.push((first, last, verdict));
+                let last = if is_single { batch.last } else { first + (run - 1) };
+                runs.push((first, last, action));
                 first = last.saturating_add(1);
             }
         }
         for (first, last, _) in &runs {
             self.check_owner(member, (*first).max(self.start), *last)?;
         }
-        // The same records twice: the second time they are not the member's any more.
+        // Reject overlapping batches: a record can be acknowledged only once per request.
         let mut order: Vec<(i64, i64)> =
             runs.iter().map(|(first, last, _)| (*first, *last)).collect();
         order.sort_unstable();
@@ -337,8 +346,8 @@ impl SharePartition {
             return Err(ErrorCode::InvalidRecordState);
         }
         let mut changed = ShareChange::default();
-        for (first, last, verdict) in runs {
-            self.settle((first.max(self.start), last), verdict, now, &mut changed);
+        for (first, last, action) in runs {
+            self.apply_action((first.max(self.start), last), action, now, &mut changed);
         }
         Ok(self.change(changed))
     }
@@ -352,18 +361,19 @@ impl SharePartition {
         }
         let mut ranges =
             self.ranges.range(..=last).rev().take_while(|(_, range)| range.last >= first);
-        let is_its = |range: &Range| range.lock.as_ref().is_some_and(|lock| lock.member == *member);
-        if ranges.all(|(_, range)| is_its(range)) {
+        let is_owned =
+            |range: &Range| range.lock.as_ref().is_some_and(|lock| lock.member == *member);
+        if ranges.all(|(_, range)| is_owned(range)) {
             Ok(())
         } else {
             Err(ErrorCode::InvalidRecordState)
         }
     }
 
-    fn settle(
+    fn apply_action(
         &mut self,
         (first, last): (i64, i64),
-        verdict: Verdict,
+        action: AckAction,
         now: Monotonic,
         changed: &mut ShareChange,
     ) {
@@ -373,34 +383,34 @@ impl SharePartition {
         self.split(first);
         self.split(last + 1);
         let (limit, lock_ms) = (self.limits.delivery_count, self.limits.lock_ms);
-        let given_up = match self.limits.dead_letters {
+        let failed_state = match self.limits.dead_letters {
             true => DeliveryState::Archiving,
             false => DeliveryState::Archived,
         };
         for (first, range) in self.ranges.range_mut(first..=last) {
-            let state = match verdict {
-                Verdict::Renew => {
+            let state = match action {
+                AckAction::Renew => {
                     if let Some(lock) = &mut range.lock {
                         lock.until = now.plus_millis(lock_ms);
                     }
                     continue;
                 }
-                Verdict::Release if range.count >= limit => given_up,
-                Verdict::Reject => given_up,
-                Verdict::Release => DeliveryState::Available,
-                Verdict::Done(state) => state,
+                AckAction::Release if range.count >= limit => failed_state,
+                AckAction::Reject => failed_state,
+                AckAction::Release => DeliveryState::Available,
+                AckAction::Done(state) => state,
             };
             (range.state, range.lock) = (state, None);
             let (first, last, count) = (*first, range.last, range.count);
             changed.batches.push(StateBatch { first, last, state, count });
             if state == DeliveryState::Archiving {
-                let rejected = verdict == Verdict::Reject;
+                let rejected = action == AckAction::Reject;
                 changed.dead_letters.push(DeadLetters { first, last, count, rejected });
             }
         }
     }
 
-    /// What was on its way to the dead-letter topic when the state was stored.
+    /// Returns the ranges in the Archiving state, whose dead letters may not be written yet.
     #[must_use]
     pub fn dead_letters(&self) -> Vec<DeadLetters> {
         let ranges = self.ranges.iter();
@@ -414,23 +424,28 @@ impl SharePartition {
         .collect()
     }
 
-    /// Records are in the dead-letter topic, or there is no way to it.
+    /// Moves Archiving records to Archived, after their dead letters were written or abandoned.
     pub fn archive(&mut self, first: i64, last: i64) -> Option<ShareChange> {
-        self.finish(&[(first, last)], DeliveryState::Archiving)
+        self.archive_in_state(&[(first, last)], DeliveryState::Archiving)
     }
 
-    /// Gives up batches of the log that nobody is to get, if nobody has them.
+    /// Archives the available records in ranges that must not be delivered, such as aborted
+    /// batches.
     pub fn give_up(&mut self, batches: &[(i64, i64)]) -> Option<ShareChange> {
         for (first, last) in batches {
             if *last >= (*first).max(self.start) && *first <= self.end {
                 self.append(*last, DeliveryState::Available, 0);
             }
         }
-        self.finish(batches, DeliveryState::Available)
+        self.archive_in_state(batches, DeliveryState::Available)
     }
 
-    /// Archives what is in a state.
-    fn finish(&mut self, batches: &[(i64, i64)], of: DeliveryState) -> Option<ShareChange> {
+    /// Archives the records in `batches` whose state is `from`.
+    fn archive_in_state(
+        &mut self,
+        batches: &[(i64, i64)],
+        from: DeliveryState,
+    ) -> Option<ShareChange> {
         let mut changed = ShareChange::default();
         for (first, last) in batches {
             let first = (*first).max(self.start);
@@ -440,7 +455,7 @@ impl SharePartition {
             self.split(first);
             self.split(last + 1);
             for (first, range) in self.ranges.range_mut(first..=*last) {
-                if range.state == of {
+                if range.state == from {
                     range.state = DeliveryState::Archived;
                     let (last, count) = (range.last, range.count);
                     changed.batches.push(StateBatch {
@@ -455,12 +470,12 @@ impl SharePartition {
         self.change(changed)
     }
 
-    /// A member's session ends: what it has is free.
+    /// Releases all records that a member has acquired, when its share session closes.
     pub fn release(&mut self, member: &ByteString, now: Monotonic) -> Option<ShareChange> {
         self.release_if(|lock| lock.member == *member, now)
     }
 
-    /// Frees what members have had for too long.
+    /// Releases the records whose acquisition locks have expired.
     pub fn expire(&mut self, now: Monotonic) -> Option<ShareChange> {
         self.release_if(|lock| lock.until <= now, now)
     }
@@ -471,12 +486,12 @@ impl SharePartition {
         let locked: Vec<(i64, i64)> = locked.map(|(first, range)| (*first, range.last)).collect();
         let mut changed = ShareChange::default();
         for range in locked {
-            self.settle(range, Verdict::Release, now, &mut changed);
+            self.apply_action(range, AckAction::Release, now, &mut changed);
         }
         self.change(changed)
     }
 
-    /// When the next lock runs out.
+    /// Returns the time at which the next acquisition lock expires.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.ranges.values().filter_map(|range| range.lock.as_ref().map(|lock| lock.until)).min()
@@ -494,7 +509,7 @@ impl SharePartition {
         Some(ShareChange { start_offset, complete_count, ..changed })
     }
 
-    /// The window begins behind what is done with, and neighbours with the same fate are one range.
+    /// Moves the start offset past terminal records, and merges adjacent ranges in the same state.
     fn advance(&mut self) {
         while let Some(first) =
             self.ranges.first_entry().filter(|first| first.get().state.is_final())
@@ -518,7 +533,7 @@ impl SharePartition {
         self.ranges = merged;
     }
 
-    /// Has a range begin at `offset`, if there is one over it.
+    /// Splits the range that contains `offset`, if any, so that a range begins at `offset`.
     fn split(&mut self, offset: i64) {
         let Some((first, range)) = self.ranges.range_mut(..offset).next_back() else { return };
         if *first < offset && range.last >= offset {

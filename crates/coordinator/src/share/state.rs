@@ -1,8 +1,8 @@
-//! The share coordinator (KIP-932): keeps for the leaders of partitions what became of the records that
-//! they hand out to share groups, in `__share_group_state`.
+//! The share coordinator (KIP-932), Kafka's `ShareCoordinatorShard`: persists the delivery state of
+//! share partitions in `__share_group_state` on behalf of the partition leaders.
 //!
-//! A state is a snapshot and the updates after it. Snapshots are written anew now and then, and what lies
-//! before all that is needed is cut off.
+//! A share partition's state is its latest ShareSnapshot plus the later ShareUpdate records. Old
+//! snapshots are rewritten periodically; the log is only pruned below every latest snapshot.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,98 +30,99 @@ use crate::uncommitted::Uncommitted;
 
 const TOPIC: &str = CoordinatorKind::Share.topic();
 const VERSION: i16 = 0;
-/// How often states that do not change are written again, so that the log can be cut off.
+/// The interval between rewriting old snapshots and pruning the log below them.
 const PRUNE_MS: i64 = 300_000;
-/// Snapshots in one batch of records.
+/// The maximum snapshots or tombstones that one tick writes.
 const SNAPSHOTS_MAX: usize = 500;
 
-/// The partition of a topic as a share group reads it.
+/// Identifies a share partition: a topic partition as consumed by one share group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShareKey {
-    /// The group.
+    /// The id of the share group.
     pub group: ByteString,
-    /// The topic.
+    /// The id of the consumed topic.
     pub topic_id: Uuid,
-    /// The partition.
+    /// The partition's index within the topic.
     pub partition: i32,
 }
 
-/// As FindCoordinator names it.
+/// Formats the key as in FindCoordinator: `group:topicId:partition`.
 impl fmt::Display for ShareKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.group, self.topic_id, self.partition)
     }
 }
 
-/// What a share coordinator reads of the broker's configuration.
+/// The broker settings of the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareStateConfig {
     /// `share.coordinator.snapshot.update.records.per.snapshot`.
     pub updates_per_snapshot: usize,
 }
 
-/// What is asked about one share partition.
+/// A request to the share coordinator for one share partition.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ShareStateCommand {
-    /// Which.
+    /// The share partition that the request applies to.
     pub key: ShareKey,
-    /// What.
+    /// The operation to perform on the share partition's state.
     pub ask: ShareStateAsk,
 }
 
-/// See [`ShareStateCommand`].
+/// An operation on a share partition's persisted state; one variant per share coordinator API.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ShareStateAsk {
-    /// The group begins, or begins anew, at an offset; -1: the partition's leader decides.
+    /// InitializeShareGroupState: creates the state, or resets it to a new start offset.
     Initialize {
-        /// The group's epoch.
+        /// The new state epoch, taken from the group epoch. It fences writes to the previous state.
         state_epoch: i32,
-        /// Where to begin.
+        /// The new start offset, or -1 if the partition leader applies `share.auto.offset.reset`.
         start_offset: i64,
     },
-    /// A new leader of the partition takes over.
+    /// ReadShareGroupState: loads the state for a partition leader, and fences earlier leaders.
     Read {
-        /// Its leader epoch.
+        /// The leader epoch of the partition leader that sends the request.
         leader_epoch: i32,
     },
-    /// The leader has news.
+    /// WriteShareGroupState: persists a change that the partition leader made.
     Write {
-        /// The epoch of the state that it read.
+        /// The state epoch that the partition leader received when it read the state.
         state_epoch: i32,
-        /// Its leader epoch.
+        /// The leader epoch of the partition leader that sends the request.
         leader_epoch: i32,
-        /// The first offset that is not done with; -1: as before.
+        /// The share partition's start offset, or -1 to leave it unchanged.
         start_offset: i64,
-        /// How many records from there on are done with.
+        /// The number of acknowledged or archived records at or above the start offset.
         complete_count: i32,
-        /// What changed.
+        /// The new state of the offset ranges that changed.
         batches: Vec<StateBatch>,
     },
-    /// Where the group stands.
+    /// ReadShareGroupStateSummary: returns the state without its batches.
     Summarize,
-    /// The group does not read the partition any more.
+    /// DeleteShareGroupState: removes the state.
     Delete,
 }
 
-/// The answer: an error, or the state.
+/// The share coordinator's response: a share partition's state, or an error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareState {
-    /// Why there is nothing more.
+    /// The error code. The other fields are meaningless after an error.
     pub error: ErrorCode,
-    /// The group's epoch when it began.
+    /// The group epoch at which the state was initialized.
     pub state_epoch: i32,
-    /// Of the leader that wrote last.
+    /// The leader epoch of the last partition leader that read or wrote the state.
     pub leader_epoch: i32,
-    /// The first offset that is not done with; -1: not begun.
+    /// The share partition's start offset, or -1 if none has been stored.
     pub start_offset: i64,
-    /// How many records from there on are done with.
+    /// The number of acknowledged or archived records at or above the start offset.
     pub complete_count: i32,
-    /// What became of records from there on; of the others nothing did. In the answer to a read only.
+    /// The stored ranges at or above the start offset; unlisted offsets are available. Only a
+    /// `Read` returns them.
     pub batches: Vec<StateBatch>,
 }
 
 impl ShareState {
-    /// An answer without a state.
+    /// Returns a response that carries only an error code, which may be NONE.
     #[must_use]
     pub const fn none(error: ErrorCode) -> Self {
         Self {
@@ -135,33 +136,33 @@ impl ShareState {
     }
 }
 
-/// What a share coordinator wants done beside records and answers.
+/// A side effect that the share coordinator requests from the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShareStateAction {
-    /// The log is not needed before this offset.
+    /// Advances the log start offset to this offset, because all earlier records are redundant.
     Trim(Offset),
 }
 
-/// The states that one partition of `__share_group_state` stores, as their coordinator.
+/// The share coordinator's state machine for one partition of `__share_group_state`.
 #[derive(Debug)]
 pub struct ShareStateShard {
     config: ShareStateConfig,
-    states: BTreeMap<ShareKey, Stored>,
+    states: BTreeMap<ShareKey, StoredState>,
     /// Share partitions with writes above the high watermark.
     changed: Uncommitted<ShareKey>,
     prune_at: Option<Monotonic>,
-    /// Snapshots before this offset are written again.
+    /// The next pruning rewrites the snapshots below this offset, then deletes the log up to it.
     renew_before: Offset,
     image: Option<Arc<Image>>,
 }
 
 #[derive(Debug, Clone)]
-struct Stored {
+struct StoredState {
     snapshot_epoch: i32,
-    /// Where the snapshot stands in the log.
+    /// The offset of the latest snapshot's record in `__share_group_state`.
     at: Offset,
     created: i64,
-    /// Since the snapshot.
+    /// The number of ShareUpdate records since the latest snapshot.
     updates: usize,
     state_epoch: i32,
     leader_epoch: i32,
@@ -170,7 +171,7 @@ struct Stored {
     batches: StateBatches,
 }
 
-impl Stored {
+impl StoredState {
     fn snapshot(&self, key: &ShareKey, now: Now) -> LogRecord {
         let batches = self.batches.to_vec();
         let batches = batches.into_iter().map(|batch| share_snapshot_value::StateBatch {
@@ -194,7 +195,7 @@ impl Stored {
         LogRecord { key: snapshot_key(key), value: Some(written(encode_value(&value, VERSION))) }
     }
 
-    fn answer(&self) -> ShareState {
+    fn summary(&self) -> ShareState {
         ShareState {
             error: ErrorCode::None,
             state_epoch: self.state_epoch,
@@ -206,11 +207,11 @@ impl Stored {
     }
 
     fn update(&mut self, start_offset: i64, complete_count: i32, batches: &[StateBatch]) {
-        // Two updates may come in the other order.
+        // Updates may arrive out of order, so never move the start offset backwards.
         self.start_offset = self.start_offset.max(start_offset);
         self.complete_count = complete_count;
         batches.iter().for_each(|batch| self.batches.put(*batch));
-        self.batches.begin_at(self.start_offset);
+        self.batches.prune_below(self.start_offset);
     }
 }
 
@@ -228,7 +229,7 @@ fn snapshot_key(key: &ShareKey) -> bytes::Bytes {
 }
 
 impl ShareStateShard {
-    fn answer(
+    fn execute(
         &self,
         key: &ShareKey,
         ask: ShareStateAsk,
@@ -241,13 +242,14 @@ impl ShareStateShard {
                 if stored.is_some_and(|stored| state_epoch < stored.state_epoch) {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
-                // A delayed duplicate of the group's first request must not discard the progress since.
+                // A delayed duplicate of the first initialization must not reset the group's
+                // progress.
                 if let Some(stored) =
                     stored.filter(|s| s.state_epoch == state_epoch && start_offset < 0)
                 {
-                    return Ok(stored.answer());
+                    return Ok(stored.summary());
                 }
-                let new = Stored {
+                let new = StoredState {
                     snapshot_epoch: stored.map_or(-1, |stored| stored.snapshot_epoch),
                     at: Offset::NONE,
                     created: now.wall.0,
@@ -259,7 +261,7 @@ impl ShareStateShard {
                     batches: StateBatches::default(),
                 };
                 records.push(new.snapshot(key, now));
-                Ok(new.answer())
+                Ok(new.summary())
             }
             ShareStateAsk::Read { leader_epoch } => {
                 let stored = stored.ok_or(ErrorCode::InvalidRequest)?;
@@ -271,7 +273,11 @@ impl ShareStateShard {
                     let update = StateUpdate { leader_epoch, start_offset: -1, complete_count };
                     records.push(self.update_record(key, stored, update, &[], now));
                 }
-                Ok(ShareState { batches: stored.batches.to_vec(), leader_epoch, ..stored.answer() })
+                Ok(ShareState {
+                    batches: stored.batches.to_vec(),
+                    leader_epoch,
+                    ..stored.summary()
+                })
             }
             ShareStateAsk::Write {
                 state_epoch,
@@ -295,7 +301,7 @@ impl ShareStateShard {
                 Ok(ShareState::none(ErrorCode::None))
             }
             ShareStateAsk::Summarize => {
-                Ok(stored.map_or(ShareState::none(ErrorCode::None), Stored::answer))
+                Ok(stored.map_or(ShareState::none(ErrorCode::None), StoredState::summary))
             }
             ShareStateAsk::Delete => {
                 if stored.is_some() {
@@ -310,14 +316,14 @@ impl ShareStateShard {
     fn update_record(
         &self,
         key: &ShareKey,
-        stored: &Stored,
+        stored: &StoredState,
         update: StateUpdate,
         batches: &[StateBatch],
         now: Now,
     ) -> LogRecord {
         let StateUpdate { leader_epoch, start_offset, complete_count } = update;
         if stored.updates >= self.config.updates_per_snapshot {
-            let mut next = Stored { leader_epoch, ..stored.clone() };
+            let mut next = StoredState { leader_epoch, ..stored.clone() };
             next.update(start_offset, complete_count, batches);
             return next.snapshot(key, now);
         }
@@ -363,7 +369,7 @@ impl ShareStateShard {
                         count: batch.delivery_count,
                     });
                 }
-                let stored = Stored {
+                let stored = StoredState {
                     snapshot_epoch: value.snapshot_epoch,
                     at,
                     created: value.create_timestamp,
@@ -451,8 +457,8 @@ impl Machine for ShareStateShard {
         ctx: &CommandContext,
     ) -> Output<Self> {
         let mut out = Output::default();
-        let answer = self.answer(&command.key, command.ask, ctx.now, &mut out.records);
-        out.complete(ticket, answer.unwrap_or_else(ShareState::none));
+        let result = self.execute(&command.key, command.ask, ctx.now, &mut out.records);
+        out.complete(ticket, result.unwrap_or_else(ShareState::none));
         out
     }
 
@@ -461,11 +467,11 @@ impl Machine for ShareStateShard {
         if self.prune_at.is_none_or(|at| at > now.monotonic) {
             return out;
         }
-        let is_gone = |key: &ShareKey| {
+        let is_deleted = |key: &ShareKey| {
             self.image.as_ref().is_some_and(|image| image.topic_by_id(key.topic_id).is_none())
         };
-        let gone = self.states.keys().filter(|key| is_gone(key)).take(SNAPSHOTS_MAX);
-        out.records.extend(gone.map(|key| LogRecord { key: snapshot_key(key), value: None }));
+        let deleted = self.states.keys().filter(|key| is_deleted(key)).take(SNAPSHOTS_MAX);
+        out.records.extend(deleted.map(|key| LogRecord { key: snapshot_key(key), value: None }));
         if !out.records.is_empty() {
             return out;
         }
@@ -473,7 +479,7 @@ impl Machine for ShareStateShard {
         let old = old.take(SNAPSHOTS_MAX).map(|(key, stored)| stored.snapshot(key, now));
         out.records.extend(old);
         if out.records.is_empty() {
-            // All were written since the last time: what was before them is in the way.
+            // No latest snapshot is below `renew_before`, so the log below it is redundant.
             if self.renew_before > Offset(0) {
                 out.actions.push(ShareStateAction::Trim(self.renew_before));
             }

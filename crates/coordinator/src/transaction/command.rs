@@ -1,4 +1,4 @@
-//! What goes into a transaction shard and what comes out of it.
+//! The commands, responses and actions of the transaction coordinator's state machine.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -12,162 +12,168 @@ use ottla_protocol::messages::{
 use super::list::TransactionFilter;
 use crate::machine::{CommandContext, coordinator_error};
 
-/// A request about transactional ids of this shard, already authorized, or the news of markers.
+/// An input of a transaction shard: an authorized request, or the results of marker writes.
 ///
-/// The version of the request is [`CommandContext::api_version`]: old versions get old error codes,
-/// and EndTxn from 5 on (KIP-890) bumps the epoch.
+/// [`CommandContext::api_version`] is the request's version. It selects the error codes, and
+/// whether EndTxn bumps the producer epoch (from version 5, KIP-890).
 #[derive(Debug, Clone)]
 pub enum TxnCommand {
-    /// With a transactional id; without one the broker answers alone.
+    /// InitProducerId with a transactional id. The broker serves idempotent producers without a
+    /// shard.
     InitProducerId {
-        /// As it came.
+        /// The client's request, unmodified.
         request: InitProducerIdRequest,
-        /// A fresh id, should one be needed; see [`TxnResponse::NeedProducerId`].
+        /// An unused producer id, supplied when retrying after [`TxnResponse::NeedProducerId`].
         spare: Option<ProducerId>,
     },
-    /// Adds partitions that exist to the transaction, opening it. For AddPartitionsToTxn, for
-    /// AddOffsetsToTxn, and for a Produce or TxnOffsetCommit that adds by itself (KIP-890).
+    /// Adds existing partitions to the transaction, starting it if necessary. Serves
+    /// AddPartitionsToTxn, AddOffsetsToTxn, and the implicit adds of Produce and TxnOffsetCommit
+    /// (KIP-890).
     AddPartitions {
-        /// Who adds what.
+        /// The producer and the partitions to add.
         add: AddPartitions,
-        /// Whether the client says AddPartitionsToTxn from version 4 on. False for AddOffsetsToTxn.
+        /// Whether a broker adds the partitions for a KIP-890 producer, as in AddPartitionsToTxn
+        /// v4+.
         batched: bool,
     },
-    /// Asks whether partitions are in the open transaction (KIP-890).
+    /// Checks that partitions belong to the ongoing transaction, without adding them (KIP-890).
     VerifyPartitions(AddPartitions),
-    /// Commits or aborts.
+    /// Commits or aborts the producer's transaction.
     EndTxn {
-        /// As it came.
+        /// The client's request, unmodified.
         request: EndTxnRequest,
-        /// A fresh id, should one be needed; see [`TxnResponse::NeedProducerId`].
+        /// An unused producer id, supplied when retrying after [`TxnResponse::NeedProducerId`].
         spare: Option<ProducerId>,
     },
-    /// Those ids of a DescribeTransactions that belong to this shard.
+    /// Describes the transactional ids of a DescribeTransactions request that this shard owns.
     DescribeTransactions(Vec<ByteString>),
-    /// This shard's part of a ListTransactions.
+    /// Lists this shard's transactional ids that match the filter.
     ListTransactions(TransactionFilter),
-    /// What became of [`TxnAction::WriteMarkers`]: of all its partitions, or of some of them. Each
-    /// has to be reported in the end.
+    /// Reports the results of a [`TxnAction::WriteMarkers`] for some or all of its partitions. The
+    /// broker must eventually report every partition.
     MarkerResults(MarkerResults),
 }
 
-/// Who adds, or asks about, which partitions.
+/// The partitions to add to a producer's transaction, or to verify.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddPartitions {
-    /// The transactional id.
+    /// The producer's `transactional.id`.
     pub transactional_id: ByteString,
-    /// Its producer id, as the client knows it.
+    /// The producer id in the client's request.
     pub producer_id: ProducerId,
-    /// Its epoch, as the client knows it.
+    /// The producer epoch in the client's request.
     pub producer_epoch: ProducerEpoch,
-    /// Of the transaction.
+    /// The partitions to add or verify.
     pub partitions: Vec<TopicPartition>,
 }
 
-/// A partition, by the name of its topic.
+/// A partition, identified by topic name and index.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
-    /// The name.
+    /// The name of the topic.
     pub topic: ByteString,
-    /// The index.
+    /// The partition's index within the topic.
     pub partition: i32,
 }
 
-/// The answer to a [`TxnCommand`], of the variant with the same name.
+/// The response to the [`TxnCommand`] variant of the same name.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs, reason = "named after the commands they answer")]
+#[allow(missing_docs, reason = "named after the corresponding commands")]
 pub enum TxnResponse {
     InitProducerId(InitProducerIdResponse),
-    /// For every partition of the command alike.
+    /// One error code that applies to every partition of the command.
     AddPartitions(ErrorCode),
     VerifyPartitions(Vec<(TopicPartition, ErrorCode)>),
     EndTxn(EndTxnResponse),
     DescribeTransactions(Vec<Described>),
     ListTransactions(Result<Vec<Listed>, ErrorCode>),
     MarkerResults,
-    /// To InitProducerId or EndTxn: nothing has been done, because it takes a fresh producer id and
-    /// the command brought none. The caller asks again with one.
+    /// InitProducerId or EndTxn needs a new producer id and changed nothing. The caller must
+    /// allocate an id and resubmit the command with it.
     NeedProducerId,
 }
 
-/// What a transaction shard wants done.
+/// A side effect that a transaction shard requests from the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TxnAction {
-    /// Markers are to be written to the leaders of partitions.
+    /// Writes commit or abort markers to the leaders of a transaction's partitions.
     WriteMarkers(Markers),
 }
 
-/// The end of a transaction, for its partitions.
+/// The commit or abort markers to write for one transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Markers {
-    /// To be given back in [`MarkerResults`].
+    /// Identifies the transaction; the broker echoes it in [`MarkerResults`].
     pub id: MarkersId,
-    /// Whose transaction.
+    /// The producer's `transactional.id`.
     pub transactional_id: ByteString,
-    /// Of the markers.
+    /// The producer id to write in the markers.
     pub producer_id: ProducerId,
-    /// Of the markers: under `transaction.version` 2 one more than that of the transaction's records.
+    /// The producer epoch to write in the markers. With `transaction.version` 2 it is one higher
+    /// than the epoch of the transaction's records.
     pub producer_epoch: ProducerEpoch,
-    /// Commit, or abort.
+    /// `true` for commit markers, `false` for abort markers.
     pub commit: bool,
-    /// 2 if the epoch grew with this transaction, else 0 (KIP-1228).
+    /// 2 if ending the transaction bumped the producer epoch, otherwise 0 (KIP-1228).
     pub transaction_version: i16,
-    /// Where. Each is written once; one that failed comes again in a later action.
+    /// The partitions to write to. The broker tries each once; the shard retries failures in a
+    /// later action.
     pub partitions: Vec<TopicPartition>,
 }
 
 impl Markers {
-    /// The epoch of the coordinator that decided, for the markers.
+    /// The coordinator epoch to write in the markers, which fences earlier coordinators.
     #[must_use]
     pub const fn coordinator_epoch(&self) -> LeaderEpoch {
         self.id.coordinator_epoch
     }
 }
 
-/// Names the end of one transaction, for as long as its coordinator lives.
+/// Identifies one transaction's markers while its shard is loaded, so that stale results are
+/// ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MarkersId {
     pub(crate) coordinator_epoch: LeaderEpoch,
     pub(crate) number: u64,
 }
 
-/// What became of markers.
+/// The results of writing a transaction's markers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkerResults {
-    /// Of the [`Markers`].
+    /// The [`Markers::id`] of the action that these results belong to.
     pub id: MarkersId,
-    /// Of the [`Markers`].
+    /// The producer's `transactional.id`.
     pub transactional_id: ByteString,
-    /// Some or all of its partitions.
+    /// The result per partition, for some or all of the action's partitions.
     pub results: Vec<(TopicPartition, MarkerOutcome)>,
 }
 
-/// What became of one marker.
+/// The result of writing a transaction marker to one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkerOutcome {
-    /// It is in the partition's log, and replicated.
+    /// The marker is appended and replicated.
     Written,
-    /// The partition exists no more.
+    /// The partition was deleted, so it needs no marker.
     Deleted,
-    /// Not written, or not known to be: it is tried again after a while.
+    /// The write failed or its outcome is unknown. The shard retries it after a backoff.
     Failed(ErrorCode),
 }
 
 impl TxnCommand {
-    /// The answer to this command when it cannot be handed to a shard: `error` at every place where
-    /// the response has one, after [`coordinator_error`].
+    /// Builds the error response for a command that cannot reach a shard. Every error field is set
+    /// to `error`, as mapped by [`coordinator_error`].
     #[must_use]
     pub fn refuse(&self, error: ErrorCode) -> TxnResponse {
         let error = coordinator_error(error);
         match self {
-            Self::InitProducerId { .. } => TxnResponse::InitProducerId(not_initialised(error)),
+            Self::InitProducerId { .. } => TxnResponse::InitProducerId(init_error(error)),
             Self::AddPartitions { .. } => TxnResponse::AddPartitions(error),
             Self::VerifyPartitions(verify) => TxnResponse::VerifyPartitions(
                 verify.partitions.iter().map(|partition| (partition.clone(), error)).collect(),
             ),
-            Self::EndTxn { .. } => TxnResponse::EndTxn(not_ended(error)),
+            Self::EndTxn { .. } => TxnResponse::EndTxn(end_error(error)),
             Self::DescribeTransactions(ids) => TxnResponse::DescribeTransactions(
-                ids.iter().map(|id| super::list::undescribed(id, error)).collect(),
+                ids.iter().map(|id| super::list::describe_error(id, error)).collect(),
             ),
             Self::ListTransactions(_) => TxnResponse::ListTransactions(Err(error)),
             Self::MarkerResults(_) => TxnResponse::MarkerResults,
@@ -176,8 +182,9 @@ impl TxnCommand {
 }
 
 impl TxnResponse {
-    /// What was answered because of records that are not in the log after all is no answer.
-    pub(crate) fn retract(&mut self) {
+    /// Clears the error codes so that [`Self::fail`] replaces them. They were derived from records
+    /// that may never be committed.
+    pub(crate) fn clear_errors(&mut self) {
         match self {
             Self::InitProducerId(r) => r.error_code = 0,
             Self::EndTxn(r) => r.error_code = 0,
@@ -188,24 +195,24 @@ impl TxnResponse {
         }
     }
 
-    /// Turns the answer into one that says `error` (after [`coordinator_error`]) instead of success.
-    /// Errors inside it stay.
+    /// Replaces each successful result with `error`, as mapped by [`coordinator_error`]. Existing
+    /// errors are kept.
     pub fn fail(&mut self, error: ErrorCode) {
         let error = coordinator_error(error);
         match self {
-            Self::InitProducerId(r) if r.error_code == 0 => *r = not_initialised(error),
+            Self::InitProducerId(r) if r.error_code == 0 => *r = init_error(error),
             Self::AddPartitions(own) => set(own, error),
             Self::VerifyPartitions(results) => {
                 results.iter_mut().for_each(|(_, own)| set(own, error));
             }
-            Self::EndTxn(r) if r.error_code == 0 => *r = not_ended(error),
+            Self::EndTxn(r) if r.error_code == 0 => *r = end_error(error),
             Self::DescribeTransactions(described) => {
                 for r in described.iter_mut().filter(|r| r.error_code == 0) {
-                    *r = super::list::undescribed(&r.transactional_id, error);
+                    *r = super::list::describe_error(&r.transactional_id, error);
                 }
             }
             Self::ListTransactions(listed) if listed.is_ok() => *listed = Err(error),
-            // These already carry an error.
+            // A response that already has an error keeps it.
             Self::InitProducerId(_) | Self::EndTxn(_) | Self::ListTransactions(_) => {}
             Self::MarkerResults | Self::NeedProducerId => {}
         }
@@ -218,17 +225,17 @@ fn set(own: &mut ErrorCode, error: ErrorCode) {
     }
 }
 
-/// The answer to an InitProducerId that failed.
-pub(crate) fn not_initialised(error: ErrorCode) -> InitProducerIdResponse {
+/// Builds an InitProducerId error response.
+pub(crate) fn init_error(error: ErrorCode) -> InitProducerIdResponse {
     InitProducerIdResponse { error_code: error.code(), producer_epoch: -1, ..Default::default() }
 }
 
-/// The answer to an EndTxn that failed.
-pub(crate) fn not_ended(error: ErrorCode) -> EndTxnResponse {
+/// Builds an EndTxn error response.
+pub(crate) fn end_error(error: ErrorCode) -> EndTxnResponse {
     EndTxnResponse { error_code: error.code(), ..Default::default() }
 }
 
-/// PRODUCER_FENCED is new in version `from` of an API (KIP-588); before it was INVALID_PRODUCER_EPOCH.
+/// Maps PRODUCER_FENCED to INVALID_PRODUCER_EPOCH for request versions below `from` (KIP-588).
 pub(crate) fn fenced_for_version(error: ErrorCode, ctx: &CommandContext, from: i16) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced if ctx.api_version < from => ErrorCode::InvalidProducerEpoch,

@@ -1,12 +1,12 @@
-//! The configuration keys a transaction shard obeys, in its own units.
+//! The settings of the transaction coordinator, like Kafka's `TransactionConfig`.
 
-/// From this `transaction.version` on an abort by the coordinator is one of KIP-890.
+/// The first `transaction.version` in which every transaction bumps the producer epoch (KIP-890).
 const EPOCH_PER_TRANSACTION_FROM: i16 = 2;
-/// From this `transaction.version` on the log can tell what KIP-890 needs.
+/// The first `transaction.version` whose log records have the tagged fields that KIP-890 needs.
 const FLEXIBLE_RECORDS_FROM: i16 = 1;
 
-/// What a [`crate::TransactionShard`] reads of the broker's configuration and of the cluster's
-/// features. `Default` is Kafka's default.
+/// The broker settings and feature levels that a [`crate::TransactionShard`] uses. `Default` gives
+/// Kafka's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionConfig {
     /// `transaction.max.timeout.ms`.
@@ -21,8 +21,8 @@ pub struct TransactionConfig {
     pub two_phase_commit: bool,
     /// The finalized level of the feature `transaction.version`.
     pub transaction_version: i16,
-    /// Transactional ids in one shard. At the bound, an InitProducerId that would add one is
-    /// answered COORDINATOR_NOT_AVAILABLE.
+    /// The maximum transactional ids per shard. Beyond it, InitProducerId for a new id fails with
+    /// COORDINATOR_NOT_AVAILABLE.
     pub transactional_ids_max: usize,
 }
 
@@ -41,13 +41,13 @@ impl Default for TransactionConfig {
 }
 
 impl TransactionConfig {
-    /// Whether an abort by the coordinator keeps the epoch it fences as the last one, and may rotate
-    /// the producer id.
+    /// Whether the coordinator's own aborts follow KIP-890: they remember the fenced epoch, so that
+    /// the producer can recover, and may rotate the producer id.
     pub(crate) const fn bumps_epoch(&self) -> bool {
         self.transaction_version >= EPOCH_PER_TRANSACTION_FROM
     }
 
-    /// Whether the log can tell what KIP-890 needs.
+    /// Whether transaction log records have the tagged fields that KIP-890 needs.
     pub(crate) const fn has_flexible_records(&self) -> bool {
         self.transaction_version >= FLEXIBLE_RECORDS_FROM
     }

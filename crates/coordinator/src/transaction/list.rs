@@ -16,21 +16,21 @@ use super::shard::{TransactionEntry, TransactionShard};
 use super::state::TransactionState;
 use crate::pattern::{Alphabet, whole_match};
 
-/// Which transactions a ListTransactions asks for. `Default` lets all through.
+/// The filters of a ListTransactions request. The default matches every transaction.
 #[derive(Debug, Clone, Default)]
 pub struct TransactionFilter {
     states: Option<BTreeSet<TransactionState>>,
     producer_ids: BTreeSet<ProducerId>,
-    /// Only those that began longer ago.
+    /// If set, matches only transactions that started more than this long ago.
     duration_ms: Option<i64>,
     pattern: Option<Regex>,
 }
 
 impl TransactionFilter {
-    /// The filter of a request, and the names of states in it that do not exist.
+    /// Parses a request's filters. Also returns the unknown state names, which the response lists.
     ///
     /// # Errors
-    /// INVALID_REGULAR_EXPRESSION: the pattern is malformed, or takes too much memory.
+    /// INVALID_REGULAR_EXPRESSION if the pattern is malformed or needs too much memory.
     pub fn new(request: &ListTransactionsRequest) -> Result<(Self, Vec<ByteString>), ErrorCode> {
         let mut unknown = Vec::new();
         let mut states = BTreeSet::new();
@@ -51,8 +51,8 @@ impl TransactionFilter {
         Ok((filter, unknown))
     }
 
-    fn lets_through(&self, id: &str, known: &TransactionEntry, now: Timestamp) -> bool {
-        let txn = &known.txn;
+    fn matches(&self, id: &str, entry: &TransactionEntry, now: Timestamp) -> bool {
+        let txn = &entry.txn;
         let age = now.0.saturating_sub(txn.started.0);
         self.states.as_ref().is_none_or(|states| states.contains(&txn.state))
             && (self.producer_ids.is_empty() || self.producer_ids.contains(&txn.producer_id))
@@ -65,11 +65,11 @@ impl TransactionShard {
     pub(super) fn list(&self, filter: &TransactionFilter, now: Timestamp) -> Vec<Listed> {
         self.ids
             .iter()
-            .filter(|(id, known)| filter.lets_through(id, known, now))
-            .map(|(id, known)| Listed {
+            .filter(|(id, entry)| filter.matches(id, entry, now))
+            .map(|(id, entry)| Listed {
                 transactional_id: id.clone(),
-                producer_id: known.txn.producer_id.0,
-                transaction_state: ByteString::from_static(known.txn.state.name()),
+                producer_id: entry.txn.producer_id.0,
+                transaction_state: ByteString::from_static(entry.txn.state.name()),
                 ..Default::default()
             })
             .collect()
@@ -77,30 +77,30 @@ impl TransactionShard {
 
     pub(super) fn describe(&self, id: &ByteString) -> Described {
         if id.is_empty() {
-            return undescribed(id, ErrorCode::InvalidRequest);
+            return describe_error(id, ErrorCode::InvalidRequest);
         }
-        let Some(known) = self.ids.get(id) else {
-            return undescribed(id, ErrorCode::TransactionalIdNotFound);
+        let Some(entry) = self.ids.get(id) else {
+            return describe_error(id, ErrorCode::TransactionalIdNotFound);
         };
-        let topics = known.open_partitions().into_iter().map(|(topic, indexes)| TopicData {
+        let topics = entry.open_partitions().into_iter().map(|(topic, indexes)| TopicData {
             topic,
             partitions: indexes.into_iter().collect(),
             ..Default::default()
         });
         Described {
             transactional_id: id.clone(),
-            transaction_state: ByteString::from_static(known.txn.state.name()),
-            transaction_timeout_ms: known.txn.timeout_ms,
-            transaction_start_time_ms: known.txn.started.0,
-            producer_id: known.txn.producer_id.0,
-            producer_epoch: known.txn.epoch.0,
+            transaction_state: ByteString::from_static(entry.txn.state.name()),
+            transaction_timeout_ms: entry.txn.timeout_ms,
+            transaction_start_time_ms: entry.txn.started.0,
+            producer_id: entry.txn.producer_id.0,
+            producer_epoch: entry.txn.epoch.0,
             topics: topics.collect(),
             ..Default::default()
         }
     }
 }
 
-/// An answer that says nothing but `error`.
-pub(crate) fn undescribed(id: &ByteString, error: ErrorCode) -> Described {
+/// Builds the DescribeTransactions entry that reports `error` for a transactional id.
+pub(crate) fn describe_error(id: &ByteString, error: ErrorCode) -> Described {
     Described { transactional_id: id.clone(), error_code: error.code(), ..Default::default() }
 }

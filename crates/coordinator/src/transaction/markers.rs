@@ -1,4 +1,6 @@
-//! From a Prepare state to its Complete state: markers in every partition.
+//! Tracks and retries the markers of prepared transactions, like Kafka's
+//! `TransactionMarkerChannelManager`. A transaction completes only when each of its partitions has
+//! a replicated marker or has been deleted.
 
 use std::collections::BTreeSet;
 
@@ -11,24 +13,24 @@ use super::sweep::Timer;
 use super::transition::Transaction;
 use crate::machine::detach;
 
-/// Markers that failed are tried again after this, doubled with each failure in a row.
+/// The backoff before retrying failed markers; it doubles with each consecutive failure.
 const RETRY_MS: i64 = 100;
-/// ... and at the latest after this.
+/// The maximum backoff before retrying failed markers.
 const RETRY_MS_MAX: i64 = 5_000;
 
-/// How far the markers of a prepared transaction are.
+/// The partitions of a prepared transaction that still need a marker.
 #[derive(Debug, Clone)]
-pub(crate) struct Progress {
+pub(crate) struct PendingMarkers {
     pub(crate) id: MarkersId,
-    /// On their way.
+    /// The partitions whose marker write is in flight.
     pub(crate) sent: BTreeSet<TopicPartition>,
-    /// To be sent again.
+    /// The partitions whose marker write failed and awaits a retry.
     pub(crate) failed: BTreeSet<TopicPartition>,
-    /// Rounds that failed, for the pause after the next.
+    /// The number of retries so far, which determines the next backoff.
     rounds: u32,
 }
 
-impl Progress {
+impl PendingMarkers {
     pub(crate) fn new(id: MarkersId, partitions: impl Iterator<Item = TopicPartition>) -> Self {
         Self { id, sent: partitions.collect(), failed: BTreeSet::new(), rounds: 0 }
     }
@@ -59,10 +61,10 @@ impl Progress {
 }
 
 impl TransactionShard {
-    /// Markers have been written, or not.
+    /// Records the results of marker writes, then completes the transaction or schedules a retry.
     pub(super) fn marker_results(&mut self, results: &MarkerResults, now: Now, out: &mut Out) {
-        let Some(known) = self.ids.get_mut(&results.transactional_id) else { return };
-        let Some(progress) = known.markers.as_mut().filter(|p| p.id == results.id) else { return };
+        let Some(entry) = self.ids.get_mut(&results.transactional_id) else { return };
+        let Some(progress) = entry.markers.as_mut().filter(|p| p.id == results.id) else { return };
         for (partition, outcome) in &results.results {
             progress.record(partition, *outcome);
         }
@@ -78,10 +80,10 @@ impl TransactionShard {
         }
     }
 
-    /// Time to try again: what failed, or the record of the Complete state.
+    /// Resends the failed markers or, if all are written, retries the append of the Complete state.
     pub(super) fn retry_markers(&mut self, id: &ByteString, now: Now, out: &mut Out) {
-        let Some(known) = self.ids.get_mut(id) else { return };
-        let Some(progress) = &mut known.markers else { return };
+        let Some(entry) = self.ids.get_mut(id) else { return };
+        let Some(progress) = &mut entry.markers else { return };
         if progress.is_done() {
             return self.complete(id, now, out);
         }
@@ -93,36 +95,36 @@ impl TransactionShard {
         }
     }
 
-    /// The log did not take the Complete state.
+    /// Schedules a retry after the CompleteCommit or CompleteAbort record failed to append.
     pub(super) fn complete_later(&mut self, id: &ByteString, now: Now) {
-        if let Some(progress) = self.ids.get_mut(id).and_then(|known| known.markers.as_mut()) {
+        if let Some(progress) = self.ids.get_mut(id).and_then(|entry| entry.markers.as_mut()) {
             let pause = progress.pause_ms();
             self.timers.set(Timer::Markers(id.clone()), now.monotonic.plus_millis(pause));
         }
     }
 
-    /// Asks for all the markers of a transaction that has just become, or was found, prepared.
+    /// Requests all markers of a transaction that was loaded in a Prepare state.
     pub(super) fn send_all_markers(&self, id: &ByteString, out: &mut Out) {
-        if let Some(progress) = self.ids.get(id).and_then(|known| known.markers.as_ref()) {
+        if let Some(progress) = self.ids.get(id).and_then(|entry| entry.markers.as_ref()) {
             self.send_markers(id, progress.sent.iter().cloned().collect(), out);
         }
     }
 
     fn send_markers(&self, id: &ByteString, partitions: Vec<TopicPartition>, out: &mut Out) {
-        let Some(known) = self.ids.get(id) else { return };
-        let Some(progress) = &known.markers else { return };
-        let markers = markers(progress.id, id, &known.txn, partitions);
+        let Some(entry) = self.ids.get(id) else { return };
+        let Some(progress) = &entry.markers else { return };
+        let markers = markers(progress.id, id, &entry.txn, partitions);
         out.actions.push(TxnAction::WriteMarkers(markers));
     }
 
     fn complete(&mut self, id: &ByteString, now: Now, out: &mut Out) {
-        let Some(known) = self.ids.get(id) else { return };
-        let complete = known.txn.complete(now.wall);
+        let Some(entry) = self.ids.get(id) else { return };
+        let complete = entry.txn.complete(now.wall);
         self.write(id, &complete, out);
     }
 }
 
-/// Markers of a prepared transaction for some of its partitions.
+/// Builds the markers of a prepared transaction for the given partitions.
 pub(super) fn markers(
     markers_id: MarkersId,
     id: &ByteString,

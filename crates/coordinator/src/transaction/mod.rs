@@ -1,15 +1,15 @@
 //! The transaction coordinator (KIP-98, KIP-360, KIP-447, KIP-890): one [`TransactionShard`] per
 //! partition of `__transaction_state`.
 //!
-//! A transactional id has a producer id and epoch, and at most one transaction: `Empty` →
-//! `Ongoing` → `PrepareCommit` or `PrepareAbort` → `CompleteCommit` or `CompleteAbort`, and on to the
-//! next. The record of a Prepare state is the decision. Once it is committed, markers go to every
-//! partition of the transaction ([`TxnAction::WriteMarkers`]); when all are written, the record of
-//! the Complete state follows. After a restart the replay of a Prepare state sends its markers again.
+//! A transactional id has a producer id and epoch, and at most one transaction: `Empty` → `Ongoing`
+//! → `PrepareCommit` or `PrepareAbort` → `CompleteCommit` or `CompleteAbort`. The Prepare record
+//! decides the outcome. Once it is replicated, markers are sent to every partition of the
+//! transaction ([`TxnAction::WriteMarkers`]); the Complete record follows when all are written. A
+//! new coordinator resends the markers of every prepared transaction.
 //!
-//! Kafka keeps a transition in memory as "pending" until it is committed, and answers
+//! Kafka's `TransactionCoordinator` keeps a transition pending until it is replicated, and returns
 //! CONCURRENT_TRANSACTIONS meanwhile. Here the next command sees the new state at once, and its
-//! answer waits for both.
+//! response waits until the records of both commands are replicated.
 
 mod command;
 mod config;

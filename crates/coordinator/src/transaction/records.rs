@@ -1,6 +1,7 @@
-//! The records of `__transaction_state`.
+//! Encodes and decodes the records of `__transaction_state`, like Kafka's `TransactionLog`.
 //!
-//! Key = type (int16) and transactional id; value = version (int16) and body, or null for "forget".
+//! A key is the record type (int16) and the transactional id. A value is the version (int16) and
+//! the body, or null for a tombstone.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -17,16 +18,16 @@ use crate::machine::LogRecord;
 use crate::records::{ReplayError, written};
 
 const TOPIC: &str = CoordinatorKind::Transaction.topic();
-/// Has room for what KIP-890 needs.
+/// The value version with tagged fields, which KIP-890 needs.
 const FLEXIBLE_VERSION: i16 = 1;
-/// Written at `transaction.version` 0.
+/// The value version that is written at `transaction.version` 0.
 const FIRST_VERSION: i16 = 0;
 
 /// A transactional id and its state; `None` for a tombstone.
 type Entry = (ByteString, Option<Transaction>);
 
-/// The record of a transactional id.
-pub(crate) fn stored(id: &ByteString, txn: &Transaction, flexible: bool) -> LogRecord {
+/// Encodes the record that stores a transactional id's state.
+pub(crate) fn encode(id: &ByteString, txn: &Transaction, flexible: bool) -> LogRecord {
     let tagged = |id: ProducerId| if flexible { id.0 } else { ProducerId::NONE.0 };
     let value = TransactionLogValue {
         producer_id: txn.producer_id.0,
@@ -52,7 +53,7 @@ pub(crate) fn stored(id: &ByteString, txn: &Transaction, flexible: bool) -> LogR
     LogRecord { key: key(id), value: Some(written(encode_value(&value, version))) }
 }
 
-/// Forgets a transactional id.
+/// Encodes the tombstone that deletes a transactional id.
 pub(crate) fn tombstone(id: &ByteString) -> LogRecord {
     LogRecord { key: key(id), value: None }
 }
@@ -80,7 +81,7 @@ pub(crate) fn parse(record: &LogRecord, offset: Offset) -> Result<Option<Entry>,
     Ok(Some((key.transactional_id, Some(txn))))
 }
 
-/// The id of a record of our own.
+/// Decodes the transactional id from the key of a record that this shard built.
 pub(crate) fn id_of(record: &LogRecord) -> Option<ByteString> {
     let key: TransactionLogKey =
         decode_exact(record.key.get(2..).map(Bytes::copy_from_slice)?, 0).ok()?;

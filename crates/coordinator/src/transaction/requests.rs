@@ -1,4 +1,5 @@
-//! InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn and EndTxn.
+//! Handles InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn and EndTxn, like Kafka's
+//! `TransactionCoordinator`.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -8,19 +9,19 @@ use ottla_protocol::messages::{
 };
 
 use super::command::{
-    AddPartitions, TopicPartition, TxnResponse, fenced_for_version, not_ended, not_initialised,
+    AddPartitions, TopicPartition, TxnResponse, end_error, fenced_for_version, init_error,
 };
 use super::shard::{Out, TransactionShard};
 use super::transition::{
-    Add, End, Ended, Init, Initialised, KIP_890, NO_TIMEOUT_MS, Rejection, Transaction,
+    Add, End, EndOutcome, Init, InitOutcome, KIP_890, NO_TIMEOUT_MS, Rejection, Transaction,
 };
 use crate::machine::CommandContext;
 
-/// The first versions that say PRODUCER_FENCED (KIP-588).
+/// The first version of each API that may return PRODUCER_FENCED (KIP-588).
 const INIT_FENCED_FROM: i16 = 4;
 const ADD_FENCED_FROM: i16 = 2;
 const END_FENCED_FROM: i16 = 2;
-/// From this version on EndTxn bumps the epoch (KIP-890).
+/// The first EndTxn version that bumps the producer epoch (KIP-890).
 const END_BUMPS_FROM: i16 = 5;
 
 impl TransactionShard {
@@ -31,7 +32,7 @@ impl TransactionShard {
         spare: Option<ProducerId>,
         out: &mut Out,
     ) -> TxnResponse {
-        match self.initialise(request, spare, ctx, out) {
+        match self.initialize(request, spare, ctx, out) {
             Ok(txn) => TxnResponse::InitProducerId(InitProducerIdResponse {
                 producer_id: txn.producer_id.0,
                 producer_epoch: txn.epoch.0,
@@ -40,12 +41,12 @@ impl TransactionShard {
             Err(Rejection::NeedProducerId) => TxnResponse::NeedProducerId,
             Err(Rejection::Error(error)) => {
                 let error = fenced_for_version(error, ctx, INIT_FENCED_FROM);
-                TxnResponse::InitProducerId(not_initialised(error))
+                TxnResponse::InitProducerId(init_error(error))
             }
         }
     }
 
-    fn initialise(
+    fn initialize(
         &mut self,
         request: &InitProducerIdRequest,
         spare: Option<ProducerId>,
@@ -53,10 +54,10 @@ impl TransactionShard {
         out: &mut Out,
     ) -> Result<Transaction, Rejection> {
         let expected = expected(request)?;
-        let timeout_ms = self.admit(request)?;
+        let timeout_ms = self.validate_init(request)?;
         let now = ctx.now.wall;
         let id = request.transactional_id.as_ref().ok_or(ErrorCode::InvalidRequest)?;
-        let Some(known) = self.ids.get(id) else {
+        let Some(entry) = self.ids.get(id) else {
             if self.ids.len() >= self.config.transactional_ids_max {
                 return Err(ErrorCode::CoordinatorNotAvailable.into());
             }
@@ -65,20 +66,20 @@ impl TransactionShard {
             return Ok(txn);
         };
         let bumps_epoch = self.config.bumps_epoch();
-        match known.txn.init(&Init { expected, timeout_ms, spare, bumps_epoch, now })? {
-            Initialised::Ready(txn) => {
+        match entry.txn.init(&Init { expected, timeout_ms, spare, bumps_epoch, now })? {
+            InitOutcome::Ready(txn) => {
                 self.write(id, &txn, out);
                 Ok(txn)
             }
-            Initialised::Aborting(txn) => {
+            InitOutcome::Aborting(txn) => {
                 self.prepare(id, &txn, ctx.now, out);
                 Err(ErrorCode::ConcurrentTransactions.into())
             }
         }
     }
 
-    /// Checks what needs no transactional id. Returns the timeout of its transactions.
-    fn admit(&self, request: &InitProducerIdRequest) -> Result<i32, ErrorCode> {
+    /// Validates the fields of an InitProducerId request. Returns the transaction timeout to use.
+    fn validate_init(&self, request: &InitProducerIdRequest) -> Result<i32, ErrorCode> {
         let timeout_ms = request.transaction_timeout_ms;
         if request.transactional_id.as_ref().is_none_or(|id| id.is_empty()) {
             Err(ErrorCode::InvalidRequest)
@@ -121,10 +122,10 @@ impl TransactionShard {
             Ok(None) => ErrorCode::None,
             Err(error) => {
                 if error == ErrorCode::ConcurrentTransactions
-                    && let Some(known) = self.ids.get_mut(&add.transactional_id)
-                    && known.txn.epoch == add.producer_epoch
+                    && let Some(entry) = self.ids.get_mut(&add.transactional_id)
+                    && entry.txn.epoch == add.producer_epoch
                 {
-                    known.next_was_refused = true;
+                    entry.add_was_rejected = true;
                 }
                 fenced_for_version(error, ctx, ADD_FENCED_FROM)
             }
@@ -161,12 +162,12 @@ impl TransactionShard {
             }),
             Err(Rejection::NeedProducerId) => TxnResponse::NeedProducerId,
             Err(Rejection::Error(error)) => {
-                TxnResponse::EndTxn(not_ended(fenced_for_version(error, ctx, END_FENCED_FROM)))
+                TxnResponse::EndTxn(end_error(fenced_for_version(error, ctx, END_FENCED_FROM)))
             }
         }
     }
 
-    /// Ends a transaction; gives the producer id and epoch of the next one.
+    /// Commits or aborts a transaction. Returns the producer id and epoch for the next transaction.
     fn end(
         &mut self,
         request: &EndTxnRequest,
@@ -185,17 +186,19 @@ impl TransactionShard {
         let bumps = ctx.api_version >= END_BUMPS_FROM && self.config.has_flexible_records();
         let ended = if bumps { txn.end_bumped(&end) } else { txn.end(&end) };
         let ended = match ended {
-            // librdkafka ends the transaction whose partitions were refused, and takes this error for fatal.
+            // librdkafka may abort a transaction whose AddPartitionsToTxn only ever got
+            // CONCURRENT_TRANSACTIONS. Accept that abort: INVALID_TXN_STATE would be fatal to the
+            // client.
             Err(Rejection::Error(ErrorCode::InvalidTxnState))
-                if !bumps && !end.commit && self.was_next_refused(&request.transactional_id) =>
+                if !bumps && !end.commit && self.was_add_rejected(&request.transactional_id) =>
             {
-                Ended::Already
+                EndOutcome::AlreadyComplete
             }
             ended => ended?,
         };
         match ended {
-            Ended::Already => Ok((txn.producer_id, txn.epoch)),
-            Ended::Prepared(prepared) => {
+            EndOutcome::AlreadyComplete => Ok((txn.producer_id, txn.epoch)),
+            EndOutcome::Prepared(prepared) => {
                 self.prepare(&request.transactional_id, &prepared, ctx.now, out);
                 let complete = prepared.complete(Timestamp::NONE);
                 Ok((complete.producer_id, complete.epoch))
@@ -203,19 +206,20 @@ impl TransactionShard {
         }
     }
 
-    fn was_next_refused(&self, id: &ByteString) -> bool {
-        self.ids.get(id).is_some_and(|known| known.next_was_refused)
+    fn was_add_rejected(&self, id: &ByteString) -> bool {
+        self.ids.get(id).is_some_and(|entry| entry.add_was_rejected)
     }
 
     fn find(&self, id: &ByteString) -> Result<&Transaction, ErrorCode> {
         if id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
-        self.ids.get(id).map(|known| &known.txn).ok_or(ErrorCode::InvalidProducerIdMapping)
+        self.ids.get(id).map(|entry| &entry.txn).ok_or(ErrorCode::InvalidProducerIdMapping)
     }
 }
 
-/// What a producer says of itself: both or neither of id and epoch (KIP-360).
+/// Returns the producer's current id and epoch from the request, which must have both or neither
+/// (KIP-360).
 fn expected(
     request: &InitProducerIdRequest,
 ) -> Result<Option<(ProducerId, ProducerEpoch)>, ErrorCode> {

@@ -1,4 +1,5 @@
-//! One partition of `__transaction_state` and the transactional ids it stores.
+//! Holds, loads and replays the transactional ids of one `__transaction_state` partition, like
+//! Kafka's `TransactionStateManager`.
 
 use std::collections::BTreeMap;
 
@@ -8,39 +9,40 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, Pr
 
 use super::command::{MarkersId, TxnAction, TxnCommand, TxnResponse};
 use super::config::TransactionConfig;
-use super::markers::{Progress, markers};
+use super::markers::{PendingMarkers, markers};
 use super::records;
 use super::state::TransactionState;
 use super::sweep::{TimedOut, Timer};
-use super::transition::{Partitions, Transaction, each, insert};
+use super::transition::{Partitions, Transaction, flatten, insert};
 use crate::machine::{CommandContext, LogPosition, LogRecord, Machine, Output, Ticket, detach};
 use crate::records::ReplayError;
 use crate::timers::Timers;
 use crate::uncommitted::Uncommitted;
 
-/// What a transaction shard wants done.
+/// The records, responses and actions that one step of a transaction shard produces.
 pub(crate) type Out = Output<TransactionShard>;
 
-/// The transactional ids of one partition of `__transaction_state`, as their coordinator.
+/// The transaction coordinator's [`Machine`] for one partition of `__transaction_state`.
 ///
-/// See [`Machine`]. It changes nothing before its record is in the log, so a failed append leaves
-/// it as it was; what it has to do without being asked, it tries again after a while.
+/// Transaction state changes only when a record is replayed, so a failed append needs no rollback.
+/// The shard retries the writes that it initiates itself, such as aborts after a timeout.
 #[derive(Debug)]
 pub struct TransactionShard {
     pub(super) config: TransactionConfig,
     pub(super) ids: BTreeMap<ByteString, TransactionEntry>,
     pub(super) timers: Timers<Timer>,
-    /// The transaction that the current step aborts for its timeout.
+    /// The timed-out transaction that the current step aborts, for the broker's log message.
     pub(super) timed_out: Option<TimedOut>,
     /// Transactional ids with records above the high watermark.
     changed: Uncommitted<ByteString>,
-    /// Leader epoch of the partition.
+    /// The coordinator epoch: the leader epoch of the shard's partition.
     epoch: LeaderEpoch,
-    /// Transactions that have been prepared since loading, for [`MarkersId`].
+    /// The number of transactions prepared since loading, which makes each [`MarkersId`] unique.
     prepared: u64,
-    /// Time of the current step; replay is part of it.
+    /// The time of the current command or tick, for timers that replay starts; `None` while
+    /// loading.
     now: Option<Now>,
-    /// The part of what the current step stores that is not in the log.
+    /// Passes [`Transaction::last_epoch`] from a write to its replay, because the record omits it.
     last_epoch: Option<(ByteString, ProducerEpoch)>,
 }
 
@@ -48,11 +50,11 @@ pub struct TransactionShard {
 #[derive(Debug)]
 pub(crate) struct TransactionEntry {
     pub(super) txn: Transaction,
-    /// In a Prepare state, once loaded.
-    pub(super) markers: Option<Progress>,
-    /// Its producer has begun the next transaction, whose partitions were refused while the markers of this
-    /// one were under way.
-    pub(super) next_was_refused: bool,
+    /// The outstanding markers; set only in a Prepare state, after the shard has loaded.
+    pub(super) markers: Option<PendingMarkers>,
+    /// Whether the producer tried to start its next transaction while this one's markers were being
+    /// written, and got CONCURRENT_TRANSACTIONS.
+    pub(super) add_was_rejected: bool,
 }
 
 impl Machine for TransactionShard {
@@ -60,7 +62,7 @@ impl Machine for TransactionShard {
     type Command = TxnCommand;
     type Response = TxnResponse;
     type Action = TxnAction;
-    /// Nothing was done yet.
+    /// A failed append needs no undo, because state changes only in replay.
     type Undo = std::convert::Infallible;
 
     fn new(config: TransactionConfig) -> Self {
@@ -91,7 +93,7 @@ impl Machine for TransactionShard {
         match command {
             TxnCommand::VerifyPartitions(verify) => is_committed(&verify.transactional_id),
             TxnCommand::DescribeTransactions(ids) => ids.iter().all(is_committed),
-            // One id's uncommitted state must not fail the list of the whole cluster.
+            // Never wait: one unreplicated record must not make the whole listing time out.
             TxnCommand::ListTransactions(_) => true,
             _ => false,
         }
@@ -167,10 +169,10 @@ impl Machine for TransactionShard {
         let mut out = self.step(now);
         let ids: Vec<ByteString> = self.ids.keys().cloned().collect();
         for id in ids {
-            let Some(known) = self.ids.get(&id) else { continue };
-            if let Some(at) = known.txn.expires_at() {
-                let left = Self::time_left_ms(at, known.txn.timeout_ms, now);
-                self.watch(&id, left, now);
+            let Some(entry) = self.ids.get(&id) else { continue };
+            if let Some(at) = entry.txn.expires_at() {
+                let left = Self::time_left_ms(at, entry.txn.timeout_ms, now);
+                self.schedule_timeout(&id, left, now);
             }
             self.begin_markers(&id);
             self.send_all_markers(&id, &mut out);
@@ -190,10 +192,10 @@ impl Machine for TransactionShard {
             self.timers.set(Timer::Expiry, now.monotonic.plus_millis(pause));
         }
         for id in output.records.iter().filter_map(records::id_of) {
-            self.try_again(&id, now);
+            self.reschedule(&id, now);
         }
-        // Markers of others that were due at the same time.
-        out.actions.extend(output.actions.into_iter().filter(|action| self.is_wanted(action)));
+        // Keep the marker retries of other transactions that were due in the same tick.
+        out.actions.extend(output.actions.into_iter().filter(|action| self.is_prepared(action)));
         out
     }
 
@@ -211,33 +213,33 @@ impl Machine for TransactionShard {
     }
 
     fn fail_uncommitted(response: &mut TxnResponse, error: ErrorCode) {
-        response.retract();
+        response.clear_errors();
         response.fail(error);
     }
 }
 
 impl TransactionShard {
-    /// How many transactional ids there are, by the name of their state, for metrics.
+    /// Counts the transactional ids by state name, for metrics.
     #[must_use]
     pub fn ids_by_state(&self) -> BTreeMap<&'static str, usize> {
         let mut counts = BTreeMap::new();
-        for known in self.ids.values() {
-            *counts.entry(known.txn.state.name()).or_default() += 1;
+        for entry in self.ids.values() {
+            *counts.entry(entry.txn.state.name()).or_default() += 1;
         }
         counts
     }
 
-    /// Has a state stored.
+    /// Emits the record that stores `txn` as the transactional id's new state.
     pub(super) fn write(&mut self, id: &ByteString, txn: &Transaction, out: &mut Out) {
-        out.records.push(records::stored(id, txn, self.config.has_flexible_records()));
+        out.records.push(records::encode(id, txn, self.config.has_flexible_records()));
         self.last_epoch = Some((detach(id), txn.last_epoch));
     }
 
-    /// Has a Prepare state stored, and then its markers sent; without partitions it is complete at
-    /// once. One step prepares one transaction at most.
+    /// Emits a Prepare record and the action that writes its markers. A transaction without
+    /// partitions completes at once. Call at most once per step, to keep each [`MarkersId`] unique.
     pub(super) fn prepare(&mut self, id: &ByteString, txn: &Transaction, now: Now, out: &mut Out) {
         self.write(id, txn, out);
-        let partitions: Vec<_> = txn.partitions.iter().flat_map(each).collect();
+        let partitions: Vec<_> = txn.partitions.iter().flat_map(flatten).collect();
         if partitions.is_empty() {
             return self.write(id, &txn.complete(now.wall), out);
         }
@@ -249,7 +251,7 @@ impl TransactionShard {
         MarkersId { coordinator_epoch: self.epoch, number: self.prepared + 1 }
     }
 
-    /// Begins a step at `now`.
+    /// Resets the per-step fields at the start of a command or tick, and returns an empty output.
     fn step(&mut self, now: Now) -> Out {
         self.now = Some(now);
         self.last_epoch = None;
@@ -257,7 +259,7 @@ impl TransactionShard {
         Out::default()
     }
 
-    /// A record of the log: this is how an id stands now.
+    /// Replays a transactional id's new state, and updates its timers unless the shard is loading.
     fn apply(&mut self, id: &ByteString, txn: Transaction) {
         let last_epoch = match &self.last_epoch {
             Some((own, epoch)) if own == id => *epoch,
@@ -267,15 +269,15 @@ impl TransactionShard {
         let was_open = self.ids.get(id).is_some_and(TransactionEntry::is_open);
         let timeout_ms = i64::from(txn.timeout_ms);
         let expires = txn.expires_at().is_some();
-        let goes_on =
+        let add_was_rejected =
             matches!(txn.state, TransactionState::CompleteCommit | TransactionState::CompleteAbort)
-                && self.ids.get(id).is_some_and(|old| old.next_was_refused);
-        let known = TransactionEntry { txn, markers: None, next_was_refused: goes_on };
-        let is_open = known.is_open();
+                && self.ids.get(id).is_some_and(|old| old.add_was_rejected);
+        let entry = TransactionEntry { txn, markers: None, add_was_rejected };
+        let is_open = entry.is_open();
         if let Some(old) = self.ids.get_mut(id) {
-            *old = known;
+            *old = entry;
         } else {
-            self.ids.insert(detach(id), known);
+            self.ids.insert(detach(id), entry);
         }
         let Some(now) = self.now else { return };
         self.timers.cancel(Timer::Markers(id.clone()));
@@ -283,44 +285,44 @@ impl TransactionShard {
             self.timers.cancel(Timer::Timeout(id.clone()));
             self.begin_markers(id);
         } else if expires && !was_open {
-            self.watch(&detach(id), timeout_ms, now);
+            self.schedule_timeout(&detach(id), timeout_ms, now);
         }
     }
 
-    /// A prepared transaction needs markers, or none and is complete.
+    /// Starts tracking a prepared transaction's markers, or schedules its completion if it needs
+    /// none.
     fn begin_markers(&mut self, id: &ByteString) {
         let markers_id = self.next_markers_id();
-        let Some(known) = self.ids.get_mut(id) else { return };
-        if known.txn.state.prepared().is_none() {
+        let Some(entry) = self.ids.get_mut(id) else { return };
+        if entry.txn.state.prepared().is_none() {
             return;
         }
-        let wanted = known.txn.partitions.iter().flat_map(each);
-        let progress = Progress::new(markers_id, wanted);
+        let wanted = entry.txn.partitions.iter().flat_map(flatten);
+        let progress = PendingMarkers::new(markers_id, wanted);
         let (done, at) = (progress.is_done(), self.now);
-        known.markers = Some(progress);
+        entry.markers = Some(progress);
         self.prepared += 1;
         if let Some(now) = at.filter(|_| done) {
             self.timers.set(Timer::Markers(detach(id)), now.monotonic);
         }
     }
 
-    /// Whether the markers are those of a transaction that is prepared.
-    fn is_wanted(&self, TxnAction::WriteMarkers(markers): &TxnAction) -> bool {
-        let known = self.ids.get(&markers.transactional_id);
-        let progress = known.and_then(|known| known.markers.as_ref());
+    /// Whether the markers belong to a transaction whose Prepare record is in the log.
+    fn is_prepared(&self, TxnAction::WriteMarkers(markers): &TxnAction) -> bool {
+        let entry = self.ids.get(&markers.transactional_id);
+        let progress = entry.and_then(|entry| entry.markers.as_ref());
         progress.is_some_and(|progress| progress.id == markers.id)
     }
 
-    /// The log refused what this id was to become: nothing happened, but what the shard does by
-    /// itself must not be forgotten.
-    fn try_again(&mut self, id: &ByteString, now: Now) {
-        let Some(known) = self.ids.get(id) else { return };
-        if known.txn.state == TransactionState::Ongoing {
-            if known.txn.expires_at().is_some() {
+    /// Reschedules a transaction's timeout or completion after its record failed to append.
+    fn reschedule(&mut self, id: &ByteString, now: Now) {
+        let Some(entry) = self.ids.get(id) else { return };
+        if entry.txn.state == TransactionState::Ongoing {
+            if entry.txn.expires_at().is_some() {
                 let at = now.monotonic.plus_millis(self.config.abort_interval_ms);
                 self.timers.set_if_absent(Timer::Timeout(id.clone()), at);
             }
-        } else if known.markers.as_ref().is_some_and(Progress::is_done) {
+        } else if entry.markers.as_ref().is_some_and(PendingMarkers::is_done) {
             self.complete_later(id, now);
         }
     }
@@ -331,7 +333,7 @@ impl TransactionEntry {
         self.txn.state == TransactionState::Ongoing
     }
 
-    /// The partitions of its transaction that have not seen its end.
+    /// Returns the transaction's partitions whose marker has not been written yet.
     pub(super) fn open_partitions(&self) -> Partitions {
         let Some(progress) = &self.markers else {
             return self.txn.partitions.clone().unwrap_or_default();

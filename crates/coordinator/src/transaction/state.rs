@@ -1,24 +1,25 @@
-//! The states of a transaction.
+//! The states of a transaction, as in Kafka's `TransactionState`.
 
-/// Where a transactional id stands. The numbers are those of the log.
+/// The state of a transactional id. The discriminants are the values stored in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i8)]
 pub enum TransactionState {
-    /// No transaction since the producer was initialised.
+    /// No transaction has started since InitProducerId.
     Empty = 0,
     /// A transaction is open.
     Ongoing = 1,
-    /// It will be committed: markers are on their way.
+    /// The commit is decided, and its markers are being written.
     PrepareCommit = 2,
-    /// It will be aborted: markers are on their way.
+    /// The abort is decided, and its markers are being written.
     PrepareAbort = 3,
     /// The last transaction was committed.
     CompleteCommit = 4,
     /// The last transaction was aborted.
     CompleteAbort = 5,
-    /// The id is being forgotten. Never stored; known as a filter.
+    /// Kafka's transient state for an expiring id. Ottla uses it only as a ListTransactions filter.
     Dead = 6,
-    /// The producer is being fenced. Never stored; known as a filter.
+    /// Kafka's transient state while fencing a producer. Ottla uses it only as a ListTransactions
+    /// filter.
     PrepareEpochFence = 7,
 }
 
@@ -34,7 +35,7 @@ impl TransactionState {
         Self::PrepareEpochFence,
     ];
 
-    /// The name in ListTransactions and DescribeTransactions.
+    /// The state's name in ListTransactions and DescribeTransactions.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -49,18 +50,19 @@ impl TransactionState {
         }
     }
 
-    /// The state with this exact name.
+    /// Parses a state name, which is case-sensitive.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 
-    /// The state with this number in the log; those that are never stored have none.
+    /// Decodes the state in a log record; `None` for unknown values and for transient states.
     pub(crate) fn from_stored(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|state| *state as i8 == number && *state < Self::Dead)
     }
 
-    /// The result that is decided and not yet complete: true for commit.
+    /// Returns `Some(true)` for PrepareCommit, `Some(false)` for PrepareAbort, and otherwise
+    /// `None`.
     pub(crate) const fn prepared(self) -> Option<bool> {
         match self {
             Self::PrepareCommit => Some(true),
@@ -69,7 +71,7 @@ impl TransactionState {
         }
     }
 
-    /// Whether an id in this state may be forgotten once it is old enough.
+    /// Whether `transactional.id.expiration.ms` applies to a transactional id in this state.
     pub(crate) const fn may_expire(self) -> bool {
         matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
     }

@@ -1,4 +1,5 @@
-//! What time does to transactions: it aborts open ones, and forgets ids that nobody uses.
+//! Aborts timed-out transactions and expires idle transactional ids, like the periodic tasks of
+//! Kafka's `TransactionCoordinator` and `TransactionStateManager`.
 
 use bytestring::ByteString;
 use ottla_protocol::ids::{Monotonic, Now, ProducerId, Timestamp};
@@ -7,17 +8,17 @@ use super::records;
 use super::shard::{Out, TransactionShard};
 use super::state::TransactionState;
 
-/// Most ids forgotten in one batch of records.
-const FORGOTTEN_MAX: usize = 1_000;
+/// The maximum tombstones of expired transactional ids in one batch.
+const TOMBSTONES_MAX: usize = 1_000;
 
-/// What happens at a deadline. There is at most one deadline per value.
+/// A timer of the transaction shard. Each distinct value has at most one deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The open transaction of an id outlived its timeout.
+    /// Aborts this transactional id's ongoing transaction, which has exceeded its timeout.
     Timeout(ByteString),
-    /// Markers of a prepared transaction are to be sent again, or its Complete state stored.
+    /// Retries a prepared transaction's failed markers, or the append of its Complete record.
     Markers(ByteString),
-    /// Look for ids that nobody uses.
+    /// Deletes the transactional ids that have expired.
     Expiry,
 }
 
@@ -27,14 +28,14 @@ pub(crate) enum Timer {
 pub struct TimedOut {
     /// The producer's `transactional.id`.
     pub transactional_id: ByteString,
-    /// The producer id.
+    /// The producer id of the aborted transaction.
     pub producer_id: ProducerId,
     /// The producer's `transaction.timeout.ms`.
     pub timeout_ms: i32,
 }
 
 impl TransactionShard {
-    /// The transaction that the last step aborted for its timeout, unless the append failed.
+    /// Returns the timed-out transaction that the last tick aborted, unless the append failed.
     #[must_use]
     pub fn timed_out(&self) -> Option<&TimedOut> {
         self.timed_out.as_ref()
@@ -44,13 +45,13 @@ impl TransactionShard {
         match timer {
             Timer::Timeout(id) => self.abort_timed_out(&id, now, out),
             Timer::Markers(id) => self.retry_markers(&id, now, out),
-            Timer::Expiry => self.forget_unused(now, out),
+            Timer::Expiry => self.expire_ids(now, out),
         }
     }
 
-    /// Sets the deadline of an open transaction: the first round of looking for such, one every
-    /// `abort_interval_ms`, after its timeout.
-    pub(super) fn watch(&mut self, id: &ByteString, timeout_ms: i64, now: Now) {
+    /// Schedules the abort of an ongoing transaction. The deadline is rounded up to a multiple of
+    /// `abort_interval_ms`, to match Kafka's periodic check.
+    pub(super) fn schedule_timeout(&mut self, id: &ByteString, timeout_ms: i64, now: Now) {
         let due = now.monotonic.plus_millis(timeout_ms);
         let interval = u64::try_from(self.config.abort_interval_ms).unwrap_or(1).max(1);
         let round = Monotonic(due.0.div_ceil(interval.saturating_mul(1000)));
@@ -58,16 +59,16 @@ impl TransactionShard {
         self.timers.set(Timer::Timeout(id.clone()), at);
     }
 
-    /// How long an open transaction that was found in the log may go on.
+    /// Returns the remaining time of an ongoing transaction that was loaded from the log.
     pub(super) fn time_left_ms(expires_at: Timestamp, timeout_ms: i32, now: Now) -> i64 {
-        // The wall clock may have jumped: never longer than it asked for.
+        // Cap the result at the transaction's timeout, in case the wall clock moved backwards.
         expires_at.0.saturating_sub(now.wall.0).clamp(0, timeout_ms.into())
     }
 
     fn abort_timed_out(&mut self, id: &ByteString, now: Now, out: &mut Out) {
-        let Some(known) = self.ids.get(id) else { return };
-        if known.txn.state == TransactionState::Ongoing {
-            let aborting = known.txn.abort(self.config.bumps_epoch(), now.wall);
+        let Some(entry) = self.ids.get(id) else { return };
+        if entry.txn.state == TransactionState::Ongoing {
+            let aborting = entry.txn.abort(self.config.bumps_epoch(), now.wall);
             self.timed_out = Some(TimedOut {
                 transactional_id: id.clone(),
                 producer_id: aborting.producer_id,
@@ -77,16 +78,16 @@ impl TransactionShard {
         }
     }
 
-    /// Forgets ids that have not been used for long, a batch at a time.
-    fn forget_unused(&mut self, now: Now, out: &mut Out) {
+    /// Emits one batch of tombstones for expired transactional ids, and schedules the next check.
+    fn expire_ids(&mut self, now: Now, out: &mut Out) {
         let latest = now.wall.0.saturating_sub(self.config.expiration_ms);
-        let unused = self
+        let expired = self
             .ids
             .iter()
-            .filter(|(_, known)| known.txn.state.may_expire() && known.txn.updated.0 <= latest)
+            .filter(|(_, entry)| entry.txn.state.may_expire() && entry.txn.updated.0 <= latest)
             .map(|(id, _)| records::tombstone(id));
-        out.records = unused.take(FORGOTTEN_MAX).collect();
-        let full = out.records.len() == FORGOTTEN_MAX;
+        out.records = expired.take(TOMBSTONES_MAX).collect();
+        let full = out.records.len() == TOMBSTONES_MAX;
         let pause = if full { 0 } else { self.config.expiration_interval_ms };
         self.timers.set(Timer::Expiry, now.monotonic.plus_millis(pause));
     }

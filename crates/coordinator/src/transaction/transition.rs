@@ -1,5 +1,7 @@
-//! A transactional id and what may become of it. Nothing here changes anything: each transition
-//! gives the id as it will be once its record is in the log.
+//! The state transitions of a transactional id, like Kafka's `TransactionMetadata`.
+//!
+//! Transitions are pure: each returns the new state, which takes effect when its record is
+//! replayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,35 +12,35 @@ use ottla_protocol::ids::{ProducerEpoch, ProducerId, Timestamp};
 use super::command::TopicPartition;
 use super::state::TransactionState;
 
-/// A client gets no epoch above this one: the largest is left for fencing it.
+/// The highest producer epoch that a client receives. `i16::MAX` is reserved for fencing.
 const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
-/// What a client of KIP-890 says of itself in the log.
+/// The client transaction version of a producer that uses KIP-890's epoch bumps.
 pub(crate) const KIP_890: i16 = 2;
-/// The timeout of a transaction that has none (KIP-939).
+/// The timeout that marks a two-phase commit transaction, which never times out (KIP-939).
 pub(crate) const NO_TIMEOUT_MS: i32 = i32::MAX;
 
 /// The partitions of a transaction.
 pub(crate) type Partitions = BTreeMap<ByteString, BTreeSet<i32>>;
 
-/// A transactional id, as its record says it, and the last epoch.
+/// The state of a transactional id. All fields except `last_epoch` are stored in its record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Transaction {
     pub(crate) producer_id: ProducerId,
-    /// The producer id before the step that made this.
+    /// The producer id before the last transition; identifies retries after a producer id rotation.
     pub(crate) previous_producer_id: ProducerId,
-    /// In a Prepare state: the producer id when it is complete, because this one's epochs are used up.
+    /// In a Prepare state with an exhausted epoch, the producer id to switch to on completion.
     pub(crate) next_producer_id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
-    /// The epoch before the latest bump, if the producer that bumped it said it (KIP-360). It is not
-    /// in the log.
+    /// The epoch before the latest bump, if its producer may still retry InitProducerId with it
+    /// (KIP-360). It is not persisted.
     pub(crate) last_epoch: ProducerEpoch,
     pub(crate) timeout_ms: i32,
     pub(crate) state: TransactionState,
-    /// `None` and empty differ in the log alone.
+    /// The transaction's partitions. `None` is encoded as a null array, and otherwise means empty.
     pub(crate) partitions: Option<Partitions>,
     pub(crate) updated: Timestamp,
     pub(crate) started: Timestamp,
-    /// 2 if the client is one of KIP-890, else 0.
+    /// The client transaction version: 2 if the producer uses KIP-890's epoch bumps, otherwise 0.
     pub(crate) client_version: i16,
 }
 
@@ -46,7 +48,7 @@ pub(crate) struct Transaction {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rejection {
     Error(ErrorCode),
-    /// It takes a fresh producer id, and there is none.
+    /// The transition needs a new producer id, and the command supplied none.
     NeedProducerId,
 }
 
@@ -56,25 +58,25 @@ impl From<ErrorCode> for Rejection {
     }
 }
 
-/// Where an InitProducerId leads.
+/// The outcome of InitProducerId for an existing transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Initialised {
-    /// The producer may begin.
+pub(crate) enum InitOutcome {
+    /// The producer has its new epoch and may start transactions.
     Ready(Transaction),
-    /// Its open transaction is aborted first; the client asks again.
+    /// An ongoing transaction must be aborted first; the client retries the request.
     Aborting(Transaction),
 }
 
-/// Where an EndTxn leads.
+/// The outcome of a valid EndTxn request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Ended {
-    /// To a Prepare state.
+pub(crate) enum EndOutcome {
+    /// The transaction moves to PrepareCommit or PrepareAbort.
     Prepared(Transaction),
-    /// Nowhere: this is the repetition of a request that is complete.
-    Already,
+    /// The request is a retry for a transaction that has completed, so nothing changes.
+    AlreadyComplete,
 }
 
-/// An EndTxn, or the coordinator's own abort.
+/// The parameters of an EndTxn transition.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct End {
     pub(crate) producer_id: ProducerId,
@@ -84,19 +86,19 @@ pub(crate) struct End {
     pub(crate) now: Timestamp,
 }
 
-/// An InitProducerId.
+/// The parameters of an InitProducerId transition.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Init {
-    /// What the producer has, if it says so (KIP-360).
+    /// The producer's current id and epoch, if the request includes them (KIP-360).
     pub(crate) expected: Option<(ProducerId, ProducerEpoch)>,
     pub(crate) timeout_ms: i32,
     pub(crate) spare: Option<ProducerId>,
-    /// Whether an abort by the coordinator is one of KIP-890.
+    /// Whether an ongoing transaction is aborted by the rules of `transaction.version` 2.
     pub(crate) bumps_epoch: bool,
     pub(crate) now: Timestamp,
 }
 
-/// An AddPartitionsToTxn.
+/// The parameters of an AddPartitionsToTxn transition.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Add<'a> {
     pub(crate) producer_id: ProducerId,
@@ -107,7 +109,7 @@ pub(crate) struct Add<'a> {
 }
 
 impl Transaction {
-    /// A transactional id that nobody has used yet.
+    /// Returns the state of a new transactional id: Empty, at epoch 0.
     pub(crate) fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Self {
         Self {
             producer_id,
@@ -124,7 +126,7 @@ impl Transaction {
         }
     }
 
-    /// When an open transaction is aborted by the coordinator, if ever.
+    /// Returns when the transaction times out; `None` unless it is ongoing and has a timeout.
     pub(crate) fn expires_at(&self) -> Option<Timestamp> {
         (self.state == TransactionState::Ongoing && self.timeout_ms != NO_TIMEOUT_MS)
             .then(|| Timestamp(self.started.0.saturating_add(self.timeout_ms.into())))
@@ -135,9 +137,10 @@ impl Transaction {
         indexes.is_some_and(|indexes| indexes.contains(&wanted.partition))
     }
 
-    /// InitProducerId of a known id.
-    pub(crate) fn init(&self, init: &Init) -> Result<Initialised, Rejection> {
-        let is_other = init.expected.is_some_and(|(id, epoch)| !self.may_be_called(id, epoch));
+    /// Applies InitProducerId to an existing transactional id.
+    pub(crate) fn init(&self, init: &Init) -> Result<InitOutcome, Rejection> {
+        let is_other =
+            init.expected.is_some_and(|(id, epoch)| !self.is_valid_producer_id(id, epoch));
         if is_other && self.state.prepared().is_none() {
             return Err(ErrorCode::ProducerFenced.into());
         }
@@ -148,11 +151,11 @@ impl Transaction {
                 } else {
                     self.prepare_fenced(init.now)
                 };
-                Ok(Initialised::Aborting(aborting))
+                Ok(InitOutcome::Aborting(aborting))
             }
             TransactionState::Empty
             | TransactionState::CompleteCommit
-            | TransactionState::CompleteAbort => self.ready(init).map(Initialised::Ready),
+            | TransactionState::CompleteAbort => self.ready(init).map(InitOutcome::Ready),
             TransactionState::PrepareCommit
             | TransactionState::PrepareAbort
             | TransactionState::Dead
@@ -160,23 +163,23 @@ impl Transaction {
         }
     }
 
-    /// Whether a producer that knows itself by this id and epoch may ask for the next epoch. The id
-    /// before this one counts if its epochs were used up: the answer that told the new one got lost.
-    fn may_be_called(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
+    /// Whether InitProducerId may present this producer id. The previous id is valid with an
+    /// exhausted epoch, because the response that rotated it may have been lost.
+    fn is_valid_producer_id(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         id == self.producer_id || (id == self.previous_producer_id && epoch >= LAST_EPOCH)
     }
 
     fn ready(&self, init: &Init) -> Result<Self, Rejection> {
         let expected = init.expected.map(|(_, epoch)| epoch);
         let (producer_id, epoch, last_epoch) = match expected {
-            // The repetition of a request whose answer got lost. Another producer's would have
-            // cleared the last epoch.
+            // Accept an older epoch only as a retry after a lost response. If another producer had
+            // initialized since, `last_epoch` would have been cleared.
             Some(expected) if expected != self.epoch => {
                 if expected != self.last_epoch || expected == ProducerEpoch::NONE {
                     return Err(ErrorCode::ProducerFenced.into());
                 }
                 if self.epoch > LAST_EPOCH {
-                    // A timeout used the epoch that is reserved for fencing.
+                    // A timeout bumped the epoch to `i16::MAX`, so rotate the producer id.
                     (
                         init.spare.ok_or(Rejection::NeedProducerId)?,
                         ProducerEpoch(0),
@@ -211,7 +214,7 @@ impl Transaction {
         })
     }
 
-    /// AddPartitionsToTxn. `None`: all of them are in the transaction already.
+    /// Adds partitions to the transaction. Returns `None` if it already contains all of them.
     pub(crate) fn add(&self, add: &Add<'_>) -> Result<Option<Self>, ErrorCode> {
         if self.state.prepared().is_some() {
             return Err(ErrorCode::ConcurrentTransactions);
@@ -236,7 +239,7 @@ impl Transaction {
         }))
     }
 
-    /// Whether this producer may add partitions now, or ask about them.
+    /// Validates the producer id, epoch and state for adding or verifying partitions.
     pub(crate) fn check(&self, id: ProducerId, epoch: ProducerEpoch) -> Result<(), ErrorCode> {
         if id == self.next_producer_id && id != ProducerId::NONE {
             Err(ErrorCode::ConcurrentTransactions)
@@ -251,8 +254,8 @@ impl Transaction {
         }
     }
 
-    /// EndTxn of a client before KIP-890: the epoch stays.
-    pub(crate) fn end(&self, end: &End) -> Result<Ended, Rejection> {
+    /// Applies EndTxn without bumping the producer epoch, as before KIP-890.
+    pub(crate) fn end(&self, end: &End) -> Result<EndOutcome, Rejection> {
         if self.producer_id != end.producer_id {
             return Err(ErrorCode::InvalidProducerIdMapping.into());
         }
@@ -260,19 +263,22 @@ impl Transaction {
             return Err(ErrorCode::ProducerFenced.into());
         }
         if self.state == TransactionState::Ongoing {
-            return Ok(Ended::Prepared(self.prepare(end.commit, end.now)));
+            return Ok(EndOutcome::Prepared(self.prepare(end.commit, end.now)));
         }
         match self.result() {
-            Some((commit, complete)) if commit == end.commit || !complete => repeated(complete),
+            Some((commit, complete)) if commit == end.commit || !complete => {
+                retry_outcome(complete)
+            }
             _ => Err(ErrorCode::InvalidTxnState.into()),
         }
     }
 
-    /// EndTxn of a client of KIP-890: the epoch grows with each. That tells a repetition from the
-    /// end of the next transaction, which may be empty if it is aborted. After a transaction of a
-    /// client before KIP-890 there is nothing to repeat: who has the epoch before was put out.
-    pub(crate) fn end_bumped(&self, end: &End) -> Result<Ended, Rejection> {
-        // The producer learns its next id and epoch before the markers are written, and may use them at once.
+    /// Applies EndTxn with an epoch bump (KIP-890). The previous epoch identifies a retry; the
+    /// current one ends a new transaction, which may be empty if it aborts. If the last transaction
+    /// did not use KIP-890, the previous epoch belongs to a fenced producer instead.
+    pub(crate) fn end_bumped(&self, end: &End) -> Result<EndOutcome, Rejection> {
+        // Check the state before the id and epoch: the producer may already use its next ones while
+        // the markers are being written.
         if self.state.prepared().is_some() {
             return Err(ErrorCode::ConcurrentTransactions.into());
         }
@@ -285,28 +291,32 @@ impl Transaction {
         if end.producer_id != self.producer_id && !rotated {
             return Err(ErrorCode::InvalidProducerIdMapping.into());
         }
-        let repetition =
+        let is_retry =
             rotated || (bumped && end.epoch <= LAST_EPOCH && next(end.epoch) == self.epoch);
-        if let Some((commit, complete)) = self.result().filter(|_| repetition) {
+        if let Some((commit, complete)) = self.result().filter(|_| is_retry) {
             let same = commit == end.commit;
             if same && self.epoch > LAST_EPOCH {
-                // A timeout used the epoch that is reserved for fencing: the producer needs a new id.
+                // A timeout bumped the epoch to `i16::MAX`, so rotate the producer id.
                 let next = self.prepare_bumped(commit, end.spare, end.now)?;
-                return Ok(Ended::Prepared(Self { last_epoch: end.epoch, ..next }));
+                return Ok(EndOutcome::Prepared(Self { last_epoch: end.epoch, ..next }));
             }
-            return if same { repeated(complete) } else { Err(ErrorCode::InvalidTxnState.into()) };
+            return if same {
+                retry_outcome(complete)
+            } else {
+                Err(ErrorCode::InvalidTxnState.into())
+            };
         }
         if end.epoch != self.epoch || end.epoch > LAST_EPOCH {
             return Err(ErrorCode::ProducerFenced.into());
         }
         if self.state == TransactionState::Ongoing || !end.commit {
-            return self.prepare_bumped(end.commit, end.spare, end.now).map(Ended::Prepared);
+            return self.prepare_bumped(end.commit, end.spare, end.now).map(EndOutcome::Prepared);
         }
         Err(ErrorCode::InvalidTxnState.into())
     }
 
-    /// The coordinator's own abort of an open transaction. `spare` is used if there is one;
-    /// without, the largest epoch fences the producer, and its next InitProducerId gets a fresh id.
+    /// Aborts a timed-out transaction. An exhausted epoch is bumped to `i16::MAX`, which fences the
+    /// producer; its next InitProducerId or aborting EndTxn rotates the producer id.
     pub(crate) fn abort(&self, bumps_epoch: bool, now: Timestamp) -> Self {
         if !bumps_epoch {
             return self.prepare_fenced(now);
@@ -318,7 +328,7 @@ impl Transaction {
         })
     }
 
-    /// All markers of a Prepare state are written.
+    /// Returns the Complete state that follows a Prepare state once all markers are written.
     pub(crate) fn complete(&self, now: Timestamp) -> Self {
         let commit = self.state.prepared() == Some(true);
         let rotated = self.next_producer_id != ProducerId::NONE;
@@ -338,7 +348,7 @@ impl Transaction {
         }
     }
 
-    /// What was decided of the latest transaction, and whether all know it.
+    /// Returns `(is_commit, is_complete)` for the latest transaction; `None` if it is undecided.
     fn result(&self) -> Option<(bool, bool)> {
         match self.state {
             TransactionState::PrepareCommit => Some((true, false)),
@@ -362,7 +372,7 @@ impl Transaction {
         }
     }
 
-    /// Aborts, and puts the producer out.
+    /// Moves to PrepareAbort and bumps the epoch, which fences the producer.
     fn prepare_fenced(&self, now: Timestamp) -> Self {
         Self {
             epoch: next(self.epoch),
@@ -399,16 +409,20 @@ impl Transaction {
     }
 }
 
-/// The answer to the repetition of an EndTxn.
-fn repeated(complete: bool) -> Result<Ended, Rejection> {
-    if complete { Ok(Ended::Already) } else { Err(ErrorCode::ConcurrentTransactions.into()) }
+/// Responds to a retried EndTxn: success once complete, and CONCURRENT_TRANSACTIONS until then.
+fn retry_outcome(complete: bool) -> Result<EndOutcome, Rejection> {
+    if complete {
+        Ok(EndOutcome::AlreadyComplete)
+    } else {
+        Err(ErrorCode::ConcurrentTransactions.into())
+    }
 }
 
 const fn next(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.0.saturating_add(1))
 }
 
-/// Adds a partition; the name of a new topic is copied out of its frame.
+/// Adds a partition. A new topic name is copied, so that it does not keep the request buffer alive.
 pub(crate) fn insert(all: &mut Partitions, topic: &ByteString, partition: i32) {
     if let Some(indexes) = all.get_mut(topic) {
         indexes.insert(partition);
@@ -417,8 +431,8 @@ pub(crate) fn insert(all: &mut Partitions, topic: &ByteString, partition: i32) {
     }
 }
 
-/// Every partition by itself.
-pub(crate) fn each(all: &Partitions) -> impl Iterator<Item = TopicPartition> + '_ {
+/// Flattens the map of topics into individual topic partitions.
+pub(crate) fn flatten(all: &Partitions) -> impl Iterator<Item = TopicPartition> + '_ {
     all.iter().flat_map(|(topic, indexes)| {
         indexes
             .iter()

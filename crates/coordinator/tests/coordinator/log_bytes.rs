@@ -1,4 +1,4 @@
-//! The records' bytes, and that they carry everything that has to survive.
+//! Tests the encoding of `__consumer_offsets` records, and that a reload restores their state.
 
 use ottla_coordinator::{Command, GroupConfig, GroupShard, LogRecord, Machine, Response};
 use ottla_protocol::ids::{Offset, ProducerId};
@@ -134,7 +134,7 @@ fn a_group_is_a_type_2_key_and_a_version_3_value() {
 }
 
 #[test]
-fn unknown_types_are_skipped_and_broken_records_of_known_types_are_named() {
+fn unknown_record_types_are_skipped_and_corrupt_records_are_reported() {
     let replay = |key: &[u8], value: &[u8]| {
         let record = LogRecord { key: key.to_vec().into(), value: Some(value.to_vec().into()) };
         let mut shard = GroupShard::new(GroupConfig::default());
@@ -173,6 +173,6 @@ fn older_values_are_read() {
         ..Default::default()
     };
     let (_, done) = node.handle(Command::OffsetFetch { group, require_stable: true }, 9);
-    let Response::OffsetFetch(answer) = &done[0].1 else { panic!("{done:?}") };
-    assert_eq!(answer.topics[0].partitions[0].committed_offset, 4);
+    let Response::OffsetFetch(response) = &done[0].1 else { panic!("{done:?}") };
+    assert_eq!(response.topics[0].partitions[0].committed_offset, 4);
 }

@@ -1,4 +1,4 @@
-//! Share groups: the fate of records, beside a model that knows each of them, and how it is stored.
+//! Tests share partitions against a per-record model, share groups, and the share coordinator.
 
 use std::collections::BTreeMap;
 
@@ -25,14 +25,14 @@ fn at(millis: i64) -> Monotonic {
     Monotonic(0).plus_millis(millis)
 }
 
-fn say(first: i64, last: i64, types: &[i8]) -> Acknowledge {
+fn ack(first: i64, last: i64, types: &[i8]) -> Acknowledge {
     Acknowledge { first, last, types: types.to_vec() }
 }
 
-fn get(partition: &mut SharePartition, who: &str, now: i64) -> String {
+fn acquire(partition: &mut SharePartition, consumer: &str, now: i64) -> String {
     let from = partition.next_offset().unwrap();
     let batches = if from < 10 { vec![(0, 9)] } else { vec![] };
-    let acquired = partition.acquire(&who.into(), &ALL, &batches, at(now));
+    let acquired = partition.acquire(&consumer.into(), &ALL, &batches, at(now));
     let shown = acquired.iter().map(|a| format!("{}-{}:{}", a.first, a.last, a.count));
     shown.collect::<Vec<_>>().join(" ")
 }
@@ -46,61 +46,61 @@ fn stored(change: Option<ShareChange>) -> String {
 }
 
 #[test]
-fn records_come_back_until_they_are_done_with() {
+fn records_are_redelivered_until_they_reach_a_terminal_state() {
     let mut p = SharePartition::new(LIMITS, 0, &[]);
     let m = ByteString::from("m");
-    assert_eq!(get(&mut p, "m", 0), "0-9:1");
-    let said = [say(0, 3, &[1]), say(4, 5, &[2]), say(6, 6, &[3])];
-    let change = p.acknowledge(&m, &said, at(0)).unwrap();
+    assert_eq!(acquire(&mut p, "m", 0), "0-9:1");
+    let acks = [ack(0, 3, &[1]), ack(4, 5, &[2]), ack(6, 6, &[3])];
+    let change = p.acknowledge(&m, &acks, at(0)).unwrap();
     let want = "0/5 0-3=Acknowledged:1 4-5=Available:1 6-6=Archived:1";
     assert_eq!(stored(change), want);
-    assert_eq!(get(&mut p, "m", 0), "4-5:2");
+    assert_eq!(acquire(&mut p, "m", 0), "4-5:2");
     assert_eq!(p.next_deadline(), Some(at(1000)));
     assert_eq!(stored(p.expire(at(999))), "");
     assert_eq!(stored(p.expire(at(1000))), "4/1 4-5=Available:2 7-9=Available:1");
-    assert_eq!(p.acknowledge(&m, &[say(7, 7, &[1])], at(1000)), Err(ErrorCode::InvalidRecordState));
-    assert_eq!(get(&mut p, "m", 1000), "4-5:3 7-9:2");
-    let said = [say(4, 5, &[1]), say(8, 9, &[1, 2])];
-    let change = p.acknowledge(&m, &said, at(1000)).unwrap();
+    assert_eq!(p.acknowledge(&m, &[ack(7, 7, &[1])], at(1000)), Err(ErrorCode::InvalidRecordState));
+    assert_eq!(acquire(&mut p, "m", 1000), "4-5:3 7-9:2");
+    let acks = [ack(4, 5, &[1]), ack(8, 9, &[1, 2])];
+    let change = p.acknowledge(&m, &acks, at(1000)).unwrap();
     assert_eq!(stored(change), "4/4 4-5=Acknowledged:3 8-8=Acknowledged:2 9-9=Available:2");
-    assert_eq!((p.start(), &*get(&mut p, "m", 1500)), (7, "9-9:3"));
-    assert_eq!(p.acknowledge(&m, &[say(9, 9, &[4])], at(1900)), Ok(None), "renewed");
+    assert_eq!((p.start(), &*acquire(&mut p, "m", 1500)), (7, "9-9:3"));
+    assert_eq!(p.acknowledge(&m, &[ack(9, 9, &[4])], at(1900)), Ok(None), "renewed");
     assert_eq!(stored(p.expire(at(2000))), "7/1 7-7=Available:2");
     assert_eq!(stored(p.release(&m, at(2000))), "7/1 9-9=Available:3");
 }
 
 #[test]
-fn what_makes_no_sense_changes_nothing() {
+fn an_invalid_acknowledgement_changes_nothing() {
     let mut p = SharePartition::new(LIMITS, 0, &[]);
     let m = ByteString::from("m");
-    get(&mut p, "m", 0);
+    acquire(&mut p, "m", 0);
     let before = format!("{p:?}");
-    for (said, error) in [
-        (say(3, 2, &[1]), ErrorCode::InvalidRequest),
-        (say(0, 2, &[1, 1]), ErrorCode::InvalidRequest),
-        (say(0, 2, &[]), ErrorCode::InvalidRequest),
-        (say(0, 0, &[9]), ErrorCode::InvalidRequest),
-        (say(8, 10, &[1]), ErrorCode::InvalidRequest),
-        (say(0, 0, &[1]), ErrorCode::InvalidRecordState),
-        (say(i64::MIN, i64::MAX - 1, &[1]), ErrorCode::InvalidRequest),
-        (say(i64::MAX, i64::MAX, &[1]), ErrorCode::InvalidRequest),
+    for (acks, error) in [
+        (ack(3, 2, &[1]), ErrorCode::InvalidRequest),
+        (ack(0, 2, &[1, 1]), ErrorCode::InvalidRequest),
+        (ack(0, 2, &[]), ErrorCode::InvalidRequest),
+        (ack(0, 0, &[9]), ErrorCode::InvalidRequest),
+        (ack(8, 10, &[1]), ErrorCode::InvalidRequest),
+        (ack(0, 0, &[1]), ErrorCode::InvalidRecordState),
+        (ack(i64::MIN, i64::MAX - 1, &[1]), ErrorCode::InvalidRequest),
+        (ack(i64::MAX, i64::MAX, &[1]), ErrorCode::InvalidRequest),
     ] {
-        let all = [say(0, 0, &[1]), said.clone()];
-        assert_eq!(p.acknowledge(&m, &all, at(0)), Err(error), "{said:?}");
-        assert_eq!(format!("{p:?}"), before, "{said:?}");
+        let all = [ack(0, 0, &[1]), acks.clone()];
+        assert_eq!(p.acknowledge(&m, &all, at(0)), Err(error), "{acks:?}");
+        assert_eq!(format!("{p:?}"), before, "{acks:?}");
     }
-    let other = p.acknowledge(&"n".into(), &[say(0, 0, &[1])], at(0));
+    let other = p.acknowledge(&"n".into(), &[ack(0, 0, &[1])], at(0));
     assert_eq!(other, Err(ErrorCode::InvalidRecordState));
-    p.acknowledge(&m, &[say(0, 0, &[1])], at(0)).unwrap();
-    assert_eq!(p.acknowledge(&m, &[say(0, 0, &[1])], at(0)), Ok(None), "done with long ago");
+    p.acknowledge(&m, &[ack(0, 0, &[1])], at(0)).unwrap();
+    assert_eq!(p.acknowledge(&m, &[ack(0, 0, &[1])], at(0)), Ok(None), "done with long ago");
 }
 
 #[test]
-fn records_that_fail_again_and_again_come_alone_and_go() {
+fn failing_records_are_isolated_and_then_archived() {
     let mut p = SharePartition::new(LIMITS, 0, &[]);
     let mut seen = Vec::new();
     for round in 0.. {
-        let got = get(&mut p, "m", round);
+        let got = acquire(&mut p, "m", round);
         if got.is_empty() {
             break;
         }
@@ -144,32 +144,32 @@ fn limits_hold_for_batches_and_for_records() {
     assert_eq!(take(AcquireMode::Batches, 500, 500, 12), [(0, 14)], "the last batch may pass it");
 }
 
-/// What the model knows of a record.
+/// The model's expected state of one record.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-struct Known {
+struct ModelRecord {
     holder: Option<usize>,
     deliveries: i16,
     done: bool,
     until: i64,
-    /// Whether it is to go to the dead-letter topic, and whether it did.
-    given_up: bool,
-    buried: bool,
+    /// Whether the record was rejected or reached the delivery count limit.
+    failed: bool,
+    dead_lettered: bool,
 }
 
-impl Known {
+impl ModelRecord {
     fn release(&mut self, limit: i16) {
         self.holder = None;
         self.done = self.deliveries >= limit;
-        self.given_up |= self.done;
+        self.failed |= self.done;
     }
 }
 
-/// Members take, accept, release, reject, renew and forget records at random; the partition's leader dies
-/// now and then, and knows afterwards what was stored. What is given up goes to a dead-letter topic, where
-/// there is one. Each record is followed.
+/// Members acquire, accept, release, reject, renew and abandon records at random, and the leader
+/// sometimes restarts from the persisted state. A model checks each record's owner, delivery count
+/// and dead letter.
 #[test]
 #[allow(clippy::too_many_lines, reason = "one story, with its model")]
-fn every_record_is_with_one_member_and_ends_in_time() {
+fn every_record_has_one_owner_and_reaches_a_terminal_state() {
     for seed in crate::seeds(400) {
         let mut rng = Rng::new(seed);
         let limits = ShareLimits {
@@ -185,7 +185,7 @@ fn every_record_is_with_one_member_and_ends_in_time() {
             log.push((end, last));
             end = last + 1;
         }
-        let mut records = vec![Known::default(); end as usize];
+        let mut records = vec![ModelRecord::default(); end as usize];
         let mut p = SharePartition::new(limits, 0, &[]);
         let mut disk = Disk::default();
         let (mut now, mut steps) = (0_i64, 0);
@@ -193,21 +193,21 @@ fn every_record_is_with_one_member_and_ends_in_time() {
             steps += 1;
             assert!(steps < 20_000, "seed {seed}: no end: {p:?}");
             now += rng.below(40) as i64;
-            let who = rng.below(3) as usize;
-            let member = ByteString::from(format!("m{who}"));
+            let consumer = rng.below(3) as usize;
+            let member = ByteString::from(format!("m{consumer}"));
             let mut change = p.expire(at(now));
-            let is_held = |known: &Known, who| known.holder == Some(who);
-            for known in records.iter_mut().filter(|k| k.holder.is_some() && k.until <= now) {
-                known.release(limits.delivery_count);
+            let is_held = |model: &ModelRecord, consumer| model.holder == Some(consumer);
+            for model in records.iter_mut().filter(|k| k.holder.is_some() && k.until <= now) {
+                model.release(limits.delivery_count);
             }
-            disk.keep(change.take());
+            disk.persist(change.take());
             if rng.chance(1, 3) && !disk.letters.is_empty() {
                 let DeadLetters { first, last, .. } = disk.letters.remove(0);
                 let change = p.archive(first, last);
-                disk.keep(change);
+                disk.persist(change);
                 for record in &mut records[first as usize..=last as usize] {
-                    assert!(record.given_up, "seed {seed}: {first} to {last}");
-                    record.buried = true;
+                    assert!(record.failed, "seed {seed}: {first} to {last}");
+                    record.dead_lettered = true;
                 }
             }
             match rng.below(8) {
@@ -222,12 +222,12 @@ fn every_record_is_with_one_member_and_ends_in_time() {
                     for taken in p.acquire(&member, &want, &found, at(now)) {
                         total += taken.last - taken.first + 1;
                         for offset in taken.first..=taken.last {
-                            let known = &mut records[offset as usize];
-                            assert!(known.holder.is_none() && !known.done, "seed {seed}: {offset}");
-                            known.deliveries += 1;
-                            assert_eq!(known.deliveries, taken.count, "seed {seed}: {offset}");
+                            let model = &mut records[offset as usize];
+                            assert!(model.holder.is_none() && !model.done, "seed {seed}: {offset}");
+                            model.deliveries += 1;
+                            assert_eq!(model.deliveries, taken.count, "seed {seed}: {offset}");
                             assert!(taken.count <= limits.delivery_count, "seed {seed}: {offset}");
-                            (known.holder, known.until) = (Some(who), now + limits.lock_ms);
+                            (model.holder, model.until) = (Some(consumer), now + limits.lock_ms);
                         }
                     }
                     if mode == AcquireMode::Records {
@@ -235,53 +235,54 @@ fn every_record_is_with_one_member_and_ends_in_time() {
                     }
                 }
                 3..=5 => {
-                    let held = (0..end).filter(|o| is_held(&records[*o as usize], who));
-                    let said: Vec<(i64, i8)> = held
+                    let held = (0..end).filter(|o| is_held(&records[*o as usize], consumer));
+                    let acks: Vec<(i64, i8)> = held
                         .filter_map(|offset| {
                             Some((offset, i8::try_from(rng.below(10)).ok().filter(|k| *k < 5)?))
                         })
                         .collect();
-                    let all: Vec<_> = said.iter().map(|(o, kind)| say(*o, *o, &[*kind])).collect();
+                    let all: Vec<_> = acks.iter().map(|(o, kind)| ack(*o, *o, &[*kind])).collect();
                     let change = p.acknowledge(&member, &all, at(now)).unwrap();
-                    disk.keep(change);
-                    for (offset, kind) in said {
-                        let known = &mut records[offset as usize];
+                    disk.persist(change);
+                    for (offset, kind) in acks {
+                        let model = &mut records[offset as usize];
                         match kind {
-                            4 => known.until = now + limits.lock_ms,
-                            2 => known.release(limits.delivery_count),
-                            3 => (known.holder, known.done, known.given_up) = (None, true, true),
-                            _ => (known.holder, known.done) = (None, true),
+                            4 => model.until = now + limits.lock_ms,
+                            2 => model.release(limits.delivery_count),
+                            3 => (model.holder, model.done, model.failed) = (None, true, true),
+                            _ => (model.holder, model.done) = (None, true),
                         }
                     }
                 }
                 6 => {
                     let change = p.release(&member, at(now));
-                    disk.keep(change);
-                    for known in records.iter_mut().filter(|known| is_held(known, who)) {
-                        known.release(limits.delivery_count);
+                    disk.persist(change);
+                    for model in records.iter_mut().filter(|model| is_held(model, consumer)) {
+                        model.release(limits.delivery_count);
                     }
                 }
                 _ if rng.chance(1, 5) => {
                     let batches: Vec<StateBatch> = disk.batches.values().copied().collect();
                     p = SharePartition::new(limits, disk.start, &batches);
                     disk.letters = p.dead_letters();
-                    for (offset, known) in records.iter_mut().enumerate().filter(|(_, k)| !k.done) {
-                        // Deliveries that were not stored do not count.
-                        known.holder = None;
-                        known.deliveries =
+                    for (offset, model) in records.iter_mut().enumerate().filter(|(_, k)| !k.done) {
+                        // A restart resets the delivery count to its persisted value.
+                        model.holder = None;
+                        model.deliveries =
                             disk.batches.get(&(offset as i64)).map_or(0, |batch| batch.count);
                     }
                 }
                 _ => {}
             }
         }
-        assert!(records.iter().all(|known| known.done), "seed {seed}");
-        let is_right = |known: &Known| known.buried == (known.given_up && limits.dead_letters);
+        assert!(records.iter().all(|model| model.done), "seed {seed}");
+        let is_right =
+            |model: &ModelRecord| model.dead_lettered == (model.failed && limits.dead_letters);
         assert!(records.iter().all(is_right), "seed {seed}: {records:?}");
     }
 }
 
-/// What the coordinator would store, record by record, and what is on its way to the dead-letter topic.
+/// A model of the share coordinator's state, per offset, with the pending dead letters.
 #[derive(Default)]
 struct Disk {
     start: i64,
@@ -290,7 +291,7 @@ struct Disk {
 }
 
 impl Disk {
-    fn keep(&mut self, change: Option<ShareChange>) {
+    fn persist(&mut self, change: Option<ShareChange>) {
         let Some(change) = change else { return };
         self.start = change.start_offset;
         self.letters.extend(change.dead_letters);
@@ -304,12 +305,13 @@ impl Disk {
     }
 }
 
-/// Starts a share group's heartbeat; returns the epoch and the number of partitions, if they are told.
-fn beat(node: &mut GroupNode, epoch: i32) -> (i32, Option<usize>) {
-    beat_as(node, "m", epoch)
+/// Sends a ShareGroupHeartbeat. Returns the member epoch, and the size of the assignment if the
+/// response has one.
+fn heartbeat(node: &mut GroupNode, epoch: i32) -> (i32, Option<usize>) {
+    heartbeat_as(node, "m", epoch)
 }
 
-fn beat_as(node: &mut GroupNode, member: &'static str, epoch: i32) -> (i32, Option<usize>) {
+fn heartbeat_as(node: &mut GroupNode, member: &'static str, epoch: i32) -> (i32, Option<usize>) {
     let request = ShareGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: member.into(),
@@ -318,14 +320,14 @@ fn beat_as(node: &mut GroupNode, member: &'static str, epoch: i32) -> (i32, Opti
         ..Default::default()
     };
     let (_, mut done) = node.handle(Command::ShareGroupHeartbeat(Box::new(request)), 1);
-    let Response::ShareGroupHeartbeat(answer) = done.remove(0).1 else { panic!() };
-    assert_eq!(answer.error_code, 0, "{answer:?}");
+    let Response::ShareGroupHeartbeat(response) = done.remove(0).1 else { panic!() };
+    assert_eq!(response.error_code, 0, "{response:?}");
     let partitions = |a: Assignment| a.topic_partitions.iter().map(|t| t.partitions.len()).sum();
-    (answer.member_epoch, answer.assignment.map(partitions))
+    (response.member_epoch, response.assignment.map(partitions))
 }
 
-/// The partitions whose state is to be made, with the offsets.
-fn asked(node: &mut GroupNode) -> Vec<(i32, i64)> {
+/// Drains the requested state initializations, as pairs of partition and start offset.
+fn initializations(node: &mut GroupNode) -> Vec<(i32, i64)> {
     let begin = |action| match action {
         GroupAction::BeginShare { key, start_offset, .. } => (key.partition, start_offset),
         other => panic!("{other:?}"),
@@ -334,7 +336,7 @@ fn asked(node: &mut GroupNode) -> Vec<(i32, i64)> {
 }
 
 #[test]
-fn a_group_begins_alike_in_all_partitions_and_early_in_new_ones() {
+fn initial_partitions_are_assigned_together_and_added_ones_start_at_zero() {
     let mut config = GroupConfig::default();
     config.share.assignment_interval.default = 0;
     let mut node = GroupNode::new(config);
@@ -343,68 +345,68 @@ fn a_group_begins_alike_in_all_partitions_and_early_in_new_ones() {
         Command::ShareBegun(ShareKey { group: "g".into(), topic_id, partition })
     };
     node.delete_topics(image(&[(1, 2)]));
-    assert_eq!(beat(&mut node, 0), (2, Some(0)));
+    assert_eq!(heartbeat(&mut node, 0), (2, Some(0)));
     node.advance(0);
-    assert_eq!(asked(&mut node), [(0, -1), (1, -1)]);
+    assert_eq!(initializations(&mut node), [(0, -1), (1, -1)]);
     node.handle(begun(0), 0);
-    assert_eq!(beat(&mut node, 2), (2, None), "the other one is not there yet");
+    assert_eq!(heartbeat(&mut node, 2), (2, None), "the other one is not there yet");
     node.advance(500);
-    assert_eq!(asked(&mut node), [(1, -1)], "asked for again");
+    assert_eq!(initializations(&mut node), [(1, -1)], "asked for again");
     node.handle(begun(1), 0);
-    assert_eq!(beat(&mut node, 2), (3, Some(2)));
+    assert_eq!(heartbeat(&mut node, 2), (3, Some(2)));
     node.advance(1000);
-    assert_eq!(asked(&mut node), []);
+    assert_eq!(initializations(&mut node), []);
     node.delete_topics(image(&[(1, 3)]));
-    beat(&mut node, 3);
+    heartbeat(&mut node, 3);
     node.advance(0);
-    assert_eq!(asked(&mut node), [(2, 0)], "nothing of a new partition is left out");
+    assert_eq!(initializations(&mut node), [(2, 0)], "nothing of a new partition is left out");
     node.handle(begun(2), 0);
     node.reload(false);
-    assert_eq!(beat(&mut node, 4), (5, Some(3)));
+    assert_eq!(heartbeat(&mut node, 4), (5, Some(3)));
 }
 
 #[test]
 fn a_deleted_topic_is_revoked_before_the_next_assignment_is_due() {
     let mut node = GroupNode::new(GroupConfig::default());
     node.delete_topics(image(&[(1, 1)]));
-    beat(&mut node, 0);
+    heartbeat(&mut node, 0);
     node.advance(0);
     let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
     node.handle(Command::ShareBegun(key), 0);
     node.advance(1000);
-    assert_eq!(beat(&mut node, 2), (3, Some(1)));
+    assert_eq!(heartbeat(&mut node, 2), (3, Some(1)));
     node.delete_topics(image(&[]));
-    assert_eq!(beat(&mut node, 3), (3, Some(0)));
-    assert_eq!(beat(&mut node, 3), (3, None));
+    assert_eq!(heartbeat(&mut node, 3), (3, Some(0)));
+    assert_eq!(heartbeat(&mut node, 3), (3, None));
 }
 
 #[test]
-fn each_member_is_told_what_the_heartbeat_of_another_one_gave_it() {
+fn a_member_receives_the_assignment_computed_in_another_members_heartbeat() {
     let mut config = GroupConfig::default();
     config.share.assignment_interval.default = 1000;
     let mut node = GroupNode::new(config);
     node.delete_topics(image(&[(1, 2)]));
-    assert_eq!(beat_as(&mut node, "a", 0), (2, Some(0)));
-    assert_eq!(beat_as(&mut node, "b", 0), (2, Some(0)), "the next assignment is not due");
+    assert_eq!(heartbeat_as(&mut node, "a", 0), (2, Some(0)));
+    assert_eq!(heartbeat_as(&mut node, "b", 0), (2, Some(0)), "the next assignment is not due");
     node.advance(0);
     for partition in [0, 1] {
         let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition };
         node.handle(Command::ShareBegun(key), 0);
     }
     node.advance(1000);
-    let (epoch, told) = beat_as(&mut node, "a", 2);
-    assert!(told.is_some_and(|count| count > 0));
-    assert_eq!(beat_as(&mut node, "b", 2), (epoch, told));
-    assert_eq!(beat_as(&mut node, "b", epoch), (epoch, None));
+    let (epoch, assigned) = heartbeat_as(&mut node, "a", 2);
+    assert!(assigned.is_some_and(|count| count > 0));
+    assert_eq!(heartbeat_as(&mut node, "b", 2), (epoch, assigned));
+    assert_eq!(heartbeat_as(&mut node, "b", epoch), (epoch, None));
 }
 
-fn ask(node: &mut Node<ShareStateShard>, group: &str, ask: ShareStateAsk) -> ShareState {
+fn submit(node: &mut Node<ShareStateShard>, group: &str, ask: ShareStateAsk) -> ShareState {
     let key = ShareKey { group: group.into(), topic_id: Uuid::from_u128(7), partition: 3 };
     node.handle(ShareStateCommand { key, ask }, 0).1.remove(0).1
 }
 
 #[test]
-fn states_are_kept_fenced_and_forgotten() {
+fn share_state_is_persisted_fenced_and_deleted() {
     let mut node = Node::<ShareStateShard>::new(ShareStateConfig { updates_per_snapshot: 3 });
     let read = |leader_epoch| ShareStateAsk::Read { leader_epoch };
     let write = |state_epoch, leader_epoch, start_offset, first, state| ShareStateAsk::Write {
@@ -415,39 +417,39 @@ fn states_are_kept_fenced_and_forgotten() {
         batches: vec![StateBatch { first, last: first + 1, state, count: 1 }],
     };
     let begin = |state_epoch| ShareStateAsk::Initialize { state_epoch, start_offset: -1 };
-    assert_eq!(ask(&mut node, "g", read(1)).error, ErrorCode::InvalidRequest);
-    assert_eq!(ask(&mut node, "g", ShareStateAsk::Summarize).start_offset, -1);
-    assert_eq!(ask(&mut node, "g", begin(5)).error, ErrorCode::None);
-    assert_eq!(ask(&mut node, "g", begin(4)).error, ErrorCode::FencedStateEpoch);
-    assert_eq!(ask(&mut node, "g", read(2)).start_offset, -1);
-    assert_eq!(ask(&mut node, "g", read(1)).error, ErrorCode::FencedLeaderEpoch);
+    assert_eq!(submit(&mut node, "g", read(1)).error, ErrorCode::InvalidRequest);
+    assert_eq!(submit(&mut node, "g", ShareStateAsk::Summarize).start_offset, -1);
+    assert_eq!(submit(&mut node, "g", begin(5)).error, ErrorCode::None);
+    assert_eq!(submit(&mut node, "g", begin(4)).error, ErrorCode::FencedStateEpoch);
+    assert_eq!(submit(&mut node, "g", read(2)).start_offset, -1);
+    assert_eq!(submit(&mut node, "g", read(1)).error, ErrorCode::FencedLeaderEpoch);
     let done = DeliveryState::Acknowledged;
-    assert_eq!(ask(&mut node, "g", write(5, 1, 0, 0, done)).error, ErrorCode::FencedLeaderEpoch);
-    assert_eq!(ask(&mut node, "g", write(4, 2, 0, 0, done)).error, ErrorCode::FencedStateEpoch);
+    assert_eq!(submit(&mut node, "g", write(5, 1, 0, 0, done)).error, ErrorCode::FencedLeaderEpoch);
+    assert_eq!(submit(&mut node, "g", write(4, 2, 0, 0, done)).error, ErrorCode::FencedStateEpoch);
     for first in [i64::MIN, -1, i64::MAX - 1] {
-        let refused = ask(&mut node, "g", write(5, 2, 0, first, done)).error;
-        assert_eq!(refused, ErrorCode::InvalidRequest, "no records are at {first}");
+        let error = submit(&mut node, "g", write(5, 2, 0, first, done)).error;
+        assert_eq!(error, ErrorCode::InvalidRequest, "no records are at {first}");
     }
     for first in 0..9 {
         let state = if first % 3 == 0 { done } else { DeliveryState::Available };
-        assert_eq!(ask(&mut node, "g", write(5, 2, first, first, state)).error, ErrorCode::None);
-        let before = ask(&mut node, "g", read(2));
+        assert_eq!(submit(&mut node, "g", write(5, 2, first, first, state)).error, ErrorCode::None);
+        let before = submit(&mut node, "g", read(2));
         node.reload(true);
-        assert_eq!(ask(&mut node, "g", read(2)), before);
+        assert_eq!(submit(&mut node, "g", read(2)), before);
         assert_eq!(before.start_offset, first);
     }
-    ask(&mut node, "other", begin(1));
-    // States are written again, and then the log before them is not needed.
+    submit(&mut node, "other", begin(1));
+    // Pruning rewrites old snapshots, so the state must survive the loss of the log's prefix.
     node.advance(3 * 300_000);
     let ShareStateAction::Trim(offset) = *node.actions.last().unwrap();
-    let state = ask(&mut node, "g", read(2));
+    let state = submit(&mut node, "g", read(2));
     node.log.iter_mut().take(offset.0 as usize).for_each(crate::node::Entry::forget);
     node.reload(true);
-    assert_eq!(ask(&mut node, "g", read(2)), state);
-    assert_eq!(ask(&mut node, "g", ShareStateAsk::Delete).error, ErrorCode::None);
+    assert_eq!(submit(&mut node, "g", read(2)), state);
+    assert_eq!(submit(&mut node, "g", ShareStateAsk::Delete).error, ErrorCode::None);
     node.reload(true);
-    assert_eq!(ask(&mut node, "g", read(2)).error, ErrorCode::InvalidRequest);
-    assert_eq!(ask(&mut node, "other", read(0)).error, ErrorCode::None);
+    assert_eq!(submit(&mut node, "g", read(2)).error, ErrorCode::InvalidRequest);
+    assert_eq!(submit(&mut node, "other", read(0)).error, ErrorCode::None);
 }
 
 #[test]
@@ -457,7 +459,7 @@ fn a_deleted_topic_is_dropped_from_the_group_after_a_failed_append() {
     let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(2), partition: 0 };
     let (group, begun) = (key.group.clone(), vec![key.clone()]);
     node.handle(Command::ChangeShareGroup { group, begun, ended: Vec::new() }, 0);
-    let (epoch, _) = beat(&mut node, 0);
+    let (epoch, _) = heartbeat(&mut node, 0);
     node.delete_topics(image(&[(1, 1)]));
     node.fail_next_append();
     for is_listed in [true, false] {

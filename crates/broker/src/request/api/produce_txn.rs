@@ -101,7 +101,7 @@ pub(super) fn begin(
             };
             // Skip a partition that is unknown or denied: the append reports that error later.
             let Ok(partition) = find(ctx, topic, data.index) else { continue };
-            // The same goes for malformed records, which must not add the partition to the transaction.
+            // Skip malformed records too: they must not add the partition to the transaction.
             let records = data.records.as_ref().and_then(Records::as_bytes);
             if !records.is_some_and(|bytes| is_single_batch(bytes, ctx.version())) {
                 continue;

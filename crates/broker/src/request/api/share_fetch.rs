@@ -95,7 +95,7 @@ struct ShareFetchWait {
     is_initial: bool,
     settings: GroupConfig,
     deadline: Monotonic,
-    /// When to repeat a read that remote storage has put off.
+    /// When to retry a remote read that was throttled or deferred.
     retry_at: Monotonic,
 }
 

@@ -1,6 +1,8 @@
 //! Transaction verification (KIP-890). Before a transaction's first append to a partition, the coordinator
 //! confirms that the client added the partition or, with `transaction.version` 2, adds it. Otherwise a late
 //! batch could start a hanging transaction.
+//!
+//! Kafka's counterpart is `AddPartitionsToTxnManager`.
 
 use std::sync::Arc;
 

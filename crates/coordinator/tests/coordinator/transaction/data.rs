@@ -1,29 +1,29 @@
-//! The partitions that transactions write to, as far as their ends are concerned.
+//! A model of the data partitions, which tracks open transactions and their markers.
 
 use std::collections::BTreeMap;
 
 use ottla_coordinator::{MarkerOutcome, Markers, TopicPartition};
 use ottla_protocol::ErrorCode;
 
-/// The number of a client's attempt at a transaction.
+/// Identifies one transaction that a simulated client started.
 pub(super) type Attempt = usize;
 
-/// All partitions, and what became of every attempt in each.
+/// The producer state of all partitions, and each transaction's outcome in each partition.
 #[derive(Debug, Default)]
 pub(super) struct Data {
     producers: BTreeMap<(TopicPartition, i64), Producer>,
-    /// What markers said: true for commit.
+    /// The marker that ended each transaction in each partition: `true` for commit.
     pub(super) results: BTreeMap<(Attempt, TopicPartition), bool>,
 }
 
-/// A producer in a partition.
+/// One producer's state in one partition.
 #[derive(Debug)]
 struct Producer {
     epoch: i16,
     coordinator_epoch: i32,
-    /// The attempt whose records are open here.
+    /// The producer's open transaction in this partition.
     open: Option<Attempt>,
-    /// A first record whose transaction is being verified.
+    /// The transaction whose first write to this partition is being verified.
     guard: Option<Attempt>,
 }
 
@@ -34,23 +34,23 @@ impl Default for Producer {
 }
 
 impl Data {
-    fn producer(&mut self, place: &TopicPartition, id: i64) -> &mut Producer {
-        self.producers.entry((place.clone(), id)).or_default()
+    fn producer(&mut self, partition: &TopicPartition, id: i64) -> &mut Producer {
+        self.producers.entry((partition.clone(), id)).or_default()
     }
 
-    /// A record comes in; the coordinator will be asked about it.
-    pub(super) fn guard(&mut self, place: &TopicPartition, id: i64, attempt: Attempt) {
-        self.producer(place, id).guard = Some(attempt);
+    /// Sets the verification guard for a write, before the coordinator verifies the partition.
+    pub(super) fn guard(&mut self, partition: &TopicPartition, id: i64, attempt: Attempt) {
+        self.producer(partition, id).guard = Some(attempt);
     }
 
-    /// The coordinator says that it may be appended. A marker may have come in between.
+    /// Appends a verified write. Returns `false` if it is rejected, as after an intervening marker.
     pub(super) fn append(
         &mut self,
-        place: &TopicPartition,
+        partition: &TopicPartition,
         (id, epoch): (i64, i16),
         attempt: Attempt,
     ) -> bool {
-        let producer = self.producer(place, id);
+        let producer = self.producer(partition, id);
         let expected = producer.open.is_none_or(|open| open == attempt);
         if producer.guard.take() != Some(attempt) || epoch < producer.epoch || !expected {
             return false;
@@ -60,17 +60,16 @@ impl Data {
         true
     }
 
-    /// A marker arrives at one of its partitions.
-    pub(super) fn mark(&mut self, markers: &Markers, place: &TopicPartition) -> MarkerOutcome {
-        let producer = self.producer(place, markers.producer_id.0);
+    /// Applies a transaction marker to one partition.
+    pub(super) fn mark(&mut self, markers: &Markers, partition: &TopicPartition) -> MarkerOutcome {
+        let producer = self.producer(partition, markers.producer_id.0);
         let (epoch, old) = (markers.producer_epoch.0, producer.epoch);
         if markers.coordinator_epoch().0 < producer.coordinator_epoch {
             return MarkerOutcome::Failed(ErrorCode::TransactionCoordinatorFenced);
         }
-        // Under KIP-890 an epoch that is not new tells a marker of a transaction before this one.
-        let repetition =
-            markers.transaction_version >= 2 && epoch == old && producer.open.is_none();
-        let late = markers.transaction_version >= 2 && epoch <= old && !repetition;
+        // With KIP-890, a marker that does not bump the epoch belongs to an earlier transaction.
+        let is_retry = markers.transaction_version >= 2 && epoch == old && producer.open.is_none();
+        let late = markers.transaction_version >= 2 && epoch <= old && !is_retry;
         if epoch < old || late {
             return MarkerOutcome::Failed(ErrorCode::InvalidProducerEpoch);
         }
@@ -78,13 +77,13 @@ impl Data {
         producer.coordinator_epoch = markers.coordinator_epoch().0;
         producer.guard = None;
         if let Some(attempt) = producer.open.take() {
-            let before = self.results.insert((attempt, place.clone()), markers.commit);
-            assert_eq!(before, None, "attempt {attempt} is ended twice in {place:?}");
+            let before = self.results.insert((attempt, partition.clone()), markers.commit);
+            assert_eq!(before, None, "attempt {attempt} is ended twice in {partition:?}");
         }
         MarkerOutcome::Written
     }
 
-    /// The attempts that are open somewhere.
+    /// Returns the transactions that are still open in any partition.
     pub(super) fn open(&self) -> Vec<Attempt> {
         self.producers.values().filter_map(|producer| producer.open).collect()
     }

@@ -1,4 +1,4 @@
-//! Reading the log: what a real Kafka wrote, what is unknown, what is damaged.
+//! Tests the replay of transaction log records: written by Kafka, of unknown types, and corrupt.
 
 use ottla_coordinator::{
     LogRecord, Machine, TransactionConfig, TransactionShard, TxnAction, TxnCommand, TxnResponse,
@@ -40,12 +40,12 @@ const COMPLETE: &str = "0001000000000000000500010000ea600401000001a21a550cb60000
                         0000000000000502020002";
 
 #[test]
-fn a_prepared_transaction_of_a_kafka_is_finished_here() {
+fn a_transaction_that_kafka_prepared_gets_its_markers() {
     let mut node = loaded(&[(KEY, PREPARED)]);
     let [TxnAction::WriteMarkers(markers)] = &*node.actions else { panic!("{:?}", node.actions) };
-    let places: Vec<_> =
+    let partitions: Vec<_> =
         markers.partitions.iter().map(|p| format!("{}-{}", p.topic, p.partition)).collect();
-    assert_eq!(places, ["__consumer_offsets-42", "other-r2fd0dd-0", "t1-r2fd0dd-0"]);
+    assert_eq!(partitions, ["__consumer_offsets-42", "other-r2fd0dd-0", "t1-r2fd0dd-0"]);
     assert!(markers.commit);
     assert_eq!((markers.producer_id.0, markers.producer_epoch.0), (5, 1));
     assert_eq!((markers.transaction_version, markers.coordinator_epoch().0), (2, 3));
@@ -56,7 +56,7 @@ fn a_prepared_transaction_of_a_kafka_is_finished_here() {
 }
 
 #[test]
-fn a_complete_transaction_of_a_kafka_needs_nothing_more() {
+fn a_transaction_that_kafka_completed_needs_no_markers() {
     let mut node = loaded(&[(KEY, PREPARED), (KEY, COMPLETE)]);
     assert_eq!(node.actions, []);
     let state = described(&mut node, "offs-r2fd0dd");
@@ -67,7 +67,7 @@ fn a_complete_transaction_of_a_kafka_needs_nothing_more() {
 }
 
 #[test]
-fn unknown_types_are_skipped_and_broken_records_of_known_types_are_named() {
+fn unknown_record_types_are_skipped_and_corrupt_records_are_reported() {
     let key = bytes(KEY);
     let state_6 = {
         let mut value = bytes(COMPLETE);

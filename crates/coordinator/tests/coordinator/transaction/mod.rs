@@ -1,4 +1,4 @@
-//! The transaction coordinator.
+//! Tests of the transaction coordinator.
 
 mod data;
 mod log;

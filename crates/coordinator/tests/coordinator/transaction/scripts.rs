@@ -1,5 +1,6 @@
-//! Stories in `testdata/transaction/*.txt`. A producer is called by its transactional id; the
-//! producer id and epoch it was told last are remembered, and can be overridden (`pid=`, `epoch=`).
+//! Runs the scripts in `testdata/transaction/*.txt`. A script names a producer by its transactional
+//! id. Requests use the last producer id and epoch that it received, unless `pid=` or `epoch=` is
+//! given.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -17,35 +18,35 @@ use ottla_protocol::{ByteString, ErrorCode};
 use crate::node::{Entry, Node};
 use crate::scripts::{Line, error_named, error_text, millis};
 
-macro_rules! stories {
+macro_rules! scripts {
     ($($name:ident)*) => {$(
         #[test]
         fn $name() {
-            let mut story = Story::new();
+            let mut script = Script::new();
             let path = concat!(
                 env!("CARGO_MANIFEST_DIR"), "/testdata/transaction/", stringify!($name), ".txt"
             );
-            ottla_testkit::run_script(path, |block| story.run(block));
+            ottla_testkit::run_script(path, |block| script.run(block));
         }
     )*};
 }
 
-stories! {
+scripts! {
     init_producer_id add_partitions end_txn end_txn_before_kip_890 epochs_used_up
     markers failures time listing reload kafka_bytes error_matrix
 }
 
-/// The first producer id that is given away.
+/// The first producer id that a script allocates.
 const FIRST_ID: i64 = 100;
 
-struct Story {
+struct Script {
     node: Node<TransactionShard>,
-    known: BTreeMap<String, (i64, i16)>,
-    /// Who asked what.
-    asked: BTreeMap<Ticket, (String, &'static str)>,
-    /// The markers that were sent last.
+    producers: BTreeMap<String, (i64, i16)>,
+    /// The transactional id and command name of each request.
+    requests: BTreeMap<Ticket, (String, &'static str)>,
+    /// The latest markers that were sent for each transactional id.
     sent: BTreeMap<String, Markers>,
-    /// ... and before those.
+    /// The markers that preceded those in `sent`, for simulating late results.
     sent_before: BTreeMap<String, Markers>,
     next_id: i64,
     raw: bool,
@@ -53,12 +54,12 @@ struct Story {
     out: Vec<String>,
 }
 
-impl Story {
+impl Script {
     fn new() -> Self {
         Self {
             node: Node::new(TransactionConfig::default()),
-            known: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            producers: BTreeMap::new(),
+            requests: BTreeMap::new(),
             sent: BTreeMap::new(),
             sent_before: BTreeMap::new(),
             next_id: FIRST_ID,
@@ -78,13 +79,13 @@ impl Story {
     }
 
     fn line(&mut self, line: &Line<'_>) {
-        let who = line.words.get(1).copied().unwrap_or("-");
+        let txn_id = line.words.get(1).copied().unwrap_or("-");
         match line.words[0] {
             "config" => self.configure(line),
             "raw" => self.raw = true,
-            "at" => self.node.set_wall(who.parse().unwrap()),
+            "at" => self.node.set_wall(txn_id.parse().unwrap()),
             "advance" => {
-                let done = self.node.advance(millis(who));
+                let done = self.node.advance(millis(txn_id));
                 self.show(done);
             }
             "lag" => self.node.lags = true,
@@ -98,39 +99,39 @@ impl Story {
                 self.shown = self.shown.min(self.node.log.len());
                 self.show(done);
             }
-            "fail" => self.node.failures.push(error_named(who)),
-            "init" => self.init(who, line),
+            "fail" => self.node.failures.push(error_named(txn_id)),
+            "init" => self.init(txn_id, line),
             "add" | "offsets" => {
                 let batched = line.words[0] == "add" && line.number("v", 5) > 3;
-                let add = self.partitions(who, line);
-                self.ask(
-                    who,
+                let add = self.partitions(txn_id, line);
+                self.submit(
+                    txn_id,
                     "add",
                     line.number("v", 5),
                     TxnCommand::AddPartitions { add, batched },
                 );
             }
             "verify" => {
-                let verify = self.partitions(who, line);
-                self.ask(who, "verify", 5, TxnCommand::VerifyPartitions(verify));
+                let verify = self.partitions(txn_id, line);
+                self.submit(txn_id, "verify", 5, TxnCommand::VerifyPartitions(verify));
             }
-            "end" => self.end(who, line),
-            "lift" => self.lift(who, line.words[2].parse().unwrap()),
+            "end" => self.end(txn_id, line),
+            "lift" => self.set_epoch(txn_id, line.words[2].parse().unwrap()),
             "late" => {
-                let before = self.sent_before[who].clone();
-                let now = self.sent.insert(who.to_owned(), before).unwrap();
-                self.report(who, line, MarkerOutcome::Written);
-                self.sent.insert(who.to_owned(), now);
+                let before = self.sent_before[txn_id].clone();
+                let now = self.sent.insert(txn_id.to_owned(), before).unwrap();
+                self.report(txn_id, line, MarkerOutcome::Written);
+                self.sent.insert(txn_id.to_owned(), now);
             }
-            "written" => self.report(who, line, MarkerOutcome::Written),
-            "deleted" => self.report(who, line, MarkerOutcome::Deleted),
+            "written" => self.report(txn_id, line, MarkerOutcome::Written),
+            "deleted" => self.report(txn_id, line, MarkerOutcome::Deleted),
             "failed" => {
                 let error = line.text("error", "NOT_LEADER_OR_FOLLOWER");
-                self.report(who, line, MarkerOutcome::Failed(error_named(&error)));
+                self.report(txn_id, line, MarkerOutcome::Failed(error_named(&error)));
             }
             "describe" => {
-                let id = ByteString::from(if who == "none" { "" } else { who });
-                self.ask(who, "describe", 0, TxnCommand::DescribeTransactions(vec![id]));
+                let id = ByteString::from(if txn_id == "none" { "" } else { txn_id });
+                self.submit(txn_id, "describe", 0, TxnCommand::DescribeTransactions(vec![id]));
             }
             "list" => self.list(line),
             verb => panic!("no such command: {verb}"),
@@ -150,13 +151,13 @@ impl Story {
         given.then(|| ProducerId(line.number("spare", self.next_id)))
     }
 
-    fn init(&mut self, who: &str, line: &Line<'_>) {
+    fn init(&mut self, txn_id: &str, line: &Line<'_>) {
         let (mut producer_id, mut producer_epoch) = (-1, -1);
         if line.words.contains(&"again") {
-            (producer_id, producer_epoch) = self.known[who];
+            (producer_id, producer_epoch) = self.producers[txn_id];
         }
         let request = InitProducerIdRequest {
-            transactional_id: Some(if who == "none" { "" } else { who }.into()),
+            transactional_id: Some(if txn_id == "none" { "" } else { txn_id }.into()),
             transaction_timeout_ms: line.number("timeout", 60_000),
             producer_id: line.number("pid", producer_id),
             producer_epoch: line.number("epoch", producer_epoch),
@@ -165,11 +166,11 @@ impl Story {
             ..Default::default()
         };
         let command = TxnCommand::InitProducerId { request, spare: self.spare(line) };
-        self.ask(who, "init", line.number("v", 5), command);
+        self.submit(txn_id, "init", line.number("v", 5), command);
     }
 
-    /// As if the epoch had been bumped up to `epoch`.
-    fn lift(&mut self, who: &str, epoch: i16) {
+    /// Appends a copy of the last record with the producer epoch `epoch`, and reloads the shard.
+    fn set_epoch(&mut self, txn_id: &str, epoch: i16) {
         let Some(Entry::Record(_, record)) = self.node.log.last().cloned() else {
             panic!("no log")
         };
@@ -178,50 +179,50 @@ impl Story {
         value.producer_epoch = epoch;
         let value = Some(encode_value(&value, version).unwrap());
         self.node.log.push(Entry::Record(ProducerId::NONE, LogRecord { key: record.key, value }));
-        self.known.get_mut(who).unwrap().1 = epoch;
+        self.producers.get_mut(txn_id).unwrap().1 = epoch;
         self.shown = self.node.log.len();
         self.node.reload(false);
     }
 
-    fn producer(&self, who: &str, line: &Line<'_>) -> (i64, i16) {
-        let (id, epoch) = self.known.get(who).copied().unwrap_or((-1, -1));
+    fn producer(&self, txn_id: &str, line: &Line<'_>) -> (i64, i16) {
+        let (id, epoch) = self.producers.get(txn_id).copied().unwrap_or((-1, -1));
         (line.number("pid", id), line.number("epoch", epoch))
     }
 
-    fn partitions(&self, who: &str, line: &Line<'_>) -> AddPartitions {
-        let (producer_id, producer_epoch) = self.producer(who, line);
+    fn partitions(&self, txn_id: &str, line: &Line<'_>) -> AddPartitions {
+        let (producer_id, producer_epoch) = self.producer(txn_id, line);
         AddPartitions {
-            transactional_id: if who == "none" { "" } else { who }.into(),
+            transactional_id: if txn_id == "none" { "" } else { txn_id }.into(),
             producer_id: ProducerId(producer_id),
             producer_epoch: ProducerEpoch(producer_epoch),
-            partitions: places(line),
+            partitions: topic_partitions(line),
         }
     }
 
-    fn end(&mut self, who: &str, line: &Line<'_>) {
-        let (producer_id, producer_epoch) = self.producer(who, line);
+    fn end(&mut self, txn_id: &str, line: &Line<'_>) {
+        let (producer_id, producer_epoch) = self.producer(txn_id, line);
         let request = EndTxnRequest {
-            transactional_id: if who == "none" { "" } else { who }.into(),
+            transactional_id: if txn_id == "none" { "" } else { txn_id }.into(),
             producer_id,
             producer_epoch,
             committed: line.words.contains(&"commit"),
             ..Default::default()
         };
         let command = TxnCommand::EndTxn { request, spare: self.spare(line) };
-        self.ask(who, "end", line.number("v", 5), command);
+        self.submit(txn_id, "end", line.number("v", 5), command);
     }
 
-    /// Some of the markers that were sent, or all.
-    fn report(&mut self, who: &str, line: &Line<'_>, outcome: MarkerOutcome) {
-        let markers = &self.sent[who];
-        let some = places(line);
+    /// Reports `outcome` for the partitions on the line, or else for all of the latest markers.
+    fn report(&mut self, txn_id: &str, line: &Line<'_>, outcome: MarkerOutcome) {
+        let markers = &self.sent[txn_id];
+        let some = topic_partitions(line);
         let which = if some.is_empty() { markers.partitions.clone() } else { some };
         let results = MarkerResults {
             id: markers.id,
-            transactional_id: who.into(),
+            transactional_id: txn_id.into(),
             results: which.into_iter().map(|partition| (partition, outcome)).collect(),
         };
-        self.ask(who, "report", 0, TxnCommand::MarkerResults(results));
+        self.submit(txn_id, "report", 0, TxnCommand::MarkerResults(results));
     }
 
     fn list(&mut self, line: &Line<'_>) {
@@ -241,48 +242,50 @@ impl Story {
                 if !unknown.is_empty() {
                     self.out.push(format!("unknown: {}", unknown.join(",")));
                 }
-                self.ask("-", "list", 2, TxnCommand::ListTransactions(filter));
+                self.submit("-", "list", 2, TxnCommand::ListTransactions(filter));
             }
             Err(error) => self.out.push(format!("list: {}", error_text(error.code()))),
         }
     }
 
-    fn ask(&mut self, who: &str, what: &'static str, version: i16, command: TxnCommand) {
+    fn submit(&mut self, txn_id: &str, what: &'static str, version: i16, command: TxnCommand) {
         let (ticket, done) = self.node.handle(command, version);
-        self.asked.insert(ticket, (who.to_owned(), what));
+        self.requests.insert(ticket, (txn_id.to_owned(), what));
         if self.node.is_open(ticket) || self.node.lags {
-            self.out.push(format!("{who} waits"));
+            self.out.push(format!("{txn_id} waits"));
         }
         self.show(done);
     }
 
     fn show(&mut self, done: Vec<(Ticket, TxnResponse)>) {
         for (ticket, response) in done {
-            let (who, what) = self.asked[&ticket].clone();
-            let Some(text) = self.answer(&who, response).filter(|_| !self.raw) else { continue };
-            self.out.push(format!("{who} {what}: {text}").trim_start_matches("- ").to_owned());
+            let (txn_id, what) = self.requests[&ticket].clone();
+            let Some(text) = self.format_response(&txn_id, response).filter(|_| !self.raw) else {
+                continue;
+            };
+            self.out.push(format!("{txn_id} {what}: {text}").trim_start_matches("- ").to_owned());
         }
     }
 
-    fn told(&mut self, who: &str, producer_id: i64, producer_epoch: i16) -> String {
-        self.known.insert(who.to_owned(), (producer_id, producer_epoch));
+    fn adopt_producer(&mut self, txn_id: &str, producer_id: i64, producer_epoch: i16) -> String {
+        self.producers.insert(txn_id.to_owned(), (producer_id, producer_epoch));
         if producer_id == self.next_id {
             self.next_id += 1;
         }
         format!("pid={producer_id} epoch={producer_epoch}")
     }
 
-    fn answer(&mut self, who: &str, response: TxnResponse) -> Option<String> {
+    fn format_response(&mut self, txn_id: &str, response: TxnResponse) -> Option<String> {
         Some(match response {
             TxnResponse::InitProducerId(r) if r.error_code == 0 => {
-                self.told(who, r.producer_id, r.producer_epoch)
+                self.adopt_producer(txn_id, r.producer_id, r.producer_epoch)
             }
             TxnResponse::InitProducerId(r) => {
                 assert_eq!((r.producer_id, r.producer_epoch), (-1, -1));
                 error_text(r.error_code)
             }
             TxnResponse::EndTxn(r) if r.error_code == 0 => {
-                self.told(who, r.producer_id, r.producer_epoch)
+                self.adopt_producer(txn_id, r.producer_id, r.producer_epoch)
             }
             TxnResponse::EndTxn(r) => {
                 assert_eq!((r.producer_id, r.producer_epoch), (-1, -1));
@@ -325,7 +328,8 @@ impl Story {
 
     fn show_actions(&mut self) {
         for TxnAction::WriteMarkers(markers) in std::mem::take(&mut self.node.actions) {
-            let places = markers.partitions.iter().map(|p| format!("{}-{}", p.topic, p.partition));
+            let topic_partitions =
+                markers.partitions.iter().map(|p| format!("{}-{}", p.topic, p.partition));
             if !self.raw {
                 self.out.push(format!(
                     "markers: {} {} pid={} epoch={} version={} coordinator={} [{}]",
@@ -335,7 +339,7 @@ impl Story {
                     markers.producer_epoch,
                     markers.transaction_version,
                     markers.coordinator_epoch(),
-                    places.collect::<Vec<_>>().join(" ")
+                    topic_partitions.collect::<Vec<_>>().join(" ")
                 ));
             }
             let id = markers.transactional_id.to_string();
@@ -388,13 +392,13 @@ fn shown(value: bytes::Bytes) -> String {
     text
 }
 
-/// `t-0`: topic and partition.
-fn places(line: &Line<'_>) -> Vec<TopicPartition> {
-    let places = line.words.iter().skip(2).filter_map(|word| {
+/// Parses the line's `topic-partition` arguments, such as `t-0`.
+fn topic_partitions(line: &Line<'_>) -> Vec<TopicPartition> {
+    let topic_partitions = line.words.iter().skip(2).filter_map(|word| {
         let (topic, index) = word.rsplit_once('-')?;
         Some(TopicPartition { topic: topic.into(), partition: index.parse().ok()? })
     });
-    places.collect()
+    topic_partitions.collect()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -402,7 +406,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn a_refusal_and_a_failure_say_why_in_every_answer() {
+fn every_response_type_reports_rejections_and_failures() {
     let add = AddPartitions {
         transactional_id: "x".into(),
         producer_id: ProducerId(1),
@@ -425,8 +429,8 @@ fn a_refusal_and_a_failure_say_why_in_every_answer() {
         TxnCommand::VerifyPartitions(add),
         TxnCommand::DescribeTransactions(vec!["x".into()]),
     ] {
-        let refused = command.refuse(ErrorCode::NotLeaderOrFollower);
-        assert_eq!(code(&refused), 16, "{command:?}");
+        let rejected = command.refuse(ErrorCode::NotLeaderOrFollower);
+        assert_eq!(code(&rejected), 16, "{command:?}");
         let mut failed = command.refuse(ErrorCode::None);
         assert_eq!(code(&failed), 0, "{command:?}");
         failed.fail(ErrorCode::NotEnoughReplicas);

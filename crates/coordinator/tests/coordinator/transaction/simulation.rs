@@ -1,6 +1,6 @@
-//! Some transactional ids, clients that behave and a world that does not: answers and markers get
-//! lost or come late, clients die, appends fail, the coordinator crashes and loses what was not
-//! committed. One seed, one history.
+//! A seeded simulation of correct transactional producers under faults: lost or late responses and
+//! markers, client restarts, failed appends, and coordinator crashes that lose unreplicated
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,20 +20,20 @@ use crate::node::{Entry, Node};
 const IDS: usize = 3;
 const PARTITIONS: u64 = 4;
 const SEEDS: u64 = 100;
-/// The log refuses a record while the marker of another transaction is sent again.
+/// Seeds in which an append fails in the same tick as another transaction's marker retry.
 const RARE: [u64; 1] = [754];
 const STEPS: usize = 400;
-/// Steps after which a client that hears nothing asks again.
-const PATIENCE: u32 = 6;
+/// The number of its turns after which a client without a response retries.
+const TIMEOUT_TURNS: u32 = 6;
 
 #[derive(Debug, Clone, PartialEq)]
 enum Phase {
-    /// Has no producer id, or wants another epoch.
-    Out,
+    /// The client must send InitProducerId, for its first or a new epoch.
+    Uninitialized,
     Ready,
-    /// In a transaction, with the partitions that are in it and those that it wrote to.
+    /// The client is in a transaction, and may write to these partitions.
     Open(Vec<TopicPartition>),
-    /// Wants this end.
+    /// The client is committing (`true`) or aborting its transaction.
     Ending(bool),
 }
 
@@ -41,17 +41,17 @@ enum Phase {
 struct Client {
     id: ByteString,
     producer: (i64, i16),
-    /// Whether it says its producer id and epoch when it asks for the next (KIP-360).
-    knows_itself: bool,
+    /// Whether InitProducerId includes the client's current producer id and epoch (KIP-360).
+    sends_epoch: bool,
     phase: Phase,
     attempt: Attempt,
     waits: Option<(Ticket, u32)>,
 }
 
-/// A record that waits for the coordinator's word.
+/// A write that waits for the coordinator to verify its partition.
 struct Write {
     client: usize,
-    place: TopicPartition,
+    partition: TopicPartition,
     producer: (i64, i16),
     attempt: Attempt,
 }
@@ -61,20 +61,20 @@ struct World {
     rng: Rng,
     node: Node<TransactionShard>,
     clients: Vec<Client>,
-    /// Version of EndTxn and AddPartitionsToTxn.
+    /// Whether the clients use the KIP-890 versions of EndTxn and AddPartitionsToTxn.
     kip_890: bool,
     writes: BTreeMap<Ticket, Write>,
     data: Data,
-    /// Markers on their way, and news of them.
+    /// The markers in flight, each with its destination partition.
     markers: Vec<(Markers, TopicPartition)>,
-    news: Vec<MarkerResults>,
-    /// News that come a second time, long after.
-    old_news: Vec<MarkerResults>,
-    /// The attempts whose client asked for a commit.
-    asked: BTreeSet<Attempt>,
-    /// What attempts were told.
-    told: BTreeMap<Attempt, bool>,
-    /// The latest producer id and epoch that somebody was told, by transactional id.
+    marker_results: Vec<MarkerResults>,
+    /// Marker results that were delivered, and may be delivered again much later.
+    delivered_results: Vec<MarkerResults>,
+    /// The transactions whose client requested a commit.
+    commit_requested: BTreeSet<Attempt>,
+    /// The outcome that EndTxn confirmed for each transaction: `true` for commit.
+    confirmed: BTreeMap<Attempt, bool>,
+    /// The highest producer id and epoch that any client received, by transactional id.
     latest: BTreeMap<ByteString, (i64, i16)>,
     attempts: Attempt,
     spare: i64,
@@ -82,7 +82,7 @@ struct World {
 }
 
 #[test]
-fn every_history_keeps_transactions_whole_and_ends_them_all() {
+fn every_transaction_is_atomic_and_eventually_ends() {
     let (mut commits, mut aborts) = (0, 0);
     for seed in crate::seeds(SEEDS).chain(RARE) {
         let mut world = World::new(seed);
@@ -91,7 +91,7 @@ fn every_history_keeps_transactions_whole_and_ends_them_all() {
         }
         world.settle();
         world.check();
-        commits += world.told.values().filter(|commit| **commit).count();
+        commits += world.confirmed.values().filter(|commit| **commit).count();
         aborts += world.data.results.values().filter(|commit| !**commit).count();
     }
     assert!(commits > 1_000 && aborts > 1_000, "{commits} commits, {aborts} aborts: too quiet");
@@ -108,7 +108,7 @@ impl World {
         let kip_890 = config.transaction_version == 2 && rng.chance(3, 4);
         let mut node = Node::new(config);
         node.lags = true;
-        // Each id has a second client, which fences the first, and is fenced.
+        // Two clients share each transactional id, and fence each other.
         let clients = (0..2 * IDS).map(|index| Client::new(index % IDS)).collect();
         Self {
             seed,
@@ -119,10 +119,10 @@ impl World {
             writes: BTreeMap::new(),
             data: Data::default(),
             markers: Vec::new(),
-            news: Vec::new(),
-            old_news: Vec::new(),
-            asked: BTreeSet::new(),
-            told: BTreeMap::new(),
+            marker_results: Vec::new(),
+            delivered_results: Vec::new(),
+            commit_requested: BTreeSet::new(),
+            confirmed: BTreeMap::new(),
             latest: BTreeMap::new(),
             attempts: 0,
             spare: 1,
@@ -138,7 +138,7 @@ impl World {
             self.deliver(done);
         }
         self.collect();
-        self.carry();
+        self.deliver_markers();
         if self.faults {
             self.fault();
         }
@@ -169,86 +169,89 @@ impl World {
         }
     }
 
-    /// Markers that the coordinator wants written set out.
+    /// Puts the markers that the coordinator has requested in flight.
     fn collect(&mut self) {
         for TxnAction::WriteMarkers(markers) in std::mem::take(&mut self.node.actions) {
-            for place in markers.partitions.clone() {
-                self.markers.push((markers.clone(), place));
+            for partition in markers.partitions.clone() {
+                self.markers.push((markers.clone(), partition));
             }
         }
     }
 
-    /// Some marker arrives, or its news do.
-    fn carry(&mut self) {
+    /// Delivers some markers to their partitions, and some marker results to the coordinator.
+    fn deliver_markers(&mut self) {
         for _ in 0..4 {
             if self.markers.is_empty() || (self.faults && self.rng.chance(1, 3)) {
                 break;
             }
             let index = self.rng.below(self.markers.len() as u64) as usize;
-            let (markers, place) = self.markers.swap_remove(index);
+            let (markers, partition) = self.markers.swap_remove(index);
             let timed_out = MarkerOutcome::Failed(ErrorCode::RequestTimedOut);
-            // Before KIP-890 a marker that comes late may end the next transaction.
+            // Duplicate only KIP-890 markers: an older one could end the producer's next
+            // transaction.
             let outcome = match self.rng.below(if self.faults { 8 } else { 1 }) {
                 1 => timed_out,
                 2 => {
-                    self.data.mark(&markers, &place);
+                    self.data.mark(&markers, &partition);
                     timed_out
                 }
                 3 if markers.transaction_version == 2 => {
-                    self.markers.push((markers.clone(), place.clone()));
+                    self.markers.push((markers.clone(), partition.clone()));
                     timed_out
                 }
-                _ => self.data.mark(&markers, &place),
+                _ => self.data.mark(&markers, &partition),
             };
-            self.news.push(MarkerResults {
+            self.marker_results.push(MarkerResults {
                 id: markers.id,
                 transactional_id: markers.transactional_id,
-                results: vec![(place, outcome)],
+                results: vec![(partition, outcome)],
             });
         }
-        if self.faults && self.rng.chance(1, 4) && !self.old_news.is_empty() {
-            let index = self.rng.below(self.old_news.len() as u64) as usize;
-            self.news.push(self.old_news.swap_remove(index));
+        if self.faults && self.rng.chance(1, 4) && !self.delivered_results.is_empty() {
+            let index = self.rng.below(self.delivered_results.len() as u64) as usize;
+            self.marker_results.push(self.delivered_results.swap_remove(index));
         }
-        while let Some(news) = self.next_news() {
-            self.old_news.push(news.clone());
-            let (_, done) = self.node.handle(TxnCommand::MarkerResults(news), 0);
+        while let Some(marker_results) = self.next_result() {
+            self.delivered_results.push(marker_results.clone());
+            let (_, done) = self.node.handle(TxnCommand::MarkerResults(marker_results), 0);
             self.deliver(done);
         }
     }
 
-    /// News that arrive now; others come later.
-    fn next_news(&mut self) -> Option<MarkerResults> {
-        if self.news.is_empty() || (self.faults && self.rng.chance(1, 2)) {
+    /// Picks a random marker result to deliver; `None` delays the remaining ones.
+    fn next_result(&mut self) -> Option<MarkerResults> {
+        if self.marker_results.is_empty() || (self.faults && self.rng.chance(1, 2)) {
             return None;
         }
-        let index = self.rng.below(self.news.len() as u64) as usize;
-        Some(self.news.swap_remove(index))
+        let index = self.rng.below(self.marker_results.len() as u64) as usize;
+        Some(self.marker_results.swap_remove(index))
     }
 
     fn act(&mut self, index: usize) {
-        if let Some((_, looked)) = &mut self.clients[index].waits {
-            *looked += 1;
-            if *looked < PATIENCE {
+        if let Some((_, turns)) = &mut self.clients[index].waits {
+            *turns += 1;
+            if *turns < TIMEOUT_TURNS {
                 return;
             }
             self.clients[index].waits = None;
         }
         match self.clients[index].phase.clone() {
-            Phase::Out => self.init(index),
+            Phase::Uninitialized => self.init(index),
             Phase::Ready => {
                 self.attempts += 1;
                 self.clients[index].attempt = self.attempts;
                 self.clients[index].phase = Phase::Open(Vec::new());
                 self.add(index);
             }
-            Phase::Open(places) if places.is_empty() || self.rng.chance(1, 4) => self.add(index),
-            Phase::Open(places) if self.rng.chance(1, 2) => {
-                let place = self.rng.pick(&places).clone();
-                self.write(index, place);
+            Phase::Open(partitions) if partitions.is_empty() || self.rng.chance(1, 4) => {
+                self.add(index)
+            }
+            Phase::Open(partitions) if self.rng.chance(1, 2) => {
+                let partition = self.rng.pick(&partitions).clone();
+                self.write(index, partition);
             }
             Phase::Open(_) if self.faults && self.rng.chance(1, 10) => {
-                // Asleep, perhaps for longer than its timeout.
+                // The client stalls, possibly beyond its transaction timeout.
             }
             Phase::Open(_) => {
                 let commit = self.rng.chance(2, 3);
@@ -259,7 +262,7 @@ impl World {
         }
     }
 
-    fn ask(&mut self, index: usize, command: TxnCommand) {
+    fn submit(&mut self, index: usize, command: TxnCommand) {
         let version = if self.kip_890 { 5 } else { 3 };
         let (ticket, done) = self.node.handle(command, version);
         self.clients[index].waits = Some((ticket, 0));
@@ -270,7 +273,7 @@ impl World {
         self.spare += 1;
         let client = &self.clients[index];
         let (producer_id, producer_epoch) =
-            if client.knows_itself { client.producer } else { (-1, -1) };
+            if client.sends_epoch { client.producer } else { (-1, -1) };
         let request = InitProducerIdRequest {
             transactional_id: Some(client.id.clone()),
             transaction_timeout_ms: 5_000,
@@ -279,34 +282,35 @@ impl World {
             ..Default::default()
         };
         let spare = Some(ProducerId(self.spare));
-        self.ask(index, TxnCommand::InitProducerId { request, spare });
+        self.submit(index, TxnCommand::InitProducerId { request, spare });
     }
 
-    fn partitions(&self, index: usize, places: Vec<TopicPartition>) -> AddPartitions {
+    fn partitions(&self, index: usize, partitions: Vec<TopicPartition>) -> AddPartitions {
         let client = &self.clients[index];
         AddPartitions {
             transactional_id: client.id.clone(),
             producer_id: ProducerId(client.producer.0),
             producer_epoch: ProducerEpoch(client.producer.1),
-            partitions: places,
+            partitions,
         }
     }
 
     fn add(&mut self, index: usize) {
         let count = 1 + self.rng.below(2);
-        let places: Vec<_> = (0..count).map(|_| place(self.rng.below(PARTITIONS))).collect();
-        let add = self.partitions(index, places);
+        let partitions: Vec<_> =
+            (0..count).map(|_| partition(self.rng.below(PARTITIONS))).collect();
+        let add = self.partitions(index, partitions);
         let batched = self.kip_890;
-        self.ask(index, TxnCommand::AddPartitions { add, batched });
+        self.submit(index, TxnCommand::AddPartitions { add, batched });
     }
 
-    fn write(&mut self, index: usize, place: TopicPartition) {
+    fn write(&mut self, index: usize, partition: TopicPartition) {
         let client = &self.clients[index];
         let (producer, attempt) = (client.producer, client.attempt);
-        self.data.guard(&place, producer.0, attempt);
-        let verify = self.partitions(index, vec![place.clone()]);
+        self.data.guard(&partition, producer.0, attempt);
+        let verify = self.partitions(index, vec![partition.clone()]);
         let (ticket, done) = self.node.handle(TxnCommand::VerifyPartitions(verify), 5);
-        self.writes.insert(ticket, Write { client: index, place, producer, attempt });
+        self.writes.insert(ticket, Write { client: index, partition, producer, attempt });
         self.clients[index].waits = Some((ticket, 0));
         self.deliver(done);
     }
@@ -315,7 +319,7 @@ impl World {
         self.spare += 1;
         let client = &self.clients[index];
         if committed {
-            self.asked.insert(client.attempt);
+            self.commit_requested.insert(client.attempt);
         }
         let request = EndTxnRequest {
             transactional_id: client.id.clone(),
@@ -325,7 +329,7 @@ impl World {
             ..Default::default()
         };
         let spare = Some(ProducerId(self.spare));
-        self.ask(index, TxnCommand::EndTxn { request, spare });
+        self.submit(index, TxnCommand::EndTxn { request, spare });
     }
 
     fn deliver(&mut self, done: Vec<(Ticket, TxnResponse)>) {
@@ -337,7 +341,7 @@ impl World {
             let waiting = |c: &Client| c.waits.is_some_and(|(waits, _)| waits == ticket);
             let Some(index) = self.clients.iter().position(waiting) else { continue };
             if self.faults && self.rng.chance(1, 12) {
-                continue; // Lost: the client will run out of patience.
+                continue; // The response is lost, so the client times out.
             }
             self.clients[index].waits = None;
             self.receive(index, response);
@@ -349,10 +353,10 @@ impl World {
         let client = &mut self.clients[write.client];
         let waits = client.waits.is_some_and(|(waits, _)| waits == ticket);
         let ok = results[0].1 == ErrorCode::None
-            && self.data.append(&write.place, write.producer, write.attempt);
+            && self.data.append(&write.partition, write.producer, write.attempt);
         if waits {
             client.waits = None;
-            // A record that is refused makes the client abort.
+            // A rejected write makes the client abort its transaction.
             if !ok && matches!(client.phase, Phase::Open(_)) {
                 client.phase = Phase::Ending(false);
             }
@@ -363,41 +367,42 @@ impl World {
         let client = &mut self.clients[index];
         match response {
             TxnResponse::InitProducerId(r) if r.error_code == 0 => {
-                self.became(index, (r.producer_id, r.producer_epoch));
-                self.clients[index].knows_itself = self.rng.chance(1, 2);
+                self.adopt_producer(index, (r.producer_id, r.producer_epoch));
+                self.clients[index].sends_epoch = self.rng.chance(1, 2);
                 self.clients[index].phase = Phase::Ready;
             }
             TxnResponse::InitProducerId(r) => client.failed(r.error_code),
             TxnResponse::AddPartitions(ErrorCode::None) => {
-                // It is not remembered which: the coordinator is asked before every write.
-                if let Phase::Open(places) = &mut client.phase {
-                    *places = (0..PARTITIONS).map(place).collect();
+                // Let the client try any partition: the coordinator verifies every write.
+                if let Phase::Open(partitions) = &mut client.phase {
+                    *partitions = (0..PARTITIONS).map(partition).collect();
                 }
             }
             TxnResponse::AddPartitions(error) => client.failed(error.code()),
             TxnResponse::EndTxn(r) if r.error_code == 0 => {
                 let Phase::Ending(commit) = client.phase else { return };
-                let before = self.told.insert(client.attempt, commit);
-                assert!(before.is_none_or(|told| told == commit), "seed {}", self.seed);
-                client.phase = if self.rng.chance(1, 6) { Phase::Out } else { Phase::Ready };
-                self.became(index, (r.producer_id, r.producer_epoch));
+                let before = self.confirmed.insert(client.attempt, commit);
+                assert!(before.is_none_or(|confirmed| confirmed == commit), "seed {}", self.seed);
+                client.phase =
+                    if self.rng.chance(1, 6) { Phase::Uninitialized } else { Phase::Ready };
+                self.adopt_producer(index, (r.producer_id, r.producer_epoch));
             }
             TxnResponse::EndTxn(r) => client.failed(r.error_code),
             other => panic!("seed {}: {other:?}", self.seed),
         }
     }
 
-    /// Epochs never go back, nor do producer ids, which are given away in order.
-    fn became(&mut self, index: usize, producer: (i64, i16)) {
+    /// Stores a client's new producer id and epoch, for the check that neither ever decreases.
+    fn adopt_producer(&mut self, index: usize, producer: (i64, i16)) {
         let client = &mut self.clients[index];
         client.producer = producer;
         let latest = self.latest.entry(client.id.clone()).or_insert(producer);
-        // An answer may come after that to another client's request.
+        // Keep the maximum, because responses to different clients may arrive out of order.
         *latest = producer.max(*latest);
     }
 
     fn check_epochs(&mut self) {
-        for (id, told) in self.latest.clone() {
+        for (id, confirmed) in self.latest.clone() {
             let command = TxnCommand::DescribeTransactions(vec![id.clone()]);
             let ctx = context(&self.node, 0);
             let out = self.node.shard.handle(Ticket(0), command, &ctx);
@@ -406,11 +411,15 @@ impl World {
                 panic!("{out:?}")
             };
             let now = (described[0].producer_id, described[0].producer_epoch);
-            assert!(now >= told, "seed {}: {id} was told {told:?}, is at {now:?}", self.seed);
+            assert!(
+                now >= confirmed,
+                "seed {}: {id} was told {confirmed:?}, is at {now:?}",
+                self.seed
+            );
         }
     }
 
-    /// A shard that is made from the log answers as the one that wrote it.
+    /// Checks that a shard loaded from the log responds like the shard that wrote the log.
     fn check_rebuilt(&mut self) {
         let mut other = TransactionShard::new(self.node.config.clone());
         for (offset, entry) in self.node.log.iter().enumerate() {
@@ -418,27 +427,27 @@ impl World {
             other.replay(record, Offset(offset as i64), *producer).unwrap();
         }
         drop(other.loaded(self.node.epoch, self.node.now));
-        let questions = self.questions();
-        for (version, question) in questions {
+        let probes = self.probes();
+        for (version, probe) in probes {
             let ctx = context(&self.node, version);
-            let ours = self.node.shard.handle(Ticket(0), question.clone(), &ctx);
-            let theirs = other.handle(Ticket(0), question.clone(), &ctx);
-            let (ours, theirs) = (shown(ours), shown(theirs));
-            // The last epoch is not in the log: to say who it was does not help after a restart.
-            let fenced = theirs.contains("error_code: 90") && theirs.contains("InitProducerId");
-            // Nor is it that the next transaction was begun too early, whose abort is taken.
+            let original = self.node.shard.handle(Ticket(0), probe.clone(), &ctx);
+            let reloaded = other.handle(Ticket(0), probe.clone(), &ctx);
+            let (original, reloaded) = (shown(original), shown(reloaded));
+            // `last_epoch` is not persisted, so a reloaded shard fences an InitProducerId retry.
+            let fenced = reloaded.contains("error_code: 90") && reloaded.contains("InitProducerId");
+            // `add_was_rejected` is not persisted, so a reloaded shard rejects an empty abort.
             let is_abort =
-                matches!(&question, TxnCommand::EndTxn { request, .. } if !request.committed);
-            let aborted = is_abort && theirs.contains("error_code: 48");
+                matches!(&probe, TxnCommand::EndTxn { request, .. } if !request.committed);
+            let aborted = is_abort && reloaded.contains("error_code: 48");
             let seed = self.seed;
             assert!(
-                ours == theirs || fenced || aborted,
-                "seed {seed}: {question:?}\n{ours}\n{theirs}"
+                original == reloaded || fenced || aborted,
+                "seed {seed}: {probe:?}\n{original}\n{reloaded}"
             );
         }
     }
 
-    fn questions(&self) -> Vec<(i16, TxnCommand)> {
+    fn probes(&self) -> Vec<(i16, TxnCommand)> {
         let mut all = vec![(0, TxnCommand::ListTransactions(TransactionFilter::default()))];
         let spare = Some(ProducerId(1_000_000));
         for (id, (producer_id, epoch)) in &self.latest {
@@ -457,7 +466,7 @@ impl World {
                     transactional_id: id.clone(),
                     producer_id: ProducerId(*producer_id),
                     producer_epoch: ProducerEpoch(epoch),
-                    partitions: vec![place(0), place(1)],
+                    partitions: vec![partition(0), partition(1)],
                 };
                 all.push((5, TxnCommand::VerifyPartitions(add.clone())));
                 all.push((5, TxnCommand::AddPartitions { add, batched: true }));
@@ -476,7 +485,7 @@ impl World {
         all
     }
 
-    /// The world heals; open transactions end, by their client or by their timeout.
+    /// Stops injecting faults, and runs until every transaction has ended or timed out.
     fn settle(&mut self) {
         self.faults = false;
         self.node.lags = false;
@@ -489,7 +498,7 @@ impl World {
             let done = self.node.advance(1_000);
             drop(done);
             self.collect();
-            self.carry();
+            self.deliver_markers();
         }
     }
 
@@ -498,12 +507,15 @@ impl World {
         let open = self.data.open();
         assert!(open.is_empty(), "seed {seed}: nothing ends attempts {open:?}");
         let mut results: BTreeMap<Attempt, bool> = BTreeMap::new();
-        for ((attempt, place), commit) in &self.data.results {
+        for ((attempt, partition), commit) in &self.data.results {
             let first = results.entry(*attempt).or_insert(*commit);
-            assert_eq!(first, commit, "seed {seed}: attempt {attempt} differs in {place:?}");
-            assert!(!commit || self.asked.contains(attempt), "seed {seed}: {attempt} did not ask");
-            if let Some(told) = self.told.get(attempt) {
-                assert_eq!(told, commit, "seed {seed}: attempt {attempt} was told otherwise");
+            assert_eq!(first, commit, "seed {seed}: attempt {attempt} differs in {partition:?}");
+            assert!(
+                !commit || self.commit_requested.contains(attempt),
+                "seed {seed}: {attempt} did not ask"
+            );
+            if let Some(confirmed) = self.confirmed.get(attempt) {
+                assert_eq!(confirmed, commit, "seed {seed}: attempt {attempt} was told otherwise");
             }
         }
         let states = self.node.shard.ids_by_state();
@@ -518,8 +530,8 @@ impl Client {
         Self {
             id: format!("id-{id}").into(),
             producer: (-1, -1),
-            knows_itself: false,
-            phase: Phase::Out,
+            sends_epoch: false,
+            phase: Phase::Uninitialized,
             attempt: 0,
             waits: None,
         }
@@ -527,24 +539,24 @@ impl Client {
 
     fn failed(&mut self, code: i16) {
         match ErrorCode::from_code(code).unwrap() {
-            // The same again, later.
+            // These errors are retriable: the client repeats the request on its next turn.
             ErrorCode::ConcurrentTransactions
             | ErrorCode::CoordinatorNotAvailable
             | ErrorCode::NotCoordinator => {}
-            // Fenced, or aborted for its slowness.
+            // The producer was fenced or its transaction timed out, so it initializes again.
             ErrorCode::ProducerFenced
             | ErrorCode::InvalidProducerEpoch
             | ErrorCode::InvalidProducerIdMapping
             | ErrorCode::InvalidTxnState => {
-                self.phase = Phase::Out;
-                self.knows_itself = false;
+                self.phase = Phase::Uninitialized;
+                self.sends_epoch = false;
             }
             other => panic!("a well-behaved client got {other}: {self:?}"),
         }
     }
 }
 
-fn place(number: u64) -> TopicPartition {
+fn partition(number: u64) -> TopicPartition {
     TopicPartition { topic: "t".into(), partition: number as i32 }
 }
 

@@ -19,7 +19,7 @@ const FENCED: ErrorCode = ErrorCode::ProducerFenced;
 const ABORT: ErrorCode = ErrorCode::TransactionAbortable;
 const LAST_EPOCH: i16 = i16::MAX - 1;
 
-/// The columns of the tables.
+/// The requests whose expected errors form the columns of each test's table.
 const REQUESTS: [Step; 6] = [Init, Add, AddOffsets, Verify, Commit, Abort];
 
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +40,7 @@ struct Client {
     id: i64,
     epoch: i16,
     end_txn_version: i16,
-    /// It misses the responses that carry its next epoch.
+    /// Whether the client misses the responses that carry its next epoch.
     loses_responses: bool,
 }
 
@@ -135,7 +135,7 @@ fn check(client: Client, table: &[(&[Step], [ErrorCode; 6])]) {
             for step in *history {
                 run.replicate();
                 run.send(*step);
-                // The client needs these responses for its next request.
+                // Replicate now: the client needs the epoch in the response for its next request.
                 if matches!(step, Init | Commit | Abort) && !client.loses_responses {
                     run.replicate();
                 }
