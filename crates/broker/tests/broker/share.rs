@@ -8,14 +8,14 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, r
 use ottla_protocol::{Records, Uuid, frame};
 use ottla_testkit::{MemDisk, OpKind};
 
-fn ask<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
+fn call<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
     let mut client = node.connect();
     client.send(node, frame::encode_request(version, 1, None, request).unwrap().bytes.slice(4..));
-    let answer = client.response().expect("an answer");
-    frame::decode_response::<R>(answer.slice(4..), version).unwrap().1
+    let response = client.response().expect("a response");
+    frame::decode_response::<R>(response.slice(4..), version).unwrap().1
 }
 
-/// A topic, and the one that the state of share groups is in.
+/// Starts a node with topic `t` and `__share_group_state`.
 fn start() -> (Node, Uuid) {
     start_on(&formatted())
 }
@@ -38,21 +38,21 @@ fn start_on(disk: &MemDisk) -> (Node, Uuid) {
     };
     let request =
         m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
-    let id = ask(&node, 7, &request).topics[0].topic_id;
+    let id = call(&node, 7, &request).topics[0].topic_id;
     let request =
         m::FindCoordinatorRequest { coordinator_keys: vec!["g".into()], ..Default::default() };
-    ask(&node, 4, &request);
+    call(&node, 4, &request);
     let request = m::ShareGroupHeartbeatRequest {
         group_id: "other".into(),
         member_id: "m".into(),
         subscribed_topic_names: Some(vec!["t".into()]),
         ..Default::default()
     };
-    ask(&node, 1, &request);
+    call(&node, 1, &request);
     (node, id)
 }
 
-/// Has group "g", which has no members, go on from an offset.
+/// Sets the start offset of the empty group "g".
 fn set_offset(node: &Node, start_offset: i64) {
     use m::alter_share_group_offsets_request as alter;
     let partition =
@@ -67,8 +67,8 @@ fn set_offset(node: &Node, start_offset: i64) {
         topics: vec![topic],
         ..Default::default()
     };
-    let answer = ask(node, 0, &request);
-    assert_eq!((answer.error_code, answer.responses[0].partitions[0].error_code), (0, 0));
+    let response = call(node, 0, &request);
+    assert_eq!((response.error_code, response.responses[0].partitions[0].error_code), (0, 0));
 }
 
 #[test]
@@ -86,13 +86,13 @@ fn a_group_that_was_set_ahead_of_the_log_waits_for_it() {
         topics: vec![FetchTopic { topic_id, partitions, ..Default::default() }],
         ..Default::default()
     };
-    let answer = ask(&node, 1, &request);
-    let found = &answer.responses[0].partitions[0];
-    assert_eq!((answer.error_code, found.error_code), (0, 0), "{found:?}");
+    let response = call(&node, 1, &request);
+    let found = &response.responses[0].partitions[0];
+    assert_eq!((response.error_code, found.error_code), (0, 0), "{found:?}");
     assert!(found.acquired_records.is_empty());
 }
 
-/// Sets what a topic (2), a broker (4) or a group (32) is to do.
+/// Alters the configuration of a topic (2), a broker (4) or a group (32).
 fn configure(node: &Node, (resource_type, name): (i8, &str), settings: &[(&str, &str)]) {
     use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
     let configs = settings.iter().map(|(name, value)| AlterableConfig {
@@ -108,27 +108,27 @@ fn configure(node: &Node, (resource_type, name): (i8, &str), settings: &[(&str, 
     };
     let request =
         m::IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    assert_eq!(ask(node, 1, &request).responses[0].error_code, 0);
+    assert_eq!(call(node, 1, &request).responses[0].error_code, 0);
 }
 
 fn join(node: &Node) {
-    let beat = m::ShareGroupHeartbeatRequest {
+    let heartbeat = m::ShareGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: "m".into(),
         subscribed_topic_names: Some(vec!["t".into()]),
         ..Default::default()
     };
-    assert_eq!(ask(node, 1, &beat).error_code, 0);
+    assert_eq!(call(node, 1, &heartbeat).error_code, 0);
     node.pass(1000);
 }
 
-/// Fetches in a session's `epoch`-th request, and rejects the two records before. Returns how many there were.
+/// Sends a ShareFetch that optionally rejects offsets 0 and 1. Returns the number of acquired records.
 fn take(node: &Node, client: &mut Client, epoch: i32, rejects: bool) -> i64 {
     use m::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
-    let said =
+    let rejection =
         AcknowledgementBatch { last_offset: 1, acknowledge_types: vec![3], ..Default::default() };
     let partition = FetchPartition {
-        acknowledgement_batches: if rejects { vec![said] } else { vec![] },
+        acknowledgement_batches: if rejects { vec![rejection] } else { vec![] },
         ..Default::default()
     };
     let topic = FetchTopic {
@@ -146,9 +146,9 @@ fn take(node: &Node, client: &mut Client, epoch: i32, rejects: bool) -> i64 {
         topics: vec![topic],
         ..Default::default()
     };
-    let answer: m::ShareFetchResponse = client.call(node, 1, &request);
-    assert_eq!(answer.error_code, 0);
-    let parts = answer.responses.iter().flat_map(|topic| &topic.partitions);
+    let response: m::ShareFetchResponse = client.call(node, 1, &request);
+    assert_eq!(response.error_code, 0);
+    let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
     let acquired = parts.flat_map(|part| {
         assert_eq!((part.error_code, part.acknowledge_error_code), (0, 0), "{part:?}");
         &part.acquired_records
@@ -178,7 +178,7 @@ fn reject(dead_letters: &str, brokers: &[(&str, &str)]) -> Node {
     let topic =
         TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
     let request = m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() };
-    assert_eq!(ask(&node, 9, &request).responses[0].partition_responses[0].error_code, 0);
+    assert_eq!(call(&node, 9, &request).responses[0].partition_responses[0].error_code, 0);
 
     join(&node);
     let mut client = node.connect();
@@ -191,7 +191,7 @@ fn reject(dead_letters: &str, brokers: &[(&str, &str)]) -> Node {
 }
 
 #[test]
-fn what_cannot_go_to_a_dead_letter_topic_is_given_up_with_a_word() {
+fn an_unusable_dead_letter_topic_archives_the_records_and_raises_a_health_issue() {
     for (name, brokers, sentence) in [
         ("other", vec![], "does not start with dlq."),
         ("dlq.t", vec![], "topic dlq.t does not exist"),
@@ -202,20 +202,20 @@ fn what_cannot_go_to_a_dead_letter_topic_is_given_up_with_a_word() {
         ),
     ] {
         let node = reject(name, &brokers);
-        let troubles = node.broker.health_issues();
-        let told: Vec<_> = troubles.iter().filter(|t| t.cause == Cause::DeadLetters).collect();
-        assert_eq!(told.len(), 1, "{name}: {troubles:?}");
-        assert!(told[0].sentence.contains(sentence), "{}", told[0].sentence);
+        let issues = node.broker.health_issues();
+        let reported: Vec<_> = issues.iter().filter(|t| t.cause == Cause::DeadLetters).collect();
+        assert_eq!(reported.len(), 1, "{name}: {issues:?}");
+        assert!(reported[0].sentence.contains(sentence), "{}", reported[0].sentence);
         assert_eq!(group_lag(&node), 0, "{name}: nothing is left of them");
     }
 }
 
-/// How many records group "g" has yet to deal with.
+/// Returns the lag of group "g".
 fn group_lag(node: &Node) -> i64 {
     use m::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Group;
     let group = Group { group_id: "g".into(), topics: None, ..Default::default() };
     let request = m::DescribeShareGroupOffsetsRequest { groups: vec![group], ..Default::default() };
-    ask(node, 1, &request).groups[0].topics[0].partitions[0].lag
+    call(node, 1, &request).groups[0].topics[0].partitions[0].lag
 }
 
 #[test]
@@ -236,8 +236,8 @@ fn a_dead_letter_topic_is_created_and_large_records_go_there_without_content() {
         ..Default::default()
     };
     let request = m::FetchRequest { max_bytes: 1 << 20, topics: vec![topic], ..Default::default() };
-    let answer = ask(&node, 11, &request);
-    let bytes = answer.responses[0].partitions[0].records.as_ref().unwrap().as_bytes().unwrap();
+    let response = call(&node, 11, &request);
+    let bytes = response.responses[0].partitions[0].records.as_ref().unwrap().as_bytes().unwrap();
     let limits = WalkLimits { inflated_bytes_max: 1 << 20 };
     let found = batches(bytes).flat_map(|batch| {
         let batch = batch.unwrap();
@@ -271,14 +271,14 @@ fn a_share_fetch_is_charged_to_the_consumer_byte_rate() {
     let op = OpData { key: "consumer_byte_rate".into(), value: 100.0, ..Default::default() };
     let entry = EntryData { entity: vec![entity], ops: vec![op], ..Default::default() };
     let request = m::AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
-    assert_eq!(ask(&node, 1, &request).entries[0].error_code, 0);
+    assert_eq!(call(&node, 1, &request).entries[0].error_code, 0);
     let mut batch = BatchBuilder::new(BatchOptions::default());
     batch.append(node.broker.env().now().wall, None, Some(&[0; 5000])).unwrap();
     let records = Some(Records::Bytes(batch.build().unwrap().into()));
     let data = PartitionProduceData { records, ..Default::default() };
     let topic =
         TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
-    ask(&node, 9, &m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() });
+    call(&node, 9, &m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() });
     set_offset(&node, 0);
 
     let partitions = vec![FetchPartition::default()];
@@ -312,7 +312,7 @@ fn backlog(disk: &MemDisk, batches: usize) -> (Node, m::ShareFetchRequest) {
         assignments: None,
         ..Default::default()
     };
-    ask(
+    call(
         &node,
         3,
         &m::CreatePartitionsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() },
@@ -325,7 +325,7 @@ fn backlog(disk: &MemDisk, batches: usize) -> (Node, m::ShareFetchRequest) {
         let data = PartitionProduceData { index, records, ..Default::default() };
         let topic =
             TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
-        ask(
+        call(
             &node,
             9,
             &m::ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() },
@@ -381,7 +381,7 @@ fn only_the_first_batch_of_a_share_fetch_may_exceed_max_bytes() {
     for max_bytes in [1, 1000] {
         let (node, request) = backlog(&formatted(), 4);
         let response =
-            ask(&node, 1, &m::ShareFetchRequest { max_bytes, max_records: 10, ..request });
+            call(&node, 1, &m::ShareFetchRequest { max_bytes, max_records: 10, ..request });
         assert_eq!(partitions_with_records(&response), [0], "{max_bytes}");
     }
 }
@@ -391,7 +391,7 @@ fn the_reads_of_a_share_fetch_do_not_grow_with_the_backlog() {
     let disk = formatted();
     let (node, request) = backlog(&disk, 300);
     let before = disk.count(OpKind::Read);
-    let response = ask(&node, 1, &m::ShareFetchRequest { max_records: 3, ..request });
+    let response = call(&node, 1, &m::ShareFetchRequest { max_records: 3, ..request });
     let acquired = &response.responses[0].partitions[0].acquired_records;
     assert_eq!(acquired.last().unwrap().last_offset, 2);
     let reads = disk.count(OpKind::Read) - before;

@@ -15,7 +15,7 @@ const TOPIC: &str = "t";
 const OTHER: &str = "u";
 const GROUP: &str = "g";
 
-/// A node with two topics of two partitions, whose coordinators are there.
+/// A node with two topics of two partitions, and loaded coordinators.
 fn node(settings: &[(&str, &str)]) -> (MemDisk, Node) {
     let disk = formatted();
     let node = Node::start_with(&disk, settings).unwrap();
@@ -47,16 +47,16 @@ fn frame<R: Request>(version: i16, request: &R) -> Bytes {
     encode_request(version, 9, None, request).unwrap().bytes.slice(4..)
 }
 
-fn answer<R: Request>(version: i16, response: &Bytes) -> R::Response {
+fn decode<R: Request>(version: i16, response: &Bytes) -> R::Response {
     decode_response::<R>(response.slice(4..), version).unwrap().1
 }
 
-/// The answer to a request that nothing but jobs is needed for.
+/// Sends a request that completes without advancing the clock, and returns its response.
 fn call<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {
     let mut client = node.connect();
     client.send(node, frame(version, request));
     let response = client.response().unwrap_or_else(|| panic!("{request:?} waits"));
-    answer::<R>(version, &response)
+    decode::<R>(version, &response)
 }
 
 /// A transactional producer.
@@ -176,12 +176,12 @@ fn fetch_committed(topic: &str, max_wait_ms: i32) -> m::FetchRequest {
     }
 }
 
-/// What a reader of committed records finds in partition 0.
+/// The result of a `read_committed` fetch of partition 0.
 #[derive(Debug, PartialEq)]
 struct Seen {
     /// Data batches below the last stable offset.
     batches: usize,
-    /// Producer and first offset.
+    /// The producer id and first offset of each aborted transaction.
     aborted: Vec<(i64, i64)>,
     last_stable: i64,
     high_watermark: i64,
@@ -244,7 +244,7 @@ fn a_committed_transaction_is_seen_whole_and_an_open_one_not_at_all() {
 }
 
 #[test]
-fn an_aborted_transaction_is_told_to_readers_and_holds_nobody() {
+fn an_aborted_transaction_is_listed_and_does_not_block_consumers() {
     let (_disk, node) = node(&[]);
     let mut producer = Producer::init(&node, "a");
     assert_eq!(producer.send(&node, 12, TOPIC), ErrorCode::None);
@@ -267,7 +267,7 @@ fn a_waiting_reader_of_committed_records_is_woken_by_the_marker() {
     assert_eq!(producer.end(&node, true), ErrorCode::None);
     reader.settle(&node);
     let response = reader.response().expect("the marker wakes the reader");
-    assert_eq!(seen(&answer::<m::FetchRequest>(12, &response)).batches, 1);
+    assert_eq!(seen(&decode::<m::FetchRequest>(12, &response)).batches, 1);
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn a_transaction_that_was_decided_before_a_crash_completes_after_it() {
 }
 
 #[test]
-fn a_marker_that_a_full_disk_refused_is_written_when_there_is_room() {
+fn a_marker_is_retried_until_the_disk_has_space() {
     let (disk, node) = node(&[]);
     let mut producer = Producer::init(&node, "a");
     assert_eq!(producer.send(&node, 12, TOPIC), ErrorCode::None);
@@ -378,7 +378,7 @@ fn a_batch_that_waits_for_the_marker_of_the_transaction_before_begins_the_next()
         node.pass(50);
         client.settle(&node);
     }
-    let response = answer::<m::ProduceRequest>(12, &client.response().unwrap());
+    let response = decode::<m::ProduceRequest>(12, &client.response().unwrap());
     let part = &response.responses[0].partition_responses[0];
     assert_eq!((code(part.error_code), part.base_offset), (ErrorCode::None, 2));
     assert_eq!(producer.end(&node, true), ErrorCode::None);
@@ -404,7 +404,7 @@ fn a_transaction_completes_without_the_partitions_of_a_deleted_topic() {
 }
 
 #[test]
-fn a_partition_that_was_not_added_is_refused_as_the_client_understands() {
+fn a_write_to_an_unadded_partition_gets_the_error_of_its_version() {
     let (_disk, node) = node(&[]);
     let producer = Producer::init(&node, "a");
     for (version, want) in [
@@ -500,7 +500,7 @@ fn commit_offset(node: &Node, producer: Producer, version: i16) -> ErrorCode {
     code(call(node, version, &request).topics[0].partitions[0].error_code)
 }
 
-/// Error and committed offset, asked for only if it is stable.
+/// Returns the error and offset of an OffsetFetch with `require_stable`.
 fn committed_offset(node: &Node) -> (ErrorCode, i64) {
     let topic = m::offset_fetch_request::OffsetFetchRequestTopics {
         name: TOPIC.into(),
@@ -573,7 +573,7 @@ fn no_batch_overtakes_one_that_is_being_verified() {
     client.settle(&node);
     for sequence in 1..3 {
         let response = client.response().expect("an answer");
-        let response = answer::<m::ProduceRequest>(12, &response);
+        let response = decode::<m::ProduceRequest>(12, &response);
         let partition = &response.responses[0].partition_responses[0];
         assert_eq!((partition.error_code, partition.base_offset), (0, sequence));
     }
@@ -661,7 +661,7 @@ fn a_hanging_transaction_is_ended_by_a_marker_from_outside() {
 }
 
 #[test]
-fn the_answer_to_markers_names_what_was_tried() {
+fn the_marker_response_omits_entries_without_partitions() {
     use m::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
     let (_disk, node) = node(&[]);
     let empty = WritableTxnMarkerTopic { name: OTHER.into(), ..Default::default() };
@@ -675,7 +675,7 @@ fn the_answer_to_markers_names_what_was_tried() {
 }
 
 #[test]
-fn transactional_batches_of_two_producers_in_one_request_are_refused_with_a_sentence() {
+fn transactional_batches_of_two_producers_are_rejected_with_a_message() {
     let (_disk, node) = node(&[]);
     let (one, other) = (Producer::init(&node, "a"), Producer::init(&node, "b"));
     let mut request = one.produce_request(TOPIC, 0, -1);
