@@ -86,11 +86,15 @@ impl SharePartitionManager {
         self.shared.lock().get(key).cloned()
     }
 
-    /// Evicts a share partition if it is idle and nothing else refers to it.
+    /// Evicts a share partition if it is idle, nothing else refers to it, and no session depends
+    /// on its unstored start offset.
     fn remove_idle(&self, shared: Arc<SharedPartition>, now: Monotonic) {
         let mut partitions = self.shared.lock();
         // The map and the caller hold two references; a third means that the partition is still in use.
-        if shared.is_idle(now) && Arc::strong_count(&shared) == 2 {
+        if shared.is_idle(now)
+            && Arc::strong_count(&shared) == 2
+            && (shared.unstored_start().is_none() || !self.sessions.has_group(&shared.key.group))
+        {
             partitions.remove(&shared.key);
         }
     }
@@ -105,9 +109,15 @@ impl SharePartitionManager {
         let first = ShareKey { group: group.clone(), topic_id: Uuid::ZERO, partition: 0 };
         let of_group = partitions.range(first..).take_while(|(key, _)| key.group == *group);
         let evicted = of_group.filter(|(_, shared)| shared.dead_letters().is_empty());
-        let evicted: Vec<ShareKey> = evicted.map(|(key, _)| key.clone()).collect();
-        for key in evicted {
-            partitions.remove(&key);
+        let evicted: Vec<_> = evicted.map(|(_, shared)| Arc::clone(shared)).collect();
+        let is_connected = self.sessions.has_former_member(group);
+        for shared in evicted {
+            // As in Kafka, an unstored start offset lasts while a former member stays connected.
+            if is_connected && shared.unstored_start().is_some() {
+                shared.invalidate();
+            } else {
+                partitions.remove(&shared.key);
+            }
         }
     }
 
@@ -134,7 +144,8 @@ impl SharePartitionManager {
                 return Arc::clone(existing);
             }
             let now = self.deps.runtime.monotonic();
-            let shared = Arc::new(SharedPartition::new(key, partition, epoch, now));
+            let start = existing.and_then(|existing| existing.unstored_start());
+            let shared = Arc::new(SharedPartition::new(key, partition, epoch, start, now));
             partitions.insert(key.clone(), Arc::clone(&shared));
             shared
         };
@@ -176,7 +187,10 @@ impl SharePartitionManager {
             let error = to_client_error(response.error);
             if error != ErrorCode::None {
                 shared.fail(error);
-            } else if !letters.is_empty() {
+                return result.complete(error);
+            }
+            shared.on_stored();
+            if !letters.is_empty() {
                 runtime.submit(DeadLetterWork::new(&shared, letters));
             }
             result.complete(error);
@@ -223,6 +237,9 @@ impl SharePartitionManager {
     pub(crate) fn on_connection_closed(&self, peer: SocketAddr, now: Now) {
         for (member, session) in self.sessions.remove_by_connection(peer) {
             self.release_session(&member, &session.lock(), now);
+        }
+        if let Some(group) = self.sessions.remove_former_member(peer) {
+            self.evict_group(&group);
         }
     }
 }

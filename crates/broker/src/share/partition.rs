@@ -54,6 +54,15 @@ struct State {
     /// The reference time for `by_duration`. It is fixed, so that a slow remote lookup has a stable
     /// target.
     reset_at: Option<Timestamp>,
+    unstored_start: Option<UnstoredStart>,
+}
+
+/// A start offset that `share.auto.offset.reset` chose and no write has stored yet. It must survive
+/// a reload of the share partition: choosing `latest` again would skip records.
+#[derive(Clone, Copy)]
+pub(super) struct UnstoredStart {
+    state_epoch: i32,
+    offset: Offset,
 }
 
 enum LoadState {
@@ -157,6 +166,7 @@ impl SharedPartition {
         key: &ShareKey,
         partition: &Arc<Partition>,
         epoch: LeaderEpoch,
+        unstored_start: Option<UnstoredStart>,
         now: Monotonic,
     ) -> Self {
         let state = State {
@@ -165,12 +175,22 @@ impl SharedPartition {
             waiting: WaitList::default(),
             last_fetch: now,
             reset_at: None,
+            unstored_start,
         };
         Self { key: key.clone(), partition: Arc::clone(partition), epoch, state: Mutex::new(state) }
     }
 
     pub(super) fn state_epoch(&self) -> i32 {
         self.state.lock().state_epoch
+    }
+
+    pub(super) fn unstored_start(&self) -> Option<UnstoredStart> {
+        self.state.lock().unstored_start
+    }
+
+    /// Records that a write succeeded; every write includes the start offset.
+    pub(super) fn on_stored(&self) {
+        self.state.lock().unstored_start = None;
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -199,6 +219,7 @@ impl SharedPartition {
             state.load_state = match response.error {
                 ErrorCode::None if response.start_offset < 0 => LoadState::New,
                 ErrorCode::None => {
+                    state.unstored_start = None;
                     let start = response.start_offset;
                     LoadState::Ready(SharePartition::new(limits, start, &response.batches))
                 }
@@ -207,6 +228,11 @@ impl SharedPartition {
                 error => LoadState::Failed(to_client_error(error)),
             };
         });
+    }
+
+    /// Makes the next fetch read the stored state again, without waking the waiting fetches.
+    pub(super) fn invalidate(&self) {
+        self.state.lock().load_state = LoadState::Failed(ErrorCode::CoordinatorNotAvailable);
     }
 
     pub(super) fn fail(&self, error: ErrorCode) {
@@ -300,8 +326,13 @@ impl SharedPartition {
             self.partition.on_commit(waiter);
             if matches!(state.load_state, LoadState::New) {
                 let reset_at = *state.reset_at.get_or_insert(now.wall);
-                let start = self.first_offset(shares, request, reset_at, waiter)?;
+                let state_epoch = state.state_epoch;
+                let start = match state.unstored_start {
+                    Some(start) if start.state_epoch == state_epoch => Some(start.offset),
+                    _ => self.first_offset(shares, request, reset_at, waiter)?,
+                };
                 if let Some(start) = start {
+                    state.unstored_start = Some(UnstoredStart { state_epoch, offset: start });
                     let records = SharePartition::new(limits(config), start.0, &[]);
                     state.load_state = LoadState::Ready(records);
                 }

@@ -52,7 +52,11 @@ struct Entry {
 
 /// The share sessions of this broker, by member.
 #[derive(Default)]
-pub(crate) struct ShareSessions(Mutex<BTreeMap<Member, Entry>>);
+pub(crate) struct ShareSessions {
+    open: Mutex<BTreeMap<Member, Entry>>,
+    /// For each open connection, the group of the last session that it closed. Locked after `open`.
+    closed: Mutex<BTreeMap<SocketAddr, ByteString>>,
+}
 
 impl ShareSessions {
     /// Opens a session, replacing the member's existing one.
@@ -65,7 +69,7 @@ impl ShareSessions {
         connection: SocketAddr,
         sessions_max: usize,
     ) -> Result<Arc<Mutex<ShareSession>>, ErrorCode> {
-        let mut sessions = self.0.lock();
+        let mut sessions = self.open.lock();
         if sessions.len() >= sessions_max && !sessions.contains_key(&member) {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
@@ -84,7 +88,7 @@ impl ShareSessions {
         member: &Member,
         epoch: i32,
     ) -> Result<Arc<Mutex<ShareSession>>, ErrorCode> {
-        let session = self.0.lock().get(member).map(|entry| Arc::clone(&entry.session));
+        let session = self.open.lock().get(member).map(|entry| Arc::clone(&entry.session));
         let session = session.ok_or(ErrorCode::ShareSessionNotFound)?;
         {
             let mut session = session.lock();
@@ -101,14 +105,26 @@ impl ShareSessions {
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND.
     pub(crate) fn end(&self, member: &Member) -> Result<Arc<Mutex<ShareSession>>, ErrorCode> {
-        let entry = self.0.lock().remove(member);
-        entry.map(|entry| entry.session).ok_or(ErrorCode::ShareSessionNotFound)
+        let mut open = self.open.lock();
+        let entry = open.remove(member).ok_or(ErrorCode::ShareSessionNotFound)?;
+        self.closed.lock().insert(entry.connection, member.group.clone());
+        Ok(entry.session)
+    }
+
+    /// Whether a member of the group has closed its session but not its connection.
+    pub(super) fn has_former_member(&self, group: &ByteString) -> bool {
+        self.closed.lock().values().any(|closed| closed == group)
+    }
+
+    /// Removes and returns the group of the last session that a connection closed.
+    pub(super) fn remove_former_member(&self, connection: SocketAddr) -> Option<ByteString> {
+        self.closed.lock().remove(&connection)
     }
 
     /// Whether a member of the group has a session.
     pub(super) fn has_group(&self, group: &ByteString) -> bool {
         let first = Member { group: group.clone(), id: ByteString::new() };
-        self.0.lock().range(first..).next().is_some_and(|(member, _)| member.group == *group)
+        self.open.lock().range(first..).next().is_some_and(|(member, _)| member.group == *group)
     }
 
     /// Removes and returns the sessions that a connection opened.
@@ -116,7 +132,7 @@ impl ShareSessions {
         &self,
         connection: SocketAddr,
     ) -> Vec<(Member, Arc<Mutex<ShareSession>>)> {
-        let mut sessions = self.0.lock();
+        let mut sessions = self.open.lock();
         let ended = sessions.extract_if(.., |_, entry| entry.connection == connection);
         ended.map(|(member, entry)| (member, entry.session)).collect()
     }

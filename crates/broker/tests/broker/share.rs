@@ -397,3 +397,25 @@ fn the_reads_of_a_share_fetch_do_not_grow_with_the_backlog() {
     let reads = disk.count(OpKind::Read) - before;
     assert!(reads < 30, "{reads} reads");
 }
+
+#[test]
+fn a_start_offset_that_is_not_stored_yet_lasts_until_the_group_is_reset() {
+    use crate::coordinators::cluster::produce_request;
+    let acquired = ["idle", "closed", "reset"].map(|case| {
+        let (node, _) = start();
+        set_offset(&node, -1);
+        let mut client = node.connect();
+        assert_eq!(take(&node, &mut client, 0, false), 0);
+        call(&node, 9, &produce_request("t", BatchOptions::default()));
+        if case == "idle" {
+            node.pass(601_000);
+        } else {
+            take(&node, &mut client, -1, false);
+        }
+        if case == "reset" {
+            set_offset(&node, -1);
+        }
+        take(&node, &mut node.connect(), 0, false)
+    });
+    assert_eq!(acquired, [1, 1, 0]);
+}

@@ -1,6 +1,6 @@
 //! Coordinators in a cluster, under delayed replication and failover.
 
-mod cluster;
+pub(crate) mod cluster;
 mod groups;
 mod shares;
 mod transactions;

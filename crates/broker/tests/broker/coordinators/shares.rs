@@ -236,3 +236,45 @@ fn lag_comes_from_the_leader_and_is_unknown_without_it() {
     cluster.broken = |link| link.line == TrafficClass::Console;
     assert_eq!(lag(&mut cluster), -1);
 }
+
+/// Sends a ShareFetch in a session epoch, and returns the first offset that it acquires.
+fn fetch(cluster: &mut Cluster, share_session_epoch: i32) -> Option<i64> {
+    let (topic_id, partitions) = (topic_id(cluster), vec![Default::default()]);
+    let request = m::ShareFetchRequest {
+        group_id: Some("g".into()),
+        member_id: Some("m".into()),
+        share_session_epoch,
+        max_wait_ms: 100,
+        max_records: 100,
+        topics: vec![m::share_fetch_request::FetchTopic {
+            topic_id,
+            partitions,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let sent = cluster.send(1, 1, &request);
+    cluster.pass(200);
+    let response = cluster.receive(sent);
+    assert_eq!(response.error_code, 0);
+    Some(response.responses.first()?.partitions[0].acquired_records.first()?.first_offset)
+}
+
+#[test]
+fn a_failed_first_write_does_not_skip_unacknowledged_records() {
+    let mut cluster = Cluster::start();
+    cluster.create("__share_group_state", &[2]);
+    cluster.create("t", &[1]);
+    initialize(&mut cluster, 2, -1);
+    assert_eq!(fetch(&mut cluster, 0), None);
+    for _ in 0..RECORDS {
+        cluster.call(1, 9, &produce_request("t", BatchOptions::default()));
+    }
+    assert_eq!(fetch(&mut cluster, 1), Some(0));
+    cluster.broken = |link| link.line == TrafficClass::Transactions;
+    let sent = accept(&cluster, 1);
+    cluster.pass(21_000);
+    assert_eq!(error(&cluster.receive(sent)), ErrorCode::CoordinatorNotAvailable);
+    cluster.broken = |_| false;
+    assert_eq!(fetch(&mut cluster, 3), Some(0));
+}
