@@ -686,3 +686,16 @@ fn transactional_batches_of_two_producers_are_rejected_with_a_message() {
         assert!(part.error_message.as_ref().is_some_and(|text| text.contains("several producer")));
     }
 }
+
+#[test]
+fn the_markers_of_one_producer_share_a_result() {
+    let (_disk, node) = node(&[]);
+    let mut request = marker_request(Producer::init(&node, "a"), 0, 0);
+    request.markers.push(request.markers[0].clone());
+    request.markers[1].topics.truncate(1);
+    request.markers[1].topics[0].partition_indexes = vec![1];
+    let markers = call(&node, 2, &request).markers;
+    assert_eq!(markers.len(), 1);
+    let partitions: Vec<_> = markers[0].topics.iter().map(|topic| topic.partitions.len()).collect();
+    assert_eq!(partitions, [2, 1]);
+}

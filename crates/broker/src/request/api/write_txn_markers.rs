@@ -168,10 +168,27 @@ impl Wait<WriteTxnMarkersResponse> for ReplicationWait {
             }
             false
         });
-        self.waits.is_empty().then(|| std::mem::take(response))
+        self.waits.is_empty().then(|| merge_by_producer(std::mem::take(response)))
     }
 
     fn deadline(&self) -> Monotonic {
         self.deadline.min(self.next_check)
     }
+}
+
+/// Merges the results of each producer id, because a Kafka coordinator reads only one per id.
+fn merge_by_producer(mut response: WriteTxnMarkersResponse) -> WriteTxnMarkersResponse {
+    super::merge_by_key(
+        &mut response.markers,
+        |marker| marker.producer_id,
+        |first, marker| first.topics.extend(marker.topics),
+    );
+    for marker in &mut response.markers {
+        super::merge_by_key(
+            &mut marker.topics,
+            |topic| topic.name.clone(),
+            |first, topic| first.partitions.extend(topic.partitions),
+        );
+    }
+    response
 }
