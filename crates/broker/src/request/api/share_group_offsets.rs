@@ -54,6 +54,10 @@ fn submit(ctx: &Context<'_>, key: ShareKey, operation: ShareStateAsk) -> Arc<Pro
 
 /// Deletes the state of a share partition, without retries.
 pub(super) fn delete_state(ctx: &Context<'_>, key: ShareKey) -> Arc<Promise<ShareState>> {
+    // The share coordinator removes a deleted topic's state by itself, and rejects requests for it.
+    if ctx.image.topic_by_id(key.topic_id).is_none() {
+        return Promise::completed(ShareState::none(ErrorCode::None));
+    }
     submit(ctx, key, ShareStateAsk::Delete)
 }
 

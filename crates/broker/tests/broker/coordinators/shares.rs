@@ -278,3 +278,16 @@ fn a_failed_first_write_does_not_skip_unacknowledged_records() {
     cluster.broken = |_| false;
     assert_eq!(fetch(&mut cluster, 3), Some(0));
 }
+
+#[test]
+fn a_group_can_be_deleted_after_its_topic() {
+    let mut cluster = start();
+    let request = m::DeleteTopicsRequest {
+        topic_names: vec!["t".into()],
+        timeout_ms: 1000,
+        ..Default::default()
+    };
+    assert_eq!(cluster.call(1, 5, &request).responses[0].error_code, 0);
+    cluster.pass(1000);
+    assert_eq!(delete_group(&mut cluster), ErrorCode::None);
+}
