@@ -257,7 +257,7 @@ impl ShareStateShard {
                     state_epoch,
                     leader_epoch: 0,
                     start_offset,
-                    complete_count: 0,
+                    complete_count: if start_offset < 0 { -1 } else { 0 },
                     batches: StateBatches::default(),
                 };
                 records.push(new.snapshot(key, now));
@@ -322,6 +322,9 @@ impl ShareStateShard {
         now: Now,
     ) -> LogRecord {
         let StateUpdate { leader_epoch, start_offset, complete_count } = update;
+        // Writes may arrive out of order, and a count is only valid with its own start offset.
+        let (start_offset, complete_count) =
+            (start_offset, complete_count).max((stored.start_offset, stored.complete_count));
         if stored.updates >= self.config.updates_per_snapshot {
             let mut next = StoredState { leader_epoch, ..stored.clone() };
             next.update(start_offset, complete_count, batches);

@@ -476,3 +476,26 @@ fn a_deleted_topic_is_dropped_from_the_group_after_a_failed_append() {
         assert_eq!(state.partitions.contains(&key), is_listed);
     }
 }
+
+#[test]
+fn a_late_write_changes_neither_the_start_offset_nor_its_complete_count() {
+    let mut node = Node::<ShareStateShard>::new(ShareStateConfig { updates_per_snapshot: 2 });
+    let initial =
+        submit(&mut node, "g", ShareStateAsk::Initialize { state_epoch: 0, start_offset: -1 });
+    let stored =
+        [(10, 3), (10, 1), (4, 7), (12, 1), (-1, 6)].map(|(start_offset, complete_count)| {
+            let write = ShareStateAsk::Write {
+                state_epoch: 0,
+                leader_epoch: 0,
+                start_offset,
+                complete_count,
+                batches: Vec::new(),
+            };
+            submit(&mut node, "g", write);
+            node.reload(true);
+            let state = submit(&mut node, "g", ShareStateAsk::Summarize);
+            (state.start_offset, state.complete_count)
+        });
+    assert_eq!(stored, [(10, 3), (10, 3), (10, 3), (12, 1), (12, 1)]);
+    assert_eq!(initial.complete_count, -1);
+}
