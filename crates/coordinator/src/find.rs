@@ -56,15 +56,13 @@ impl CoordinatorKind {
 }
 
 fn is_share_key(key: &str) -> bool {
-    let mut parts = key.split(':');
-    let (Some(group), Some(topic_id), Some(partition), None) =
-        (parts.next(), parts.next(), parts.next(), parts.next())
+    // Parse from the right, because the group id may contain colons.
+    let mut parts = key.rsplitn(3, ':');
+    let (Some(partition), Some(topic_id), Some(group)) = (parts.next(), parts.next(), parts.next())
     else {
         return false;
     };
-    !group.is_empty()
-        && topic_id.parse::<Uuid>().is_ok()
-        && partition.parse::<i32>().is_ok_and(|partition| partition >= 0)
+    !group.trim().is_empty() && topic_id.parse::<Uuid>().is_ok() && partition.parse::<i32>().is_ok()
 }
 
 #[cfg(test)]

@@ -499,3 +499,14 @@ fn a_late_write_changes_neither_the_start_offset_nor_its_complete_count() {
     assert_eq!(stored, [(10, 3), (10, 3), (10, 3), (12, 1), (12, 1)]);
     assert_eq!(initial.complete_count, -1);
 }
+
+#[test]
+fn the_group_id_in_a_share_key_may_contain_colons() {
+    for (group, partition, is_valid) in
+        [("a:b", 0, true), (":", 0, true), ("g", -1, true), (" ", 0, false), ("", 0, false)]
+    {
+        let key = ShareKey { group: group.into(), topic_id: Uuid::from_u128(7), partition };
+        let found = ottla_coordinator::CoordinatorKind::Share.partition(&key.to_string(), 50);
+        assert_eq!(found.is_ok(), is_valid, "{key}");
+    }
+}
