@@ -10,6 +10,8 @@ use super::state::TransactionState;
 
 /// The maximum tombstones of expired transactional ids in one batch.
 const TOMBSTONES_MAX: usize = 1_000;
+/// The key bytes at which a batch of tombstones is closed, well below the smallest `segment.bytes`.
+const TOMBSTONE_BYTES_MAX: usize = 256 << 10;
 
 /// A timer of the transaction shard. Each distinct value has at most one deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,8 +88,16 @@ impl TransactionShard {
             .iter()
             .filter(|(_, entry)| entry.txn.state.may_expire() && entry.txn.updated.0 <= latest)
             .map(|(id, _)| records::tombstone(id));
-        out.records = expired.take(TOMBSTONES_MAX).collect();
-        let full = out.records.len() == TOMBSTONES_MAX;
+        let mut bytes = 0;
+        for tombstone in expired.take(TOMBSTONES_MAX) {
+            bytes += tombstone.key.len();
+            out.records.push(tombstone);
+            if bytes >= TOMBSTONE_BYTES_MAX {
+                break;
+            }
+        }
+
+        let full = out.records.len() == TOMBSTONES_MAX || bytes >= TOMBSTONE_BYTES_MAX;
         let pause = if full { 0 } else { self.config.expiration_interval_ms };
         self.timers.set(Timer::Expiry, now.monotonic.plus_millis(pause));
     }

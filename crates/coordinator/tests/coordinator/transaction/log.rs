@@ -101,3 +101,17 @@ fn unknown_record_types_are_skipped_and_corrupt_records_are_reported() {
         }
     }
 }
+
+#[test]
+fn long_transactional_ids_expire_in_batches_that_fit_the_smallest_segment() {
+    let keys: Vec<_> =
+        (32..72).map(|n| format!("00007530{}", format!("{n:02x}").repeat(30_000))).collect();
+    let mut node = loaded(&keys.iter().map(|key| (key.as_str(), COMPLETE)).collect::<Vec<_>>());
+    node.set_wall(1_900_000_000_000);
+    node.sleep(3_600_000);
+    let bytes: usize =
+        node.shard.tick(node.now).records.iter().map(|record| record.key.len()).sum();
+    assert!((1..1 << 20).contains(&bytes), "{bytes}");
+    node.advance(0);
+    assert!(node.shard.ids_by_state().is_empty());
+}
