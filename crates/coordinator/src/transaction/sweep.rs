@@ -64,7 +64,7 @@ impl TransactionShard {
     /// Returns the remaining time of an ongoing transaction that was loaded from the log.
     pub(super) fn time_left_ms(expires_at: Timestamp, timeout_ms: i32, now: Now) -> i64 {
         // Cap the result at the transaction's timeout, in case the wall clock moved backwards.
-        expires_at.0.saturating_sub(now.wall.0).clamp(0, timeout_ms.into())
+        expires_at.0.saturating_sub(now.wall.0).clamp(0, timeout_ms.max(0).into())
     }
 
     fn abort_timed_out(&mut self, id: &ByteString, now: Now, out: &mut Out) {

@@ -115,3 +115,11 @@ fn long_transactional_ids_expire_in_batches_that_fit_the_smallest_segment() {
     node.advance(0);
     assert!(node.shard.ids_by_state().is_empty());
 }
+
+#[test]
+fn a_loaded_transaction_with_a_negative_timeout_is_aborted() {
+    // Replace the timeout with -1, and the state with Ongoing.
+    let mut node = loaded(&[(KEY, &PREPARED.replace("0000ea6002", "ffffffff01"))]);
+    node.advance(10_000);
+    assert_eq!(&*described(&mut node, "offs-r2fd0dd").transaction_state, "PrepareAbort");
+}
