@@ -142,8 +142,9 @@ impl Wait<TxnOffsetCommitResponse> for Commit {
         if ctx.version() < LOADING_FROM {
             hide_loading(&mut response);
         }
-        for topic in std::mem::take(&mut self.rejected) {
-            merge(&mut response.topics, topic);
+        if !self.rejected.is_empty() {
+            response.topics.append(&mut self.rejected);
+            merge_topics(&mut response.topics);
         }
         Some(response)
     }
@@ -212,12 +213,11 @@ fn take_unknown(
     rejected
 }
 
-fn merge(topics: &mut Vec<TxnOffsetCommitResponseTopic>, topic: TxnOffsetCommitResponseTopic) {
-    let same = |other: &&mut TxnOffsetCommitResponseTopic| {
-        other.topic_id == topic.topic_id && (other.name == topic.name || !topic.topic_id.is_zero())
-    };
-    match topics.iter_mut().find(same) {
-        Some(other) => other.partitions.extend(topic.partitions),
-        None => topics.push(topic),
-    }
+/// Merges the results into one entry per topic, identified by id or, without an id, by name.
+fn merge_topics(topics: &mut Vec<TxnOffsetCommitResponseTopic>) {
+    super::merge_by_key(
+        topics,
+        |topic| (topic.topic_id, topic.topic_id.is_zero().then(|| topic.name.clone())),
+        |first, topic| first.partitions.extend(topic.partitions),
+    );
 }
