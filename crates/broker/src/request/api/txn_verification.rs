@@ -177,6 +177,8 @@ impl Verification {
             ErrorCode::ProducerFenced => Err(ErrorCode::InvalidProducerEpoch),
             // The coordinator does not know another partition of the request. Return a retriable error.
             ErrorCode::OperationNotAttempted => Err(ErrorCode::UnknownTopicOrPartition),
+            // The coordinator denied this broker, not the producer.
+            ErrorCode::ClusterAuthorizationFailed => Err(ErrorCode::InvalidTxnState),
             ErrorCode::TransactionAbortable if self.writer.support == Support::Old => {
                 Err(ErrorCode::InvalidTxnState)
             }
