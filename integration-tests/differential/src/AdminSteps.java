@@ -59,7 +59,7 @@ final class AdminSteps {
             case 0 -> world.admin("DescribeCluster", to, "includeClusterAuthorizedOperations", draw.flip(),
                 "endpointType", world.usually(1, 0, 2), "includeFencedBrokers", draw.flip());
             case 1 -> world.admin("FindCoordinator", to, "keyType", world.usually(draw.below(3), 3), "key", draw.of("~g", ""),
-                "coordinatorKeys", draw.list(0, 3, () -> draw.of("~g", "", "~g:" + Uuid.ONE_UUID + ":0")));
+                "coordinatorKeys", draw.list(0, 3, () -> draw.of("~g", "", draw.of("~g:", "~g:a:") + Uuid.ONE_UUID + ":0")));
             case 2 -> world.admin("ListConfigResources", to,
                 "resourceTypes", draw.list(0, 2, () -> world.usually(draw.of(2, 4, 8, 16, 32), 0, 3)));
             case 3, 4 -> logDirectories();

@@ -82,9 +82,15 @@ final class ProducerSteps {
         String client = "t" + draw.below(2);
         List<TopicPartition> partitions = world.partitions(2);
         if (!isNew(client)) {
-            world.admin("WriteTxnMarkers", world.leader(partitions), "markers", array(object("producerId", "$" + client + ".producerId",
+            var marker = object("producerId", "$" + client + ".producerId",
                 "producerEpoch", writingEpoch(client), "transactionResult", false, "coordinatorEpoch", draw.of(-1, 0, 0),
-                "transactionVersion", draw.below(3), "topics", World.byTopic(partitions, "name partitionIndexes"))));
+                "transactionVersion", draw.below(3));
+            // A coordinator that retries may spread one producer's partitions over several markers.
+            var rest = marker.deepCopy();
+            int split = draw.flip() ? partitions.size() : partitions.size() / 2;
+            marker.set("topics", World.byTopic(partitions.subList(0, split), "name partitionIndexes"));
+            rest.set("topics", World.byTopic(partitions.subList(split, partitions.size()), "name partitionIndexes"));
+            world.admin("WriteTxnMarkers", world.leader(partitions), "markers", array(marker, rest));
         }
     }
 
