@@ -1,4 +1,5 @@
-//! DescribeGroups, ListGroups, DeleteGroups and the removal of what has expired.
+//! DescribeGroups, ListGroups, DeleteGroups, and the expiration of offsets and empty groups. Kafka
+//! has these in `GroupCoordinatorShard` and `OffsetMetadataManager`.
 
 use std::ops::Bound;
 
@@ -22,13 +23,13 @@ use crate::timers::Timer;
 
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
-/// The types of groups, as ListGroups says them (KIP-848).
+/// The group type names in ListGroups (KIP-848).
 const CLASSIC: &str = "classic";
 const CONSUMER: &str = "consumer";
 const SHARE: &str = "share";
 const STREAMS: &str = "streams";
-/// After this many tombstones a sweep for expired offsets rests until the next tick, so that its
-/// records fit into one batch.
+/// The number of tombstones after which offset expiration pauses until the next tick, so that its
+/// records fit in one batch.
 const SWEEP_RECORDS_MAX: usize = 500;
 
 impl GroupShard {
@@ -105,7 +106,7 @@ impl GroupShard {
         self.close_group(id, records);
     }
 
-    /// The records that take an empty group away, its offsets apart.
+    /// Adds the tombstones of an empty group's metadata, but not of its offsets.
     fn close_group(&self, id: &ByteString, records: &mut Vec<LogRecord>) {
         if self.consumers.contains_key(id) {
             records.extend(consumer::group_gone(id));
@@ -116,7 +117,7 @@ impl GroupShard {
         }
     }
 
-    /// The next group of any kind, in the order of their ids.
+    /// The id of the classic, consumer or streams group that follows `id` in sorted order.
     fn group_after(&self, id: Option<&ByteString>) -> Option<ByteString> {
         let rest = (id.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let classic = self.groups.range::<ByteString, _>(rest).next().map(|(id, _)| id);
@@ -125,8 +126,8 @@ impl GroupShard {
         classic.into_iter().chain(consumers).chain(streams).min().cloned()
     }
 
-    /// Deletes offsets whose retention has passed, and groups that are empty and have none left
-    /// (KIP-211). Goes on at the next tick if there is much to do.
+    /// Returns tombstones for expired offsets, and for empty groups without offsets (KIP-211). If
+    /// they exceed one batch, the next tick continues.
     pub(crate) fn sweep(&mut self, now: Now) -> Vec<LogRecord> {
         let mut tombstones = Vec::new();
         let mut from = self.sweep_from.take();
@@ -160,7 +161,7 @@ impl GroupShard {
             for (topic, partitions) in &offsets.committed {
                 let subscribed = self.is_subscribed_to(id, topic);
                 for (partition, committed) in partitions {
-                    // A transaction may have committed one after its topic was deleted.
+                    // A transaction may have committed an offset after its topic was deleted.
                     let is_useless = self.topics.is_deleted(committed.topic_id)
                         || (!subscribed && self.is_expired(classic, committed, now));
                     if is_useless && !offsets.is_pending(topic, *partition) {
@@ -181,8 +182,9 @@ impl GroupShard {
         }
     }
 
-    /// Of a classic group without members the retention counts from when it became empty; that of other
-    /// groups, and of topics that nobody reads in a stable group of consumers, from the commit.
+    /// Whether the retention of an unsubscribed topic's offset has passed. Retention starts when a
+    /// classic group becomes empty, and otherwise at the commit. A non-empty classic group expires
+    /// offsets only if it is stable and its subscriptions are known.
     fn is_expired(&self, classic: Option<&ClassicGroup>, committed: &Committed, now: Now) -> bool {
         let since = match classic.map(|group| (group, &group.protocol_type, group.state)) {
             None | Some((_, None, _)) => committed.commit_timestamp,
@@ -231,7 +233,7 @@ fn described(group: &ClassicGroup) -> DescribedGroup {
     }
 }
 
-/// The description of a group that cannot be described.
+/// Builds a group's entry in a DescribeGroups response for the error `code`.
 pub(crate) fn undescribed(id: &ByteString, code: i16) -> DescribedGroup {
     let missing = code == ErrorCode::GroupIdNotFound.code();
     DescribedGroup {
@@ -243,7 +245,7 @@ pub(crate) fn undescribed(id: &ByteString, code: i16) -> DescribedGroup {
     }
 }
 
-/// The outcome of a deletion.
+/// Builds a group's entry in a DeleteGroups response.
 pub(crate) fn deletion(id: &ByteString, code: i16) -> DeletableGroupResult {
     DeletableGroupResult { group_id: id.clone(), error_code: code, ..Default::default() }
 }

@@ -1,4 +1,5 @@
-//! What goes into a group shard and what comes out of it.
+//! The commands, responses and actions of a group shard, and their error responses. Kafka's
+//! counterpart is the `GroupCoordinator` interface.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -29,77 +30,81 @@ use crate::share::{ShareGroupState, ShareKey};
 /// A request about groups of this shard, already authorized.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
-    /// Waits until the rebalance it takes part in has gathered its members.
+    /// Joins a classic group. The response waits until the rebalance's join phase completes.
     JoinGroup(JoinGroupRequest),
-    /// Waits for the leader's assignment.
+    /// Fetches a classic member's assignment. The response waits for the group leader's SyncGroup.
     SyncGroup(SyncGroupRequest),
-    /// Keeps a member alive.
+    /// Renews a classic member's session.
     Heartbeat(HeartbeatRequest),
-    /// Before version 3 `member_id` names the one member that leaves.
+    /// Removes members from a group. Before version 3, `member_id` identifies the only member.
     LeaveGroup(LeaveGroupRequest),
-    /// A member of a consumer group joins, goes on or leaves (KIP-848).
+    /// Joins, stays in or leaves a consumer group (KIP-848).
     ConsumerGroupHeartbeat {
-        /// Topics it names are topics that it may know of.
+        /// The request. The caller has authorized the topics that it subscribes to by name.
         request: Box<ConsumerGroupHeartbeatRequest>,
-        /// Which topics its regular expression may match.
+        /// The topics that the client may describe, which limit what a regex subscription matches.
         filter: TopicFilter,
     },
-    /// A member of a share group joins, goes on or leaves (KIP-932). As `ConsumerGroupHeartbeat`.
+    /// Joins, stays in or leaves a share group (KIP-932). The caller has authorized its topics.
     ShareGroupHeartbeat(Box<ShareGroupHeartbeatRequest>),
-    /// A member of a streams group joins, goes on or leaves (KIP-1071). The client may know of all topics
+    /// Joins, stays in or leaves a streams group (KIP-1071). The caller has authorized the topics
     /// of the topology.
     StreamsGroupHeartbeat(Box<StreamsGroupHeartbeatRequest>),
-    /// Those groups of a StreamsGroupDescribe that belong to this shard.
+    /// Describes the streams groups with these ids.
     DescribeStreamsGroups(Vec<ByteString>),
-    /// The state of a share partition was made.
+    /// Reports that the share coordinator has initialized the state of a share partition.
     ShareBegun(ShareKey),
-    /// Those groups of a ShareGroupDescribe that belong to this shard.
+    /// Describes the share groups with these ids.
     DescribeShareGroups(Vec<ByteString>),
-    /// Where a share group stands.
+    /// Returns a share group's epoch, whether it is empty, and its share partitions.
     LookAtShareGroup(ByteString),
-    /// Precedes the deletion of an empty share group's states: its partitions count as uninitialized again, so a
-    /// deletion that fails halfway leaves a working group. The response is that of [`Command::LookAtShareGroup`].
+    /// Marks an empty share group's partitions as uninitialized before their state is deleted, so
+    /// that a deletion that fails halfway leaves a working group. The response is the same as for
+    /// [`Command::LookAtShareGroup`].
     UninitializeShareGroup(ByteString),
-    /// States of an empty share group were made or deleted. It is created if need be.
+    /// Records that an empty share group's offsets were altered or deleted. Creates the group if
+    /// necessary.
     ChangeShareGroup {
-        /// The group.
+        /// The share group's id.
         group: ByteString,
-        /// Partitions that it has a state of now.
+        /// The share partitions whose state was initialized.
         begun: Vec<ShareKey>,
-        /// Partitions that it has none of any more.
+        /// The share partitions whose state was deleted.
         ended: Vec<ShareKey>,
     },
-    /// Unknown topics and partitions are taken out by the caller, names filled in for topic ids.
+    /// Commits offsets. The caller has removed unknown partitions and resolved topic ids to names.
     OffsetCommit(OffsetCommitRequest),
-    /// As `OffsetCommit`; the caller has verified the transaction with its coordinator.
+    /// Commits offsets in a transaction. The caller has prepared the topics as for `OffsetCommit`,
+    /// and verified the transaction with its coordinator.
     TxnOffsetCommit(TxnOffsetCommitRequest),
-    /// One group of an OffsetFetch. `topics: None` asks for all; names filled in for topic ids.
+    /// Fetches one group's committed offsets; all of them if `topics` is `None`. The caller has
+    /// resolved topic ids to names.
     OffsetFetch {
-        /// The group and its partitions.
+        /// The group id and the requested partitions.
         group: OffsetFetchRequestGroup,
-        /// Whether an offset with an open transaction is an error (KIP-447).
+        /// Whether a pending transactional offset causes UNSTABLE_OFFSET_COMMIT (KIP-447).
         require_stable: bool,
     },
-    /// Unknown topics and partitions are taken out by the caller.
+    /// Deletes committed offsets. The caller has removed unknown topics and partitions.
     OffsetDelete(OffsetDeleteRequest),
-    /// Those groups of a DescribeGroups that belong to this shard.
+    /// Describes the classic groups with these ids.
     DescribeGroups(Vec<ByteString>),
-    /// Those groups of a ConsumerGroupDescribe that belong to this shard.
+    /// Describes the consumer groups with these ids.
     DescribeConsumerGroups(Vec<ByteString>),
-    /// This shard's part of a ListGroups. An empty filter lets all through.
+    /// Lists this shard's groups. An empty filter matches every group.
     ListGroups {
-        /// Group states, in any case (KIP-518).
+        /// The group states to list, case-insensitive (KIP-518).
         states: Vec<ByteString>,
-        /// Group types, in any case (KIP-848).
+        /// The group types to list, case-insensitive (KIP-848).
         types: Vec<ByteString>,
     },
-    /// Those groups of a DeleteGroups that belong to this shard.
+    /// Deletes the groups with these ids, if they are empty.
     DeleteGroups(Vec<ByteString>),
 }
 
-/// The answer to a [`Command`], of the variant with the same name.
+/// The response to the [`Command`] variant of the same name.
 ///
-/// Fields that a version lacks or forbids are made fit by [`Response::for_version`].
+/// [`Response::for_version`] adapts it to an older API version.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs, reason = "named after the commands they answer")]
 pub enum Response {
@@ -110,7 +115,7 @@ pub enum Response {
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
     ShareGroupHeartbeat(ShareGroupHeartbeatResponse),
     ShareBegun(ErrorCode),
-    /// With the internal topics that have to be created.
+    /// The heartbeat response, and the internal topics that the broker must create.
     StreamsGroupHeartbeat(StreamsGroupHeartbeatResponse, Vec<CreatableTopic>),
     DescribeStreamsGroups(Vec<DescribedStreamsGroup>),
     DescribeShareGroups(Vec<DescribedShareGroup>),
@@ -125,53 +130,52 @@ pub enum Response {
     DeleteGroups(Vec<DeletableGroupResult>),
 }
 
-/// What a group shard wants done beside records and answers.
+/// A request that the broker sends to the share coordinator on behalf of a group shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupAction {
-    /// The share coordinator is to make the state of a partition. That it did comes back as
-    /// [`Command::ShareBegun`].
+    /// Initializes a share partition's state. Success is reported with [`Command::ShareBegun`].
     BeginShare {
-        /// Which.
+        /// The share partition to initialize.
         key: ShareKey,
-        /// The group's epoch.
+        /// The group epoch, which becomes the share partition's state epoch.
         state_epoch: i32,
-        /// Where the group begins; -1: as its settings say.
+        /// The share partition's start offset; -1 applies `share.auto.offset.reset`.
         start_offset: i64,
     },
-    /// The share coordinator is to forget a partition.
+    /// Deletes a share partition's state.
     EndShare(ShareKey),
 }
 
-/// What a group shard wants done.
+/// The records, responses and actions that a group shard produces.
 pub(crate) type Output = crate::machine::Output<GroupShard>;
 
-/// How to put a group right whose records could not be appended.
+/// The in-memory change to roll back if a group shard's records cannot be appended.
 #[derive(Debug)]
 pub struct GroupUndo(pub(crate) Undo);
 
-/// See [`GroupUndo`].
+/// The kinds of change that a [`GroupUndo`] rolls back.
 #[derive(Debug)]
 pub(crate) enum Undo {
-    /// The group was created by this step.
+    /// A JoinGroup created this classic group.
     NewGroup(ByteString),
-    /// The leader's assignment was to be stored.
+    /// The leader's SyncGroup set the assignment of this classic group.
     Assignment(ByteString),
     /// A static member got a new member id.
     StaticMember {
         group: ByteString,
         old_id: ByteString,
         new_id: ByteString,
-        /// The member as it was.
+        /// The member's state before the replacement.
         old: Box<Member>,
     },
-    /// Offsets of deleted topics were to be deleted, from here on.
+    /// The cleanup of deleted topics' offsets advanced from this key, and must retry from it.
     DeletedTopics(Option<OffsetKey>),
 }
 
 impl Command {
-    /// The answer to this command when it cannot be handed to a shard: `error` at every place
-    /// where the response has one, after [`coordinator_error`]. A Heartbeat is good while the shard
-    /// is loading: its member is alive, and will hear later what has become of its group.
+    /// Builds the error response for a command that cannot reach a shard. Every error field is set
+    /// to `error`, mapped by [`coordinator_error`]. As in Kafka, a classic Heartbeat succeeds while
+    /// the shard is loading; a later heartbeat validates the member.
     #[must_use]
     #[allow(clippy::too_many_lines, reason = "a table: an answer for each command")]
     pub fn refuse(&self, error: ErrorCode) -> Response {
@@ -250,8 +254,8 @@ impl Command {
 }
 
 impl Response {
-    /// Turns the answer into one that says `error` (after [`coordinator_error`]) instead of success.
-    /// Errors inside it stay.
+    /// Replaces each success code in the response with `error`, mapped by [`coordinator_error`].
+    /// Existing errors are kept.
     #[allow(clippy::too_many_lines, reason = "a table: a failure for each answer")]
     pub fn fail(&mut self, error: ErrorCode) {
         let code = coordinator_error(error).code();
@@ -327,7 +331,7 @@ impl Response {
                 set(&mut r.error_code);
             }
             Self::DeleteGroups(results) => results.iter_mut().for_each(|r| set(&mut r.error_code)),
-            // These already carry an error.
+            // These responses already carry an error.
             Self::JoinGroup(_)
             | Self::SyncGroup(_)
             | Self::ConsumerGroupHeartbeat(_)
@@ -338,7 +342,8 @@ impl Response {
         }
     }
 
-    /// Clears the errors that remove a member from its group, so that [`Response::fail`] replaces them.
+    /// Clears the errors that remove a member from its group, so that [`Response::fail`] replaces
+    /// them.
     pub(crate) fn clear_membership_errors(&mut self) {
         match self {
             Self::JoinGroup(r) => r.error_code = 0,
@@ -358,7 +363,8 @@ impl Response {
         }
     }
 
-    /// Makes the answer fit a version of its API: what Kafka says differently in old versions.
+    /// Adapts the response to the request's API version, where older versions report errors or null
+    /// fields differently.
     #[must_use]
     pub fn for_version(mut self, version: i16) -> Self {
         match &mut self {

@@ -1,36 +1,37 @@
-//! The configuration keys a group shard obeys, in its own units.
+//! The group coordinator's broker settings and their per-group overrides. Kafka's counterparts are
+//! `GroupCoordinatorConfig` and `GroupConfig`.
 
 use bytestring::ByteString;
 use ottla_metadata::{ConfigMap, ConfigResource, Image};
 
 use crate::consumer::Assignor;
 
-/// A time that groups may set for themselves, in milliseconds.
+/// The default and bounds of a setting that a group can override. Durations are in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupTime {
-    /// Of groups that say nothing.
+    /// The value for groups without an override.
     pub default: i32,
-    /// What a group says is not taken for less,
+    /// The lower bound to which a group's override is clamped.
     pub min: i32,
-    /// nor for more.
+    /// The upper bound to which a group's override is clamped.
     pub max: i32,
 }
 
-/// What share groups obey (KIP-932).
+/// The broker settings for share groups (KIP-932).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareGroupConfig {
-    /// `group.share.max.size`: members of one group.
+    /// `group.share.max.size`: the maximum number of members in a share group.
     pub size_max: usize,
-    /// `share.session.timeout.ms`.
+    /// The default and bounds of `share.session.timeout.ms`.
     pub session_timeout: GroupTime,
-    /// `share.heartbeat.interval.ms`.
+    /// The default and bounds of `share.heartbeat.interval.ms`.
     pub heartbeat_interval: GroupTime,
-    /// `share.assignment.interval.ms`.
+    /// The default and bounds of `share.assignment.interval.ms`.
     pub assignment_interval: GroupTime,
 }
 
 impl ShareGroupConfig {
-    /// What applies to a group.
+    /// The effective settings of a share group, including its overrides.
     pub(crate) fn of(&self, image: &Image, group: &str) -> Times {
         let own = Overrides::of(image, group);
         Times {
@@ -53,24 +54,24 @@ impl Default for ShareGroupConfig {
     }
 }
 
-/// What streams groups obey (KIP-1071).
+/// The broker settings for streams groups (KIP-1071).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamsConfig {
-    /// `group.streams.max.size`: members of one group.
+    /// `group.streams.max.size`: the maximum number of members in a streams group.
     pub size_max: usize,
-    /// `streams.session.timeout.ms`.
+    /// The default and bounds of `streams.session.timeout.ms`.
     pub session_timeout: GroupTime,
-    /// `streams.heartbeat.interval.ms`.
+    /// The default and bounds of `streams.heartbeat.interval.ms`.
     pub heartbeat_interval: GroupTime,
-    /// `streams.assignment.interval.ms`.
+    /// The default and bounds of `streams.assignment.interval.ms`.
     pub assignment_interval: GroupTime,
-    /// `streams.initial.rebalance.delay.ms`.
+    /// The default and bounds of `streams.initial.rebalance.delay.ms`.
     pub initial_delay: GroupTime,
-    /// `streams.num.standby.replicas`.
+    /// The default and bounds of `streams.num.standby.replicas`.
     pub standbys: GroupTime,
 }
 
-/// What applies to one streams group.
+/// The effective settings of one streams group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StreamsSettings {
     pub(crate) times: Times,
@@ -79,7 +80,7 @@ pub(crate) struct StreamsSettings {
 }
 
 impl StreamsConfig {
-    /// What applies to a group.
+    /// Resolves a streams group's settings from the broker defaults and the group's overrides.
     pub(crate) fn of(&self, image: &Image, group: &str) -> StreamsSettings {
         let own = Overrides::of(image, group);
         StreamsSettings {
@@ -109,7 +110,7 @@ impl Default for StreamsConfig {
     }
 }
 
-/// What a group says itself.
+/// The dynamic configuration of one group.
 struct Overrides<'a>(Option<&'a ConfigMap>);
 
 impl<'a> Overrides<'a> {
@@ -117,33 +118,35 @@ impl<'a> Overrides<'a> {
         Self(image.config(&ConfigResource::group(group)))
     }
 
-    /// Within the bounds of the broker.
+    /// The group's override of `key`, clamped to the broker's bounds, or else the broker's default.
     fn time(&self, key: &str, time: GroupTime) -> i32 {
         let own = self.0.and_then(|own| own.get(key)?.trim().parse::<i32>().ok());
         own.map_or(time.default, |own| own.max(time.min).min(time.max))
     }
 }
 
-/// What groups of the consumer protocol obey (KIP-848).
+/// The broker settings for consumer groups (KIP-848).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerConfig {
-    /// `group.consumer.max.size`: members of one group.
+    /// `group.consumer.max.size`: the maximum number of members in a consumer group.
     pub size_max: usize,
-    /// `group.consumer.migration.policy`: live classic groups become consumer groups,
+    /// Whether `group.consumer.migration.policy` lets a non-empty classic group become a consumer
+    /// group.
     pub may_upgrade: bool,
-    /// and the other way round.
+    /// Whether `group.consumer.migration.policy` lets a non-empty consumer group become a classic
+    /// group.
     pub may_downgrade: bool,
-    /// `group.consumer.assignors`, the default first.
+    /// `group.consumer.assignors`: the enabled assignors. The first is the default.
     pub assignors: Vec<Assignor>,
-    /// `consumer.session.timeout.ms`.
+    /// The default and bounds of `consumer.session.timeout.ms`.
     pub session_timeout: GroupTime,
-    /// `consumer.heartbeat.interval.ms`.
+    /// The default and bounds of `consumer.heartbeat.interval.ms`.
     pub heartbeat_interval: GroupTime,
-    /// `consumer.assignment.interval.ms`.
+    /// The default and bounds of `consumer.assignment.interval.ms`.
     pub assignment_interval: GroupTime,
 }
 
-/// The times of one group, in milliseconds.
+/// A group's effective session timeout, heartbeat interval and assignment interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Times {
     pub(crate) session_ms: i32,
@@ -158,7 +161,7 @@ impl ConsumerConfig {
         preferred.or_else(|| self.assignors.first().copied()).unwrap_or(Assignor::Uniform)
     }
 
-    /// What applies to a group.
+    /// The effective settings of a consumer group, including its overrides.
     pub(crate) fn of(&self, image: &Image, group: &str) -> Times {
         let own = Overrides::of(image, group);
         Times {
@@ -184,14 +187,14 @@ impl Default for ConsumerConfig {
     }
 }
 
-/// What a [`crate::GroupShard`] reads of the broker's configuration. `Default` is Kafka's default.
+/// The broker settings that a [`crate::GroupShard`] uses. `Default` gives Kafka's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
-    /// `group.max.size`: members of one group.
+    /// `group.max.size`: the maximum number of members in a classic group.
     pub group_size_max: usize,
-    /// `group.min.session.timeout.ms`.
+    /// `group.min.session.timeout.ms`: the shortest session timeout that a JoinGroup may request.
     pub session_timeout_ms_min: i32,
-    /// `group.max.session.timeout.ms`.
+    /// `group.max.session.timeout.ms`: the longest session timeout that a JoinGroup may request.
     pub session_timeout_ms_max: i32,
     /// `group.initial.rebalance.delay.ms`: how long a new group waits for more members (KIP-134).
     pub initial_rebalance_delay_ms: i32,
@@ -199,26 +202,26 @@ pub struct GroupConfig {
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: i64,
-    /// `offsets.retention.check.interval.ms`.
+    /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.
     pub retention_check_interval_ms: i64,
-    /// `max.message.bytes` of `__consumer_offsets`: deletions of many offsets are split by it.
+    /// `max.message.bytes` of `__consumer_offsets`, which limits a batch of offset tombstones.
     pub message_bytes_max: usize,
-    /// Groups of the consumer protocol.
+    /// The settings for consumer groups.
     pub consumer: ConsumerConfig,
-    /// Share groups.
+    /// The settings for share groups.
     pub share: ShareGroupConfig,
-    /// Streams groups.
+    /// The settings for streams groups.
     pub streams: StreamsConfig,
-    /// Groups in one shard. At the bound, what would create a group is answered
+    /// The maximum number of groups in a shard. A request that would create another one gets
     /// COORDINATOR_NOT_AVAILABLE.
     pub groups_max: usize,
-    /// Parked JoinGroup and SyncGroup requests plus member ids handed out and not yet used, in one
-    /// shard. At the bound, what would add one is answered COORDINATOR_NOT_AVAILABLE.
+    /// The maximum number of parked JoinGroup and SyncGroup requests plus pending members in a
+    /// shard. A request that would exceed it gets COORDINATOR_NOT_AVAILABLE.
     pub waiting_max: usize,
 }
 
 impl GroupConfig {
-    /// The assignor of consumer groups whose members name none.
+    /// The name of the default assignor, for consumer groups whose members request none.
     pub(crate) fn assignor(&self) -> &'static str {
         self.consumer.assignor(None).name()
     }

@@ -1,15 +1,15 @@
-//! The coordinators: groups with their offsets, and transactions, as pure state machines.
+//! The group, transaction and share coordinators, as pure state machines.
 //!
-//! A [`Machine`] stands for one partition of an internal topic: a [`GroupShard`] of
-//! `__consumer_offsets`, a [`TransactionShard`] of `__transaction_state`. A command returns the
-//! records it wants appended, and the answers and actions that follow from them; what is stored
-//! changes only in [`Machine::replay`], so running and loading are one path. There is no clock, no
-//! I/O, no runtime, no thread and no randomness here: time and random bits are inputs, deadlines are
-//! data.
+//! A [`Machine`] owns one partition of an internal topic: a [`GroupShard`] of `__consumer_offsets`,
+//! a [`TransactionShard`] of `__transaction_state`. Handling a command returns records to append,
+//! with the responses and actions that depend on them. Persistent state changes only in
+//! [`Machine::replay`], so serving and loading share one code path. The crate has no clock, I/O,
+//! threads or randomness: time and random bits are inputs, and deadlines are data.
 //!
-//! - [`CoordinatorKind`], [`partition_for`]: which partition coordinates a group or transactional id.
-//! - [`Machine`], [`CommandContext`], [`Output`]: the frame, which other group kinds can use too.
-//! - [`Command`], [`Response`]: groups. [`TxnCommand`], [`TxnResponse`], [`TxnAction`]: transactions.
+//! - [`CoordinatorKind`], [`partition_for`]: map a group or transactional id to its partition.
+//! - [`Machine`], [`CommandContext`], [`Output`]: the interface to the coordinator runtime.
+//! - [`Command`], [`Response`]: the group coordinator's requests and responses.
+//! - [`TxnCommand`], [`TxnResponse`], [`TxnAction`]: those of the transaction coordinator.
 
 mod admin;
 mod classic;

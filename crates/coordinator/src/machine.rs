@@ -1,4 +1,5 @@
-//! The frame of every coordinator: a state machine over one partition of an internal topic.
+//! The interface between a coordinator's state machine and the broker's coordinator runtime.
+//! Kafka's counterparts are `CoordinatorShard` and `CoordinatorResult`.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -11,49 +12,50 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, Pr
 
 use crate::records::ReplayError;
 
-/// A coordinator of what one partition of its topic stores, as its driver sees it.
+/// The state machine of a coordinator for one partition of its internal topic.
 ///
-/// [`Machine::new`], [`Machine::replay`] of the whole partition, [`Machine::loaded`]; then
-/// [`Machine::handle`] and [`Machine::tick`] until [`Machine::unload`]. What is stored changes only
-/// in `replay`, so running and loading are one path. See [`Output`] for what the driver owes.
+/// The runtime calls [`Machine::new`], [`Machine::replay`] for each record of the partition and
+/// [`Machine::loaded`]; then [`Machine::handle`] and [`Machine::tick`] until [`Machine::unload`].
+/// Persistent state changes only in `replay`, so serving and loading share one code path.
+/// [`Output`] describes the runtime's obligations.
 pub trait Machine: Debug + Send + Sized {
-    /// What it reads of the broker's configuration.
+    /// The broker settings that this coordinator uses.
     type Config: Clone;
     /// A request for this partition, already authorized.
     type Command: Debug + Send;
-    /// The answer to a command.
+    /// The response to a command.
     type Response: Debug + Send;
-    /// What it wants done beside records and answers.
+    /// A side effect for the runtime to execute, such as writing transaction markers.
     type Action: Debug + Send;
-    /// How to put right what a failed append left behind.
+    /// The data needed to roll back in-memory changes after a failed append.
     type Undo: Debug + Send;
 
-    /// A machine that has read nothing of its log.
+    /// Creates an empty state machine, ready to replay its log.
     #[must_use]
     fn new(config: Self::Config) -> Self;
 
-    /// Replaces the configuration; deadlines that are set stay.
+    /// Replaces the configuration. Timers that are already scheduled keep their deadlines.
     fn set_config(&mut self, config: Self::Config);
 
-    /// Replaces the metadata that the machine knows: before the first record is replayed, and with
-    /// every change, before a handler sees it. So no command comes from metadata newer than this.
+    /// Replaces the metadata image. The runtime calls this before the first replay, and for each
+    /// new image before request handlers see it, so no command is based on a newer image.
     fn set_image(&mut self, _image: &Arc<Image>) {}
 
-    /// The last [`Machine::set_image`] took topics away. What is stored about them is deleted by
-    /// [`Machine::tick`].
+    /// Signals that the last [`Machine::set_image`] deleted topics. Later calls of
+    /// [`Machine::tick`] delete the state that is stored for those topics.
     fn topics_deleted(&mut self, _now: Now) {}
 
-    /// Reports the partition's position before a step or a marker. A machine that never receives one treats
-    /// everything it has replayed as committed.
+    /// Reports the partition's leader epoch, high watermark and log end before each command, tick
+    /// or transaction marker. Without this call, all replayed records count as committed.
     fn set_position(&mut self, _position: LogPosition) {}
 
-    /// Whether the response to `command` may bypass uncommitted records, provided that the command writes
-    /// none itself.
+    /// Whether the response to `command` can be sent without waiting for earlier records to commit.
+    /// Applies only if the command itself writes no records.
     fn can_respond_early(&self, _command: &Self::Command) -> bool {
         false
     }
 
-    /// Handles a command. Its completion is in this output or in a later one; there is exactly one.
+    /// Handles a command. Each command gets exactly one response, in this output or a later one.
     fn handle(
         &mut self,
         ticket: Ticket,
@@ -61,19 +63,19 @@ pub trait Machine: Debug + Send + Sized {
         ctx: &CommandContext,
     ) -> Output<Self>;
 
-    /// Does what is due. Call again while [`Machine::next_deadline`] is not after `now`: one call
-    /// makes at most one batch of records.
+    /// Fires expired timers. One call produces at most one record batch, so call it again while
+    /// [`Machine::next_deadline`] is at or before `now`.
     fn tick(&mut self, now: Now) -> Output<Self>;
 
-    /// When [`Machine::tick`] has something to do next.
+    /// The time at which [`Machine::tick`] must be called next; `None` if no timer is scheduled.
     #[must_use]
     fn next_deadline(&self) -> Option<Monotonic>;
 
-    /// Applies a record that is in the log at `offset`: one of our own after its append, or any
-    /// while loading. `producer` is the batch's producer id if the batch is transactional.
+    /// Applies the record at `offset`, either during loading or right after its append. `producer`
+    /// is the batch's producer id if the batch is transactional.
     ///
     /// # Errors
-    /// A record of a type this crate knows is malformed. Unknown types are no error.
+    /// A record of a known type is malformed. Records of unknown types are skipped.
     fn replay(
         &mut self,
         record: &LogRecord,
@@ -81,8 +83,8 @@ pub trait Machine: Debug + Send + Sized {
         producer: ProducerId,
     ) -> Result<(), ReplayError>;
 
-    /// Whether [`Machine::replay`] may keep a reference to the bytes of a record with this key while loading. If
-    /// not, the record can share the buffer that it was read into.
+    /// Whether [`Machine::replay`] may keep a reference to the bytes of a record with this key
+    /// while loading. If not, the record can share the buffer that it was read into.
     #[must_use]
     fn retains_record(_key: &[u8]) -> bool {
         true
@@ -91,27 +93,28 @@ pub trait Machine: Debug + Send + Sized {
     /// Applies the control batch that ends the transaction of `producer`.
     fn replay_end_marker(&mut self, _producer: ProducerId, _commit: bool) {}
 
-    /// The whole log has been replayed. `epoch` is the partition's leader epoch, in which this
-    /// machine speaks.
+    /// Completes loading, after the whole log has been replayed. `epoch` is the partition's leader
+    /// epoch, which serves as the coordinator epoch.
     fn loaded(&mut self, epoch: LeaderEpoch, now: Now) -> Output<Self>;
 
-    /// The records of `output` could not be appended: its answers say so, and what they were to
-    /// store is undone. The returned output may have records of its own.
+    /// Handles a failed append of `output`'s records: fails its responses and rolls back its
+    /// in-memory changes. The returned output may contain new records.
     fn append_failed(&mut self, output: Output<Self>, error: ErrorCode, now: Now) -> Output<Self>;
 
-    /// This broker no longer coordinates the partition: all that wait are told, and nothing is left.
+    /// Resigns as the partition's coordinator: fails all waiting requests and drops all state.
     fn unload(&mut self, now: Now) -> Output<Self>;
 
-    /// The answer to a command that cannot be handed to a machine: `error` at every place where the
-    /// response has one, after [`coordinator_error`].
+    /// Builds the error response for a command that cannot reach a state machine. Every error field
+    /// is set to `error`, mapped by [`coordinator_error`].
     fn refuse(command: &Self::Command, error: ErrorCode) -> Self::Response;
 
-    /// Turns an answer into one that says `error` (after [`coordinator_error`]) instead of success.
-    /// Errors inside it stay.
+    /// Replaces each success code in `response` with `error`, mapped by [`coordinator_error`].
+    /// Existing errors are kept.
     fn fail(response: &mut Self::Response, error: ErrorCode);
 
-    /// Fails a response that was derived from records which may never be committed. Unlike [`Machine::fail`] it
-    /// also replaces errors that depend on those records: the next coordinator may not have fenced the client.
+    /// Fails a response that was derived from records which may never be committed. Unlike
+    /// [`Machine::fail`] it also replaces errors that depend on those records: the next coordinator
+    /// may not have fenced the client.
     fn fail_uncommitted(response: &mut Self::Response, error: ErrorCode) {
         Self::fail(response, error);
     }
@@ -128,20 +131,20 @@ pub struct LogPosition {
     pub log_end: Offset,
 }
 
-/// Names a command until its completion; chosen by the caller, unique within the machine.
+/// Correlates a command with its response. The caller chooses a value that is unique in the shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Who asks, when, and what is random about it.
+/// A command's request context: the client's identity, the current time and random bits.
 #[derive(Debug, Clone)]
 pub struct CommandContext {
-    /// The time.
+    /// The time at which the command is handled.
     pub now: Now,
     /// The client id of the request header; empty if null.
     pub client_id: ByteString,
     /// The client's address as Kafka prints it (`/127.0.0.1`).
     pub client_host: ByteString,
-    /// The principal, for the log.
+    /// The client's authenticated principal. The state machines do not use it.
     pub principal: ByteString,
     /// The version of the request.
     pub api_version: i16,
@@ -149,34 +152,35 @@ pub struct CommandContext {
     pub random: u128,
 }
 
-/// A record for the machine's partition.
+/// A record in the coordinator's partition of its internal topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogRecord {
-    /// Record type and key.
+    /// The encoded key, prefixed with the record type.
     pub key: Bytes,
-    /// Version and value; `None` deletes the key.
+    /// The encoded value, prefixed with its version; `None` is a tombstone.
     pub value: Option<Bytes>,
 }
 
-/// What a step wants done.
+/// The records, responses and actions that result from a command or a tick.
 ///
-/// The driver, with the machine still locked: appends `records` as one batch; calls
-/// [`Machine::replay`] for each, or [`Machine::append_failed`] with this output. It sends
-/// `completions` and carries out `actions` when everything the machine has appended so far is below
-/// the high watermark: an output without records waits for the appends before it, because the
-/// completions may show their effect. If that takes too long (`offsets.commit.timeout.ms`) the driver
-/// sends [`Machine::fail`]ed completions with REQUEST_TIMED_OUT; actions wait on. An unloaded machine's actions are dropped:
-/// its successor finds them in the log.
+/// While it still holds the machine's lock, the runtime appends `records` as one batch and calls
+/// [`Machine::replay`] for each, or else [`Machine::append_failed`]. It sends `completions` and
+/// executes `actions` once all records appended so far are below the high watermark. An output
+/// without records also waits, because its responses may reflect earlier appends.
+///
+/// After `offsets.commit.timeout.ms` the runtime fails the responses with REQUEST_TIMED_OUT, while
+/// the actions keep waiting. Unloading drops the actions: the next coordinator derives them from
+/// the log.
 #[derive(Debug)]
 #[must_use = "dropping an output loses records and answers"]
 pub struct Output<M: Machine> {
-    /// To be appended, in one batch.
+    /// The records to append atomically, in one batch.
     pub records: Vec<LogRecord>,
     /// The producer of the batch, if it belongs to a transaction.
     pub producer: Option<(ProducerId, ProducerEpoch)>,
-    /// Answers, in the order in which they were decided.
+    /// The responses to send, in the order in which they were produced.
     pub completions: Vec<(Ticket, M::Response)>,
-    /// To be carried out, in this order.
+    /// The side effects to execute, in order, after the records are committed.
     pub actions: Vec<M::Action>,
     pub(crate) undo: Option<M::Undo>,
 }
@@ -199,8 +203,8 @@ impl<M: Machine> Output<M> {
     }
 }
 
-/// The error a client gets when the log answered `error` to an append, a commit timed out, or a
-/// machine could not be reached.
+/// Maps an append error, a commit timeout or an unavailable shard to the error that the client
+/// gets, like Kafka's `CoordinatorOperationExceptionHelper`.
 #[must_use]
 pub fn coordinator_error(error: ErrorCode) -> ErrorCode {
     match error {
@@ -216,12 +220,12 @@ pub fn coordinator_error(error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// A copy of `text` that does not keep the frame alive it was sliced from.
+/// Copies `text`, so that storing it does not keep the request's whole buffer alive.
 pub(crate) fn detach(text: &ByteString) -> ByteString {
     ByteString::from(&**text)
 }
 
-/// See [`detach`].
+/// Copies `bytes`, so that storing them does not keep the request's whole buffer alive.
 pub(crate) fn detach_bytes(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

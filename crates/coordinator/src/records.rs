@@ -1,6 +1,8 @@
-//! The records of `__consumer_offsets`: what this crate writes, and what it reads of them.
+//! Encodes and decodes the records of `__consumer_offsets`, like Kafka's
+//! `GroupCoordinatorRecordHelpers` and `GroupCoordinatorRecordSerde`.
 //!
-//! Key = type (int16) and body; value = version (int16) and body, or null for "delete".
+//! A key starts with its int16 record type, and a value with its int16 version. A null value is a
+//! tombstone.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -24,44 +26,45 @@ use crate::share::{ShareGroupChange, share_group_change};
 use crate::streams;
 
 const TOPIC: &str = CoordinatorKind::Group.topic();
-/// Written by Kafka 4.4.0 at metadata.version 33.
+/// The version of `GroupMetadataValue` that Kafka 4.4.0 writes at metadata.version 33.
 const GROUP_METADATA_VERSION: i16 = 3;
-/// Has the topic id.
+/// The version of `OffsetCommitValue` that is normally written; it includes the topic id.
 const OFFSET_COMMIT_VERSION: i16 = 4;
-/// The only version with an expiry of its own.
+/// The only version of `OffsetCommitValue` that has an expiration timestamp.
 const OFFSET_COMMIT_VERSION_WITH_EXPIRY: i16 = 1;
-/// A subscription or an assignment of a later version is read as this one.
+/// The highest known version of the embedded consumer protocol. Subscriptions and assignments of a
+/// later version are decoded as this version.
 pub(crate) const PROTOCOL_VERSION_MAX: i16 = 3;
 
-/// A record of a known type that cannot be read. Loading the partition must not go on: state that
-/// cannot be read would be lost.
+/// A record of a known type cannot be decoded. Loading must stop, because skipping the record would
+/// lose state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    /// The key has no type.
+    /// The key is too short to contain a record type.
     #[error("the record at offset {offset} of {topic} has an invalid key of {length} bytes")]
     ShortKey {
-        /// Where the record is.
+        /// The internal topic that contains the record.
         topic: &'static str,
-        /// Of the record.
+        /// The record's offset.
         offset: Offset,
-        /// Of the key, in bytes.
+        /// The key's length in bytes.
         length: usize,
     },
     /// The key or value of a known type is malformed.
     #[error("failed to decode the record of type {kind} at offset {offset} of {topic}: {reason}")]
     Malformed {
-        /// Where the record is.
+        /// The internal topic that contains the record.
         topic: &'static str,
-        /// Of the record.
+        /// The record's offset.
         offset: Offset,
-        /// The type number of its key.
+        /// The record type from the key.
         kind: i16,
-        /// What is wrong.
+        /// The decoder's error message.
         reason: String,
     },
 }
 
-/// A record as this crate understands it.
+/// A decoded record of `__consumer_offsets`.
 #[derive(Debug)]
 pub(crate) enum Entry {
     Offset(OffsetKey, Option<OffsetCommitValue>),
@@ -70,7 +73,7 @@ pub(crate) enum Entry {
     Consumer(ByteString, Change),
     Share(ByteString, ShareGroupChange),
     Streams(ByteString, streams::Change),
-    /// A type that has no meaning here.
+    /// A record of an unknown type, which replay skips.
     Unknown,
 }
 
@@ -80,7 +83,7 @@ pub(crate) fn is_offset_key(key: &[u8]) -> bool {
     matches!(kind, Some(OffsetCommitKey::TYPE | LegacyOffsetCommitKey::TYPE))
 }
 
-/// Reads a record.
+/// Decodes a record. `offset` is used only in error messages.
 pub(crate) fn parse(record: &LogRecord, offset: Offset) -> Result<Entry, ReplayError> {
     let Ok(kind) = key_type(&record.key) else {
         return Err(ReplayError::ShortKey { topic: TOPIC, offset, length: record.key.len() });
@@ -117,7 +120,7 @@ fn entry(kind: i16, key: Bytes, value: Option<&Bytes>) -> Result<Entry, DecodeEr
     })
 }
 
-/// The record of a classic group.
+/// Builds the record that stores a classic group's generation, members and assignments.
 pub(crate) fn group_metadata(group: &ClassicGroup) -> LogRecord {
     let protocol = group.protocol.clone().unwrap_or_default();
     let members = group.members.iter().map(|(id, member)| MemberMetadata {
@@ -154,12 +157,12 @@ pub(crate) fn new_group(group: &ClassicGroup) -> LogRecord {
     group_record(&group.id, &value)
 }
 
-/// Deletes a classic group.
+/// Builds the tombstone that deletes a classic group.
 pub(crate) fn group_tombstone(group: &ByteString) -> LogRecord {
     tombstone(&GroupMetadataKey { group: group.clone() })
 }
 
-/// A committed offset.
+/// Builds the record that stores a committed offset.
 pub(crate) fn offset_commit(
     (group, topic, partition): (&ByteString, &ByteString, i32),
     committed: &Committed,
@@ -182,7 +185,7 @@ pub(crate) fn offset_commit(
     LogRecord { key, value: Some(written(encode_value(&value, version))) }
 }
 
-/// Deletes a committed offset.
+/// Builds the tombstone that deletes a committed offset.
 pub(crate) fn offset_tombstone(
     group: &ByteString,
     topic: &ByteString,
@@ -191,13 +194,14 @@ pub(crate) fn offset_tombstone(
     LogRecord { key: offset_key(group, topic, partition), value: None }
 }
 
-/// A consumer's protocol metadata; `None` if it is not such metadata.
+/// Decodes the subscription in a classic consumer's protocol metadata; `None` if it is malformed.
 pub(crate) fn subscription_of(metadata: &Bytes) -> Option<ConsumerProtocolSubscription> {
     let version = i16::from_be_bytes(*metadata.first_chunk()?).min(PROTOCOL_VERSION_MAX);
     decode_prefix(metadata.slice(2..), version).ok()
 }
 
-/// A record of a consumer, share or streams group, all of which have version 0. `None` is a tombstone.
+/// Encodes a record of a consumer, share or streams group in version 0. A `value` of `None` gives a
+/// tombstone.
 pub(crate) fn record<K: codec::LogRecord, V: codec::LogRecord>(
     key: &K,
     value: Option<&V>,
@@ -221,7 +225,8 @@ fn offset_key(group: &ByteString, topic: &ByteString, partition: i32) -> Bytes {
     written(encode_key(&key))
 }
 
-/// Every string came out of a request or a record, so it fits into one; see `MEMBER_ID_PREFIX_MAX`.
+/// Unwraps the result of encoding a record. Encoding cannot fail: every string comes from a decoded
+/// request or record, and `MEMBER_ID_PREFIX_MAX` bounds generated member ids.
 pub(crate) fn written(encoded: Result<Bytes, EncodeError>) -> Bytes {
     assert!(encoded.is_ok(), "a record that cannot be written: {encoded:?}");
     encoded.unwrap_or_default()

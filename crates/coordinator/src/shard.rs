@@ -1,4 +1,7 @@
-//! One partition of `__consumer_offsets` and the groups it stores.
+//! The group coordinator for one partition of `__consumer_offsets`: dispatches requests, timers and
+//! records to groups. Kafka's counterparts are `GroupCoordinatorShard` and `GroupMetadataManager`.
+//!
+//! After loading, each group id has exactly one type, and every committed offset has a group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,39 +33,43 @@ use crate::timers::{RETRY_MS, Timer, Timers};
 use crate::type_conflicts::GroupType;
 use crate::uncommitted::Uncommitted;
 
-/// From this version on SyncGroup must say protocol type and name (KIP-559).
+/// The first SyncGroup version that must carry the protocol type and name (KIP-559).
 const SYNC_PROTOCOL_FROM: i16 = 5;
-/// Before this version LeaveGroup has one member (KIP-345).
+/// The first LeaveGroup version that can remove several members (KIP-345).
 const LEAVE_BATCH_FROM: i16 = 3;
 
-/// The groups of one partition of `__consumer_offsets`, as their coordinator.
+/// The coordinator of the groups that map to one partition of `__consumer_offsets`.
 ///
-/// See [`Machine`].
+/// See [`Machine`] for its life cycle.
 #[derive(Debug)]
 pub struct GroupShard {
     pub(crate) config: GroupConfig,
     pub(crate) groups: BTreeMap<ByteString, ClassicGroup>,
-    /// A group is in one of these four maps.
+    /// Consumer groups by id. An id is in only one of `groups`, `consumers`, `shares` and
+    /// `streams`.
     pub(crate) consumers: BTreeMap<ByteString, ConsumerGroup>,
     pub(crate) shares: BTreeMap<ByteString, ShareGroup>,
     pub(crate) streams: BTreeMap<ByteString, StreamsGroup>,
-    /// While loading: the groups that may be in several maps, each with the type of its last record.
+    /// During loading, the groups that have records of several group types, each with the type of
+    /// its last record.
     pub(crate) type_conflicts: BTreeMap<ByteString, GroupType>,
     pub(crate) offsets: Offsets,
-    /// The task offsets in the last streams heartbeat, if its member is not stored yet.
+    /// The task offsets that a joining streams member reported, held until its records are
+    /// replayed.
     pub(crate) joining_offsets: Option<streams::TaskOffsets>,
-    /// The protocols of the classic members that the current step moves out of a consumer group. A classic group's
-    /// record has only the selected protocol, but its members may rejoin with any that they all support.
+    /// The supported protocols of each member of a consumer group that is being downgraded. A
+    /// classic group's record stores only the selected protocol, but its members may rejoin with
+    /// any protocol that they all support.
     pub(crate) downgraded_protocols: BTreeMap<ByteString, Protocols>,
     pub(crate) topics: Topics,
     pub(crate) timers: Timers<Timer>,
-    /// The group after which the sweep for expired offsets goes on.
+    /// The last group that an unfinished offset expiration pass visited; the pass resumes after it.
     pub(crate) sweep_from: Option<ByteString>,
     /// Groups with metadata records above the high watermark.
     changed: Uncommitted<ByteString>,
     waiting: usize,
     live: bool,
-    /// The time of the current step, for the timers that its records start.
+    /// The time of the current command or tick, for timers that are scheduled during replay.
     now: Monotonic,
 }
 
@@ -128,7 +135,7 @@ impl Machine for GroupShard {
             | Command::DescribeConsumerGroups(groups)
             | Command::DescribeShareGroups(groups)
             | Command::DescribeStreamsGroups(groups) => groups.iter().all(is_committed),
-            // One group's uncommitted state must not fail the list of the whole cluster.
+            // Do not wait: one group's uncommitted records must not make ListGroups time out.
             Command::ListGroups { .. } => true,
             _ => false,
         }
@@ -139,7 +146,7 @@ impl Machine for GroupShard {
         self.downgraded_protocols.clear();
         let mut out = Output::default();
         let response = match command {
-            // These two may complete in a later step.
+            // JoinGroup and SyncGroup may be parked, and get their response later.
             Command::JoinGroup(request) => return self.join(ticket, &request, ctx),
             Command::SyncGroup(request) => return self.sync(ticket, &request, ctx),
             Command::Heartbeat(request) => {
@@ -232,7 +239,8 @@ impl Machine for GroupShard {
                         self.put_out_of_streams(&group, &member, now, &mut out);
                     }
                     if !out.records.is_empty() {
-                        // A stored removal cancels this retry; heartbeats do not postpone it.
+                        // Retry in case the append fails. Replaying the member's removal cancels
+                        // this timer, and heartbeats do not postpone it.
                         let retry_at = now.monotonic.plus_millis(RETRY_MS);
                         self.timers.set(Timer::Revocation { group, member }, retry_at);
                     }
@@ -336,7 +344,8 @@ impl Machine for GroupShard {
         self.expect_streams_members(now);
         let pause = self.config.retention_check_interval_ms;
         self.timers.set(Timer::Cleanup, now.monotonic.plus_millis(pause));
-        // Topics may have gone while nobody coordinated these groups, or just before a crash.
+        // Topics may have been deleted while the partition had no coordinator, or just before a
+        // crash.
         self.look_for_deleted_topics(now);
         out
     }
@@ -394,7 +403,7 @@ impl Machine for GroupShard {
 }
 
 impl GroupShard {
-    /// All groups of this shard.
+    /// The number of groups of all types in this shard.
     pub(crate) fn groups_count(&self) -> usize {
         self.groups.len() + self.consumers.len() + self.shares.len() + self.streams.len()
     }
@@ -404,7 +413,7 @@ impl GroupShard {
         self.offsets.committed()
     }
 
-    /// Runs `f` on a group, if there is one.
+    /// Runs `f` on the classic group `id`, if it exists, and updates the count of waiting requests.
     pub(crate) fn with_group<R>(
         &mut self,
         id: &str,
@@ -444,7 +453,8 @@ impl GroupShard {
                 .then(|| (group.id.clone(), records::new_group(group)))
         });
         if let Some((id, record)) = new_group.flatten() {
-            // An empty group of another type stays until its tombstones are replayed.
+            // The classic group replaces an empty consumer or streams group, so write its
+            // tombstones.
             if self.consumers.contains_key(&id) {
                 out.records.extend(consumer::group_gone(&id));
             }
@@ -457,7 +467,8 @@ impl GroupShard {
         out
     }
 
-    /// Checks what needs no group; makes one for a first member. Returns whether it was made.
+    /// Validates a JoinGroup's group id and session timeout, and creates the classic group for its
+    /// first member. Returns whether the group was created.
     fn admit(&mut self, request: &JoinGroupRequest, now: Now) -> Result<bool, ErrorCode> {
         let id = &request.group_id;
         let timeouts = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
@@ -538,7 +549,8 @@ impl GroupShard {
         LeaveGroupResponse { members, ..Default::default() }
     }
 
-    /// A group that has offsets exists: a "simple" one if there is nothing else.
+    /// Creates a simple group (one that only holds offsets) unless group `id` exists. Returns the
+    /// shard's own copy of the id.
     fn ensure_group(&mut self, id: &ByteString) -> ByteString {
         let own = self.groups.get_key_value(id).map(|(own, _)| own);
         let own = own.or_else(|| self.consumers.get_key_value(id).map(|(own, _)| own));
@@ -553,7 +565,8 @@ impl GroupShard {
 
     fn replay_offset(&mut self, key: &OffsetKey, mut committed: Committed, producer: ProducerId) {
         self.topics.identify(&key.topic, &mut committed);
-        // Most records of a load belong to a group and topic that are known already, and need no allocation.
+        // Fast path for loading: most offset records belong to a known group and topic, and need no
+        // allocation.
         if !self.live
             && producer == ProducerId::NONE
             && let Some(partitions) = self.offsets.loaded_topic(key)
@@ -567,7 +580,8 @@ impl GroupShard {
 
     fn replay_group(&mut self, id: &ByteString, value: &GroupMetadataValue) {
         match self.groups.get_mut(id) {
-            // Our own record: the group is ahead of it, except for waiting to have it stored.
+            // This coordinator wrote the record, so the group in memory already reflects it. Only
+            // the transition to `Stable` waits for the append.
             Some(group) if self.live && group.members.len() >= value.members.len() => {
                 group.apply_assignment(value.generation)
             }
@@ -647,7 +661,7 @@ impl GroupShard {
         }
     }
 
-    /// Removes a group that has been deleted. Its offsets have records of their own.
+    /// Removes a deleted classic group. If it still has offsets, a simple group takes its place.
     fn forget(&mut self, id: &ByteString) {
         self.remove_classic(id);
         if self.offsets.group(id).is_some() {
@@ -655,7 +669,8 @@ impl GroupShard {
         }
     }
 
-    /// Members' timers go on: they may be members of what the group becomes, or find nobody.
+    /// Removes a classic group and cancels its join and sync timers. Session timers keep running,
+    /// because an upgrade to a consumer group keeps the members.
     fn remove_classic(&mut self, id: &ByteString) {
         let Some(group) = self.groups.remove(id) else { return };
         self.waiting -= group.waiting();
@@ -664,7 +679,8 @@ impl GroupShard {
     }
 }
 
-/// Fails a group's parked requests, and restarts those members' sessions, whose timers may have lapsed meanwhile.
+/// Fails a group's parked requests, and restarts those members' sessions, whose timers may have
+/// lapsed meanwhile.
 pub(crate) fn abandon(group: &mut ClassicGroup, step: &mut Step<'_>, error: ErrorCode) {
     let ids: Vec<ByteString> = group.members.keys().cloned().collect();
     for id in ids {
@@ -680,7 +696,7 @@ pub(crate) fn abandon(group: &mut ClassicGroup, step: &mut Step<'_>, error: Erro
     }
 }
 
-/// A group as its record says: stable, or empty without members.
+/// Rebuilds a classic group from its record, as `Stable` if it has members and `Empty` otherwise.
 fn restore(id: ByteString, value: &GroupMetadataValue) -> ClassicGroup {
     let mut group = ClassicGroup::new(id, Timestamp(value.current_state_timestamp));
     let protocol = value.protocol.as_ref().map(detach);

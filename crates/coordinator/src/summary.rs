@@ -1,4 +1,4 @@
-//! Groups at a glance, for metrics and for people.
+//! Summaries of groups and their offsets, for metrics and the console.
 
 use std::collections::BTreeMap;
 
@@ -7,36 +7,36 @@ use ottla_protocol::ids::Timestamp;
 
 use crate::shard::GroupShard;
 
-/// A group at a glance.
+/// A group's type, state, size and epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupSummary {
-    /// Its id.
+    /// The group id.
     pub id: ByteString,
-    /// classic, consumer, share or streams.
+    /// The group type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
-    /// The name of its state.
+    /// The group's state, as ListGroups reports it.
     pub state: &'static str,
-    /// How many are in it.
+    /// The number of members.
     pub members: usize,
-    /// Its generation or epoch: it grows when members come, go or change what they read.
+    /// The generation or group epoch, which increases when members or subscriptions change.
     pub epoch: i32,
 }
 
-/// What a group has committed for a partition.
+/// A group's committed offset for one partition, with its commit time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedAt {
-    /// The topic.
+    /// The topic name.
     pub topic: ByteString,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
     /// The next offset to read.
     pub offset: i64,
-    /// When that was committed.
+    /// The commit timestamp.
     pub at: Timestamp,
 }
 
 impl GroupShard {
-    /// All groups, kind by kind.
+    /// Summarizes all groups of the shard, ordered by type and id.
     pub fn summaries(&self) -> impl Iterator<Item = GroupSummary> {
         let of = |id: &ByteString, kind, state, (members, epoch)| GroupSummary {
             id: id.clone(),
@@ -58,7 +58,7 @@ impl GroupShard {
         classic.chain(consumers).chain(shares).chain(streams)
     }
 
-    /// How many groups there are, by the name of their state.
+    /// Counts the shard's groups in each state.
     #[must_use]
     pub fn groups_by_state(&self) -> BTreeMap<&'static str, usize> {
         let mut counts = BTreeMap::new();
@@ -74,7 +74,7 @@ impl GroupShard {
         groups.flat_map(|group| group.partitions)
     }
 
-    /// What one group has committed.
+    /// Returns all committed offsets of `group`.
     #[must_use]
     pub fn committed_by(&self, group: &str) -> Vec<CommittedAt> {
         let topics = self.offsets.group(group).into_iter().flat_map(|offsets| &offsets.committed);

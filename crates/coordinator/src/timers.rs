@@ -1,36 +1,38 @@
-//! Deadlines as data: what has to happen in a shard when time passes.
+//! A shard's timers, stored as deadlines that `Machine::tick` polls. Kafka's counterpart is
+//! `CoordinatorTimer`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use ottla_protocol::ids::Monotonic;
 
-/// What happens at a deadline. There is at most one deadline per value.
+/// Identifies a timer of a group shard. Each value has at most one deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// A member of a group (or an id handed out that nobody joined with) has been silent too long.
+    /// The session timeout of a member, or of a pending member that has not joined yet.
     Session { group: ByteString, member: ByteString },
-    /// A member of a consumer group had to give partitions back by now.
+    /// The rebalance timeout of a consumer or streams group member that must revoke partitions or
+    /// tasks. For a classic member of a consumer group, the deadline to rejoin or sync.
     Revocation { group: ByteString, member: ByteString },
-    /// The first members of a streams group get their tasks.
+    /// The end of a streams group's initial rebalance delay.
     FirstTasks(ByteString),
-    /// A share group waits for the states of partitions.
+    /// The next attempt to initialize the state of a share group's partitions.
     ShareStates(ByteString),
-    /// A consumer group has become a classic one, whose members have yet to agree.
+    /// Starts the first rebalance of a group that was downgraded to the classic protocol.
     Rebalance(ByteString),
-    /// A consumer group was loaded with only classic members.
+    /// Downgrades a consumer group that was loaded with only classic members.
     Downgrade(ByteString),
-    /// The join phase of a group ends, or its initial delay may end.
+    /// The end of a classic group's join phase, or of one round of its initial rebalance delay.
     Join(ByteString),
-    /// Members that joined and did not sync are put out of the group.
+    /// The deadline for a classic group's members to send SyncGroup, after which they are removed.
     Sync(ByteString),
-    /// Look for expired offsets.
+    /// The periodic check for expired offsets.
     Cleanup,
-    /// Go on deleting the offsets of topics that are gone.
+    /// Writes the next batch of tombstones for the offsets of deleted topics.
     DeletedTopics,
 }
 
-/// The deadlines of one shard, by what happens at them.
+/// The timers of one shard, indexed by key and ordered by deadline.
 #[derive(Debug)]
 pub(crate) struct Timers<T> {
     queue: BTreeSet<(Monotonic, T)>,
@@ -40,8 +42,8 @@ pub(crate) struct Timers<T> {
 #[derive(Debug, Clone, Copy)]
 struct Deadline {
     at: Monotonic,
-    /// Its place in the queue. One that was postponed moves when that time has come: most members are heard of
-    /// many times before.
+    /// The time under which the timer is queued. A postponed timer is requeued only when this time
+    /// is reached, which makes renewing a session on each heartbeat cheap.
     queued: Monotonic,
 }
 
@@ -70,7 +72,8 @@ impl<T: Clone + Ord> Timers<T> {
         }
     }
 
-    /// Moves the deadline of `timer` to a later time. Returns whether it had one before that.
+    /// Postpones `timer` without requeueing it. Returns false, and changes nothing, if the timer is
+    /// not scheduled or is queued later than `at`.
     pub(crate) fn postpone(&mut self, timer: &T, at: Monotonic) -> bool {
         let known = self.deadlines.get_mut(timer).filter(|deadline| deadline.queued <= at);
         let Some(deadline) = known else { return false };
@@ -78,7 +81,7 @@ impl<T: Clone + Ord> Timers<T> {
         true
     }
 
-    /// Forgets `timer`.
+    /// Cancels `timer` if it is scheduled.
     pub(crate) fn cancel(&mut self, timer: T) {
         if let Some(old) = self.deadlines.remove(&timer) {
             self.queue.remove(&(old.queued, timer));
@@ -90,7 +93,7 @@ impl<T: Clone + Ord> Timers<T> {
         self.deadlines.contains_key(timer)
     }
 
-    /// The earliest deadline, or an earlier time at which one was.
+    /// The next time to poll. It precedes the earliest deadline if a timer was postponed.
     pub(crate) fn next(&self) -> Option<Monotonic> {
         self.queue.first().map(|(at, _)| *at)
     }
@@ -114,11 +117,11 @@ impl<T: Clone + Ord> Timers<T> {
     }
 }
 
-/// The backoff before a group retries a write that the log may have rejected.
+/// The delay before a timer retries a write whose append may have failed.
 pub(crate) const RETRY_MS: i64 = 5_000;
 
 impl Timers<Timer> {
-    /// Restarts a member's rebalance timeout, or stops it for `None`.
+    /// Restarts a member's rebalance timeout, or cancels it if `timeout_ms` is `None`.
     pub(crate) fn reset_revocation(
         &mut self,
         group: &ByteString,
@@ -133,8 +136,8 @@ impl Timers<Timer> {
         }
     }
 
-    /// Expires a member's session again later, in case the log rejects its removal. If the removal is
-    /// stored, the timer finds no member.
+    /// Expires a member's session again later, in case the log rejects its removal. If the removal
+    /// is stored, the timer finds no member.
     pub(crate) fn retry_removal(&mut self, group: &ByteString, id: &ByteString, now: Monotonic) {
         let timer = Timer::Session { group: group.clone(), member: id.clone() };
         self.set(timer, now.plus_millis(RETRY_MS));

@@ -1,7 +1,7 @@
-//! Groups whose records in the log have more than one type.
+//! Repairs groups whose records in the log have more than one group type.
 //!
-//! Earlier builds could change a group's type without writing the old type's tombstones. Such a log loads as one
-//! group, with all its offsets.
+//! Earlier releases could change a group's type without writing the old type's tombstones. Such a
+//! log loads as one group, with all its offsets.
 
 use bytestring::ByteString;
 
@@ -19,15 +19,16 @@ pub(crate) enum GroupType {
 }
 
 impl GroupShard {
-    /// Notes the type of a record that is being loaded, if its group also has another type.
+    /// During loading, records a conflict if group `id` already exists with a type other than
+    /// `kind`.
     pub(crate) fn note_type(&mut self, id: &ByteString, kind: GroupType) {
         if self.types_of(id).any(|(other, _)| other != kind) {
             self.type_conflicts.insert(detach(id), kind);
         }
     }
 
-    /// Keeps one type of each group: the one with members, or else the one of its last record. A share group always
-    /// stays, because its offsets depend on it.
+    /// Keeps one type of each group: the one with members, or else the one of its last record. A
+    /// share group always stays, because its offsets depend on it.
     ///
     /// Returns the tombstones of the other types. If their append fails, the next load repeats it.
     pub(crate) fn resolve_type_conflicts(&mut self) -> Vec<LogRecord> {

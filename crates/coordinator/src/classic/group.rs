@@ -1,4 +1,6 @@
-//! The state of one classic group and its members; bookkeeping without protocol decisions.
+//! The state of a classic group and its members, like Kafka's `ClassicGroup` and
+//! `ClassicGroupMember`. The counts of supported protocols and parked requests always match the
+//! members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,27 +14,27 @@ use ottla_protocol::messages::join_group_response::JoinGroupResponseMember;
 
 use crate::machine::{CommandContext, Ticket, detach, detach_bytes};
 
-/// The protocol type of groups whose members are consumers; only their metadata is understood.
+/// The protocol type of consumers, the only one whose member metadata the coordinator decodes.
 pub(crate) const CONSUMER: &str = "consumer";
 
 /// The names of a member's protocols, each with its metadata.
 pub(crate) type Protocols = Vec<(ByteString, Bytes)>;
 
-/// Where a classic group stands.
+/// The state of a classic group in the rebalance protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GroupState {
-    /// No members; perhaps offsets.
+    /// The group has no members, but may have committed offsets.
     Empty,
     /// Waiting for members to (re)join.
     PreparingRebalance,
     /// Waiting for the leader's assignment.
     CompletingRebalance,
-    /// Every member can have its assignment.
+    /// The rebalance is complete, and SyncGroup returns each member's assignment.
     Stable,
 }
 
 impl GroupState {
-    /// As Kafka prints it.
+    /// The state's name in DescribeGroups and ListGroups.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -55,15 +57,16 @@ pub(crate) struct Member {
     /// Protocols and their metadata, the preferred one first; names are unique.
     pub(crate) protocols: Protocols,
     pub(crate) assignment: Bytes,
-    /// A parked JoinGroup.
+    /// The member's JoinGroup request that waits for the join phase to complete.
     pub(crate) join: Option<Ticket>,
-    /// A parked SyncGroup.
+    /// The member's SyncGroup request that waits for the leader's assignment.
     pub(crate) sync: Option<Ticket>,
-    /// It has not been answered since it was added: it cannot send heartbeats yet.
+    /// Whether the member still waits for its first JoinGroup response, and so cannot heartbeat
+    /// yet.
     pub(crate) is_new: bool,
 }
 
-/// A classic group, or one that only holds offsets ("simple": no protocol type).
+/// A classic group. Without a protocol type it is a simple group, which only stores offsets.
 #[derive(Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: ByteString,
@@ -75,28 +78,29 @@ pub(crate) struct ClassicGroup {
     pub(crate) generation: i32,
     pub(crate) leader: Option<ByteString>,
     pub(crate) members: BTreeMap<ByteString, Member>,
-    /// Instance id to member id.
+    /// The current member id of each static member, by instance id.
     pub(crate) static_members: BTreeMap<ByteString, ByteString>,
-    /// Member ids handed out with MEMBER_ID_REQUIRED and not yet used (KIP-394).
+    /// Pending members: ids returned with MEMBER_ID_REQUIRED that have not joined yet (KIP-394).
     pub(crate) pending_joins: BTreeSet<ByteString>,
     /// Members of this generation that have not sent SyncGroup.
     pub(crate) pending_syncs: BTreeSet<ByteString>,
-    /// Someone joined during the current slice of the initial delay.
+    /// Whether a member joined during the current round of the initial rebalance delay.
     pub(crate) new_member_added: bool,
-    /// During the first rebalance of an empty group: the slice of the initial delay that runs, and
-    /// what may remain after it, in milliseconds.
+    /// During the initial rebalance delay: the length of the current round, and the maximum delay
+    /// that remains after it, in milliseconds.
     pub(crate) initial_delay: Option<(i32, i32)>,
     /// How many members support each protocol.
     supported: BTreeMap<ByteString, usize>,
-    /// Members with a parked JoinGroup.
+    /// The number of members that wait for a JoinGroup response.
     pub(super) awaiting_joins: usize,
     awaiting_syncs: usize,
-    /// The topics of a consumer group whose metadata could be read.
+    /// The topics that the members subscribe to; `None` if they are not consumers, or if a
+    /// subscription cannot be decoded.
     subscribed: Option<BTreeSet<ByteString>>,
 }
 
 impl Member {
-    /// A member as it asks to join.
+    /// Creates a member from its JoinGroup request.
     pub(crate) fn joining(request: &JoinGroupRequest, ctx: &CommandContext) -> Self {
         Self {
             instance: request.group_instance_id.as_ref().map(detach),
@@ -112,7 +116,8 @@ impl Member {
         }
     }
 
-    /// Whether the request says nothing new about protocols.
+    /// Whether `protocols` equals the member's current protocols, including their order and
+    /// metadata.
     pub(crate) fn matches(&self, protocols: &[JoinGroupRequestProtocol]) -> bool {
         self.protocols.len() == protocols.len()
             && self
@@ -122,14 +127,14 @@ impl Member {
                 .all(|((name, metadata), p)| *name == p.name && *metadata == p.metadata)
     }
 
-    /// What it said about `protocol`; empty if nothing.
+    /// The member's metadata for `protocol`; empty if the member does not support it.
     pub(crate) fn metadata(&self, protocol: &str) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| *name == *protocol);
         found.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 }
 
-/// Version 0 has no rebalance timeout: the session timeout serves.
+/// The request's rebalance timeout. JoinGroup version 0 has none, and uses the session timeout.
 pub(crate) fn rebalance_timeout(request: &JoinGroupRequest) -> i32 {
     match request.rebalance_timeout_ms {
         -1 => request.session_timeout_ms,
@@ -137,7 +142,7 @@ pub(crate) fn rebalance_timeout(request: &JoinGroupRequest) -> i32 {
     }
 }
 
-/// Copies that do not pin the frame; of a name given twice the first counts.
+/// Copies the protocols out of the request's buffer. Of duplicate names, the first is kept.
 pub(crate) fn own_protocols(protocols: &[JoinGroupRequestProtocol]) -> Protocols {
     let mut seen = BTreeSet::new();
     protocols
@@ -148,7 +153,7 @@ pub(crate) fn own_protocols(protocols: &[JoinGroupRequestProtocol]) -> Protocols
 }
 
 impl ClassicGroup {
-    /// An empty group.
+    /// Creates a group in the `Empty` state, at generation 0.
     pub(crate) fn new(id: ByteString, now: Timestamp) -> Self {
         Self {
             id,
@@ -189,7 +194,7 @@ impl ClassicGroup {
         self.state_since = now.wall;
     }
 
-    /// Whether a JoinGroup of this type and these protocols can be part of the group.
+    /// Whether a JoinGroup has the group's protocol type and a protocol that all members support.
     pub(crate) fn supports(&self, request: &JoinGroupRequest) -> bool {
         if self.is(GroupState::Empty) {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
@@ -219,7 +224,7 @@ impl ClassicGroup {
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// Adds a member; the first one leads and fixes the protocol type.
+    /// Adds a member. The first member becomes the leader and sets the group's protocol type.
     pub(crate) fn add(&mut self, id: ByteString, member: Member, protocol_type: &ByteString) {
         if self.members.is_empty() {
             self.protocol_type = Some(detach(protocol_type));
@@ -232,7 +237,7 @@ impl ClassicGroup {
         self.insert(id, member);
     }
 
-    /// Removes a member or a pending id. The next member leads if the leader went.
+    /// Removes a member or pending member. If it was the leader, another member becomes the leader.
     pub(crate) fn remove(&mut self, id: &str) -> Option<Member> {
         self.pending_joins.remove(id);
         self.pending_syncs.remove(id);
@@ -248,7 +253,7 @@ impl ClassicGroup {
         Some(member)
     }
 
-    /// Gives the member `old_id` the id `new_id`; it stays leader if it was.
+    /// Changes a static member's id from `old_id` to `new_id`. A leader stays the leader.
     pub(crate) fn rename(&mut self, old_id: &str, new_id: ByteString) {
         let Some((_, member)) = self.take_entry(old_id) else { return };
         if let Some(instance) = &member.instance {
@@ -263,7 +268,7 @@ impl ClassicGroup {
         self.insert(new_id, member);
     }
 
-    /// Changes a member through `change`, keeping the counts right.
+    /// Applies `change` to a member, and updates the counts of protocols and parked requests.
     pub(crate) fn update(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
         if let Some((id, mut member)) = self.take_entry(id) {
             change(&mut member);
@@ -271,7 +276,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Parks a JoinGroup. Returns one that was parked before it.
+    /// Holds a member's JoinGroup until the join phase ends. Returns the request that it replaces.
     pub(crate) fn park_join(&mut self, id: &str, ticket: Ticket) -> Option<Ticket> {
         let member = self.members.get_mut(id)?;
         let old = member.join.replace(ticket);
@@ -279,14 +284,14 @@ impl ClassicGroup {
         old
     }
 
-    /// Takes a parked JoinGroup.
+    /// Removes and returns the member's waiting JoinGroup, so that the caller can respond to it.
     pub(crate) fn unpark_join(&mut self, id: &str) -> Option<Ticket> {
         let ticket = self.members.get_mut(id)?.join.take()?;
         self.awaiting_joins -= 1;
         Some(ticket)
     }
 
-    /// Parks a SyncGroup. Returns one that was parked before it.
+    /// Holds a member's SyncGroup until the leader assigns. Returns the request that it replaces.
     pub(crate) fn park_sync(&mut self, id: &str, ticket: Ticket) -> Option<Ticket> {
         let member = self.members.get_mut(id)?;
         let old = member.sync.replace(ticket);
@@ -294,30 +299,30 @@ impl ClassicGroup {
         old
     }
 
-    /// Takes a parked SyncGroup.
+    /// Removes and returns the member's waiting SyncGroup, so that the caller can respond to it.
     pub(crate) fn unpark_sync(&mut self, id: &str) -> Option<Ticket> {
         let ticket = self.members.get_mut(id)?.sync.take()?;
         self.awaiting_syncs -= 1;
         Some(ticket)
     }
 
-    /// What counts against the bound on waiting: parked requests and unused member ids.
+    /// The number of parked requests and pending members, which `GroupConfig::waiting_max` limits.
     pub(crate) fn waiting(&self) -> usize {
         self.awaiting_joins + self.awaiting_syncs + self.pending_joins.len()
     }
 
-    /// Whether the join phase has nobody to wait for.
+    /// Whether every member has sent JoinGroup and no member is pending.
     pub(crate) fn all_joined(&self) -> bool {
         self.members.len() == self.awaiting_joins && self.pending_joins.is_empty()
     }
 
-    /// How long a rebalance may take: the longest timeout of a member, in milliseconds.
+    /// The group's rebalance timeout: the maximum over its members.
     pub(crate) fn rebalance_ms(&self) -> i32 {
         self.members.values().map(|m| m.rebalance_ms).max().unwrap_or(0)
     }
 
-    /// The protocol for the next generation: each member votes for the first of its own that all
-    /// support. Of equals the one the leader prefers.
+    /// Selects the next generation's protocol. Each member votes for its most preferred protocol
+    /// that all members support, and the leader's preference breaks ties.
     pub(crate) fn select_protocol(&self) -> Option<ByteString> {
         let all = self.members.len();
         let common = |name: &ByteString| self.supported.get(name) == Some(&all);
@@ -333,7 +338,8 @@ impl ClassicGroup {
         preferred.chain(votes.keys().copied()).find(|name| votes.get(name) == Some(&most)).cloned()
     }
 
-    /// Starts the next generation: of its members, or empty.
+    /// Increments the generation, and moves to `CompletingRebalance`, or to `Empty` without
+    /// members.
     pub(crate) fn next_generation(&mut self, now: Now) {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         if self.members.is_empty() {
@@ -347,7 +353,7 @@ impl ClassicGroup {
         self.compute_subscribed();
     }
 
-    /// The members as the leader of a generation is told.
+    /// The member list for the leader's JoinGroup response.
     pub(crate) fn for_leader(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol.clone().unwrap_or_default();
         self.members
@@ -365,8 +371,8 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Whether a member consumes `topic`: its offsets are not deleted then. A consumer group whose
-    /// metadata cannot be read counts as subscribed to everything.
+    /// Whether a member subscribes to `topic`, which protects its offsets from deletion. Consumers
+    /// whose subscription cannot be decoded count as subscribed to every topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed {
             Some(topics) => topics.contains(topic),
@@ -374,12 +380,12 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the topics of the members are known.
+    /// Whether the subscriptions of all members could be decoded.
     pub(crate) fn knows_subscription(&self) -> bool {
         self.subscribed.is_some()
     }
 
-    /// Reads the members' subscriptions for the protocol of this generation.
+    /// Recomputes the subscribed topics from the members' metadata for the selected protocol.
     pub(crate) fn compute_subscribed(&mut self) {
         self.subscribed = if !self.is_consumer_group() {
             None

@@ -1,4 +1,5 @@
-//! JoinGroup: who may enter, under which member id, and whether that starts a rebalance.
+//! JoinGroup for classic groups: admits members, generates member ids and triggers rebalances.
+//! Kafka's counterpart is `GroupMetadataManager.classicGroupJoin`.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -10,15 +11,16 @@ use crate::command::{GroupUndo, Undo};
 use crate::machine::{CommandContext, Ticket};
 use crate::records;
 
-/// From this version on a new dynamic member is first given an id to come back with (KIP-394).
+/// The first JoinGroup version in which a new dynamic member gets MEMBER_ID_REQUIRED (KIP-394).
 pub(crate) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
-/// From this version on a returning static leader learns the members and does not assign (KIP-814).
+/// The first JoinGroup version that tells a rejoining static leader to skip the assignment
+/// (KIP-814).
 pub(crate) const SKIP_ASSIGNMENT_FROM: i16 = 9;
 /// The longest part of a client or instance id that goes into a member id, so that the id still
 /// fits a string of 32,767 bytes.
 const MEMBER_ID_PREFIX_MAX: usize = 32_000;
 
-/// A JoinGroup on its way through the checks.
+/// A JoinGroup request with its ticket and context.
 #[derive(Clone, Copy)]
 pub(crate) struct Join<'a> {
     pub(crate) ticket: Ticket,
@@ -45,8 +47,9 @@ impl ClassicGroup {
         }
     }
 
-    /// An existing member may always rejoin; while members gather, those that have come count, so
-    /// that a group whose limit was lowered shrinks.
+    /// Whether `group.max.size` admits the member. During the join phase only members that have
+    /// rejoined count, so a group shrinks to a lowered limit. Otherwise existing members always
+    /// fit.
     fn has_room_for(&self, member_id: &str, size_max: usize) -> bool {
         let member = self.members.get(member_id);
         match self.state {
@@ -91,12 +94,13 @@ impl ClassicGroup {
         let leads = self.is_leader(id);
         match self.state {
             GroupState::PreparingRebalance => self.rejoin_and_rebalance(step, join, id),
-            // The same again: perhaps the answer got lost.
+            // The member may have missed the JoinGroup response, so repeat it.
             GroupState::CompletingRebalance if !changed => {
                 let response = self.joined(id, leads);
                 step.answer_join(ticket, response);
             }
-            // A leader that rejoins wants a new assignment, perhaps because topics changed.
+            // An unchanged follower gets the current generation. A leader's rejoin triggers a
+            // rebalance instead, because topic metadata may have changed.
             GroupState::Stable if !changed && !leads => {
                 let response = self.joined(id, false);
                 step.answer_join(ticket, response);
@@ -133,15 +137,16 @@ impl ClassicGroup {
         });
     }
 
-    /// Parks a JoinGroup. One that was parked before was retried: nobody waits for its answer.
+    /// Parks a member's JoinGroup. If it is a retry, the earlier request gets
+    /// REBALANCE_IN_PROGRESS.
     fn park(&mut self, step: &mut Step<'_>, ticket: Ticket, id: &ByteString) {
         if let Some(old) = self.park_join(id, ticket) {
             step.refuse_join(old, ErrorCode::RebalanceInProgress, id);
         }
     }
 
-    /// A static member came back without its member id: it gets a new one, the old is fenced. In a
-    /// stable group whose protocol stays the same nobody else notices (KIP-345).
+    /// Gives a restarted static member a new member id, and fences the old one. A stable group does
+    /// not rebalance unless its selected protocol would change (KIP-345).
     fn replace_static(
         &mut self,
         step: &mut Step<'_>,
@@ -173,7 +178,8 @@ impl ClassicGroup {
         if skips {
             response.skip_assignment = leads;
         } else {
-            // An old client that saw itself as leader would assign; the group is not rebalancing.
+            // Return the old leader id, so that a client without KIP-814 does not compute an
+            // assignment that the stable group would ignore.
             response.leader = old_leader.unwrap_or_default();
         }
         step.out.records.push(records::group_metadata(self));
@@ -186,7 +192,7 @@ impl ClassicGroup {
         step.answer_join(ticket, response);
     }
 
-    /// Takes a static member's new id back.
+    /// Rolls back a static member's replacement after a failed append.
     pub(crate) fn restore_static(
         &mut self,
         step: &mut Step<'_>,
@@ -201,7 +207,7 @@ impl ClassicGroup {
     }
 }
 
-/// A member id as Kafka makes them: the instance or client id and a random UUID.
+/// Generates a member id in Kafka's format: the instance or client id, and a random UUID.
 fn new_member_id(instance: Option<&ByteString>, ctx: &CommandContext) -> ByteString {
     let prefix = instance.unwrap_or(&ctx.client_id);
     let prefix = prefix.get(..prefix.floor_char_boundary(MEMBER_ID_PREFIX_MAX)).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Groups of the classic protocol: members elect a leader that assigns (KIP-62, KIP-345, KIP-394).
+//! Classic groups, in which one member, the leader, computes the assignment (KIP-62, KIP-345,
+//! KIP-394).
 
 mod group;
 mod join;

@@ -1,4 +1,5 @@
-//! The phases of a rebalance: gather members, start a generation, put out who does not follow.
+//! The phases and timeouts of a classic group's rebalance. Kafka's counterparts are
+//! `prepareRebalance` and `completeClassicGroupJoin` in `GroupMetadataManager`.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -12,30 +13,31 @@ use crate::machine::Ticket;
 use crate::records;
 use crate::timers::{Timer, Timers};
 
-/// How long a member that has never been answered may stay: it cannot send heartbeats while its
-/// JoinGroup is parked, and its client may be gone (KIP-394).
+/// How long a new member may wait for its first JoinGroup response. It cannot heartbeat meanwhile,
+/// so only this timeout detects that its client has died (KIP-394).
 pub(crate) const NEW_MEMBER_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
-/// The shortest extension of a join phase. A timer that restarted without a delay would never end its tick.
+/// The minimum time by which a join phase is extended. With a rebalance timeout of 0, the timer
+/// would otherwise fire endlessly within one tick.
 const JOIN_RETRY_MS_MIN: i32 = 100;
 
-/// What a step on one group can use and change outside of it.
+/// The shard's configuration, timers and output, borrowed for one operation on a classic group.
 pub(crate) struct Step<'a> {
     pub(crate) config: &'a GroupConfig,
     pub(crate) now: Now,
     pub(crate) timers: &'a mut Timers<Timer>,
     pub(crate) out: &'a mut Output,
-    /// Requests and member ids waiting in the whole shard when the step began.
+    /// The number of parked requests and pending members in the shard when the operation began.
     pub(crate) waiting: usize,
 }
 
 impl Step<'_> {
-    /// Sets `timer` to go off in `millis`.
+    /// Schedules `timer` to fire in `millis` milliseconds.
     pub(crate) fn set_timer(&mut self, timer: Timer, millis: i32) {
         self.timers.set(timer, self.now.monotonic.plus_millis(millis.into()));
     }
 
-    /// Whether no further request can be parked.
+    /// Whether the shard has reached its limit of parked requests and pending members.
     pub(crate) fn is_full(&self) -> bool {
         self.waiting >= self.config.waiting_max
     }
@@ -54,7 +56,7 @@ impl Step<'_> {
     }
 }
 
-/// A JoinGroup answered with an error.
+/// Builds a JoinGroup error response.
 pub(crate) fn join_error(error: ErrorCode, member_id: &ByteString) -> JoinGroupResponse {
     JoinGroupResponse {
         error_code: error.code(),
@@ -65,7 +67,8 @@ pub(crate) fn join_error(error: ErrorCode, member_id: &ByteString) -> JoinGroupR
 }
 
 impl ClassicGroup {
-    /// Starts a rebalance, or completes the one that gathers members if nobody is missing.
+    /// Starts a rebalance. If one is in its join phase, completes that phase once all members have
+    /// joined.
     pub(crate) fn rebalance(&mut self, step: &mut Step<'_>) {
         if self.is(GroupState::PreparingRebalance) {
             self.maybe_complete_join(step);
@@ -74,7 +77,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Starts to gather members. A group that was empty waits for more of them (KIP-134).
+    /// Starts the join phase. A group that was empty first waits for the initial rebalance delay
+    /// (KIP-134).
     pub(crate) fn prepare_rebalance(&mut self, step: &mut Step<'_>) {
         if self.is(GroupState::CompletingRebalance) {
             self.reset_assignments(step, ErrorCode::RebalanceInProgress);
@@ -94,7 +98,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Completes the join phase if nobody is missing and no initial delay runs.
+    /// Completes the join phase if all members have joined and the initial rebalance delay is over.
     pub(crate) fn maybe_complete_join(&mut self, step: &mut Step<'_>) {
         if self.is(GroupState::PreparingRebalance)
             && self.initial_delay.is_none()
@@ -104,7 +108,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The deadline of the join phase, or of a slice of the initial delay, has come.
+    /// Handles the join timer: extends the initial rebalance delay if members are still arriving,
+    /// and otherwise completes the join phase.
     pub(crate) fn on_join_deadline(&mut self, step: &mut Step<'_>) {
         if !self.is(GroupState::PreparingRebalance) {
             return;
@@ -120,7 +125,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Members that joined and did not sync in time are put out.
+    /// Removes the members that did not send SyncGroup within the rebalance timeout, and
+    /// rebalances.
     pub(crate) fn on_sync_deadline(&mut self, step: &mut Step<'_>) {
         let running = self.is(GroupState::CompletingRebalance) || self.is(GroupState::Stable);
         if !running || self.pending_syncs.is_empty() {
@@ -132,14 +138,15 @@ impl ClassicGroup {
         self.prepare_rebalance(step);
     }
 
-    /// A member, or an id handed out, has been silent for too long.
+    /// Handles the session timeout of a member or pending member.
     pub(crate) fn on_session_deadline(&mut self, step: &mut Step<'_>, id: &str) {
         if self.pending_joins.remove(id) {
             self.maybe_complete_join(step);
             return;
         }
         let Some(member) = self.members.get(id) else { return };
-        // Whoever waits for us is alive; but a new member's parked JoinGroup proves nothing.
+        // A member that waits for a response cannot heartbeat, so it does not expire. The exception
+        // is a new member, whose timer is `NEW_MEMBER_TIMEOUT_MS`.
         let waits = member.join.is_some() || member.sync.is_some();
         if member.is_new || !waits {
             self.evict(step, id);
@@ -147,7 +154,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member and answers what it has parked.
+    /// Removes a member, and fails its parked requests with UNKNOWN_MEMBER_ID.
     pub(crate) fn evict(&mut self, step: &mut Step<'_>, id: &str) {
         if let Some(ticket) = self.unpark_join(id) {
             step.refuse_join(ticket, ErrorCode::UnknownMemberId, &ByteString::new());
@@ -159,7 +166,7 @@ impl ClassicGroup {
         step.timers.cancel(self.session_timer(id));
     }
 
-    /// Gives a member its session timeout from now on.
+    /// Restarts a member's session timeout.
     pub(crate) fn renew_session(&self, step: &mut Step<'_>, id: &str) {
         if let Some((id, member)) = self.members.get_key_value(id) {
             let timer = Timer::Session { group: self.id.clone(), member: id.clone() };
@@ -171,7 +178,7 @@ impl ClassicGroup {
         Timer::Session { group: self.id.clone(), member: ByteString::from(id) }
     }
 
-    /// Takes back all assignments; parked SyncGroups get `error`.
+    /// Clears all members' assignments, and fails parked SyncGroup requests with `error`.
     pub(crate) fn reset_assignments(&mut self, step: &mut Step<'_>, error: ErrorCode) {
         let ids: Vec<ByteString> = self.members.keys().cloned().collect();
         for id in ids {
@@ -185,7 +192,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member learns about the current generation.
+    /// Builds a member's JoinGroup response for the current generation.
     pub(crate) fn joined(&self, id: &ByteString, tell_members: bool) -> JoinGroupResponse {
         JoinGroupResponse {
             generation_id: self.generation,
@@ -198,8 +205,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Ends the join phase: dynamic members that did not join are out, the rest is the next
-    /// generation.
+    /// Completes the join phase: removes the dynamic members that did not rejoin, and starts the
+    /// next generation.
     fn complete_join(&mut self, step: &mut Step<'_>) {
         step.timers.cancel(Timer::Join(self.id.clone()));
         self.initial_delay = None;
@@ -210,7 +217,8 @@ impl ClassicGroup {
             self.evict(step, &id);
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
-            // Only static members, none of which came back: they have until their session ends.
+            // Only static members remain, and none has rejoined. Wait until one does or their
+            // sessions expire.
             step.set_timer(
                 Timer::Join(self.id.clone()),
                 self.rebalance_ms().max(JOIN_RETRY_MS_MIN),
@@ -240,7 +248,7 @@ impl ClassicGroup {
         step.set_timer(Timer::Sync(self.id.clone()), self.rebalance_ms());
     }
 
-    /// Makes sure that the leader is one who joined. Returns false if nobody did.
+    /// Elects a new leader if the current one has not rejoined. Returns false if no member has.
     fn elect_joined_leader(&mut self) -> bool {
         let joined = |id: &ByteString| self.members.get(id).is_some_and(|m| m.join.is_some());
         if self.leader.as_ref().is_some_and(joined) {

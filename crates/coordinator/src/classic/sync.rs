@@ -1,4 +1,5 @@
-//! SyncGroup, Heartbeat and LeaveGroup.
+//! SyncGroup, Heartbeat and LeaveGroup for classic groups. Kafka's counterparts are
+//! `classicGroupSync`, `classicGroupHeartbeat` and `classicGroupLeave` in `GroupMetadataManager`.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use crate::records;
 use crate::timers::Timer;
 
 impl ClassicGroup {
-    /// Handles a SyncGroup: members wait, the leader's is stored and answers all.
+    /// Handles a SyncGroup. Followers wait until the leader's request delivers the assignment.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>, ticket: Ticket, request: &SyncGroupRequest) {
         if let Err(error) = self.check_sync(request) {
             return step.refuse_sync(ticket, error);
@@ -82,8 +83,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Stores the leader's assignment and answers all who wait for it. The group becomes stable
-    /// in [`ClassicGroup::apply_assignment`], when the record is in the log.
+    /// Writes the leader's assignment and responds to all parked SyncGroup requests. The group
+    /// becomes stable in [`ClassicGroup::apply_assignment`], after the append.
     fn assign(&mut self, step: &mut Step<'_>, request: &SyncGroupRequest) {
         let given: BTreeMap<&ByteString, &Bytes> =
             request.assignments.iter().map(|a| (&a.member_id, &a.assignment)).collect();
@@ -103,14 +104,14 @@ impl ClassicGroup {
         step.out.undo = Some(GroupUndo(Undo::Assignment(self.id.clone())));
     }
 
-    /// The record of `generation` with its assignments is in the log.
+    /// Moves the group to `Stable` once the assignment of `generation` has been appended.
     pub(crate) fn apply_assignment(&mut self, generation: i32) {
         if self.is(GroupState::CompletingRebalance) && generation == self.generation {
             self.state = GroupState::Stable;
         }
     }
 
-    /// Handles a Heartbeat.
+    /// Handles a Heartbeat: renews the member's session, and reports a rebalance in progress.
     pub(crate) fn heartbeat(&self, step: &mut Step<'_>, request: &HeartbeatRequest) -> ErrorCode {
         if let Err(error) =
             self.check_member(&request.member_id, request.group_instance_id.as_ref())
@@ -128,7 +129,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles a LeaveGroup: each member is answered, then the rest rebalances once.
+    /// Handles a LeaveGroup: removes each listed member, then triggers a single rebalance.
     pub(crate) fn leave(
         &mut self,
         step: &mut Step<'_>,
@@ -168,7 +169,7 @@ impl ClassicGroup {
     }
 }
 
-/// A member's part of a LeaveGroup answer.
+/// Builds a member's entry in a LeaveGroup response.
 pub(crate) fn left(who: &MemberIdentity, error: ErrorCode) -> MemberResponse {
     MemberResponse {
         member_id: who.member_id.clone(),

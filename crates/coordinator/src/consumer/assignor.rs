@@ -1,4 +1,5 @@
-//! Who is to read which partitions: the assignors of the coordinator.
+//! The server-side assignors of consumer groups, like Kafka's `UniformAssignor` and
+//! `RangeAssignor`. Each subscribed partition is assigned to exactly one of its subscribers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -8,20 +9,21 @@ use ottla_protocol::Uuid;
 
 use super::Partitions;
 
-/// Passes over all partitions that even out loads, at most. One is enough where all read the same.
+/// The maximum number of balancing passes. One suffices if all members have the same subscription.
 const PASSES_MAX: usize = 100;
 
-/// How partitions are given to members.
+/// A server-side strategy for assigning partitions to the members of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
-    /// Evenly, and where they are.
+    /// Balances partition counts across members, and keeps partitions with their owners if
+    /// possible.
     Uniform,
-    /// Of each topic a stretch for each member, in the order of their ids.
+    /// Gives each member a contiguous range of each topic, in the order of instance and member ids.
     Range,
 }
 
 impl Assignor {
-    /// By its name, or the name of the class that does this in Kafka.
+    /// Looks up an assignor by its name or by Kafka's class name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name.rsplit('.').next()? {
@@ -31,7 +33,7 @@ impl Assignor {
         }
     }
 
-    /// The name that members ask for.
+    /// The name by which members select the assignor (`group.remote.assignor`).
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -40,8 +42,8 @@ impl Assignor {
         }
     }
 
-    /// What each member is to have, in the order of the members. `topics` says how many partitions each
-    /// topic has.
+    /// Returns the target assignments of `members`, in their order. `topics` has the partition
+    /// count of each topic.
     pub(crate) fn assign(
         self,
         members: &[MemberSpec<'_>],
@@ -58,21 +60,21 @@ impl Assignor {
 pub(crate) struct MemberSpec<'a> {
     pub(crate) id: &'a ByteString,
     pub(crate) instance: Option<&'a ByteString>,
-    /// The topics it reads, in order. Members that read the same share one list.
+    /// The sorted ids of the subscribed topics. Members with equal subscriptions share one list.
     pub(crate) topics: Rc<[Uuid]>,
-    /// What it was to have until now.
+    /// The member's previous target assignment.
     pub(crate) target: Option<&'a Partitions>,
 }
 
-/// Members that read the same, by how many partitions they have.
+/// The members that share a subscription, as (partition count, member index), least loaded first.
 type Loads = BTreeSet<(usize, usize)>;
 
 struct Balance {
-    /// Of each member.
+    /// The number of partitions assigned to each member, by member index.
     loads: Vec<usize>,
     classes: Vec<Loads>,
     class_of: Vec<usize>,
-    /// Which classes read a topic.
+    /// For each topic, the indexes in `classes` of the subscriptions that include it.
     readers: BTreeMap<Uuid, Vec<usize>>,
     owners: BTreeMap<(Uuid, i32), usize>,
 }
@@ -99,7 +101,8 @@ fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Part
             }
         }
     }
-    // Take only the surplus first: a member that fell below its quota would be refilled from the others.
+    // First move only the partitions above the quota. A member that fell below its quota would have
+    // to take partitions from other members, which causes needless moves.
     let quota = balance.owners.len() / members.len().max(1);
     balance.even_out(quota + 1);
     balance.even_out(quota);
@@ -139,7 +142,7 @@ impl Balance {
         Self { loads: vec![0; members.len()], classes, class_of, readers, owners: BTreeMap::new() }
     }
 
-    /// The member with the fewest partitions among those that read a topic, and how many it has.
+    /// The partition count and index of the least loaded subscriber of `topic`.
     fn least(&self, topic: Uuid) -> Option<(usize, usize)> {
         let classes = self.readers.get(&topic)?.iter().filter_map(|class| self.classes.get(*class));
         classes.filter_map(|loads| loads.first().copied()).min()
@@ -164,8 +167,8 @@ impl Balance {
         *slot = load;
     }
 
-    /// Moves partitions from members with more than `keep` to members with at least two fewer, starting with
-    /// the last partition. Returns whether any moved.
+    /// Moves partitions from members with more than `keep` to members with at least two fewer,
+    /// starting with the last partition. Returns whether any moved.
     fn even_out(&mut self, keep: usize) -> bool {
         let keys: Vec<(Uuid, i32)> = self.owners.keys().rev().copied().collect();
         let mut moved = false;
@@ -184,7 +187,7 @@ impl Balance {
 
 fn range(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitions> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    // Static members first, by the name that stays.
+    // Static members come first, ordered by instance id, so that a restart keeps their ranges.
     order.sort_by_key(|index| {
         members.get(*index).map(|member| (member.instance.is_none(), member.instance, member.id))
     });

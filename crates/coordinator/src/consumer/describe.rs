@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe (KIP-848).
+//! ConsumerGroupDescribe (KIP-848), like Kafka's `ConsumerGroup.asDescribedGroup`.
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
@@ -10,7 +10,7 @@ use ottla_protocol::messages::consumer_group_describe_response::{
 use super::{ConsumerGroup, Partitions};
 use crate::shard::GroupShard;
 
-/// The kinds of members, as the response numbers them.
+/// The values of `MemberType` in the response.
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
@@ -67,7 +67,7 @@ impl ConsumerGroup {
     }
 }
 
-/// A topic that is gone has no name to give.
+/// Converts an assignment for the response. Deleted topics are omitted, because they have no name.
 fn assignment(image: &Image, partitions: &Partitions) -> Assignment {
     let topics = partitions.iter().filter_map(|(topic_id, partitions)| {
         let topic_name = ByteString::from(&*image.topic_by_id(*topic_id)?.name);
@@ -77,7 +77,7 @@ fn assignment(image: &Image, partitions: &Partitions) -> Assignment {
     Assignment { topic_partitions: topics.collect(), ..Default::default() }
 }
 
-/// The description of a group that cannot be described.
+/// Builds a group's entry in a ConsumerGroupDescribe response for the error `code`.
 pub(crate) fn undescribed(id: &ByteString, code: i16) -> DescribedGroup {
     let is_missing = code == ErrorCode::GroupIdNotFound.code();
     DescribedGroup {

@@ -1,7 +1,8 @@
-//! The conversion of a consumer group to a classic group, when its last member of the consumer protocol leaves or
-//! is replaced (KIP-848).
+//! Downgrades a consumer group to a classic group when its last consumer-protocol member leaves or
+//! is replaced (KIP-848), like Kafka's `GroupMetadataManager.convertToClassicGroup`.
 //!
-//! A classic group that is stored with members but no leader has to rebalance, also after a coordinator change.
+//! A classic group that is stored with members but no leader must rebalance, even after a
+//! coordinator change.
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
@@ -18,7 +19,7 @@ use crate::shard::GroupShard;
 use crate::timers::{RETRY_MS, Timer};
 
 impl GroupShard {
-    /// Removes members, and downgrades the group if all others use the classic protocol.
+    /// Removes members, and downgrades the group if all remaining members use the classic protocol.
     pub(super) fn take_out(
         &self,
         group_id: &ByteString,
@@ -40,10 +41,11 @@ impl GroupShard {
         }
     }
 
-    /// Downgrades the group if the JoinGroup is for a known instance and all other members use the classic protocol.
+    /// Downgrades the group if the JoinGroup is for a known instance and all other members use the
+    /// classic protocol.
     ///
-    /// If no rebalance is needed, the member becomes the leader, like a static leader that restarts (KIP-814), so
-    /// that it watches for added partitions.
+    /// If no rebalance is needed, the member becomes the leader, like a static leader that restarts
+    /// (KIP-814), so that it watches for added partitions.
     pub(super) fn downgrade_on_join(
         &self,
         request: &JoinGroupRequest,
@@ -75,8 +77,8 @@ impl GroupShard {
         Some(JoinGroupResponse { leader, skip_assignment, ..classic.joined(id, skip_assignment) })
     }
 
-    /// Downgrades a group that an earlier build or migration policy left with only classic members. None of them
-    /// leads it, so nobody watches for added partitions.
+    /// Downgrades a loaded consumer group that has only classic members, as an earlier release or
+    /// migration policy can leave. Such a group has no leader that watches for added partitions.
     pub(crate) fn downgrade_loaded(
         &mut self,
         id: ByteString,
@@ -85,7 +87,7 @@ impl GroupShard {
     ) {
         if self.consumers.get(&id).is_some_and(|group| self.needs_downgrade(group)) {
             self.take_out(&id, &[], now, records);
-            // If the append succeeds, the retry finds no consumer group.
+            // Retry in case the append fails. After a successful downgrade the timer does nothing.
             self.timers.set(Timer::Downgrade(id), now.monotonic.plus_millis(RETRY_MS));
         }
     }
@@ -101,7 +103,8 @@ impl GroupShard {
 }
 
 impl ConsumerGroup {
-    /// Whether the target assignment is up to date and every member has reached it. `replaced` may have any epoch.
+    /// Whether the target assignment is up to date and every member has reached it. `replaced` may
+    /// have any epoch.
     fn is_reconciled(&self, replaced: &ByteString, image: &Image) -> bool {
         let names = subscription::names(self.members.values(), &self.expressions);
         self.epoch == self.assignment_epoch
@@ -114,7 +117,8 @@ impl ConsumerGroup {
             })
     }
 
-    /// The classic group of all members but `gone`; `None` if one of them uses the consumer protocol.
+    /// Converts the group, without the `removed` members, to a classic group. Returns `None` if a
+    /// remaining member uses the consumer protocol.
     fn to_classic(
         &self,
         id: &ByteString,

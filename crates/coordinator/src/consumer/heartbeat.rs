@@ -1,4 +1,6 @@
-//! ConsumerGroupHeartbeat (KIP-848): a member joins, moves on, stays or leaves.
+//! ConsumerGroupHeartbeat (KIP-848): updates the member, the group epoch and the target assignment,
+//! then reconciles the member. Kafka's counterpart is
+//! `GroupMetadataManager.consumerGroupHeartbeat`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -29,9 +31,9 @@ use crate::pattern::{Alphabet, COMPILED_BYTES_MAX, PATTERN_BYTES_MAX, whole_matc
 use crate::shard::{GroupShard, abandon};
 use crate::timers::Timer;
 
-/// From this version on clients make their member ids (KIP-1082).
+/// The first version in which clients generate their member ids (KIP-1082).
 const MEMBER_ID_FROM: i16 = 1;
-/// Expressions of a group are not resolved more often, whatever becomes of the metadata.
+/// The minimum interval between resolutions of a group's regexes after metadata changes.
 const RESOLVE_MS: i64 = 1_000;
 
 /// A ConsumerGroupHeartbeat with its context. A classic member's JoinGroup is converted to one.
@@ -39,20 +41,21 @@ pub(super) struct Heartbeat<'a> {
     pub(super) request: &'a Request,
     pub(super) filter: &'a TopicFilter,
     pub(super) ctx: &'a CommandContext,
-    /// What else there is to know of a member of the classic protocol.
+    /// The session timeout and protocols of a member that uses the classic protocol.
     pub(super) classic: Option<ClassicMemberMetadata>,
 }
 
-/// What a heartbeat makes of its group, before anything is stored.
+/// The inputs for computing a heartbeat's records. The group changes only when they are replayed.
 struct Plan<'a> {
     group: &'a ConsumerGroup,
     group_id: &'a ByteString,
     member_id: &'a ByteString,
-    /// The id under which the member was known: another one if a static member came back.
+    /// The member's id in the stored group: `None` for a new member, and the old id for a static
+    /// member that is being replaced.
     known_as: Option<&'a ByteString>,
     member: &'a Member,
     image: &'a Image,
-    /// Whether the group was compared with the metadata of today.
+    /// Whether the group has already been checked against the current metadata image.
     is_seen: bool,
     /// Whether the group has no records yet.
     is_new: bool,
@@ -63,25 +66,25 @@ struct Plan<'a> {
 struct GroupUpdate {
     epoch: i32,
     assignment_epoch: i32,
-    /// What the member is to have, if that was computed anew.
+    /// The member's target assignment, if this heartbeat computed a new one.
     new_target: Option<Partitions>,
-    /// If they were looked at.
+    /// The group's resolved regexes; `None` if the heartbeat did not need to check them.
     expressions: Option<Expressions>,
-    /// Whether the group fits the metadata of today.
+    /// Whether the group now reflects the current metadata image.
     is_seen: bool,
 }
 
-/// The answer of a heartbeat, and what follows for the timers.
+/// A heartbeat's response, with its effects on timers and on state that is not persisted.
 #[derive(Default)]
 pub(super) struct Step {
     pub(super) response: ConsumerGroupHeartbeatResponse,
     member_id: ByteString,
-    /// After how many milliseconds of silence it is put out. `None`: it leaves; its timer will find nobody,
-    /// or a member whose leaving was not stored.
+    /// The session timeout to restart; `None` for a member that leaves. That member's old timer
+    /// keeps running, so it still expires if the append fails.
     session_ms: Option<i32>,
-    /// Whether the group fits the metadata of today.
+    /// Whether the stored group reflects the current metadata image.
     is_seen: bool,
-    /// Whether its expressions were resolved.
+    /// Whether this heartbeat resolved the group's regexes against a new metadata image.
     is_resolved: bool,
 }
 
@@ -104,7 +107,8 @@ impl GroupShard {
             Ok(step) => {
                 out.records = records;
                 self.after_visit(&request.group_id, &step, ctx.now);
-                // Who waits in a classic group that has just become another joins again.
+                // If this heartbeat upgrades a classic group, members with parked requests must
+                // rejoin.
                 self.with_group(&request.group_id, ctx.now, out, |group, step| {
                     abandon(group, step, ErrorCode::RebalanceInProgress);
                 });
@@ -118,7 +122,7 @@ impl GroupShard {
         }
     }
 
-    /// Renews the member's session, and notes which metadata the group was compared with.
+    /// Renews the member's session, and remembers the metadata image that the group reflects.
     pub(super) fn after_visit(&mut self, group: &ByteString, step: &Step, now: Now) {
         let member = &step.member_id;
         if let Some(millis) = step.session_ms {
@@ -253,7 +257,7 @@ impl GroupShard {
         }
     }
 
-    /// The group that a first member makes, perhaps of a classic one.
+    /// Creates the consumer group for its first member, replacing or upgrading any classic group.
     fn admit_consumer_group(
         &self,
         request: &Request,
@@ -314,8 +318,8 @@ impl GroupShard {
         Ok(Step { response, member_id: member_id.clone(), ..Step::default() })
     }
 
-    /// A member was silent too long, or did not give partitions back in time. Returns whether there is
-    /// such a group.
+    /// A member was silent too long, or did not give partitions back in time. Returns whether there
+    /// is such a group.
     pub(crate) fn put_out(
         &mut self,
         group: &ByteString,
@@ -331,7 +335,8 @@ impl GroupShard {
         true
     }
 
-    /// Starts the timers of all members anew: nobody knows how long they have been silent.
+    /// After loading, gives each consumer group member a full session timeout, and schedules
+    /// rebalance timeouts and pending downgrades.
     pub(crate) fn expect_consumers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.consumers {
@@ -355,8 +360,8 @@ impl GroupShard {
 }
 
 impl ConsumerGroup {
-    /// The id under which the group knows the requesting member; `None` for a new member. For a static member
-    /// that rejoins, it differs from the id in the request.
+    /// The id under which the group knows the requesting member; `None` for a new member. For a
+    /// static member that rejoins, it differs from the id in the request.
     fn resolve_member_id<'a>(
         &'a self,
         heartbeat: &Heartbeat<'_>,
@@ -449,7 +454,7 @@ impl ConsumerGroup {
         Err(Rejection(ErrorCode::FencedMemberEpoch, message))
     }
 
-    /// The records that take members away.
+    /// Adds the records that remove members and their unused regexes, and bump the group epoch.
     pub(super) fn remove(
         &self,
         group_id: &ByteString,
@@ -470,12 +475,12 @@ impl ConsumerGroup {
         let hash = subscription::metadata_hash(image, &subscription::names(others(), &expressions));
         to.push(records::group(group_id, self.epoch.saturating_add(1), hash));
         if others().next().is_none() {
-            // The next member need not wait.
+            // Reset the assignment timestamp, so that the next member is assigned without delay.
             to.push(records::assignment(group_id, self.epoch.saturating_add(1), 0));
         }
     }
 
-    /// The assignor that most members ask for.
+    /// The server-side assignor that the most members request.
     pub(super) fn preferred_assignor(&self) -> Option<&ByteString> {
         preferred(self.members.values())
     }
@@ -489,7 +494,7 @@ fn preferred<'a>(members: impl Iterator<Item = &'a Member>) -> Option<&'a ByteSt
     votes.into_iter().max_by_key(|(_, count)| *count).map(|(name, _)| name)
 }
 
-/// The member as it describes itself; what it leaves out is as before.
+/// Applies a heartbeat to the member's metadata. Fields that the request omits keep their values.
 fn described_by<'a>(heartbeat: &Heartbeat<'_>, before: Option<&'a Member>) -> Cow<'a, Member> {
     let Heartbeat { request, ctx, .. } = heartbeat;
     if let Some(before) = before.filter(|before| heartbeat.says_nothing_new(before)) {
@@ -522,7 +527,7 @@ fn described_by<'a>(heartbeat: &Heartbeat<'_>, before: Option<&'a Member>) -> Co
 }
 
 impl Heartbeat<'_> {
-    /// Whether the member is as it was, like nearly always.
+    /// Whether the heartbeat leaves the member's metadata unchanged, which is the common case.
     fn says_nothing_new(&self, before: &Member) -> bool {
         let Heartbeat { request, ctx, classic, .. } = self;
         (request.instance_id.is_none() || request.instance_id == before.instance_id)
@@ -538,7 +543,7 @@ impl Heartbeat<'_> {
 }
 
 impl Plan<'_> {
-    /// Makes the records of a heartbeat behind that of the member itself, and its answer.
+    /// Adds the heartbeat's group and assignment records, and builds its response.
     fn carry_out(
         &self,
         heartbeat: &Heartbeat<'_>,
@@ -573,14 +578,14 @@ impl Plan<'_> {
             response,
             member_id: self.member_id.clone(),
             session_ms: Some(session_of(self.member, times)),
-            // What was to be stored may not be: the next heartbeat looks again.
+            // The append of a new group epoch may fail, so the next heartbeat must check again.
             is_seen: is_seen && epoch == self.group.epoch,
             is_resolved: is_seen && !self.is_seen,
         }
     }
 
-    /// Compares the group with the metadata and the member's heartbeat, and computes a new target assignment
-    /// if one is due.
+    /// Bumps the group epoch if subscriptions, topic metadata or the preferred assignor changed,
+    /// and computes a new target assignment if one is due.
     fn update_group(
         &self,
         heartbeat: &Heartbeat<'_>,
@@ -635,7 +640,7 @@ impl Plan<'_> {
         GroupUpdate { expressions: Some(resolved), is_seen, ..news }
     }
 
-    /// The members as they are with this heartbeat, in the order of their ids.
+    /// The group's members with this heartbeat applied, sorted by member id.
     fn members(&self) -> Vec<(&ByteString, &Member)> {
         let mut members: Vec<_> = self.group.members.iter().collect();
         for id in self.known_as.into_iter().chain([self.member_id]) {
@@ -648,7 +653,8 @@ impl Plan<'_> {
         members
     }
 
-    /// What the members' expressions match today, and whether that was looked at.
+    /// Resolves the members' regexes if one is new or a refresh is due. Returns the matching
+    /// topics, and whether they reflect the current metadata image.
     fn resolve(
         &self,
         members: &[(&ByteString, &Member)],
@@ -682,7 +688,7 @@ impl Plan<'_> {
         (expressions, true)
     }
 
-    /// Computes all targets. Returns the one of this member.
+    /// Computes the group's target assignment and adds its records. Returns this member's target.
     fn assign(
         &self,
         assignor: Assignor,
@@ -719,7 +725,8 @@ impl Plan<'_> {
         own
     }
 
-    /// Moves the member a step on. Returns what it has, and whether that is something else than before.
+    /// Moves the member one step towards its target assignment. Returns its current assignment, and
+    /// whether the assigned partitions changed.
     fn reconcile(
         &self,
         request: &Request,
@@ -737,7 +744,7 @@ impl Plan<'_> {
         };
         let matched = subscription::expression(self.member).and_then(|text| expressions.get(text));
         let reads = |topic: Uuid| {
-            // A topic that is gone goes with the next targets.
+            // A deleted topic is revoked with the next target assignment.
             self.image.topic_by_id(topic).is_none_or(|topic| {
                 let is_in = |names: &[ByteString]| {
                     names.binary_search_by(|name| (**name).cmp(&*topic.name)).is_ok()
@@ -769,13 +776,14 @@ pub(super) fn partitions(assigned: &Assigned) -> impl Iterator<Item = (&Uuid, &i
     assigned.iter().flat_map(|(topic, of)| of.keys().map(move |partition| (topic, partition)))
 }
 
-/// A member of the classic protocol says itself how long it may be silent.
+/// The member's session timeout: its own if it uses the classic protocol, otherwise the group's.
 fn session_of(member: &Member, times: Times) -> i32 {
     let classic = member.classic_member_metadata.as_ref();
     classic.map_or(times.session_ms, |classic| classic.session_timeout_ms)
 }
 
-/// Whether a member says all about itself, as after an error: then it is told all.
+/// Whether the request sets all fields, as a client does after an error or a timeout. The response
+/// then repeats the assignment.
 fn is_full(request: &Request) -> bool {
     request.rebalance_timeout_ms != -1
         && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())

@@ -1,8 +1,8 @@
-//! Consumer groups with members of the classic protocol: how a group changes from one protocol to the
-//! other while it has members (KIP-848).
+//! Online migration (KIP-848): upgrades classic groups, and serves the classic members of consumer
+//! groups, like the `classicGroup*ToConsumerGroup` methods of Kafka's `GroupMetadataManager`.
 //!
-//! A JoinGroup stands for a heartbeat that joins, a SyncGroup tells the member what it has, and a
-//! Heartbeat whether it has to join again to get further.
+//! JoinGroup acts as a ConsumerGroupHeartbeat, SyncGroup returns the member's current assignment,
+//! and Heartbeat tells the member when it must rejoin to continue reconciling.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,12 +41,13 @@ use crate::timers::Timer;
 pub(super) const CONSUMER: ByteString = ByteString::from_static("consumer");
 
 impl GroupShard {
-    /// Whether a group has members of the consumer protocol, so that those of the classic one are guests.
+    /// Whether `id` is a non-empty consumer group, which then also serves classic-protocol
+    /// requests.
     pub(crate) fn is_live_consumer_group(&self, id: &str) -> bool {
         self.consumers.get(id).is_some_and(|group| !group.is_empty())
     }
 
-    /// Handles a JoinGroup for a live consumer group. There is nobody to wait for.
+    /// Handles a JoinGroup for a non-empty consumer group. It does not wait for other members.
     pub(crate) fn join_consumers(
         &mut self,
         ticket: Ticket,
@@ -140,7 +141,8 @@ impl GroupShard {
         })
     }
 
-    /// Tells a guest what it has, whoever sent assignments.
+    /// Handles a SyncGroup for a consumer group: returns the member's current assignment, and
+    /// ignores any assignments in the request.
     pub(crate) fn sync_consumer(
         &mut self,
         request: &SyncGroupRequest,
@@ -177,7 +179,8 @@ impl GroupShard {
         }
     }
 
-    /// A guest is alive, and told to join again if that gets it further.
+    /// Handles a Heartbeat for a consumer group. REBALANCE_IN_PROGRESS tells the classic member to
+    /// rejoin, so that it can continue reconciling.
     pub(crate) fn heartbeat_of_guest(&mut self, request: &HeartbeatRequest, now: Now) -> ErrorCode {
         let (group_id, id) = (&request.group_id, &request.member_id);
         let instance = request.group_instance_id.as_ref();
@@ -204,7 +207,7 @@ impl GroupShard {
         ErrorCode::RebalanceInProgress
     }
 
-    /// Members leave by LeaveGroup, whichever protocol they speak.
+    /// Handles a LeaveGroup for a consumer group. It can remove members of either protocol.
     pub(crate) fn leave_consumers(
         &mut self,
         group_id: &ByteString,
@@ -235,8 +238,9 @@ impl GroupShard {
         answers
     }
 
-    /// The consumer group that a live classic one becomes, after the records that make it one. `None`: its
-    /// members do not speak the protocol of consumers, or assign partitions in a way of their own.
+    /// Converts a non-empty classic group to a consumer group, and adds its records. Returns `None`
+    /// if the settings forbid that, or the members are not consumers, or they use a custom
+    /// assignor.
     pub(super) fn upgraded(
         &self,
         classic: &ClassicGroup,
@@ -268,7 +272,8 @@ impl GroupShard {
             && names.iter().filter_map(|name| image.topic(name)).all(|topic| {
                 topic.partitions().all(|(index, _)| assigned.contains(&(&topic.id, &index.0)))
             });
-        // Replacing a static member does not cause a new assignment, but a different hash does.
+        // Store a wrong hash for an incomplete assignment, to force a new target assignment.
+        // Replacing a static member would not bump the group epoch by itself.
         let hash = super::subscription::metadata_hash(&image, &names);
         group.metadata_hash = if is_complete { hash } else { !hash };
         records.push(records::group(id, epoch, group.metadata_hash));
@@ -329,7 +334,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether all members of the classic protocol support one of the protocols.
+    /// Whether the request has a protocol that all classic members of the group support.
     fn shares_protocol(&self, request: &JoinGroupRequest) -> bool {
         let others: Vec<&ClassicMemberMetadata> = self
             .members
@@ -369,7 +374,7 @@ fn classic_metadata(request: &JoinGroupRequest) -> ClassicMemberMetadata {
     }
 }
 
-/// A classic member as a member of a consumer group; `None` if its subscription is malformed.
+/// Converts a classic member to a consumer group member; `None` if its subscription is malformed.
 fn upgraded_member(
     member: &Member,
     protocol: Option<&ByteString>,
@@ -429,7 +434,8 @@ pub(super) fn encode_assignment(
     [&version.to_be_bytes(), &*body].concat().into()
 }
 
-/// `None`: these are no partitions, or there is more to them.
+/// Decodes a classic member's assignment. Returns `None` if it is malformed or has user data, which
+/// an upgrade would lose.
 fn decode_assignment(image: &Image, bytes: &Bytes, epoch: i32) -> Option<Assigned> {
     let Some(version) = bytes.first_chunk() else { return Some(Assigned::new()) };
     let version = i16::from_be_bytes(*version).clamp(0, PROTOCOL_VERSION_MAX);

@@ -1,8 +1,8 @@
-//! Consumer groups (KIP-848): the coordinator assigns partitions, and each member moves towards its part
-//! with its own heartbeats.
+//! Consumer groups (KIP-848), like Kafka's `ConsumerGroup`. The coordinator computes a target
+//! assignment, and each member reconciles with it through its own heartbeats.
 //!
-//! A group is what its records say: a heartbeat computes records from it, and [`ConsumerGroup::apply`],
-//! which running and loading share, is all that changes it.
+//! A heartbeat only produces records: persistent state changes in [`ConsumerGroup::apply`], both
+//! when serving and when loading. A partition has at most one owner at any time.
 
 mod assignor;
 mod describe;
@@ -32,7 +32,7 @@ use crate::commit::Committer;
 use crate::heartbeat::{AWAY, FIRST_EPOCH};
 use crate::machine::LogRecord;
 
-/// Partitions by topic.
+/// Partition indexes by topic id.
 pub(crate) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 /// Partitions by topic, with the epochs in which they were assigned.
 pub(crate) type Assigned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
@@ -54,13 +54,13 @@ pub(crate) struct ConsumerGroup {
     targets: BTreeMap<ByteString, Partitions>,
     current: BTreeMap<ByteString, MemberAssignment>,
     expressions: Expressions,
-    /// The member that has a partition, and perhaps has yet to give it back.
+    /// The member that owns each partition, including partitions that are pending revocation.
     owners: BTreeMap<(Uuid, i32), ByteString>,
     /// Member ids by instance id.
     instances: BTreeMap<ByteString, ByteString>,
     /// Which metadata the group was last compared with; not stored.
     seen: u64,
-    /// When its expressions were last resolved; not stored.
+    /// When the group's regexes were last resolved. Not persisted.
     resolved: Monotonic,
 }
 
@@ -88,13 +88,13 @@ impl MemberState {
 /// A member's current assignment, with its epochs and reconciliation state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct MemberAssignment {
-    /// The assignment epoch that it has reached; 0: none yet.
+    /// The member epoch: the assignment epoch that the member has reached, or 0 for a new member.
     epoch: i32,
-    /// Its epoch before that, in which it asks again if an answer was lost.
+    /// The previous member epoch, which the member sends again if it missed a response.
     previous: i32,
     progress: MemberState,
     assigned: Assigned,
-    /// What it has to give back.
+    /// The partitions that are pending revocation.
     revoking: Assigned,
 }
 
@@ -139,7 +139,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Applies a record.
+    /// Replays one of the group's records.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
             Change::Group(Some(value)) => {
@@ -207,7 +207,7 @@ impl ConsumerGroup {
         self.members.is_empty()
     }
 
-    /// The state by its name (KIP-848).
+    /// The group's state, as ListGroups and ConsumerGroupDescribe report it (KIP-848).
     pub(crate) fn state(&self) -> &'static str {
         let is_stable = |id: &ByteString| {
             self.current.get(id).is_some_and(|current| {
@@ -230,7 +230,8 @@ impl ConsumerGroup {
         names.chain(self.expressions.values().flatten()).any(|name| *name == topic)
     }
 
-    /// Whether a commit may go on; [`ConsumerGroup::may_commit`] has the last word on each partition.
+    /// Whether a commit may go on; [`ConsumerGroup::may_commit`] has the last word on each
+    /// partition.
     pub(crate) fn check_commit(&self, who: &Committer<'_>) -> Result<(), ErrorCode> {
         if (who.generation < 0 && self.members.is_empty()) || who.is_anonymous_producer() {
             return Ok(());

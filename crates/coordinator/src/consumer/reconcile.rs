@@ -1,5 +1,5 @@
-//! How a member gets from what it has to what it is to have: it gives back first, and takes a partition
-//! only when the member before it has given it back.
+//! Moves a member towards its target assignment, like Kafka's `CurrentAssignmentBuilder`. A member
+//! revokes partitions first, and gets a partition only after its previous owner has revoked it.
 
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
@@ -8,14 +8,14 @@ use super::{Assigned, MemberAssignment, MemberState, Partitions};
 
 /// The inputs of one reconciliation step: the member's target assignment and its heartbeat.
 pub(crate) struct Reconciliation<'a> {
-    /// The epoch of the target.
+    /// The epoch of the target assignment.
     pub(crate) epoch: i32,
     pub(crate) target: &'a Partitions,
-    /// What the member says it owns; `None`: it does not say.
+    /// The partitions that the heartbeat reports as owned; `None` if it omits them.
     pub(crate) owned: Option<&'a [TopicPartitions]>,
-    /// Whether the member reads a topic.
+    /// Whether the member subscribes to a topic.
     pub(crate) reads: &'a dyn Fn(Uuid) -> bool,
-    /// Whether no other member has a partition.
+    /// Whether no other member owns a partition.
     pub(crate) is_free: &'a dyn Fn(Uuid, i32) -> bool,
 }
 
@@ -50,7 +50,8 @@ impl Reconciliation<'_> {
     }
 }
 
-/// Nothing new, but partitions of topics that the member has ceased to read go back at once.
+/// Revokes the partitions of unsubscribed topics without waiting for a new target assignment.
+/// Returns `None` if there are none.
 fn drop_unread(current: &MemberAssignment, input: &Reconciliation<'_>) -> Option<MemberAssignment> {
     if current.assigned.keys().all(|topic| (input.reads)(*topic)) {
         return None;

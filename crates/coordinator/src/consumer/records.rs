@@ -1,4 +1,5 @@
-//! The records of consumer groups in `__consumer_offsets`. All have version 0.
+//! The records of consumer groups in `__consumer_offsets`, as in Kafka's
+//! `GroupCoordinatorRecordHelpers`. All have version 0.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -21,7 +22,7 @@ use crate::records::{read_value, record, tombstone};
 
 const VERSION: i16 = 0;
 
-/// What a record says about a group; `None` takes it back.
+/// A decoded record of a consumer group. A value of `None` is a tombstone.
 #[derive(Debug)]
 pub(crate) enum Change {
     Group(Option<ConsumerGroupMetadataValue>),
@@ -33,7 +34,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Whether there is something to remember, rather than to forget.
+    /// Whether the record has a value, as opposed to being a tombstone.
     pub(crate) const fn is_news(&self) -> bool {
         match self {
             Self::Group(value) => value.is_some(),
@@ -46,13 +47,13 @@ impl Change {
     }
 }
 
-/// Reads the body of a key and a value. `None`: the key type is of no consumer group.
+/// Decodes a record and its group id. Returns `None` if `kind` is not a consumer group record type.
 pub(crate) fn change(
     kind: i16,
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Result<Option<(ByteString, Change)>, DecodeError> {
-    // What is kept of a record must not keep the whole batch alive.
+    // Copy the bytes, so that the decoded strings do not keep the whole batch alive.
     let (key, value) = (detach_bytes(key), value.map(detach_bytes));
     let value = value.as_ref();
     Ok(Some(match kind {
@@ -91,13 +92,13 @@ pub(crate) fn change(
     }))
 }
 
-/// The group's epoch, and the hash of what it reads.
+/// Builds the record with the group epoch and the metadata hash of the subscribed topics.
 pub(crate) fn group(id: &ByteString, epoch: i32, metadata_hash: i64) -> LogRecord {
     let value = ConsumerGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
     record(&group_key(id), Some(&value))
 }
 
-/// A member as it described itself.
+/// Builds the record with a member's metadata and subscription.
 pub(crate) fn member(
     group: &ByteString,
     id: &ByteString,
@@ -106,7 +107,7 @@ pub(crate) fn member(
     record(&member_key(group, id), Some(value))
 }
 
-/// For which epoch the targets were computed, and when.
+/// Builds the record with the target assignment's epoch and timestamp.
 pub(crate) fn assignment(id: &ByteString, assignment_epoch: i32, at: i64) -> LogRecord {
     let value = ConsumerGroupTargetAssignmentMetadataValue {
         assignment_epoch,
@@ -116,7 +117,7 @@ pub(crate) fn assignment(id: &ByteString, assignment_epoch: i32, at: i64) -> Log
     record(&assignment_key(id), Some(&value))
 }
 
-/// What a member is to have.
+/// Builds the record with a member's target assignment.
 pub(crate) fn target(group: &ByteString, id: &ByteString, partitions: &Partitions) -> LogRecord {
     let topics = partitions.iter().map(|(topic, partitions)| TopicPartition {
         topic_id: *topic,
@@ -130,7 +131,7 @@ pub(crate) fn target(group: &ByteString, id: &ByteString, partitions: &Partition
     record(&target_key(group, id), Some(&value))
 }
 
-/// What a member has.
+/// Builds the record with a member's epoch and current assignment.
 pub(crate) fn current(
     group: &ByteString,
     id: &ByteString,
@@ -147,7 +148,7 @@ pub(crate) fn current(
     record(&current_key(group, id), Some(&value))
 }
 
-/// Which topics an expression matches.
+/// Builds the record with the topics that a regex matches.
 pub(crate) fn expression(
     group: &ByteString,
     text: &ByteString,
@@ -164,12 +165,12 @@ pub(crate) fn expression(
     record(&expression_key(group, text), Some(&value))
 }
 
-/// An expression that no member uses any more.
+/// Builds the tombstone of a regex that no member subscribes to any more.
 pub(crate) fn expression_gone(group: &ByteString, text: &ByteString) -> LogRecord {
     tombstone(&expression_key(group, text))
 }
 
-/// A member that is no longer there.
+/// Builds the tombstones that remove a member, in the order that Kafka's replay requires.
 pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3] {
     [
         tombstone(&current_key(group, id)),
@@ -178,7 +179,7 @@ pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3]
     ]
 }
 
-/// A group without members that is no longer there.
+/// Builds the tombstones that delete an empty consumer group.
 pub(crate) fn group_gone(id: &ByteString) -> [LogRecord; 2] {
     [tombstone(&assignment_key(id)), tombstone(&group_key(id))]
 }
@@ -222,7 +223,8 @@ fn to_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> MemberAssign
     }
 }
 
-/// Before Kafka 4.2 partitions had no epochs: then the member's counts.
+/// Decodes assigned partitions. Records of older Kafka versions have no per-partition assignment
+/// epochs, so those default to the member epoch.
 fn to_assigned(topics: &[TopicPartitions], epoch: i32) -> Assigned {
     let topics = topics.iter().map(|topic| {
         let epochs = topic.assignment_epochs.as_deref().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! What the members of a group read: topics by name, and by regular expressions.
+//! Resolves subscriptions by topic name and by regex, and hashes the subscribed topics' metadata
+//! like Kafka's `Utils.computeGroupHash`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,12 +18,12 @@ use crate::pattern::stored_subscription;
 /// Whether a topic, given by name, is visible to the requester.
 type TopicPredicate = dyn Fn(&str) -> bool + Send + Sync;
 
-/// Which topics the one who asks may know of. `Default` is all.
+/// The topics that a client is authorized to describe. The default allows all topics.
 #[derive(Clone, Default)]
 pub struct TopicFilter(Option<Arc<TopicPredicate>>);
 
 impl TopicFilter {
-    /// Those that `sees` says.
+    /// Creates a filter that allows the topics for which `sees` returns true.
     pub fn new(sees: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(sees)))
     }
@@ -38,20 +39,20 @@ impl fmt::Debug for TopicFilter {
     }
 }
 
-/// All filters are alike: what they let through cannot be told.
+/// Closures cannot be compared, so any two filters with a predicate count as equal.
 impl PartialEq for TopicFilter {
     fn eq(&self, other: &Self) -> bool {
         self.0.is_some() == other.0.is_some()
     }
 }
 
-/// The expression of a member, if it has one.
+/// The member's subscribed regex, unless it is null or empty.
 pub(crate) fn expression(member: &ConsumerGroupMemberMetadataValue) -> Option<&ByteString> {
     member.subscribed_topic_regex.as_ref().filter(|text| !text.is_empty())
 }
 
-/// The names of the topics that an expression matches, in order. One that was valid when it came and
-/// is not any more matches nothing.
+/// The sorted names of the authorized topics that match the regex `text`. A stored regex that no
+/// longer compiles matches nothing.
 pub(crate) fn matching(image: &Image, text: &str, filter: &TopicFilter) -> Vec<ByteString> {
     let Some(pattern) = stored_subscription(text) else { return Vec::new() };
     let names = image.topics().map(|topic| &*topic.name);
@@ -63,13 +64,13 @@ pub(crate) fn matching(image: &Image, text: &str, filter: &TopicFilter) -> Vec<B
     names
 }
 
-/// The names of all topics that members read, whether they exist or not.
+/// The names of all subscribed topics, including topics that do not exist.
 pub(crate) fn names<'a>(
     members: impl IntoIterator<Item = &'a ConsumerGroupMemberMetadataValue>,
     expressions: &'a Expressions,
 ) -> BTreeSet<&'a ByteString> {
     let mut names = BTreeSet::new();
-    // Most members of a group read the same.
+    // Most members have the same subscription, so skip consecutive duplicates.
     let mut last: Option<&[ByteString]> = None;
     for member in members {
         if last != Some(&*member.subscribed_topic_names) {
@@ -81,10 +82,10 @@ pub(crate) fn names<'a>(
     names
 }
 
-/// The names and the expression of a member.
+/// A member's subscribed topic names and regex.
 type Subscribed<'a> = (&'a [ByteString], Option<&'a ByteString>);
 
-/// The topics of each member, by id, in one list for all that read the same.
+/// Resolves subscriptions to topic ids, with one shared list for each distinct subscription.
 pub(crate) struct TopicLists<'a> {
     image: &'a Image,
     expressions: &'a Expressions,
@@ -117,8 +118,8 @@ impl<'a> TopicLists<'a> {
     }
 }
 
-/// A number for the partitions of topics and where they are, as Kafka stores it: if it differs, what
-/// the group reads has changed.
+/// Hashes the ids, partitions and replica racks of the topics, as Kafka does. A changed hash means
+/// that the group needs a new target assignment.
 pub(crate) fn metadata_hash(image: &Image, names: &BTreeSet<&ByteString>) -> i64 {
     if names.is_empty() {
         return 0;

@@ -10,7 +10,7 @@ pub(crate) const PATTERN_BYTES_MAX: usize = i16::MAX as usize;
 /// The most memory that a compiled pattern may take.
 pub(crate) const COMPILED_BYTES_MAX: usize = 1 << 20;
 
-/// The characters that names can have.
+/// The character set of the names that a pattern is matched against.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Alphabet {
     /// For topic names. Classes such as `\pL` compile to a fraction of their Unicode size.
@@ -29,8 +29,8 @@ pub(crate) fn whole_match(text: &str, alphabet: Alphabet) -> Result<Regex, Error
         .ok_or(ErrorCode::InvalidRegularExpression)
 }
 
-/// Compiles a stored subscription. Earlier builds accepted the `regex` crate's syntax with `\Q…\E`, so that applies
-/// to a pattern that RE2/J rejects.
+/// Compiles a stored subscription regex. If RE2/J's syntax rejects it, falls back to the syntax
+/// that earlier releases accepted: that of the `regex` crate, plus `\Q…\E`.
 pub(crate) fn stored_subscription(text: &str) -> Option<Regex> {
     whole_match(text, Alphabet::Ascii).ok().or_else(|| {
         let mut parts = text.split(r"\Q");

@@ -1,8 +1,9 @@
 //! Translates RE2/J's syntax, which Kafka uses, to that of the `regex` crate.
 //!
-//! The two differ in many details: RE2/J has ASCII `\w`, `\d`, `\s` and `\b`, quoting, octal escapes and literal
-//! braces, but no nested classes or set operations. So every token is parsed and written in an unambiguous form.
-//! The result matches the same whole names; captures and greediness are dropped.
+//! The two differ in many details: RE2/J has ASCII `\w`, `\d`, `\s` and `\b`, quoting, octal
+//! escapes and literal braces, but no nested classes or set operations. So every token is parsed
+//! and written in an unambiguous form. The result matches the same whole names; captures and
+//! greediness are dropped.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +12,18 @@ use super::Alphabet;
 /// The largest count in `{n,m}`.
 const REPEAT_MAX: u32 = 1_000;
 const CODE_POINTS: u32 = 0x11_0000;
-/// The most code points that a pattern's case-insensitive classes may span. The `regex` crate folds them one by one,
-/// which its size limit does not bound.
+/// The most code points that a pattern's case-insensitive classes may span. The `regex` crate folds
+/// them one by one, which its size limit does not bound.
 const FOLDED_MAX: u32 = 16 * CODE_POINTS;
 const POSIX_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
     "space", "upper", "word", "xdigit",
 ];
-/// The class without characters. It stands for surrogates, which no name contains.
+/// A character class that matches nothing. It replaces surrogates, which no name contains.
 const NOTHING: &str = r"\P{Any}";
 
-/// Returns `None` for a malformed pattern, or one above [`FOLDED_MAX`]. Unknown Unicode classes are left for the
-/// `regex` crate to reject.
+/// Returns `None` for a malformed pattern, or one above [`FOLDED_MAX`]. Unknown Unicode classes are
+/// left for the `regex` crate to reject.
 pub(super) fn translate(pattern: &str, alphabet: Alphabet) -> Option<String> {
     let mut parser = Parser {
         rest: pattern,
@@ -62,7 +63,8 @@ struct Parser<'a> {
     follows_repeat: bool,
     /// An estimate of the code points to case-fold.
     folded: u32,
-    /// The length of the pattern after its last `:]`. Within it, `[:` is literal.
+    /// The length of the pattern's suffix after its last `:]`. In that suffix, `[:` cannot start a
+    /// POSIX class.
     posix_tail: usize,
 }
 
@@ -210,7 +212,8 @@ impl<'a> Parser<'a> {
 
     fn escaped_char(&mut self) -> Option<u32> {
         let octal = self.rest.bytes().take(3).take_while(|b| matches!(b, b'0'..=b'7')).count();
-        // Any other single digit would be a back-reference.
+        // An octal escape starts with 0 or has several digits; `\1` alone would be a
+        // back-reference.
         if octal > 1 || self.rest.starts_with('0') {
             return u32::from_str_radix(self.take(octal)?, 8).ok();
         }
@@ -279,7 +282,7 @@ impl<'a> Parser<'a> {
         let is_range = !self.rest.starts_with("-]") && self.eat("-");
         let high = if is_range { self.class_char().filter(|high| low <= *high)? } else { low };
         self.count_folded(high - low);
-        // Bounds that are surrogates move inwards.
+        // Surrogates are not valid `char`s, so narrow the range to exclude them.
         let low = u32::from(char::from_u32(low).unwrap_or('\u{e000}'));
         let high = u32::from(char::from_u32(high).unwrap_or('\u{d7ff}'));
         Some(if low <= high {
@@ -329,7 +332,8 @@ fn is_word(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// RE2/J knows general categories by their short names, and scripts.
+/// Translates a Unicode class name. RE2/J accepts scripts, and the short names of general
+/// categories.
 fn unicode_class(name: &str) -> Option<String> {
     match name {
         _ if !is_word(name) || !name.starts_with(char::is_uppercase) => None,

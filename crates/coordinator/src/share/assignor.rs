@@ -1,7 +1,7 @@
 //! The assignor of share groups, like Kafka's `SimpleAssignor`.
 //!
-//! Every subscribed partition gets a member, and every member a partition. If that requires sharing, members with
-//! equal subscriptions are spread so that all partitions have equally many.
+//! Every subscribed partition gets a member, and every member a partition. If that requires
+//! sharing, members with equal subscriptions are spread so that all partitions have equally many.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ pub(crate) fn assign(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec
 fn share(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
     let mut vacancies = vacancies(members, partitions);
     let mut assigned: Vec<_> = members.iter().map(|member| (member, BTreeSet::new())).collect();
-    // Each member gets one partition. Those that can keep a previous one choose first.
+    // Give each member one partition. Members that can keep a previous partition choose first.
     for must_keep in [true, false] {
         for (member, own) in assigned.iter_mut().filter(|(_, own)| own.is_empty()) {
             let open = |id: &PartitionId| vacancies.get(id).copied().unwrap_or(0);
@@ -72,8 +72,8 @@ fn share(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions>
     assigned.into_iter().map(by_topic).collect()
 }
 
-/// Returns how many members each partition needs: its subscribers, divided by the fewest partitions that one of
-/// them subscribes to, rounded up.
+/// Returns how many members each partition needs: its subscribers, divided by the fewest partitions
+/// that one of them subscribes to, rounded up.
 fn vacancies(members: &[MemberSpec<'_>], partitions: &Partitions) -> BTreeMap<PartitionId, usize> {
     let sizes: Vec<_> =
         members.iter().map(|member| (member, subscribed(member, partitions).count())).collect();

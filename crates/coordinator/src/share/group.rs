@@ -1,8 +1,8 @@
-//! Share groups as their coordinator knows them (KIP-932): members, who is to read which partition, and
-//! for which partitions the state of the group exists.
+//! Share groups as their coordinator knows them (KIP-932): members, who is to read which partition,
+//! and for which partitions the state of the group exists.
 //!
-//! A group is what its records say, like a consumer group. There is nothing to give back: a member may read
-//! from the moment it is told, and several read one partition.
+//! A group is what its records say, like a consumer group. There is nothing to give back: a member
+//! may read from the moment it is told, and several read one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -42,15 +42,16 @@ use crate::timers::{RETRY_MS, Timer};
 
 const VERSION: i16 = 0;
 const LEAVING: i32 = -1;
-/// The one assignor of share groups.
+/// The name of the only assignor for share groups.
 const ASSIGNOR: ByteString = ByteString::from_static("simple");
-/// After how long a share coordinator is asked again that has not answered for good.
+/// The interval between attempts to initialize share partition state.
 const ASK_AGAIN_MS: i64 = 500;
 
-/// How far the group epoch jumps to overtake the state of an earlier group with the same id.
+/// The amount added to the group epoch after FENCED_STATE_EPOCH, to exceed the state epoch that a
+/// deleted group with the same id left behind.
 const EPOCH_JUMP: i32 = 1_000;
 
-/// A share group.
+/// A share group's members, assignments and share partitions.
 #[derive(Debug)]
 pub(crate) struct ShareGroup {
     epoch: i32,
@@ -61,24 +62,24 @@ pub(crate) struct ShareGroup {
     members: BTreeMap<ByteString, Member>,
     targets: BTreeMap<ByteString, Partitions>,
     current: BTreeMap<ByteString, MemberAssignment>,
-    /// Partitions whose state exists.
+    /// The partitions whose state the share coordinator has initialized. Only these are assigned.
     initialized: Partitions,
-    /// Partitions whose state is being made.
+    /// The partitions whose state is being initialized.
     initializing: Partitions,
-    /// Those of them whose state was made; not stored.
+    /// The partitions in `initializing` that the share coordinator has confirmed. Not persisted.
     begun: Partitions,
     /// Which metadata the group was last compared with; not stored.
     seen: u64,
 }
 
-/// What a share group's coordinator knows about its offsets.
+/// The share group metadata that is needed to describe, alter or delete its offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareGroupState {
-    /// Grows with each change of the group.
+    /// The group epoch.
     pub epoch: i32,
-    /// Whether it has no members.
+    /// Whether the group has no members.
     pub is_empty: bool,
-    /// The partitions that it has a state of.
+    /// The group's share partitions, whether initialized or initializing.
     pub partitions: Vec<ShareKey>,
 }
 
@@ -115,7 +116,7 @@ impl Default for ShareGroup {
     }
 }
 
-/// What a record says about a share group; `None` takes it back.
+/// A decoded record of a share group. A value of `None` is a tombstone.
 #[derive(Debug)]
 pub(crate) enum ShareGroupChange {
     Group(Option<ShareGroupMetadataValue>),
@@ -126,7 +127,7 @@ pub(crate) enum ShareGroupChange {
     States(Option<ShareGroupStatePartitionMetadataValue>),
 }
 
-/// Reads the body of a key and a value. `None`: the key type is of no share group.
+/// Decodes a record and its group id. Returns `None` if `kind` is not a share group record type.
 pub(crate) fn share_group_change(
     kind: i16,
     key: &Bytes,
@@ -164,7 +165,7 @@ pub(crate) fn share_group_change(
     }))
 }
 
-/// The records of one group.
+/// Encodes the records of one share group and adds them to `to`.
 struct Records<'a> {
     group: &'a ByteString,
     to: &'a mut Vec<LogRecord>,
@@ -291,7 +292,7 @@ impl ShareGroup {
         (self.members.len(), self.epoch)
     }
 
-    /// Applies a record.
+    /// Replays one of the group's records.
     pub(crate) fn apply(&mut self, change: ShareGroupChange) {
         use ShareGroupChange as Change;
         match change {
@@ -310,7 +311,8 @@ impl ShareGroup {
                 };
                 self.initialized = sets(value.initialized_topics);
                 self.initializing = sets(value.initializing_topics);
-                // The next heartbeat assigns the partitions that are initialized now.
+                // Force a metadata refresh, so that the next heartbeat assigns newly initialized
+                // partitions.
                 self.seen = 0;
             }
             Change::Group(None) | Change::Assignment(None) | Change::States(None) => {}
@@ -343,8 +345,9 @@ impl ShareGroup {
         if self.members.is_empty() { "Empty" } else { "Stable" }
     }
 
-    /// The partitions whose state is being made, with the offset at which each begins: -1 is what the
-    /// group's settings say, 0 all of a partition that its topic got later.
+    /// The initialization requests that the share coordinator has yet to confirm. A partition that
+    /// was added to an initialized topic starts at offset 0; others follow
+    /// `share.auto.offset.reset`.
     fn asks(&self, group: &ByteString) -> Vec<GroupAction> {
         let partitions = self.initializing.iter().flat_map(|(topic, partitions)| {
             let start_offset = if self.initialized.contains_key(topic) { 0 } else { -1 };
@@ -361,7 +364,7 @@ impl ShareGroup {
         partitions.map(ask).collect()
     }
 
-    /// All partitions of which there is a state, perhaps.
+    /// The keys of all initialized and initializing share partitions.
     fn keys(&self, group: &ByteString) -> Vec<ShareKey> {
         let topics = self.initialized.iter().chain(&self.initializing);
         let keys = topics.flat_map(|(topic_id, partitions)| {
@@ -457,7 +460,7 @@ impl GroupShard {
         if outcome.initializes {
             self.timers.set_if_absent(Timer::ShareStates(group.clone()), ctx.now.monotonic);
         }
-        // If the append fails, the next heartbeat must compare the metadata again.
+        // Mark the metadata as refreshed only if nothing was written, because an append may fail.
         if out.records.is_empty()
             && let Some(known) = self.shares.get_mut(&group)
         {
@@ -468,14 +471,14 @@ impl GroupShard {
         Ok(response)
     }
 
-    /// Whether there is a group of this id that is no share group.
+    /// Whether a classic, consumer or streams group has this id.
     fn has_other_kind(&self, id: &str) -> bool {
         self.groups.contains_key(id)
             || self.consumers.contains_key(id)
             || self.streams.contains_key(id)
     }
 
-    /// Has the states made that a group waits for, again and again until all are there.
+    /// Requests the initialization of a group's pending share partitions, and schedules a retry.
     pub(crate) fn begin_shares(&mut self, id: &ByteString, now: Now, out: &mut Output) {
         let Some(group) = self.shares.get(id) else { return };
         out.actions.extend(group.asks(id));
@@ -485,9 +488,9 @@ impl GroupShard {
         }
     }
 
-    /// The state of a partition exists: members can be given the partition.
-    /// Those of one topic begin together: one that is asked for again must not be taken for one that the
-    /// topic got later.
+    /// Handles the successful initialization of a share partition. A topic's partitions become
+    /// assignable together; otherwise a retried partition would be mistaken for one that was added
+    /// to the topic later, and start at offset 0.
     pub(crate) fn share_begun(&mut self, key: &ShareKey, out: &mut Output) {
         let Some(group) = self.shares.get_mut(&key.group) else { return };
         let mut initializing = group.initializing.clone();
@@ -502,16 +505,17 @@ impl GroupShard {
         let mut records = Records { group: &key.group, to: &mut out.records };
         records.states(&self.topics.image(), &initializing, &initialized);
         if group.epoch <= group.assignment_epoch {
-            // A coordinator of an earlier release assigns anew only if the metadata hash differs.
+            // Reset the metadata hash: a coordinator of an earlier release computes a new
+            // assignment only if the hash differs.
             records.group(group.epoch, 0);
         }
     }
 
-    /// Handles FENCED_STATE_EPOCH for an initialization: raises the group epoch, so that a retry replaces the state
-    /// that an earlier group with this id left behind.
+    /// Handles FENCED_STATE_EPOCH for an initialization: raises the group epoch, so that a retry
+    /// replaces the state that an earlier group with this id left behind.
     ///
-    /// Deleting that state would be unsafe. A deposed coordinator gets the same error for the state that its successor
-    /// initialized, but it cannot commit this record.
+    /// Deleting that state would be unsafe. A deposed coordinator gets the same error for the state
+    /// that its successor initialized, but it cannot commit this record.
     pub fn share_state_fenced(&self, key: &ShareKey) -> crate::Output<Self> {
         let mut out = Output::default();
         if let Some(group) = self.shares.get(&key.group)
@@ -540,7 +544,8 @@ impl GroupShard {
         true
     }
 
-    /// Starts the timers of all members anew, and goes on with what was begun.
+    /// After loading, gives each share group member a full session timeout, and resumes unfinished
+    /// initializations.
     pub(crate) fn expect_share_members(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.shares {
@@ -580,7 +585,8 @@ impl GroupShard {
         Ok(state)
     }
 
-    /// Deletes an empty group. The broker has deleted its states before, except those initialized since.
+    /// Deletes an empty share group. The broker has already deleted the state of its partitions, so
+    /// only partitions that were initialized since then need a deletion request.
     pub(crate) fn delete_share_group(&self, id: &ByteString, out: &mut Output) {
         let Some(group) = self.shares.get(id) else { return };
         Records { group: id, to: &mut out.records }.group_gone();
@@ -589,7 +595,7 @@ impl GroupShard {
         out.actions.extend(initialized.map(GroupAction::EndShare));
     }
 
-    /// Where a group stands.
+    /// Returns a share group's epoch, whether it is empty, and its share partitions.
     pub(crate) fn look_at_share_group(
         &self,
         id: &ByteString,
@@ -599,7 +605,8 @@ impl GroupShard {
         Ok(ShareGroupState { epoch, is_empty, partitions: group.keys(id) })
     }
 
-    /// Notes for which partitions an empty group has a state now.
+    /// Records the partitions of an empty share group whose state was initialized or deleted by an
+    /// administrator, and bumps the group epoch.
     pub(crate) fn change_share_group(
         &self,
         id: &ByteString,
@@ -644,19 +651,19 @@ impl GroupShard {
     }
 }
 
-/// One heartbeat of a member that joins or stays.
+/// The inputs for computing the records of a heartbeat that joins or stays in the group.
 struct Step<'a> {
     group: &'a ShareGroup,
     image: &'a Image,
     now: Now,
-    /// Whether the group was compared with the metadata of today.
+    /// Whether the group has already been checked against the current metadata image.
     is_seen: bool,
 }
 
 struct Outcome {
     epoch: i32,
     assignment: Option<Assignment>,
-    /// Whether states have to be made.
+    /// Whether share partitions are waiting to be initialized.
     initializes: bool,
 }
 
@@ -759,12 +766,13 @@ impl Step<'_> {
             })
     }
 
-    /// Has the state of partitions made that members read now. Returns whether there are such.
+    /// Marks newly subscribed partitions as initializing. Returns whether any partition is
+    /// initializing.
     fn begin(&self, records: &mut Records<'_>, names: &BTreeSet<&ByteString>) -> bool {
         let group = self.group;
         let mut initializing = group.initializing.clone();
         let mut initialized = group.initialized.clone();
-        // Topics that are gone take their state along.
+        // Drop deleted topics: their share state is deleted with them.
         initializing.retain(|topic, _| self.image.topic_by_id(*topic).is_some());
         initialized.retain(|topic, _| self.image.topic_by_id(*topic).is_some());
         for topic in names.iter().filter_map(|name| self.image.topic(name)) {
@@ -782,7 +790,8 @@ impl Step<'_> {
         !initializing.is_empty()
     }
 
-    /// Computes all targets. Returns that of one member.
+    /// Computes the group's target assignment and adds its records. Returns the target of member
+    /// `own`.
     fn assign(
         &self,
         records: &mut Records<'_>,
@@ -870,7 +879,7 @@ fn assignment(target: &Partitions) -> Assignment {
     Assignment { topic_partitions: topics.collect(), ..Default::default() }
 }
 
-/// The description of a share group that cannot be described.
+/// Builds a group's entry in a ShareGroupDescribe response for the error `code`.
 pub(crate) fn undescribed_share(id: &ByteString, code: i16) -> DescribedGroup {
     let is_missing = code == ErrorCode::GroupIdNotFound.code();
     DescribedGroup {

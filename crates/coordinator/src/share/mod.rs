@@ -1,8 +1,9 @@
-//! Share groups (KIP-932): many members read one partition, and each record is acknowledged by itself.
+//! Share groups (KIP-932): several members consume one partition and acknowledge individual
+//! records.
 //!
-//! - The group with its members is part of a [`GroupShard`](crate::GroupShard).
-//! - [`SharePartition`]: what the leader of a partition knows about the records in flight.
-//! - [`ShareStateShard`]: the coordinator that keeps it.
+//! - A [`GroupShard`](crate::GroupShard) manages the members and their assignments.
+//! - [`SharePartition`] tracks the in-flight records on the partition leader.
+//! - [`ShareStateShard`] is the share coordinator, which persists their delivery state.
 
 pub(crate) mod assignor;
 mod batch;

@@ -1,4 +1,4 @@
-//! StreamsGroupDescribe (KIP-1071).
+//! StreamsGroupDescribe (KIP-1071), like Kafka's `StreamsGroup.asDescribedGroup`.
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
@@ -9,7 +9,7 @@ use ottla_protocol::messages::streams_group_topology_value as stored;
 use super::{Assignment, StreamsGroup, Tasks, topology};
 use crate::shard::GroupShard;
 
-/// The one assignor of streams groups.
+/// The name of the only task assignor for streams groups.
 const ASSIGNOR: ByteString = ByteString::from_static("sticky");
 
 impl GroupShard {
@@ -93,7 +93,8 @@ fn assignment(tasks: &Assignment) -> r::Assignment {
     r::Assignment { active_tasks, standby_tasks, ..Default::default() }
 }
 
-/// The topology with the partition counts that were decided.
+/// Converts the topology for the response, with the derived partition counts of its internal
+/// topics.
 fn described(topology: &super::StreamsGroupTopologyValue, image: &Image) -> r::Topology {
     let fitted = topology::fit(image, topology);
     let info = |topics: &[stored::TopicInfo]| -> Vec<r::TopicInfo> {
@@ -126,7 +127,7 @@ fn described(topology: &super::StreamsGroupTopologyValue, image: &Image) -> r::T
     r::Topology { epoch: topology.epoch, subtopologies, ..Default::default() }
 }
 
-/// The description of a group that cannot be described.
+/// Builds a group's entry in a StreamsGroupDescribe response for the error `code`.
 pub(crate) fn undescribed(id: &ByteString, code: i16) -> r::DescribedGroup {
     let is_missing = code == ErrorCode::GroupIdNotFound.code();
     r::DescribedGroup {

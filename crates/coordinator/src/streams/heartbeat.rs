@@ -1,4 +1,5 @@
-//! StreamsGroupHeartbeat (KIP-1071): a member joins, moves on, stays or leaves.
+//! StreamsGroupHeartbeat (KIP-1071): updates the member, the topology and the target assignment,
+//! then reconciles the member. Kafka's counterpart is `GroupMetadataManager.streamsGroupHeartbeat`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,12 +37,14 @@ use crate::machine::{CommandContext, LogRecord, detach};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
-/// The default of `streams.task.offset.interval.ms`. The broker replaces it with the group's setting.
+/// The default of `streams.task.offset.interval.ms`. The broker replaces it with the group's
+/// setting.
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
-/// The same for `streams.acceptable.recovery.lag`.
+/// The default of `streams.acceptable.recovery.lag`. The broker replaces it with the group's
+/// setting.
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
-/// What a member has to be told beside its tasks.
+/// The status codes of a StreamsGroupHeartbeat response.
 const STATUS_STALE_TOPOLOGY: i8 = 0;
 const STATUS_MISSING_SOURCES: i8 = 1;
 const STATUS_MISMATCH: i8 = 2;
@@ -49,21 +52,21 @@ const STATUS_MISSING_INTERNAL: i8 = 3;
 const STATUS_SHUTDOWN: i8 = 4;
 const STATUS_DELAYED: i8 = 5;
 
-/// A member's step, and what follows for the timers.
+/// A heartbeat's response, with its effects on timers and on state that is not persisted.
 #[derive(Default)]
 struct Step {
     response: StreamsGroupHeartbeatResponse,
     to_create: Vec<CreatableTopic>,
     session_ms: Option<i32>,
-    /// The first targets are computed after this time.
+    /// The initial rebalance delay to start, if the member joins an empty group.
     delay_ms: Option<i32>,
     is_settled: bool,
-    /// Whether an endpoint or the tasks behind it have changed.
+    /// Whether the member's interactive query endpoint, or the tasks that it serves, changed.
     moves_endpoints: bool,
 }
 
 impl GroupShard {
-    /// Returns the response, and the internal topics to create.
+    /// Handles a StreamsGroupHeartbeat. Returns the response, and the internal topics to create.
     pub(crate) fn streams_heartbeat(
         &mut self,
         request: &Request,
@@ -236,7 +239,7 @@ impl GroupShard {
         Ok(Step { response, ..Step::default() })
     }
 
-    /// The initial delay is over: the first members get their tasks.
+    /// Computes a streams group's target assignment when its initial rebalance delay ends.
     pub(crate) fn hand_out_first_tasks(&self, id: &ByteString, now: Now, out: &mut Output) {
         let Some(group) = self.streams.get(id) else { return };
         let Some(topology) = &group.topology else { return };
@@ -255,7 +258,7 @@ impl GroupShard {
         }
     }
 
-    /// Updates the transient state that depends on a record of the current step, once that is stored.
+    /// Saves the task offsets that a joining member reported, once its record has been appended.
     pub(crate) fn on_streams_record(&mut self, id: &ByteString, change: &Change) {
         let Some(group) = self.streams.get_mut(id) else { return };
         if let Change::Current(member, Some(_)) = change
@@ -265,8 +268,8 @@ impl GroupShard {
         }
     }
 
-    /// A member was silent too long, or did not give tasks back in time. Returns whether there is such a
-    /// group.
+    /// A member was silent too long, or did not give tasks back in time. Returns whether there is
+    /// such a group.
     pub(crate) fn put_out_of_streams(
         &mut self,
         group: &ByteString,
@@ -282,7 +285,8 @@ impl GroupShard {
         true
     }
 
-    /// Starts the timers of all members anew.
+    /// After loading, gives each streams group member a full session timeout, and schedules
+    /// rebalance timeouts and pending target assignments.
     pub(crate) fn expect_streams_members(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.streams {
@@ -310,7 +314,7 @@ pub(crate) fn heartbeat_error(error_code: i16) -> StreamsGroupHeartbeatResponse 
     StreamsGroupHeartbeatResponse { error_code, status: Some(Vec::new()), ..Default::default() }
 }
 
-/// The member as it describes itself; what it leaves out is as before.
+/// Applies a heartbeat to the member's metadata. Fields that the request omits keep their values.
 fn described_by(request: &Request, before: Option<&Member>, ctx: &CommandContext) -> Member {
     let mut member = before.cloned().unwrap_or_else(|| Member {
         instance_id: None,
@@ -412,7 +416,7 @@ impl StreamsGroup {
         Err(Rejection(ErrorCode::FencedMemberEpoch, message))
     }
 
-    /// The records that take a member away.
+    /// Adds the records that remove a member and bump the group epoch.
     fn remove(&self, group_id: &ByteString, member_id: &ByteString, to: &mut Vec<LogRecord>) {
         to.extend(records::member_gone(group_id, member_id));
         let epoch = self.epoch.saturating_add(1);
@@ -477,7 +481,7 @@ struct Heartbeat<'a> {
     image: &'a Image,
     settings: StreamsSettings,
     is_seen: bool,
-    /// Whether the initial delay runs.
+    /// Whether the group is in its initial rebalance delay.
     is_delayed: bool,
     now: Now,
 }
@@ -637,7 +641,7 @@ impl Heartbeat<'_> {
         all
     }
 
-    /// Computes all targets. Returns the one of this member.
+    /// Computes the group's target assignment and adds its records. Returns this member's target.
     fn assign(&self, fitted: &ConfiguredTopology, to: &mut Vec<LogRecord>) -> Option<Assignment> {
         let member_id = &self.request.member_id;
         let mut members: BTreeMap<&ByteString, &Member> = self.group.members.iter().collect();
@@ -661,7 +665,8 @@ impl Heartbeat<'_> {
         own
     }
 
-    /// Whether nobody else runs a task, and no other member of the same process has a copy.
+    /// Whether the member can take a task: no other member of its process has the task in any role,
+    /// and, for an active task, no other member still runs it.
     fn is_free(&self, id: &ByteString, partition: i32, target: &Assignment) -> bool {
         let runs = |tasks: &Assignment| tasks.runs(id, partition);
         let is_active = runs(target);
@@ -676,7 +681,7 @@ impl Heartbeat<'_> {
         )
     }
 
-    /// Which partitions can be asked for at the endpoints of members.
+    /// The partitions that each member's endpoint serves for interactive queries.
     fn endpoints(
         &self,
         fitted: &ConfiguredTopology,
@@ -725,7 +730,7 @@ fn told(tasks: &Tasks) -> Vec<TaskIds> {
     tasks.collect()
 }
 
-/// Copies task offsets, so that they do not keep the request's frame.
+/// Copies task offsets, so that storing them does not keep the request's buffer alive.
 fn detach_offsets(offsets: &[TaskOffset]) -> Vec<TaskOffset> {
     let copy = |task: &TaskOffset| TaskOffset {
         subtopology_id: detach(&task.subtopology_id),

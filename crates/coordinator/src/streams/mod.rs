@@ -1,8 +1,8 @@
-//! Streams groups (KIP-1071): the coordinator knows the application's topology, has its internal topics
-//! created, and hands out tasks.
+//! Streams groups (KIP-1071), like Kafka's `StreamsGroup`. The coordinator stores the application's
+//! topology, requests its internal topics, and assigns active and standby tasks.
 //!
-//! As in a consumer group, a member moves towards its part with its own heartbeats, and gives tasks back
-//! before others get them; but it has tasks in two roles, and no process runs a task twice.
+//! As in a consumer group, each member reconciles through its own heartbeats, and revokes an active
+//! task before another member gets it. No process has the same task twice.
 
 mod assignor;
 mod describe;
@@ -27,10 +27,10 @@ use crate::commit::Committer;
 use crate::heartbeat::{AWAY, FIRST_EPOCH};
 use crate::machine::LogRecord;
 
-/// Tasks by subtopology.
+/// A set of tasks: partition indexes by subtopology id.
 pub(crate) type Tasks = BTreeMap<ByteString, BTreeSet<i32>>;
 
-/// Tasks in their roles. Warm-up tasks are never handed out, as in Kafka 4.4.
+/// A member's active and standby tasks. As in Kafka 4.4, warm-up tasks are never assigned.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Assignment {
     pub(crate) active: Tasks,
@@ -42,7 +42,7 @@ impl Assignment {
         self.active.is_empty() && self.standby.is_empty()
     }
 
-    /// Whether the task is among the active ones.
+    /// Whether the assignment has the task as an active task.
     fn runs(&self, subtopology: &str, partition: i32) -> bool {
         self.active.get(subtopology).is_some_and(|p| p.contains(&partition))
     }
@@ -81,9 +81,9 @@ pub(crate) struct MemberAssignment {
     previous: i32,
     progress: MemberState,
     assigned: Assignment,
-    /// What it has to give back.
+    /// The tasks that are pending revocation.
     revoking: Assignment,
-    /// The epoch in which each active task was assigned; 0 if it is missing.
+    /// The epoch in which each active task was assigned. A task without an entry has epoch 0.
     since: BTreeMap<(ByteString, i32), i32>,
 }
 
@@ -96,14 +96,15 @@ impl MemberAssignment {
     }
 }
 
-/// A streams group.
+/// A streams group's topology, members and task assignments.
 #[derive(Debug)]
 pub(crate) struct StreamsGroup {
     epoch: i32,
     metadata_hash: i64,
-    /// The topology that the topics fit; -1: none.
+    /// The topology epoch that was validated against the cluster's topics; -1 if they are not
+    /// ready.
     validated: i32,
-    /// The `streams.num.standby.replicas` of this epoch, if its record has one.
+    /// The value of `streams.num.standby.replicas` at the current group epoch, if it was stored.
     standbys: Option<usize>,
     topology: Option<StreamsGroupTopologyValue>,
     assignment_epoch: i32,
@@ -112,7 +113,7 @@ pub(crate) struct StreamsGroup {
     members: BTreeMap<ByteString, StreamsGroupMemberMetadataValue>,
     targets: BTreeMap<ByteString, Assignment>,
     current: BTreeMap<ByteString, MemberAssignment>,
-    /// What is not stored.
+    /// The state that is kept only in memory.
     transient: TransientState,
 }
 
@@ -121,14 +122,14 @@ pub(crate) struct StreamsGroup {
 struct TransientState {
     /// Which metadata the group was last compared with.
     seen: u64,
-    /// Grows with each change of who serves what.
+    /// The endpoint information epoch, which increases when an endpoint or its tasks change.
     endpoint_epoch: i32,
-    /// A member asked for the end of the application.
+    /// Whether a member has requested the shutdown of the application.
     shuts_down: bool,
     offsets: BTreeMap<ByteString, TaskOffsets>,
 }
 
-/// The local state that a member last reported.
+/// The changelog offsets and end offsets that a member last reported for its tasks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TaskOffsets {
     positions: Vec<heartbeat::TaskOffset>,
@@ -174,7 +175,7 @@ impl StreamsGroup {
         }
     }
 
-    /// Applies a record.
+    /// Replays one of the group's records.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
             Change::Group(Some(value)) => {
@@ -213,7 +214,7 @@ impl StreamsGroup {
         self.members.is_empty()
     }
 
-    /// The state by its name (KIP-1071).
+    /// The group's state, as ListGroups and StreamsGroupDescribe report it (KIP-1071).
     pub(crate) fn state(&self) -> &'static str {
         let is_stable = |id: &ByteString| {
             self.current.get(id).is_some_and(|current| {
@@ -240,7 +241,8 @@ impl StreamsGroup {
         })
     }
 
-    /// Whether a member may commit; [`StreamsGroup::may_commit`] has the last word on each partition.
+    /// Whether a member may commit; [`StreamsGroup::may_commit`] has the last word on each
+    /// partition.
     pub(crate) fn check_commit(&self, who: &Committer<'_>) -> Result<(), ErrorCode> {
         if (who.generation < 0 && self.members.is_empty()) || who.is_anonymous_producer() {
             return Ok(());
@@ -253,7 +255,8 @@ impl StreamsGroup {
         Ok(())
     }
 
-    /// A member that has not heard of its new epoch commits for the tasks that it has had since its own.
+    /// A member that has not heard of its new epoch commits for the tasks that it has had since its
+    /// own.
     pub(crate) fn may_commit(
         &self,
         who: &Committer<'_>,

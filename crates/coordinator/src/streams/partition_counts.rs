@@ -1,7 +1,8 @@
-//! The partition counts of a topology's repartition topics.
+//! Derives the partition counts of repartition topics, like Kafka's `RepartitionTopics` and
+//! `CopartitionedTopicsEnforcer`.
 //!
-//! Counts are first derived from the upstream topics, and then made equal among co-partitioned topics. Neither step
-//! depends on the order of the subtopologies.
+//! Counts are first derived from the upstream topics, and then made equal among co-partitioned
+//! topics. Neither step depends on the order of the subtopologies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use super::topology::{inputs, together};
 /// Partition counts by topic name.
 type Counts = BTreeMap<ByteString, i32>;
 
-/// Why a topology has no partition counts.
+/// The reason why a topology's partition counts cannot be derived.
 pub(super) enum Undecided {
     /// The status detail for topics that cannot be co-partitioned.
     Mismatch(String),
@@ -21,7 +22,8 @@ pub(super) enum Undecided {
     Unwritten(ByteString),
 }
 
-/// Returns the counts of `sources` and of all repartition topics. `existing` looks up a topic's actual count.
+/// Returns the counts of `sources` and of all repartition topics. `existing` looks up a topic's
+/// actual count.
 pub(super) fn decide(
     subtopologies: &[Subtopology],
     sources: &Counts,
@@ -32,7 +34,8 @@ pub(super) fn decide(
     fixed.extend(repartition.filter(|t| t.partitions > 0).map(|t| (t.name.clone(), t.partitions)));
     let mut counts = Counts::new();
     for (name, upstream) in upstream_counts(subtopologies, &fixed) {
-        // Kafka may have created the topic with any upstream count, depending on the order of the subtopologies.
+        // Kafka may have created the topic with any upstream count, depending on the order of the
+        // subtopologies.
         let kept = existing(name).filter(|count| upstream.contains(count));
         counts.extend(kept.or(upstream.last().copied()).map(|count| (name.clone(), count)));
     }
@@ -60,7 +63,8 @@ pub(super) fn decide(
     Ok(counts)
 }
 
-/// For each topic, the fixed counts that reach it: its own, or else those of its writers' inputs.
+/// The candidate partition counts of each topic: its own fixed count, or else the fixed counts of
+/// the topics upstream of it.
 fn upstream_counts<'a>(
     subtopologies: &'a [Subtopology],
     fixed: &'a Counts,

@@ -1,7 +1,7 @@
 //! Moves a member's tasks towards its target assignment, like Kafka's `CurrentAssignmentBuilder`.
 //!
-//! A member revokes tasks before it receives new ones. A task that only changes its role never leaves the member's
-//! assignment: Streams would close it, and lose its in-memory stores.
+//! A member revokes tasks before it receives new ones. A task that only changes its role never
+//! leaves the member's assignment: Streams would close it, and lose its in-memory stores.
 
 use bytestring::ByteString;
 
@@ -13,7 +13,8 @@ type Task<'a> = (&'a ByteString, i32);
 impl MemberAssignment {
     /// Takes one step towards `target`, which belongs to the assignment epoch `epoch`.
     ///
-    /// `owned` is what the heartbeat reports. `is_free` says whether the other members have released a task.
+    /// `owned` is what the heartbeat reports. `is_free` says whether the other members have
+    /// released a task.
     pub(super) fn reconcile(
         &self,
         target: &Assignment,
@@ -29,7 +30,8 @@ impl MemberAssignment {
             MemberState::Stable | MemberState::Unreleased => self.epoch,
         };
         let Assignment { active, standby } = &self.assigned;
-        // As in Kafka, a task that the member has just revoked returns with its next heartbeat.
+        // As in Kafka, a task that the member has just revoked can be reassigned to it only at its
+        // next heartbeat.
         let is_free = |(id, p): Task<'_>| !self.revoking.has(id, p) && is_free(id, p);
         let revoking = Assignment {
             active: filter(active, |(id, p)| !target.runs(id, p)),
@@ -70,12 +72,12 @@ impl MemberAssignment {
 }
 
 impl Assignment {
-    /// Whether this has every task of `other`, in the same role.
+    /// Whether this assignment has every task of `other`, in the same role.
     pub(super) fn includes(&self, other: &Self) -> bool {
         self.has_each(other).all(|has| has)
     }
 
-    /// Whether this has any task of `other`, in the same role.
+    /// Whether this assignment has any task of `other`, in the same role.
     fn overlaps(&self, other: &Self) -> bool {
         self.has_each(other).any(|has| has)
     }

@@ -1,4 +1,5 @@
-//! The records of streams groups in `__consumer_offsets`. All have version 0.
+//! The records of streams groups in `__consumer_offsets`, as in Kafka's
+//! `StreamsCoordinatorRecordHelpers`. All have version 0.
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -21,7 +22,7 @@ const VERSION: i16 = 0;
 /// The key of the standby count among a group's assignment settings.
 const STANDBYS: &str = "num.standby.replicas";
 
-/// What a record says about a group; `None` takes it back.
+/// A decoded record of a streams group. A value of `None` is a tombstone.
 #[derive(Debug)]
 pub(crate) enum Change {
     Group(Option<StreamsGroupMetadataValue>),
@@ -33,7 +34,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Whether there is something to remember, rather than to forget.
+    /// Whether the record has a value, as opposed to being a tombstone.
     pub(crate) const fn is_news(&self) -> bool {
         match self {
             Self::Group(value) => value.is_some(),
@@ -46,7 +47,7 @@ impl Change {
     }
 }
 
-/// Reads the body of a key and a value. `None`: the key type is of no streams group.
+/// Decodes a record and its group id. Returns `None` if `kind` is not a streams group record type.
 pub(crate) fn change(
     kind: i16,
     key: &Bytes,
@@ -83,7 +84,8 @@ pub(crate) fn change(
     }))
 }
 
-/// The group's epoch, the hash of its topics, and which topology they fit.
+/// Builds the record with the group epoch, metadata hash, validated topology epoch and standby
+/// count.
 pub(crate) fn group(
     id: &ByteString,
     epoch: i32,
@@ -195,7 +197,7 @@ pub(crate) fn current(
     record(&StreamsGroupCurrentMemberAssignmentKey { group_id, member_id }, Some(&value))
 }
 
-/// A member that is no longer there.
+/// Builds the tombstones that remove a member, in the order that Kafka's replay requires.
 pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3] {
     let (group, id) = (|| group.clone(), || id.clone());
     let current = StreamsGroupCurrentMemberAssignmentKey { group_id: group(), member_id: id() };
@@ -204,7 +206,7 @@ pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3]
     [tombstone(&current), tombstone(&target), tombstone(&member)]
 }
 
-/// A group without members that is no longer there.
+/// Builds the tombstones that delete an empty streams group.
 pub(crate) fn group_gone(id: &ByteString) -> [LogRecord; 3] {
     let targets = StreamsGroupTargetAssignmentMetadataKey { group_id: id.clone() };
     let group = StreamsGroupMetadataKey { group_id: id.clone() };

@@ -1,5 +1,5 @@
-//! What an application reads and writes, fitted to the topics that exist: how many tasks there are, and
-//! which internal topics have to be created.
+//! Resolves a topology against the cluster's topics, to find its task counts and the internal
+//! topics to create. Kafka's counterpart is `InternalTopicManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,16 +14,17 @@ use ottla_protocol::messages::streams_group_topology_value::{
 
 use super::partition_counts::{self, Undecided};
 
-/// A topology resolved against the cluster's topics: task counts, partition counts and missing topics.
+/// A topology resolved against the cluster's topics: task counts, partition counts and missing
+/// topics.
 #[derive(Debug, Default)]
 pub(crate) struct ConfiguredTopology {
     /// How many tasks each subtopology has.
     pub(crate) tasks: BTreeMap<ByteString, i32>,
-    /// How many partitions each topic has, or is to have.
+    /// The actual or required partition count of each topic.
     pub(crate) partitions: BTreeMap<ByteString, i32>,
-    /// Topics that the application's users have to create.
+    /// The missing source topics, which the user must create.
     pub(crate) missing: BTreeSet<ByteString>,
-    /// What does not fit.
+    /// The status detail for incorrectly partitioned topics, if there are any.
     pub(crate) mismatch: Option<String>,
     /// A repartition topic whose partition count cannot be derived.
     pub(crate) unwritten: Option<ByteString>,
@@ -32,7 +33,7 @@ pub(crate) struct ConfiguredTopology {
 }
 
 impl ConfiguredTopology {
-    /// Whether tasks can be handed out.
+    /// Whether all topics exist with the required partition counts, so that tasks can be assigned.
     pub(crate) fn is_ready(&self) -> bool {
         self.missing.is_empty()
             && self.mismatch.is_none()
@@ -41,7 +42,7 @@ impl ConfiguredTopology {
     }
 }
 
-/// The topology of a request as it is stored.
+/// Converts a request's topology to its record value.
 pub(crate) fn stored(topology: &request::Topology) -> StreamsGroupTopologyValue {
     let info = |topics: &[request::TopicInfo]| -> Vec<TopicInfo> {
         let topics = topics.iter().map(|topic| TopicInfo {
@@ -87,7 +88,7 @@ pub(crate) fn stored(topology: &request::Topology) -> StreamsGroupTopologyValue 
     }
 }
 
-/// Whether two topologies are the same, in whatever order their parts are named.
+/// Whether two topologies are equal, ignoring the order of subtopologies, topics and configs.
 pub(crate) fn is_same(a: &StreamsGroupTopologyValue, b: &StreamsGroupTopologyValue) -> bool {
     a.epoch == b.epoch && canonical(a) == canonical(b)
 }
@@ -119,7 +120,7 @@ fn canonical(topology: &StreamsGroupTopologyValue) -> Canonical {
     parts.collect()
 }
 
-/// The topics of a copartition group, by their names.
+/// Resolves a copartition group's topic indexes to topic names.
 pub(super) fn together(sub: &Subtopology, group: &CopartitionGroup) -> BTreeSet<ByteString> {
     let at = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
     let sources = group.source_topics.iter().filter_map(|i| sub.source_topics.get(at(i)).cloned());
@@ -144,7 +145,7 @@ pub(crate) fn topics(topology: &StreamsGroupTopologyValue) -> BTreeSet<&ByteStri
     names
 }
 
-/// Fits a topology to the topics that exist.
+/// Resolves a topology against the topics in `image`.
 pub(crate) fn fit(image: &Image, topology: &StreamsGroupTopologyValue) -> ConfiguredTopology {
     let mut fitted = ConfiguredTopology::default();
     let count = |name: &ByteString| {

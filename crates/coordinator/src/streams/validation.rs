@@ -1,4 +1,4 @@
-//! Validates a StreamsGroupHeartbeat and its topology.
+//! Validates a StreamsGroupHeartbeat and its topology, as Kafka's `GroupCoordinatorService` does.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
 use super::topology::{self, ConfiguredTopology};
 use crate::heartbeat::{AWAY, JOINING, Rejection};
 
-/// Checks what does not depend on the group.
+/// Validates the request fields that do not depend on the group's state.
 pub(super) fn check(request: &Request) -> Result<(), Rejection> {
     let invalid = |message| Err(Rejection::invalid(message));
     let is_empty = |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
@@ -58,7 +58,7 @@ pub(super) fn check(request: &Request) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Tasks that a member owns have to be of the topology.
+/// Rejects owned tasks whose subtopology is not in the topology.
 pub(super) fn check_tasks(
     request: &Request,
     topology: &StreamsGroupTopologyValue,

@@ -1,4 +1,5 @@
-//! The shards with their logs, driven from outside: scripts, tables, and a seeded simulation.
+//! Tests of the coordinator shards through their public interface: scripts, tables and seeded
+//! simulations.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -7,7 +8,7 @@
     reason = "a test stops where it goes wrong"
 )]
 
-/// The seeds that a simulation plays: as many as `GROUP_SEEDS` says (`make sim`), or these.
+/// The seeds to simulate. `GROUP_SEEDS` (set by `make sim`) overrides the default count `usual`.
 fn seeds(usual: u64) -> std::ops::Range<u64> {
     let count = std::env::var("GROUP_SEEDS").ok();
     0..count.map_or(usual, |count| count.parse().expect("GROUP_SEEDS is a number"))

@@ -1,4 +1,4 @@
-//! A coordinator as its runtime sees it: one shard, the log partition under it, a clock.
+//! A coordinator runtime for tests: one shard, an in-memory log and a manual clock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerId, Timestamp};
 
-/// A node of the group coordinator.
+/// A test runtime for the group coordinator.
 pub(crate) type GroupNode = Node<GroupShard>;
 
-/// A shard and its log. Everything appended is committed at once, unless `lags`.
+/// A shard and its log. Appends commit immediately unless `lags` is set.
 pub(crate) struct Node<M: Machine> {
     pub(crate) shard: M,
     pub(crate) config: M::Config,
@@ -19,13 +19,14 @@ pub(crate) struct Node<M: Machine> {
     pub(crate) now: Now,
     /// The leader epoch of the partition.
     pub(crate) epoch: LeaderEpoch,
-    /// The next appends fail with these.
+    /// The errors with which the next appends fail, in order.
     pub(crate) failures: Vec<ErrorCode>,
-    /// The high watermark moves only by [`Node::commit`]; a crash loses what is above it.
+    /// If set, only [`Node::commit`] advances the high watermark, and a crash loses the records
+    /// above it.
     pub(crate) lags: bool,
-    /// To be carried out, once what they follow from is committed.
+    /// The shard's actions whose records have been committed, for the test to execute.
     pub(crate) actions: Vec<M::Action>,
-    /// The metadata, if the story has any.
+    /// The metadata image, if the test has set one.
     pub(crate) image: Option<Arc<Image>>,
     committed: usize,
     held: Vec<(Ticket, M::Response)>,
@@ -36,7 +37,7 @@ pub(crate) struct Node<M: Machine> {
     random: u128,
 }
 
-/// What the log holds.
+/// A log entry: a record or a transaction marker.
 #[derive(Debug, Clone)]
 pub(crate) enum Entry {
     Record(ProducerId, LogRecord),
@@ -44,7 +45,7 @@ pub(crate) enum Entry {
 }
 
 impl Entry {
-    /// The log was cut off behind it: nothing is left but its place.
+    /// Simulates the loss of this entry, by replacing it with a no-op at the same offset.
     pub(crate) fn forget(&mut self) {
         *self = Self::Marker(ProducerId::NONE, false);
     }
@@ -53,7 +54,7 @@ impl Entry {
 /// The first leader epoch of the partition.
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
-/// The start of the wall clock.
+/// The initial wall-clock time, in milliseconds since the Unix epoch.
 pub(crate) const WALL: i64 = 1_700_000_000_000;
 
 impl<M: Machine> Node<M> {
@@ -82,7 +83,8 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// Hands a command in. The completions that follow are returned, of any command.
+    /// Submits a command. Returns its ticket and all resulting responses, including those to
+    /// earlier commands.
     pub(crate) fn handle(
         &mut self,
         command: M::Command,
@@ -108,12 +110,12 @@ impl<M: Machine> Node<M> {
         }
     }
 
-    /// The ticket of the next [`Node::handle`]; a caller that answers it itself leaves it out.
+    /// The ticket that the next [`Node::handle`] will use. This call does not reserve it.
     pub(crate) fn next_ticket(&mut self) -> Ticket {
         Ticket(self.tickets + 1)
     }
 
-    /// What the shard answers to a command that changes nothing, whatever the log has committed.
+    /// Runs a read-only command and returns its response, without waiting for the high watermark.
     pub(crate) fn look(&mut self, command: M::Command) -> M::Response {
         let ctx = self.context(0);
         let mut out = self.shard.handle(Ticket(u64::MAX), command, &ctx);
@@ -121,7 +123,7 @@ impl<M: Machine> Node<M> {
         out.completions.remove(0).1
     }
 
-    /// Lets time pass, with every deadline on its way.
+    /// Advances the clock, and fires each timer at its deadline.
     pub(crate) fn advance(&mut self, millis: u64) -> Vec<(Ticket, M::Response)> {
         let target = self.now.monotonic.plus_millis(millis as i64);
         let mut done = Vec::new();
@@ -134,17 +136,18 @@ impl<M: Machine> Node<M> {
         done
     }
 
-    /// Lets time pass and looks at no deadline.
+    /// Advances the clock without firing timers.
     pub(crate) fn sleep(&mut self, millis: u64) {
         self.set_time(self.now.monotonic.plus_millis(millis as i64));
     }
 
-    /// The log forgets the newer half of what was committed.
+    /// Makes the next crash lose the newer half of the committed log.
     pub(crate) fn lose_half(&mut self) {
         self.committed /= 2;
     }
 
-    /// The coordinator goes and comes back from its log. Those that wait are told if it can.
+    /// Reloads the shard from its log. Parked requests get an error response, unless `crash` is
+    /// set.
     pub(crate) fn reload(&mut self, crash: bool) -> Vec<(Ticket, M::Response)> {
         let mut done = Vec::new();
         if crash {
@@ -171,14 +174,14 @@ impl<M: Machine> Node<M> {
         done
     }
 
-    /// The metadata changes, and topics are gone.
+    /// Installs a new metadata image, and triggers the cleanup of deleted topics.
     pub(crate) fn delete_topics(&mut self, image: Image) {
         let image = self.image.insert(Arc::new(image));
         self.shard.set_image(image);
         self.shard.topics_deleted(self.now);
     }
 
-    /// A transaction's marker arrives.
+    /// Appends and replays a transaction marker.
     pub(crate) fn end_transaction(&mut self, producer: ProducerId, commit: bool) {
         self.log.push(Entry::Marker(producer, commit));
         self.shard.replay_end_marker(producer, commit);
@@ -211,7 +214,7 @@ impl<M: Machine> Node<M> {
         if self.lags { Vec::new() } else { self.commit() }
     }
 
-    /// The high watermark moves to the log end; answers that waited for it are returned.
+    /// Advances the high watermark to the log end, and returns the responses that waited for it.
     pub(crate) fn commit(&mut self) -> Vec<(Ticket, M::Response)> {
         self.committed = self.log.len();
         self.actions.append(&mut self.held_actions);
@@ -222,7 +225,7 @@ impl<M: Machine> Node<M> {
         self.now = Now { monotonic, wall: Timestamp(self.wall + (monotonic.0 / 1000) as i64) };
     }
 
-    /// The wall clock jumps.
+    /// Sets the wall clock without changing the monotonic clock.
     pub(crate) fn set_wall(&mut self, millis: i64) {
         self.wall = millis - (self.now.monotonic.0 / 1000) as i64;
         self.set_time(self.now.monotonic);

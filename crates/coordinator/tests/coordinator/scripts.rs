@@ -1,5 +1,5 @@
-//! Stories in `testdata/*.txt`. A member is called by an alias; its real id, generation and
-//! protocol are remembered from the answers it got and can be overridden (`id=`, `gen=`, ...).
+//! Runs the scripts in `testdata/*.txt`. Scripts refer to a member by an alias. Its member id,
+//! generation and protocol come from its last response, unless overridden (`id=`, `gen=`, ...).
 
 use std::collections::BTreeMap;
 
@@ -58,13 +58,13 @@ struct Known {
 struct Story {
     node: Node,
     known: BTreeMap<String, Known>,
-    /// Who asked what.
+    /// The member alias, verb and API version of each request in flight.
     asked: BTreeMap<Ticket, (String, &'static str, i16)>,
     shown: usize,
     out: Vec<String>,
 }
 
-/// Metadata with the topics `name=id`.
+/// Builds a metadata image from `name=id` pairs.
 fn image(topics: &BTreeMap<&str, &str>) -> Image {
     let mut image = Image::default();
     for (name, id) in topics {
@@ -75,7 +75,7 @@ fn image(topics: &BTreeMap<&str, &str>) -> Image {
     image
 }
 
-/// The words of a line: bare ones, and `key=value`.
+/// A script line, split into positional words and `key=value` options.
 pub(crate) struct Line<'a> {
     pub(crate) words: Vec<&'a str>,
     pub(crate) options: BTreeMap<&'a str, &'a str>,
@@ -351,7 +351,8 @@ impl Story {
         self.ask(who, "txn-commit", 4, Command::TxnOffsetCommit(request));
     }
 
-    /// What the handler adds: the id of the topic, or of one before it with `of=`.
+    /// The topic id that the request handler would resolve. `of=` selects an earlier topic of that
+    /// name.
     fn topic_id(&self, name: &str, line: &Line<'_>) -> Uuid {
         let topic = self.node.image.as_ref().and_then(|image| image.topic(name));
         let known = topic.map_or(Uuid::ZERO, |topic| topic.id);
@@ -545,7 +546,7 @@ fn fetched(group: &OffsetFetchResponseGroup) -> String {
     if shown.is_empty() { "no topics".to_owned() } else { shown.join(" ") }
 }
 
-/// `t1-0=5` or `t1-0`: topic, partition, offset.
+/// Parses words such as `t1-0=5` or `t1-0` into topic, partition and offset.
 fn partitions<'a>(words: &'a [&'a str]) -> impl Iterator<Item = (ByteString, i32, i64)> + 'a {
     words.iter().filter_map(|word| {
         let (place, offset) = word.split_once('=').unwrap_or((word, "0"));

@@ -47,7 +47,8 @@ impl Handler for ConsumerGroupDescribe {
     }
 }
 
-/// Replaces the group with an error unless the client may describe all its subscribed and assigned topics.
+/// Replaces the group with an error unless the client may describe all its subscribed and assigned
+/// topics.
 fn authorize_topics(ctx: &Context<'_>, group: DescribedGroup) -> DescribedGroup {
     let is_authorized = |member: &Member| {
         let assignments = [&member.assignment, &member.target_assignment];

@@ -1,6 +1,7 @@
 //! DeleteGroups (KIP-229): deletes empty groups and their offsets.
 //!
-//! A share group's state is deleted first (KIP-932), or a later group with the same id would inherit it.
+//! A share group's state is deleted first (KIP-932), or a later group with the same id would
+//! inherit it.
 
 use std::collections::BTreeMap;
 

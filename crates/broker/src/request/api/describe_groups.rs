@@ -56,8 +56,9 @@ pub(super) fn submit_describe(
     submit_allowed(ctx, groups, Operation::Describe, command)
 }
 
-/// Submits one command per coordinator shard, with that shard's groups and without duplicates. Denied groups
-/// get GROUP_AUTHORIZATION_FAILED. If `__consumer_offsets` does not exist, the rest get NOT_COORDINATOR.
+/// Submits one command per coordinator shard, with that shard's groups and without duplicates.
+/// Denied groups get GROUP_AUTHORIZATION_FAILED. If `__consumer_offsets` does not exist, the rest
+/// get NOT_COORDINATOR.
 pub(super) fn submit_allowed(
     ctx: &Context<'_>,
     mut groups: Vec<ByteString>,

@@ -15,7 +15,8 @@ use crate::request::context::Context;
 /// Returns the group's coordinator shard: the `__consumer_offsets` partition that owns the group.
 ///
 /// # Errors
-/// NOT_COORDINATOR if the topic does not exist; the client then sends FindCoordinator, which creates it.
+/// NOT_COORDINATOR if the topic does not exist; the client then sends FindCoordinator, which
+/// creates it.
 pub(super) fn shard_of(ctx: &Context<'_>, group_id: &str) -> Result<i32, ErrorCode> {
     let topic = ctx.image.topic(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
     let partitions = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
@@ -44,8 +45,8 @@ pub(super) fn submit_guarded(
     }
 }
 
-/// Checks Read on the group, submits a member's command and waits. `extract` unwraps the response; it returns
-/// `None` only if the coordinator responded with the wrong variant.
+/// Checks Read on the group, submits a member's command and waits. `extract` unwraps the response;
+/// it returns `None` only if the coordinator responded with the wrong variant.
 pub(super) fn call<R: Default + Send + 'static>(
     ctx: &Context<'_>,
     group_id: &str,
@@ -61,7 +62,8 @@ pub(super) fn call<R: Default + Send + 'static>(
     })
 }
 
-/// Waits for all responses, adapts them to the request's version and passes them to `finish` in order.
+/// Waits for all responses, adapts them to the request's version and passes them to `finish` in
+/// order.
 pub(super) fn gather<R: Send + 'static>(
     ctx: &Context<'_>,
     promises: Vec<Arc<Promise<Response>>>,

@@ -1,4 +1,5 @@
-//! JoinGroup (KIP-62, 345, 394, 800): joins a rebalance, and responds when the join phase completes.
+//! JoinGroup (KIP-62, 345, 394, 800): joins a rebalance, and responds when the join phase
+//! completes.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{JoinGroupRequest, JoinGroupResponse};

@@ -1,4 +1,5 @@
-//! LeaveGroup (KIP-345, 800): removes members from a group without waiting for their session timeout.
+//! LeaveGroup (KIP-345, 800): removes members from a group without waiting for their session
+//! timeout.
 
 use ottla_coordinator::{Command, Response};
 use ottla_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};

@@ -34,7 +34,8 @@ impl Handler for ListGroups {
                     Some(ErrorCode::None) => all.groups.extend(part.groups),
                     // The shard was unloaded meanwhile; its new coordinator lists its groups.
                     Some(ErrorCode::NotCoordinator) => {}
-                    // Fail the request, or the client would not know that this shard's groups are missing.
+                    // Fail the request, or the client would not know that this shard's groups are
+                    // missing.
                     _ => return part,
                 }
             }

@@ -10,7 +10,8 @@ use super::describe_groups::submit_describe;
 use super::{Handler, Operation, Reply, Rule, group};
 use crate::request::context::Context;
 
-/// The status "no topology description is stored". It always applies: storing one requires a Kafka plugin.
+/// The status "no topology description is stored". It always applies: storing one requires a Kafka
+/// plugin.
 const NOTHING_STORED: i8 = 1;
 
 pub(super) struct StreamsGroupDescribe;

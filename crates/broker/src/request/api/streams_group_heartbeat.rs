@@ -1,5 +1,5 @@
-//! StreamsGroupHeartbeat (KIP-1071): members join, stay in and leave a streams group. Missing internal topics
-//! are created if the client is authorized to create them.
+//! StreamsGroupHeartbeat (KIP-1071): members join, stay in and leave a streams group. Missing
+//! internal topics are created if the client is authorized to create them.
 
 use ottla_config::{StreamsClientConfig, keys};
 use ottla_coordinator::{Command, Response};

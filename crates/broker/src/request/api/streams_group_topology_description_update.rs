@@ -1,5 +1,5 @@
-//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): always rejected, as in Kafka without a plugin that
-//! stores topology descriptions. Ottla never asks a member to send this request.
+//! StreamsGroupTopologyDescriptionUpdate (KIP-1331): always rejected, as in Kafka without a plugin
+//! that stores topology descriptions. Ottla never asks a member to send this request.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{

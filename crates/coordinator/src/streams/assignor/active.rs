@@ -1,10 +1,11 @@
-//! The placement of active tasks.
+//! Assigns active tasks evenly, preferring the previous owner and then processes with local state.
 
 use std::collections::BTreeSet;
 
 use super::{Member, Placement, Task};
 
-/// Adds `tasks`, ordered by id, to a balanced placement, which stays balanced. `members` is not empty.
+/// Adds `tasks`, ordered by id, to a balanced placement, which stays balanced. `members` is not
+/// empty.
 pub(super) fn place<'a>(members: &[Member], tasks: &[&'a Task], placement: &mut Placement<'a>) {
     let loads = || members.iter().map(|member| placement.of(*member).len());
     let total = tasks.len() + loads().sum::<usize>();
@@ -12,7 +13,8 @@ pub(super) fn place<'a>(members: &[Member], tasks: &[&'a Task], placement: &mut 
     let extras = total % members.len() - loads().filter(|load| *load > quota).count();
     let mut placer = Placer { placement, quota, extras };
     let mut left = tasks.to_vec();
-    // In this order, an owner above its quota keeps the same share of each subtopology.
+    // Interleave the subtopologies, so that an owner above its quota keeps the same fraction of
+    // each.
     left.sort_by(|a, b| a.position.total_cmp(&b.position));
     left.retain(|task| !placer.keep(task));
     for newest_only in [true, false] {
@@ -29,7 +31,7 @@ pub(super) fn place<'a>(members: &[Member], tasks: &[&'a Task], placement: &mut 
 
 struct Placer<'a, 'p> {
     placement: &'p mut Placement<'a>,
-    /// The task count that every member reaches.
+    /// The minimum number of active tasks for each member.
     quota: usize,
     /// How many more members may exceed the quota by one.
     extras: usize,
@@ -37,18 +39,20 @@ struct Placer<'a, 'p> {
 
 /// One pass of [`Placer::place_at_state`] over the remaining tasks.
 struct Search {
-    /// Whether to skip processes whose state is older than that of another process, apart from the owner's.
+    /// Whether only the processes with a task's newest state are candidates. The previous owner's
+    /// process is always a candidate, and is left out of that comparison.
     newest_only: bool,
     may_exceed: bool,
-    /// The members tried since the last change, and whether that was for a task of their own.
+    /// The members visited since the last placement, each with whether it previously owned the task
+    /// that was being placed.
     visited: BTreeSet<(Member, bool)>,
 }
 
-/// A task that looks for a member.
+/// A task to place or relocate: one node in the search for an augmenting path.
 #[derive(Clone, Copy)]
 struct Move<'a> {
     task: &'a Task,
-    /// The member that it leaves, and the index of the move that takes its place there.
+    /// The member that the task leaves, and the index of the move that replaces the task there.
     from: Option<(Member, usize)>,
 }
 
@@ -62,7 +66,7 @@ impl<'a> Placer<'a, '_> {
         self.placement.add(member, task);
     }
 
-    /// Leaves a task with its owner, if that has capacity.
+    /// Assigns a task to its previous owner if that member has capacity. Returns whether it did.
     fn keep(&mut self, task: &'a Task) -> bool {
         let Some(owner) = task.owner.filter(|owner| self.has_capacity(*owner, true)) else {
             return false;
@@ -71,8 +75,9 @@ impl<'a> Placer<'a, '_> {
         true
     }
 
-    /// Places a task where its state is. To make space, other tasks may move to where their state is, too (an
-    /// augmenting path). A member gives up a task that it owned only for another that it owned.
+    /// Assigns a task to a member whose process has its state. To free capacity, other tasks may
+    /// move to other processes with their state (an augmenting path). A member loses a previously
+    /// owned task only in exchange for another one that it owned.
     fn place_at_state(&mut self, task: &'a Task, search: &mut Search) -> bool {
         let mut moves = vec![Move { task, from: None }];
         let mut index = 0;
@@ -109,8 +114,8 @@ impl<'a> Placer<'a, '_> {
         false
     }
 
-    /// Gives each task of one subtopology to the member with the fewest of them, and among those to the process with
-    /// the fewest tasks per member.
+    /// Gives each task of one subtopology to the member with the fewest of them, and among those to
+    /// the process with the fewest tasks per member.
     fn spread(&mut self, members: &[Member], tasks: &[&'a Task]) {
         let subtopology = tasks.first().map(|task| task.id.0);
         let mut processes = vec![ProcessLoad::default(); members.len()];
@@ -128,7 +133,7 @@ impl<'a> Placer<'a, '_> {
             let candidates =
                 counts.iter_mut().filter(|(member, _)| self.has_capacity(*member, true));
             let best = candidates.min_by_key(|(member, count)| {
-                // Scaled, so that the integer division keeps fractions apart.
+                // Tasks per member, scaled up so that integer division does not lose the fraction.
                 let load =
                     processes.get(member.process).map(|p| p.tasks * members.len() / p.members);
                 (*count, load, self.placement.of(*member).len())

@@ -1,8 +1,8 @@
-//! The `sticky` task assignor of streams groups.
+//! The `sticky` task assignor of streams groups, like Kafka's `StickyTaskAssignor`.
 //!
-//! Members differ by at most one in their active tasks, in their stateful active tasks and, as far as the sizes of
-//! their processes allow, in their standby tasks. Within those bounds a task stays with its member, or else goes to
-//! the process with its newest state. No process has a task twice.
+//! Members differ by at most one in their number of active tasks, of stateful active tasks and, as
+//! far as the sizes of their processes allow, of standby tasks. Within those bounds a task stays
+//! with its member, or else goes to the process with its newest state. No process has a task twice.
 
 mod active;
 mod standby;
@@ -20,7 +20,7 @@ pub(crate) struct MemberSpec<'a> {
     pub(crate) process: &'a ByteString,
     /// The previous target assignment.
     pub(crate) target: Option<&'a Assignment>,
-    /// The local state that the member last reported.
+    /// The changelog offsets that the member last reported for its local state.
     pub(crate) offsets: &'a [TaskOffset],
 }
 
@@ -34,7 +34,8 @@ struct Member {
     process: usize,
 }
 
-/// How recent a process's state of a task is. The role outranks the offset, which is reported only periodically.
+/// How recent a process's state of a task is. The role outranks the offset, which is reported only
+/// periodically.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Recency {
     is_active: bool,
@@ -48,12 +49,12 @@ struct Task {
     id: TaskId,
     is_stateful: bool,
     owner: Option<Member>,
-    /// Its position, from 0 to 1, among the owner's tasks of the same subtopology.
+    /// The task's relative position, from 0 to 1, among its owner's tasks of the same subtopology.
     position: f64,
     standbys: Vec<Member>,
-    /// The processes that have its state.
+    /// The processes that have local state for the task, with how recent that state is.
     state: BTreeMap<usize, Recency>,
-    /// The members of those processes, newest state first.
+    /// The members whose process has local state for the task, newest state first.
     local: Vec<Member>,
 }
 
@@ -88,8 +89,8 @@ impl<'a> Placement<'a> {
     }
 }
 
-/// Returns the members' target assignments, in their order. `counts` has the task count of each subtopology. The
-/// tasks of the `stateful` ones get up to `standbys` standby tasks.
+/// Returns the members' target assignments, in their order. `counts` has the task count of each
+/// subtopology. The tasks of the `stateful` ones get up to `standbys` standby tasks.
 pub(crate) fn assign(
     specs: &[MemberSpec<'_>],
     counts: &BTreeMap<ByteString, i32>,
@@ -126,7 +127,7 @@ pub(crate) fn assign(
     members.into_iter().map(target).collect()
 }
 
-/// All tasks, ordered by id.
+/// Returns all tasks, ordered by id, with their previous owners and local state.
 fn previous_placement(
     specs: &[MemberSpec<'_>],
     members: &[Member],

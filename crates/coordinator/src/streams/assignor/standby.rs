@@ -1,16 +1,19 @@
-//! The placement of standby tasks.
+//! Assigns standby tasks evenly, never to a process that already has the task.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::{Member, Placement, Task, TaskId};
 
-/// A standby task's part of a member's load. Active tasks count 1 and differ by at most 1, so they only break ties.
+/// The weight of a standby task in a member's load. Active tasks weigh 1 and their counts differ by
+/// at most 1, so they only break ties.
 const WEIGHT: usize = 2;
-/// How many of a member's standby tasks are compared for one move, so that the cost does not grow quadratically.
+/// How many of a member's standby tasks are compared for one move, so that the cost does not grow
+/// quadratically.
 const CANDIDATES_MAX: usize = 64;
 
-/// Places `replicas` standby tasks for each task, where its state is unless the balance forbids it.
+/// Assigns `replicas` standby tasks for each task, preferring processes with its state as far as
+/// the balance allows.
 pub(super) fn place<'a>(
     members: &[Member],
     tasks: &[&'a Task],
@@ -59,7 +62,8 @@ impl<'a> Placer<'a, '_> {
         self.standby.add(member, task);
     }
 
-    /// Adds the task's missing replicas to the best of `candidates`.
+    /// Assigns the task's missing standby replicas to the `candidates` with the newest state, and
+    /// then the least load.
     fn fill(&mut self, task: &'a Task, candidates: &[Member], replicas: usize) {
         for _ in self.processes(task).len()..=replicas {
             let taken = self.processes(task);
@@ -79,8 +83,9 @@ impl<'a> Placer<'a, '_> {
         })
     }
 
-    /// Shifts one standby task from the busiest of `open` to a member with less load, through other members if
-    /// necessary. If that is impossible, it is impossible for all members that it can reach: they leave `open`.
+    /// Moves one standby task from the most loaded member of `open` to a less loaded one, through a
+    /// chain of members if necessary. If no chain exists, none exists for any member that the
+    /// search reached either, so all of those are removed from `open`.
     fn relieve_busiest(&mut self, open: &mut Vec<Member>) {
         open.sort_by_key(|member| self.load(*member));
         let mut unreached = open.clone();
@@ -89,7 +94,8 @@ impl<'a> Placer<'a, '_> {
         if !unreached.first().is_some_and(is_lighter) {
             return open.clear();
         }
-        // Each member with the index of the one that it takes a task from.
+        // Breadth-first search: each entry is a member, and the index of the member that gives it a
+        // task.
         let mut reached = vec![(busiest, None)];
         let mut index = 0;
         while let Some((from, _)) = reached.get(index).copied() {
@@ -108,7 +114,8 @@ impl<'a> Placer<'a, '_> {
         *open = unreached;
     }
 
-    /// Gives each member of `path` the standby task of the next member that costs the least restoration.
+    /// Gives each member of `path` the standby task of the next member that costs the least
+    /// restoration.
     fn shift(&mut self, path: &[Member]) {
         let moves = path.iter().zip(path.iter().skip(1)).filter_map(|(to, from)| {
             let gain = |task: &&Task| (task.recency(*to), Reverse(task.recency(*from)));

@@ -1,5 +1,6 @@
-//! A seeded simulation of static and dynamic members that die and restart with either protocol, while appends fail
-//! and the coordinator reloads. No member may get a fatal error, and in the end each partition has one owner.
+//! A seeded simulation of static and dynamic members that die and restart with either protocol,
+//! while appends fail and the coordinator reloads. No member may get a fatal error, and in the end
+//! each partition has one owner.
 
 use ottla_coordinator::{Command, Response, Ticket, TopicFilter};
 use ottla_protocol::codec;
@@ -65,7 +66,7 @@ impl Client {
         }
     }
 
-    /// Returns the error code.
+    /// Applies a response to the client's state, and returns its error code.
     fn receive(&mut self, response: Response) -> i16 {
         self.waits_for = None;
         let error = match response {
@@ -167,8 +168,8 @@ impl World {
         }
     }
 
-    /// As in Kafka, a classic group stores a member id from a rebalance only with the assignment. A reload before that
-    /// fences a static member, so such members start again.
+    /// As in Kafka, a classic group stores a member id from a rebalance only with the assignment. A
+    /// reload before that fences a static member, so such members start again.
     fn reload(&mut self) {
         let responses = self.group.node.reload(false);
         self.deliver(responses);
@@ -191,7 +192,7 @@ impl World {
         }
     }
 
-    /// Clients 0 and 1 are static.
+    /// Restarts a client with a random protocol. Clients 0 and 1 are static members.
     fn restart(&mut self, index: usize, rng: &mut Rng) {
         let old = std::mem::take(&mut self.clients[index]);
         if matches!(old.next, Next::ConsumerHeartbeat) && old.member.instance.is_some() {

@@ -1,4 +1,5 @@
-//! Consumer groups (KIP-848): the steps that Kafka takes, and a seeded simulation.
+//! Consumer group tests (KIP-848): heartbeat sequences with Kafka's responses, and seeded
+//! simulations.
 
 mod commits;
 mod group_types;
@@ -30,13 +31,13 @@ use ottla_protocol::{ByteString, MetadataRecord, Uuid, codec};
 
 use crate::node::{Entry, GroupNode};
 
-/// A group, the topics of its cluster, and what is asked about it.
+/// A test fixture that sends requests for the group `g` to one shard.
 struct Group {
     node: GroupNode,
     shown: usize,
 }
 
-/// Topic `t<id>` with so many partitions for each id.
+/// Builds a metadata image with a topic `t<id>` for each pair of id and partition count.
 pub(crate) fn image(topics: &[(u128, i32)]) -> Image {
     let mut image = Image::default();
     for (id, partitions) in topics {
@@ -51,7 +52,7 @@ pub(crate) fn image(topics: &[(u128, i32)]) -> Image {
     image
 }
 
-/// A request in which a member says all about itself.
+/// Builds a joining heartbeat that subscribes to the comma-separated `topics`.
 fn join(member: &str, topics: &str) -> ConsumerGroupHeartbeatRequest {
     let names = topics.split(',').filter(|name| !name.is_empty());
     ConsumerGroupHeartbeatRequest {
@@ -64,7 +65,7 @@ fn join(member: &str, topics: &str) -> ConsumerGroupHeartbeatRequest {
     }
 }
 
-/// A request in which a member says what it owns of topic 1, or not even that.
+/// Builds a regular heartbeat, which optionally reports the owned partitions of topic 1.
 fn beat(member: &str, epoch: i32, owned: Option<&[i32]>) -> ConsumerGroupHeartbeatRequest {
     let owned = owned.map(|partitions| {
         let (topic_id, partitions) = (Uuid::from_u128(1), partitions.to_vec());
@@ -94,7 +95,7 @@ impl Group {
         done.into_iter().find(|(one, _)| *one == ticket).map(|(_, response)| response)
     }
 
-    /// The answer in short: the epoch and the partitions, or the error.
+    /// Sends a heartbeat, and formats the response as its epoch and assignment, or its error code.
     fn beat(&mut self, request: ConsumerGroupHeartbeatRequest) -> String {
         let filter = TopicFilter::default();
         let command = Command::ConsumerGroupHeartbeat { request: Box::new(request), filter };
@@ -244,7 +245,7 @@ fn silent_members_and_those_that_keep_partitions_are_put_out() {
     assert_eq!(group.beat(beat("b", 3, None)), "4 [1-0 1-1]");
     group.node.advance(44_999);
     assert_eq!(group.state(), "Stable 4/4");
-    // The log refuses to put it out; it is tried again.
+    // The append of the member's removal fails, and is retried after 5 s.
     group.node.failures.push(ottla_protocol::ErrorCode::NotEnoughReplicas);
     group.node.advance(1);
     assert_eq!(group.state(), "Stable 4/4");
@@ -287,7 +288,7 @@ fn topics_come_and_go() {
     assert_eq!(group.records(), "16 3 7 6 8");
     group.node.delete_topics(image(&[(2, 1)]));
     group.node.advance(1000);
-    // The topic is gone: there is nothing to wait for but the member's word.
+    // The member reports that it no longer owns the deleted topic, so it reconciles in one step.
     assert_eq!(group.beat(beat("a", 3, Some(&[]))), "4 [2-0]");
     let mut invalid = join("b", "");
     invalid.subscribed_topic_regex = Some("t[".into());
@@ -312,7 +313,7 @@ fn a_group_survives_its_coordinator() {
     assert_eq!(group.beat(beat("b", 3, None)), "3 [1-2 1-3]");
 }
 
-/// A consumer of the classic protocol, cooperative: it says what it owns.
+/// A classic-protocol consumer with the cooperative assignor, which reports its owned partitions.
 #[derive(Default)]
 struct Classic {
     id: ByteString,
@@ -431,7 +432,7 @@ impl Group {
     }
 }
 
-/// A live group of the classic protocol with one member.
+/// Creates a stable classic group with one member.
 fn classic_group() -> (Group, Classic) {
     let mut group = Group::new(&[(1, 4)], 0);
     let mut x = Classic::default();

@@ -1,6 +1,6 @@
-//! One consumer group in a world that loses and repeats messages, where members die and the coordinator
-//! crashes. Throughout: no two members of the group own one partition, and offsets never go back. When
-//! the world is healthy again, every partition has its owner after a bounded number of heartbeats.
+//! Simulates a consumer group with lost and duplicated messages, member failures and coordinator
+//! crashes. No partition may ever have two owners. After the faults stop, every partition must have
+//! an owner within a bounded number of heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,17 +16,17 @@ use super::{Group, Uuid, beat, image, join};
 
 const SEEDS: u64 = 500;
 const STEPS: usize = 300;
-/// Heartbeats of every member after which a healthy group has settled.
+/// The number of heartbeats per member within which a group without faults must converge.
 const ROUNDS: usize = 12;
 
 type Owned = BTreeSet<(u128, i32)>;
 
-/// A defect that the checks have to find.
+/// An injected bug that the simulation's checks must detect.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Planted {
-    /// Members claim to have given back what they still read.
+    /// Members report partitions as revoked, but keep consuming them.
     Liars,
-    /// A restart forgets the newer half of the log.
+    /// A coordinator restart loses the newer half of the log.
     LogLost,
 }
 
@@ -34,16 +34,16 @@ enum Planted {
 struct Client {
     id: String,
     epoch: i32,
-    /// What it owns, as it says.
+    /// The partitions that the client reports as owned.
     owned: Owned,
-    /// What it reads: the same, unless it lies.
+    /// The partitions that the client consumes. They differ from `owned` only with an injected bug.
     reads: Owned,
     topics: &'static str,
-    /// It has something new to say about what it owns.
+    /// Whether the next heartbeat must report the owned partitions.
     tells: bool,
-    /// It heard no answer, so it says all about itself again.
+    /// Whether the last request got no successful response, so that the next one sets all fields.
     repeats: bool,
-    /// Its last request, which the network may repeat.
+    /// The client's last request, which the network may duplicate.
     sent: Option<ConsumerGroupHeartbeatRequest>,
     instance: Option<String>,
 }
@@ -131,7 +131,7 @@ impl World {
         self.group.node.lags = false;
         self.group.node.failures.clear();
         self.group.node.commit();
-        // Whoever died is put out.
+        // Run long enough for the sessions of dead members to expire.
         for _ in 0..ROUNDS {
             self.group.node.advance(5_000);
             (0..self.clients.len()).for_each(|index| self.act(index, false));
@@ -190,8 +190,9 @@ impl World {
     }
 
     fn act(&mut self, index: usize, is_faulty: bool) {
-        // A late copy of a request without an answer; nobody hears that of the copy either. In the protocol one
-        // that joins makes a member of the same id, and one that says what is owned is taken for today's truth.
+        // Sometimes deliver a late duplicate of a timed-out request, and drop its response. Joins
+        // and ownership reports are excluded, because the protocol cannot tell their duplicates
+        // from new requests.
         let client = &mut self.clients[index];
         let sent = client.sent.take().filter(|_| client.repeats);
         let sent = sent.filter(|sent| sent.member_epoch > 0 && sent.topic_partitions.is_none());
@@ -213,7 +214,7 @@ impl World {
         }
     }
 
-    /// An answer that waits for the log counts as lost.
+    /// Sends a heartbeat. A response that still waits for the high watermark counts as lost.
     fn send(
         &mut self,
         request: ConsumerGroupHeartbeatRequest,
@@ -253,7 +254,7 @@ impl World {
                     client.tells = true;
                 }
             }
-            // Fenced, or not known any more: all is lost, and it joins again.
+            // A fenced or unknown member drops its partitions and rejoins.
             Some(
                 ErrorCode::FencedMemberEpoch
                 | ErrorCode::UnknownMemberId
@@ -263,13 +264,13 @@ impl World {
                 client.reads.clear();
                 client.epoch = 0;
             }
-            // Its predecessor has not been put out yet.
+            // Retry later: the previous static member has not expired yet, or an append failed.
             Some(ErrorCode::UnreleasedInstanceId | ErrorCode::CoordinatorNotAvailable) => {}
             other => panic!("seed {}: {other:?}", self.seed),
         }
     }
 
-    /// Members that the coordinator knows share nothing, whatever they have heard.
+    /// Asserts that no two current members of the group consume the same partition.
     fn check(&mut self) {
         let known = self.group.describe().members;
         let mut owners: BTreeMap<(u128, i32), &str> = BTreeMap::new();

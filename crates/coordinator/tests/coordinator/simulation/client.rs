@@ -1,4 +1,4 @@
-//! A client of the group that does what a consumer does, whatever it is answered.
+//! A simulated classic consumer that joins, syncs, heartbeats, commits and handles errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,42 +15,42 @@ use ottla_protocol::messages::{
 use ottla_protocol::{ByteString, ErrorCode};
 use ottla_testkit::Rng;
 
-/// Partitions of the topic.
+/// The partition count of the simulated topic.
 pub(super) const PARTITIONS: i32 = 12;
 
-/// How long a client waits for an answer before it asks again, in milliseconds.
+/// The client's request timeout, after which it retries.
 const PATIENCE_MS: u64 = 8_000;
-/// The same for a JoinGroup, which waits for other members for as long as a rebalance may take.
+/// The request timeout for JoinGroup, which can block for the whole rebalance timeout.
 const JOIN_PATIENCE_MS: u64 = REBALANCE_MS as u64 + 5_000;
 const REBALANCE_MS: i32 = 15_000;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Phase {
-    /// Wants to join.
+    /// The client must send JoinGroup.
     Out,
-    /// Has an id or not, waits for the answer of a JoinGroup.
+    /// The client waits for a JoinGroup response.
     Joining,
-    /// Wants to sync; `Some` are the members it has to assign.
+    /// The client must send SyncGroup. The leader has the list of members to assign.
     Joined(Option<Vec<ByteString>>),
     Syncing(Option<Vec<ByteString>>),
-    /// Owns partitions.
+    /// The client is a stable member that owns these partitions.
     Member(BTreeSet<i32>),
-    /// Not coming back.
+    /// The client was fenced, and has stopped.
     Dead,
 }
 
 #[derive(Debug)]
 pub(super) struct Client {
-    /// The first call of its process.
+    /// The first call number since the client started, which identifies this incarnation.
     pub(super) born: u64,
     pub(super) instance: Option<ByteString>,
-    /// Of its JoinGroup requests.
+    /// The API version of the client's JoinGroup requests.
     version: i16,
     id: ByteString,
     pub(super) generation: i32,
     protocol: ByteString,
     pub(super) phase: Phase,
-    /// The call whose answer it waits for, and since when.
+    /// The call number and send time of the request in flight.
     waits: Option<(u64, u64)>,
 }
 
@@ -72,8 +72,8 @@ impl Client {
         self.waits.is_some_and(|(waits, _)| waits == call)
     }
 
-    /// Whether it has nothing to wait for, or (at once if `hasty`) waits no longer: the answer may
-    /// be lost, and it asks again.
+    /// Whether the client can send a request. Abandons the request in flight if it has timed out,
+    /// or if `hasty` is set.
     pub(super) fn is_free(&mut self, now: u64, hasty: bool) -> bool {
         let Some((_, since)) = self.waits else { return true };
         let patience = if self.phase == Phase::Joining { JOIN_PATIENCE_MS } else { PATIENCE_MS };
@@ -85,7 +85,7 @@ impl Client {
         true
     }
 
-    /// Back to where the open question is asked.
+    /// Returns to the phase that sends the last request again.
     fn again(&mut self) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Out) {
             Phase::Joining => Phase::Out,
@@ -94,7 +94,7 @@ impl Client {
         };
     }
 
-    /// The next request, as this call at this time; `offset` is what it commits if it commits.
+    /// Builds the client's next request and marks it as in flight. A commit uses `offset`.
     pub(super) fn next(
         &mut self,
         call: u64,
@@ -117,7 +117,7 @@ impl Client {
 
     fn join(&mut self, rng: &mut Rng) -> Command {
         self.phase = Phase::Joining;
-        // A loaded member is known by its group's protocol alone, so all must support both.
+        // A reload keeps only the group's selected protocol, so every client supports both.
         let offered = if rng.chance(1, 2) { ["range", "sticky"] } else { ["sticky", "range"] };
         let protocol =
             |name: &str| JoinGroupRequestProtocol { name: name.into(), ..Default::default() };
@@ -190,7 +190,8 @@ impl Client {
         })
     }
 
-    /// Leaves without waiting for an answer, and may come back later.
+    /// Builds a LeaveGroup request. The client does not wait for the response, and may rejoin
+    /// later.
     pub(super) fn leave(&mut self) -> Command {
         let member = MemberIdentity {
             member_id: std::mem::take(&mut self.id),
@@ -206,7 +207,7 @@ impl Client {
         })
     }
 
-    /// Takes the answer it waits for.
+    /// Handles the response to the request in flight.
     pub(super) fn receive(&mut self, response: Response) {
         self.waits = None;
         match response {
@@ -250,12 +251,12 @@ impl Client {
                 self.phase = Phase::Out;
             }
             ErrorCode::FencedInstanceId => self.phase = Phase::Dead,
-            // A generation that a crash undid may come again, with another protocol.
+            // After a coordinator crash, a generation number can be reused with another protocol.
             ErrorCode::InconsistentGroupProtocol
             | ErrorCode::MemberIdRequired
             | ErrorCode::RebalanceInProgress
             | ErrorCode::IllegalGeneration => self.phase = Phase::Out,
-            // The same again, later.
+            // These errors are retriable.
             ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator => self.again(),
             other => panic!("a well-behaved client got {other}: {self:?}"),
         }

@@ -1,11 +1,11 @@
-//! What happened, as far as it matters for what may happen: the checks of every step.
+//! Records the simulation's requests and responses, and checks the safety invariants against them.
 
 use std::collections::BTreeMap;
 
 use ottla_coordinator::{Command, Response, Ticket};
 use ottla_protocol::ByteString;
 
-/// What a request asked for that its answer is judged by.
+/// The fields of a request that are needed to check its response.
 #[derive(Debug)]
 enum Asked {
     Join { checked: bool },
@@ -14,32 +14,32 @@ enum Asked {
     Other,
 }
 
-/// A commit on its way.
+/// An offset commit in flight.
 #[derive(Debug, Clone, Copy)]
 struct Commit {
-    /// The coordinator got it as its so-manieth. The last one it got counts, whatever its offset.
+    /// The commit's position in arrival order. The last commit wins, even with a lower offset.
     order: u64,
     generation: i32,
-    /// The newest generation that a member had been told it has partitions in.
+    /// The latest generation with a successful SyncGroup when the commit arrived.
     newest: i32,
 }
 
-/// What the checks remember.
+/// The observations against which the invariants are checked.
 #[derive(Debug, Default)]
 pub(super) struct History {
     seed: u64,
-    /// How often the coordinator was loaded.
+    /// The number of times that the coordinator was reloaded.
     pub(super) life: usize,
     asked: BTreeMap<Ticket, Asked>,
-    /// Per life and generation: the protocol that every joiner is told.
+    /// The protocol in JoinGroup responses, by reload count and generation.
     protocols: BTreeMap<(usize, i32), ByteString>,
-    /// Per generation and partition: the one member (by instance, or id) that has it.
+    /// The owner's instance id or member id, by generation and partition.
     owners: BTreeMap<(i32, i32), ByteString>,
-    /// The newest generation of an answered SyncGroup: it outlives the coordinator.
+    /// The latest generation with a successful SyncGroup. It must survive a coordinator crash.
     newest: i32,
-    /// Commits in the order in which the coordinator got them, by offset; offsets are unique.
+    /// The arrival position of each commit, by its offset, which is unique.
     orders: BTreeMap<i64, u64>,
-    /// Per partition: the last commit that was acknowledged.
+    /// The arrival position of the last acknowledged commit, by partition.
     acknowledged: BTreeMap<i32, u64>,
 }
 
@@ -48,10 +48,10 @@ impl History {
         Self { seed, newest: -1, ..Self::default() }
     }
 
-    /// The coordinator got a request.
+    /// Records a request that reached the coordinator.
     pub(super) fn asked(&mut self, ticket: Ticket, command: &Command, version: i16) {
         let asked = match command {
-            // A loaded static member may have another protocol than the generation.
+            // Skip static members: after a reload, their protocol may differ from the generation's.
             Command::JoinGroup(r) => {
                 Asked::Join { checked: version >= 9 && r.group_instance_id.is_none() }
             }
@@ -72,12 +72,12 @@ impl History {
         self.asked.insert(ticket, asked);
     }
 
-    /// The coordinator crashed: what it has not answered, it never will.
+    /// Drops the requests in flight, to which a crashed coordinator never responds.
     pub(super) fn crashed(&mut self) {
         self.asked.clear();
     }
 
-    /// The coordinator answers.
+    /// Checks a response against the invariants, and records it.
     pub(super) fn answered(&mut self, ticket: Ticket, response: &Response) {
         let seed = self.seed;
         match (self.asked.remove(&ticket), response) {
@@ -123,17 +123,17 @@ impl History {
         }
     }
 
-    /// The newest generation in which a member was told what it has.
+    /// The latest generation with a successful SyncGroup.
     pub(super) fn newest(&self) -> i32 {
         self.newest
     }
 
-    /// The acknowledged commits up to now, to be compared with an answer asked for from now on.
+    /// The commits acknowledged so far, which any later OffsetFetch must reflect.
     pub(super) fn acknowledged(&self) -> BTreeMap<i32, u64> {
         self.acknowledged.clone()
     }
 
-    /// What an OffsetFetch found, by partition.
+    /// Asserts that the fetched `offsets` are at least as recent as the `acknowledged` commits.
     pub(super) fn found(&self, acknowledged: &BTreeMap<i32, u64>, offsets: &BTreeMap<i32, i64>) {
         for (partition, acknowledged) in acknowledged {
             let found = offsets.get(partition).and_then(|offset| self.orders.get(offset));

@@ -1,8 +1,9 @@
-//! One group, clients that behave and a world that does not: requests and answers get lost and come
-//! late, clients die, leave and come back, appends fail, the coordinator crashes and loses what was
-//! not committed. One seed, one history. Checked throughout: one owner of a partition in a
-//! generation, generations only go on, no acknowledged commit is lost, none of an old generation is
-//! accepted; and once the world is healthy, everybody has what is theirs.
+//! A deterministic simulation of a classic group with lost and delayed messages, client restarts,
+//! failed appends, and coordinator crashes that lose uncommitted records.
+//!
+//! Invariants: a partition has one owner per generation, generations never decrease, no
+//! acknowledged commit is lost, and no commit of an old generation is accepted. After the faults
+//! stop, the group must become stable with all partitions assigned.
 
 mod client;
 mod history;
@@ -24,21 +25,21 @@ use crate::node::GroupNode;
 const CLIENTS_MAX: u64 = 8;
 const SEEDS: u64 = 1000;
 const STEPS: usize = 400;
-/// Of these some have to catch each planted anomaly.
+/// The number of seeds within which each injected bug must be detected.
 const PLANTED_SEEDS: u64 = 300;
 
-/// A defect of the coordinator that the checks have to find.
+/// An injected coordinator bug that the simulation's checks must detect.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Anomaly {
     /// A commit is acknowledged and not stored.
     CommitLost,
-    /// A restart forgets the newer half of the log.
+    /// A coordinator restart loses the newer half of the log.
     LogLost,
-    /// Everybody is told to have the first partition.
+    /// Every member is assigned partition 0.
     TwoOwners,
-    /// A commit of an old generation counts as one of the current.
+    /// A commit of an old generation is accepted.
     ZombieCommit,
-    /// No deadline is ever noticed.
+    /// Timers never fire.
     NoDeadlines,
 }
 
@@ -48,7 +49,7 @@ struct World {
     node: GroupNode,
     network: Network,
     clients: Vec<Client>,
-    /// The call that a request in the coordinator's hands belongs to.
+    /// The client's call number for each request that the coordinator is handling.
     calls: BTreeMap<Ticket, u64>,
     history: History,
     millis: u64,
@@ -56,7 +57,7 @@ struct World {
     next_offset: i64,
     turn: usize,
     faults: bool,
-    /// One fault of each kind in so many steps.
+    /// The average number of steps between two faults of the same kind.
     trouble: u64,
     planted: Option<Anomaly>,
 }
@@ -104,7 +105,7 @@ impl World {
         let count = 2 + rng.below(CLIENTS_MAX - 1) as usize;
         let mut clients: Vec<Client> =
             (0..count).map(|index| Client::new(index, &mut rng)).collect();
-        // The second static client may have the instance of the first: one fences the other.
+        // Sometimes two static clients share an instance id, so that one fences the other.
         if count > 3 && rng.chance(1, 2) {
             let first = clients[0].instance.clone();
             clients[3].instance = first;
@@ -140,7 +141,7 @@ impl World {
         for _ in 0..STEPS {
             self.step();
         }
-        // A rebalance that began at the end goes on to its own.
+        // Let a rebalance that is still in progress complete.
         let is_in = |client: &Client| matches!(client.phase, Phase::Member(_) | Phase::Dead);
         for _ in 0..STEPS {
             if self.clients.iter().all(is_in) {
@@ -167,7 +168,7 @@ impl World {
         if self.faults {
             self.fault();
         }
-        // Chance would let a session end now and then: in a healthy world all get their turn.
+        // Without faults, clients take turns: a random choice would let sessions expire.
         self.turn += 1;
         let count = self.clients.len();
         let chosen = if self.faults { self.rng.below(count as u64) as usize } else { self.turn };
@@ -177,7 +178,7 @@ impl World {
         }
     }
 
-    /// Time passes for the coordinator. A message may arrive late, at a time that is over.
+    /// Advances the coordinator's clock to `at`, unless that time has already passed.
     fn pass_until(&mut self, at: u64) {
         let millis = at.saturating_sub(self.millis);
         self.millis += millis;
@@ -199,7 +200,7 @@ impl World {
                 self.history.life += 1;
             }
             3 => {
-                // A client's process dies and starts again, knowing nothing.
+                // A client restarts, and keeps only its instance id.
                 let instance = self.clients[index].instance.take();
                 self.clients[index] = Client::new(index, &mut self.rng);
                 (self.clients[index].instance, self.clients[index].born) =
@@ -250,7 +251,7 @@ impl World {
             Message::Request { from, call, .. } if self.network.is_overtaken(from, call) => {}
             Message::Request { call, command, version, .. } => self.handle(call, command, version),
             Message::Response { call, response } => {
-                // Who asked may have given up, or died.
+                // The client may have timed out or restarted since it sent the request.
                 let asked = self.clients.iter_mut().find(|client| client.waits_for(call));
                 if let Some(client) = asked {
                     client.receive(response);
@@ -311,8 +312,8 @@ impl World {
         self.history.found(&acknowledged, &offsets);
     }
 
-    /// The log carries all that a client can see of a stable group. One that is too large, because
-    /// static members came on top of it, shrinks when it is loaded, as in Kafka.
+    /// Asserts that a reload changes nothing that clients can see. Skips a group that static
+    /// members pushed over its size limit, because that group rebalances on loading, as in Kafka.
     fn check_reload(&mut self) {
         let before = self.seen();
         let Response::DescribeGroups(groups) = &before[0] else { panic!("{before:?}") };
@@ -346,7 +347,7 @@ impl World {
                         assert!(all.insert(*partition), "seed {seed}: two own {partition}");
                     }
                 }
-                // Someone may stand outside a group that is full.
+                // A full group may reject some clients.
                 _ if self.node.config.group_size_max < self.clients.len() => {}
                 _ => panic!("seed {seed}: {client:?} does not get in: {:#?}", self.node.shard),
             }

@@ -1,32 +1,33 @@
-//! What is between clients and coordinator: it loses, delays and reorders.
+//! A simulated network that drops, delays and reorders messages.
 
 use std::collections::BTreeMap;
 
 use ottla_coordinator::{Command, Response};
 use ottla_testkit::Rng;
 
-/// A client, and its first call since it was started.
+/// A client incarnation: the client's index, and its first call number since it started.
 pub(super) type Process = (usize, u64);
 
-/// Something under way. A call has a number; who asks remembers it.
+/// A message in flight. The call number correlates a response with its request.
 #[derive(Debug)]
 pub(super) enum Message {
     Request { from: Process, call: u64, command: Command, version: i16 },
     Response { call: u64, response: Response },
 }
 
-/// Messages by the time of their arrival, in milliseconds.
+/// The messages in flight, ordered by arrival time in milliseconds.
 #[derive(Debug)]
 pub(super) struct Network {
-    /// One in so many messages is lost.
+    /// A message is dropped with probability 1 / `lost`.
     lost: u64,
-    /// One in so many comes later than clients wait and sessions last.
+    /// With probability 1 / `late`, a message's delay may exceed the request and session timeouts.
     late: u64,
     queue: BTreeMap<(u64, u64), Message>,
     sent: u64,
-    /// The last call of each process that arrived: a connection keeps the order.
+    /// The last delivered call of each client incarnation, used to keep a connection's requests in
+    /// order.
     newest: BTreeMap<Process, u64>,
-    /// Everything arrives, at once and in order.
+    /// If set, all messages arrive immediately and in order.
     pub(super) healthy: bool,
 }
 
@@ -56,13 +57,13 @@ impl Network {
         self.queue.insert((now + delay, self.sent), message);
     }
 
-    /// The coordinator's process is gone, and its connections: what was sent on them does not reach the next one,
-    /// which may be in the same generation again.
+    /// Drops the requests in flight when the coordinator crashes. They must not reach its
+    /// successor, which may reuse a generation number.
     pub(super) fn hang_up(&mut self) {
         self.queue.retain(|_, message| matches!(message, Message::Response { .. }));
     }
 
-    /// Takes the next message that arrives up to `target`, and when.
+    /// Removes and returns the next message that arrives by `target`, with its arrival time.
     pub(super) fn arrival(&mut self, target: u64) -> Option<(u64, Message)> {
         let (&(at, _), _) = self.queue.first_key_value()?;
         if at > target {
@@ -71,7 +72,7 @@ impl Network {
         self.queue.pop_first().map(|((at, _), message)| (at, message))
     }
 
-    /// Whether a later request of the process was there before.
+    /// Whether a later request of the same client incarnation has already arrived.
     pub(super) fn is_overtaken(&mut self, from: Process, call: u64) -> bool {
         let newest = self.newest.entry(from).or_default();
         let is_late = call < *newest;

@@ -1,4 +1,5 @@
-//! Seeded properties of the target assignment: complete, balanced, sticky, and close to local state.
+//! Seeded properties of the target assignment: complete, balanced, sticky, and close to local
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,8 +11,8 @@ use ottla_testkit::Rng;
 use super::{Group, beat, join};
 use crate::node::Entry;
 
-/// Parses `inputs>outputs`. Inputs are co-partitioned (`+`) or merged (`,`). Names that start with `r` are
-/// repartition topics, and `r=3` has a fixed partition count.
+/// Parses `inputs>outputs`. Inputs are co-partitioned (`+`) or merged (`,`). Names that start with
+/// `r` are repartition topics, and `r=3` has a fixed partition count.
 fn subtopology(id: usize, text: &str) -> Subtopology {
     let (inputs, outputs) = text.split_once('>').unwrap_or((text, ""));
     let mut sub = Subtopology { subtopology_id: id.to_string().into(), ..Default::default() };

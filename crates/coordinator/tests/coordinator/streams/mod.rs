@@ -1,4 +1,4 @@
-//! Streams groups (KIP-1071), step by step as Kafka's.
+//! Streams group tests (KIP-1071): heartbeat sequences with Kafka's responses.
 
 mod assignor;
 mod copartitioning;
@@ -36,7 +36,7 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> Image {
     image
 }
 
-/// in → repartition → count with a store.
+/// A topology that repartitions the topic `in` and aggregates it in a state store.
 fn topology() -> Topology {
     let info = |name: &str| TopicInfo { name: name.into(), ..Default::default() };
     let first = Subtopology {
@@ -69,7 +69,7 @@ pub(crate) fn join(member: &str) -> StreamsGroupHeartbeatRequest {
     }
 }
 
-/// `owned` names active tasks as `0_1`.
+/// Builds a regular heartbeat. `owned` lists active tasks in the form `0_1`.
 pub(crate) fn beat(member: &str, epoch: i32, owned: Option<&str>) -> StreamsGroupHeartbeatRequest {
     let active = owned.map(|owned| {
         let tasks = owned.split_whitespace().map(|task| {
@@ -112,7 +112,8 @@ impl Group {
         answer
     }
 
-    /// Epoch, active tasks and status, or the error.
+    /// Sends a heartbeat, and formats the response as its epoch, active tasks and status, or its
+    /// error.
     fn beat(&mut self, request: StreamsGroupHeartbeatRequest) -> String {
         let answer = self.ask(request);
         if answer.error_code != 0 {
