@@ -36,7 +36,7 @@ impl GroupShard {
     pub(crate) fn describe(&self, id: &ByteString) -> DescribedGroup {
         self.groups
             .get(id)
-            .map_or_else(|| undescribed(id, ErrorCode::GroupIdNotFound.code()), described)
+            .map_or_else(|| describe_error(id, ErrorCode::GroupIdNotFound.code()), described)
     }
 
     pub(crate) fn list(&self, states: &[ByteString], types: &[ByteString]) -> Vec<ListedGroup> {
@@ -88,7 +88,7 @@ impl GroupShard {
                     ErrorCode::None
                 }
             };
-            results.push(deletion(id, error.code()));
+            results.push(deletion_result(id, error.code()));
         }
         results
     }
@@ -103,15 +103,15 @@ impl GroupShard {
         {
             records.push(records::offset_tombstone(id, &topic, partition));
         }
-        self.close_group(id, records);
+        self.delete_group_metadata(id, records);
     }
 
     /// Adds the tombstones of an empty group's metadata, but not of its offsets.
-    fn close_group(&self, id: &ByteString, records: &mut Vec<LogRecord>) {
+    fn delete_group_metadata(&self, id: &ByteString, records: &mut Vec<LogRecord>) {
         if self.consumers.contains_key(id) {
-            records.extend(consumer::group_gone(id));
+            records.extend(consumer::group_tombstones(id));
         } else if self.streams.contains_key(id) {
-            records.extend(streams::group_gone(id));
+            records.extend(streams::group_tombstones(id));
         } else {
             records.push(records::group_tombstone(id));
         }
@@ -162,9 +162,9 @@ impl GroupShard {
                 let subscribed = self.is_subscribed_to(id, topic);
                 for (partition, committed) in partitions {
                     // A transaction may have committed an offset after its topic was deleted.
-                    let is_useless = self.topics.is_deleted(committed.topic_id)
+                    let is_removable = self.topics.is_deleted(committed.topic_id)
                         || (!subscribed && self.is_expired(classic, committed, now));
-                    if is_useless && !offsets.is_pending(topic, *partition) {
+                    if is_removable && !offsets.is_pending(topic, *partition) {
                         records.push(records::offset_tombstone(id, topic, *partition));
                     } else {
                         all_expired = false;
@@ -178,7 +178,7 @@ impl GroupShard {
             && self.consumers.get(id).is_none_or(ConsumerGroup::is_empty)
             && self.streams.get(id).is_none_or(StreamsGroup::is_empty);
         if all_expired && is_unused {
-            self.close_group(id, records);
+            self.delete_group_metadata(id, records);
         }
     }
 
@@ -234,7 +234,7 @@ fn described(group: &ClassicGroup) -> DescribedGroup {
 }
 
 /// Builds a group's entry in a DescribeGroups response for the error `code`.
-pub(crate) fn undescribed(id: &ByteString, code: i16) -> DescribedGroup {
+pub(crate) fn describe_error(id: &ByteString, code: i16) -> DescribedGroup {
     let missing = code == ErrorCode::GroupIdNotFound.code();
     DescribedGroup {
         error_code: code,
@@ -246,6 +246,6 @@ pub(crate) fn undescribed(id: &ByteString, code: i16) -> DescribedGroup {
 }
 
 /// Builds a group's entry in a DeleteGroups response.
-pub(crate) fn deletion(id: &ByteString, code: i16) -> DeletableGroupResult {
+pub(crate) fn deletion_result(id: &ByteString, code: i16) -> DeletableGroupResult {
     DeletableGroupResult { group_id: id.clone(), error_code: code, ..Default::default() }
 }

@@ -106,7 +106,7 @@ pub enum Command {
 ///
 /// [`Response::for_version`] adapts it to an older API version.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(missing_docs, reason = "named after the commands they answer")]
+#[allow(missing_docs, reason = "named after the corresponding commands")]
 pub enum Response {
     JoinGroup(JoinGroupResponse),
     SyncGroup(SyncGroupResponse),
@@ -177,7 +177,7 @@ impl Command {
     /// to `error`, mapped by [`coordinator_error`]. As in Kafka, a classic Heartbeat succeeds while
     /// the shard is loading; a later heartbeat validates the member.
     #[must_use]
-    #[allow(clippy::too_many_lines, reason = "a table: an answer for each command")]
+    #[allow(clippy::too_many_lines, reason = "one arm for each command")]
     pub fn refuse(&self, error: ErrorCode) -> Response {
         let code = coordinator_error(error).code();
         match self {
@@ -214,13 +214,13 @@ impl Command {
                 Response::StreamsGroupHeartbeat(crate::streams::heartbeat_error(code), Vec::new())
             }
             Self::DescribeStreamsGroups(groups) => Response::DescribeStreamsGroups(
-                groups.iter().map(|id| crate::streams::undescribed(id, code)).collect(),
+                groups.iter().map(|id| crate::streams::describe_error(id, code)).collect(),
             ),
             Self::LookAtShareGroup(_) | Self::UninitializeShareGroup(_) => {
                 Response::ShareGroup(Err(coordinator_error(error)))
             }
             Self::DescribeShareGroups(groups) => Response::DescribeShareGroups(
-                groups.iter().map(|id| crate::share::undescribed_share(id, code)).collect(),
+                groups.iter().map(|id| crate::share::describe_error(id, code)).collect(),
             ),
             Self::OffsetCommit(request) => {
                 Response::OffsetCommit(crate::offsets::commit_response(request, code))
@@ -238,16 +238,16 @@ impl Command {
                 ..Default::default()
             }),
             Self::DescribeGroups(groups) => Response::DescribeGroups(
-                groups.iter().map(|id| crate::admin::undescribed(id, code)).collect(),
+                groups.iter().map(|id| crate::admin::describe_error(id, code)).collect(),
             ),
             Self::DescribeConsumerGroups(groups) => Response::DescribeConsumerGroups(
-                groups.iter().map(|id| crate::consumer::undescribed(id, code)).collect(),
+                groups.iter().map(|id| crate::consumer::describe_error(id, code)).collect(),
             ),
             Self::ListGroups { .. } => {
                 Response::ListGroups(ListGroupsResponse { error_code: code, ..Default::default() })
             }
             Self::DeleteGroups(groups) => Response::DeleteGroups(
-                groups.iter().map(|id| crate::admin::deletion(id, code)).collect(),
+                groups.iter().map(|id| crate::admin::deletion_result(id, code)).collect(),
             ),
         }
     }
@@ -256,7 +256,7 @@ impl Command {
 impl Response {
     /// Replaces each success code in the response with `error`, mapped by [`coordinator_error`].
     /// Existing errors are kept.
-    #[allow(clippy::too_many_lines, reason = "a table: a failure for each answer")]
+    #[allow(clippy::too_many_lines, reason = "one arm for each response")]
     pub fn fail(&mut self, error: ErrorCode) {
         let code = coordinator_error(error).code();
         let set = |field: &mut i16| {
@@ -288,14 +288,14 @@ impl Response {
             }
             Self::DescribeStreamsGroups(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
-                    *group = crate::streams::undescribed(&group.group_id, code);
+                    *group = crate::streams::describe_error(&group.group_id, code);
                 }
             }
             Self::ShareBegun(r) if *r == ErrorCode::None => *r = coordinator_error(error),
             Self::ShareGroup(r) if r.is_ok() => *r = Err(coordinator_error(error)),
             Self::DescribeShareGroups(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
-                    *group = crate::share::undescribed_share(&group.group_id, code);
+                    *group = crate::share::describe_error(&group.group_id, code);
                 }
             }
             Self::OffsetCommit(r) => {
@@ -318,12 +318,12 @@ impl Response {
             }
             Self::DescribeGroups(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
-                    *group = crate::admin::undescribed(&group.group_id, code);
+                    *group = crate::admin::describe_error(&group.group_id, code);
                 }
             }
             Self::DescribeConsumerGroups(groups) => {
                 for group in groups.iter_mut().filter(|group| group.error_code == 0) {
-                    *group = crate::consumer::undescribed(&group.group_id, code);
+                    *group = crate::consumer::describe_error(&group.group_id, code);
                 }
             }
             Self::ListGroups(r) => {
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_and_a_failure_say_why_in_every_answer() {
+    fn every_response_type_reports_a_rejection_and_a_failure() {
         let topic = OffsetCommitRequestTopic {
             partitions: vec![OffsetCommitRequestPartition::default()],
             ..Default::default()
@@ -453,8 +453,8 @@ mod tests {
             Command::ListGroups { states: Vec::new(), types: Vec::new() },
             Command::DeleteGroups(vec!["g".into()]),
         ] {
-            let refused = command.refuse(ErrorCode::NotLeaderOrFollower);
-            assert_eq!(code_in(&refused), Some(16), "{command:?}");
+            let rejected = command.refuse(ErrorCode::NotLeaderOrFollower);
+            assert_eq!(code_in(&rejected), Some(16), "{command:?}");
             let mut failed = command.refuse(ErrorCode::None);
             assert_eq!(code_in(&failed), Some(0), "{command:?}");
             failed.fail(ErrorCode::NotEnoughReplicas);
@@ -464,7 +464,7 @@ mod tests {
         }
     }
     #[test]
-    fn a_loading_shard_takes_a_heartbeat_for_good_and_refuses_the_rest() {
+    fn a_loading_shard_accepts_heartbeats_and_rejects_other_requests() {
         let loading = ErrorCode::CoordinatorLoadInProgress;
         let heartbeat = Command::Heartbeat(HeartbeatRequest::default()).refuse(loading);
         assert_eq!(code_in(&heartbeat), Some(0));

@@ -32,9 +32,9 @@ pub struct ShareGroupConfig {
 
 impl ShareGroupConfig {
     /// The effective settings of a share group, including its overrides.
-    pub(crate) fn of(&self, image: &Image, group: &str) -> Times {
+    pub(crate) fn of(&self, image: &Image, group: &str) -> GroupTimings {
         let own = Overrides::of(image, group);
-        Times {
+        GroupTimings {
             session_ms: own.time("share.session.timeout.ms", self.session_timeout),
             heartbeat_ms: own.time("share.heartbeat.interval.ms", self.heartbeat_interval),
             assignment_ms: own.time("share.assignment.interval.ms", self.assignment_interval),
@@ -74,7 +74,7 @@ pub struct StreamsConfig {
 /// The effective settings of one streams group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StreamsSettings {
-    pub(crate) times: Times,
+    pub(crate) times: GroupTimings,
     pub(crate) initial_delay_ms: i32,
     pub(crate) standbys: usize,
 }
@@ -84,7 +84,7 @@ impl StreamsConfig {
     pub(crate) fn of(&self, image: &Image, group: &str) -> StreamsSettings {
         let own = Overrides::of(image, group);
         StreamsSettings {
-            times: Times {
+            times: GroupTimings {
                 session_ms: own.time("streams.session.timeout.ms", self.session_timeout),
                 heartbeat_ms: own.time("streams.heartbeat.interval.ms", self.heartbeat_interval),
                 assignment_ms: own.time("streams.assignment.interval.ms", self.assignment_interval),
@@ -148,7 +148,7 @@ pub struct ConsumerConfig {
 
 /// A group's effective session timeout, heartbeat interval and assignment interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Times {
+pub(crate) struct GroupTimings {
     pub(crate) session_ms: i32,
     pub(crate) heartbeat_ms: i32,
     pub(crate) assignment_ms: i32,
@@ -162,9 +162,9 @@ impl ConsumerConfig {
     }
 
     /// The effective settings of a consumer group, including its overrides.
-    pub(crate) fn of(&self, image: &Image, group: &str) -> Times {
+    pub(crate) fn of(&self, image: &Image, group: &str) -> GroupTimings {
         let own = Overrides::of(image, group);
-        Times {
+        GroupTimings {
             session_ms: own.time("consumer.session.timeout.ms", self.session_timeout),
             heartbeat_ms: own.time("consumer.heartbeat.interval.ms", self.heartbeat_interval),
             assignment_ms: own.time("consumer.assignment.interval.ms", self.assignment_interval),

@@ -3,11 +3,11 @@
 use ottla_protocol::ErrorCode;
 
 /// The epoch of a group before its first member joins.
-pub(crate) const FIRST_EPOCH: i32 = 1;
+pub(crate) const INITIAL_GROUP_EPOCH: i32 = 1;
 /// The member epoch of a heartbeat that joins or rejoins.
-pub(crate) const JOINING: i32 = 0;
+pub(crate) const JOIN_EPOCH: i32 = 0;
 /// The member epoch of a static member that has left temporarily.
-pub(crate) const AWAY: i32 = -2;
+pub(crate) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// The error code and message of a rejected heartbeat.
 pub(crate) struct Rejection(pub(crate) ErrorCode, pub(crate) String);
@@ -17,11 +17,11 @@ impl Rejection {
         Self(ErrorCode::InvalidRequest, message.to_owned())
     }
 
-    pub(crate) fn no_group(id: &str) -> Self {
+    pub(crate) fn group_not_found(id: &str) -> Self {
         Self(ErrorCode::GroupIdNotFound, format!("Group {id} not found."))
     }
 
-    pub(crate) fn no_member(group: &str, id: &str) -> Self {
+    pub(crate) fn unknown_member(group: &str, id: &str) -> Self {
         Self(ErrorCode::UnknownMemberId, format!("Member {id} is not a member of group {group}."))
     }
 

@@ -172,7 +172,7 @@ pub struct LogRecord {
 /// the actions keep waiting. Unloading drops the actions: the next coordinator derives them from
 /// the log.
 #[derive(Debug)]
-#[must_use = "dropping an output loses records and answers"]
+#[must_use = "dropping an output loses records and responses"]
 pub struct Output<M: Machine> {
     /// The records to append atomically, in one batch.
     pub records: Vec<LogRecord>,

@@ -16,7 +16,9 @@ use ottla_protocol::messages::{
     LeaveGroupResponse, ListGroupsResponse, SyncGroupRequest, SyncGroupResponse,
 };
 
-use crate::classic::{ClassicGroup, GroupState, Join, Member, Protocols, Step, join_error, left};
+use crate::classic::{
+    ClassicGroup, GroupState, Join, Member, Protocols, Step, join_error, leave_result,
+};
 use crate::command::{Command, GroupAction, GroupUndo, Output, Response, Undo};
 use crate::config::GroupConfig;
 use crate::consumer::{self, Change, ConsumerGroup};
@@ -68,7 +70,7 @@ pub struct GroupShard {
     /// Groups with metadata records above the high watermark.
     changed: Uncommitted<ByteString>,
     waiting: usize,
-    live: bool,
+    is_loaded: bool,
     /// The time of the current command or tick, for timers that are scheduled during replay.
     now: Monotonic,
 }
@@ -96,7 +98,7 @@ impl Machine for GroupShard {
             sweep_from: None,
             changed: Uncommitted::default(),
             waiting: 0,
-            live: false,
+            is_loaded: false,
             now: Monotonic(0),
         }
     }
@@ -171,13 +173,13 @@ impl Machine for GroupShard {
                 ids.iter().map(|id| self.describe_streams_group(id)).collect(),
             ),
             Command::ShareBegun(key) => {
-                self.share_begun(&key, &mut out);
+                self.on_share_partition_initialized(&key, &mut out);
                 Response::ShareBegun(ErrorCode::None)
             }
             Command::DescribeShareGroups(ids) => Response::DescribeShareGroups(
                 ids.iter().map(|id| self.describe_share_group(id)).collect(),
             ),
-            Command::LookAtShareGroup(id) => Response::ShareGroup(self.look_at_share_group(&id)),
+            Command::LookAtShareGroup(id) => Response::ShareGroup(self.share_group_state(&id)),
             Command::UninitializeShareGroup(id) => {
                 Response::ShareGroup(self.uninitialize_share_group(&id, ctx.now, &mut out))
             }
@@ -225,9 +227,9 @@ impl Machine for GroupShard {
         {
             match timer {
                 Timer::Session { group, member } => {
-                    if !self.put_out(&group, &member, now, &mut out)
-                        && !self.put_out_of_share(&group, &member, now, &mut out)
-                        && !self.put_out_of_streams(&group, &member, now, &mut out)
+                    if !self.fence_consumer_member(&group, &member, now, &mut out)
+                        && !self.fence_share_member(&group, &member, now, &mut out)
+                        && !self.fence_streams_member(&group, &member, now, &mut out)
                     {
                         self.with_group(&group, now, &mut out, |g, step| {
                             g.on_session_deadline(step, &member);
@@ -235,8 +237,8 @@ impl Machine for GroupShard {
                     }
                 }
                 Timer::Revocation { group, member } => {
-                    if !self.put_out(&group, &member, now, &mut out) {
-                        self.put_out_of_streams(&group, &member, now, &mut out);
+                    if !self.fence_consumer_member(&group, &member, now, &mut out) {
+                        self.fence_streams_member(&group, &member, now, &mut out);
                     }
                     if !out.records.is_empty() {
                         // Retry in case the append fails. Replaying the member's removal cancels
@@ -245,8 +247,12 @@ impl Machine for GroupShard {
                         self.timers.set(Timer::Revocation { group, member }, retry_at);
                     }
                 }
-                Timer::FirstTasks(group) => self.hand_out_first_tasks(&group, now, &mut out),
-                Timer::ShareStates(group) => self.begin_shares(&group, now, &mut out),
+                Timer::InitialRebalanceDelay(group) => {
+                    self.assign_after_initial_delay(&group, now, &mut out)
+                }
+                Timer::InitializeShareState(group) => {
+                    self.initialize_share_partitions(&group, now, &mut out)
+                }
                 Timer::Downgrade(group) => self.downgrade_loaded(group, now, &mut out.records),
                 Timer::Rebalance(group) => {
                     self.with_group(&group, now, &mut out, |group, step| {
@@ -295,8 +301,8 @@ impl Machine for GroupShard {
         };
         if let Some((group, kind)) = changed {
             self.changed.push(group.clone());
-            if !self.live && record.value.is_some() {
-                self.note_type(group, kind);
+            if !self.is_loaded && record.value.is_some() {
+                self.detect_type_conflict(group, kind);
             }
         }
         match entry {
@@ -305,7 +311,7 @@ impl Machine for GroupShard {
             }
             Entry::Offset(key, None) => self.offsets.delete(&key),
             Entry::Group(group, Some(value)) => self.replay_group(&group, &value),
-            Entry::Group(group, None) => self.forget(&group),
+            Entry::Group(group, None) => self.remove_deleted_classic(&group),
             Entry::Consumer(group, change) => self.replay_consumer(group, change),
             Entry::Share(group, change) => self.replay_share(group, change),
             Entry::Streams(group, change) => self.replay_streams(group, change),
@@ -325,7 +331,7 @@ impl Machine for GroupShard {
     }
 
     fn loaded(&mut self, _epoch: LeaderEpoch, now: Now) -> Output {
-        self.live = true;
+        self.is_loaded = true;
         let mut out = Output { records: self.resolve_type_conflicts(), ..Output::default() };
         let ids: Vec<ByteString> = self.groups.keys().cloned().collect();
         let size_max = self.config.group_size_max;
@@ -339,9 +345,9 @@ impl Machine for GroupShard {
                 }
             });
         }
-        self.expect_consumers(now);
-        self.expect_share_members(now);
-        self.expect_streams_members(now);
+        self.schedule_consumer_timers(now);
+        self.schedule_share_timers(now);
+        self.schedule_streams_timers(now);
         let pause = self.config.retention_check_interval_ms;
         self.timers.set(Timer::Cleanup, now.monotonic.plus_millis(pause));
         // Topics may have been deleted while the partition had no coordinator, or just before a
@@ -357,8 +363,10 @@ impl Machine for GroupShard {
         match output.undo.map(|GroupUndo(undo)| undo) {
             None => {}
             Some(Undo::NewGroup(id)) => {
-                self.with_group(&id, now, &mut out, |group, step| abandon(group, step, code));
-                self.forget(&id);
+                self.with_group(&id, now, &mut out, |group, step| {
+                    fail_parked_requests(group, step, code)
+                });
+                self.remove_deleted_classic(&id);
             }
             Some(Undo::Assignment(id)) => {
                 self.with_group(&id, now, &mut out, |group, step| {
@@ -381,7 +389,7 @@ impl Machine for GroupShard {
         let ids: Vec<ByteString> = self.groups.keys().cloned().collect();
         for id in ids {
             self.with_group(&id, now, &mut out, |group, step| {
-                abandon(group, step, ErrorCode::NotCoordinator);
+                fail_parked_requests(group, step, ErrorCode::NotCoordinator);
             });
         }
         *self = Self::new(self.config.clone());
@@ -435,10 +443,10 @@ impl GroupShard {
         if self.is_live_consumer_group(&request.group_id)
             && timeouts.contains(&request.session_timeout_ms)
         {
-            return self.join_consumers(ticket, request, ctx);
+            return self.classic_join_to_consumer_group(ticket, request, ctx);
         }
         let mut out = Output::default();
-        let created = match self.admit(request, ctx.now) {
+        let created = match self.validate_join(request, ctx.now) {
             Ok(created) => created,
             Err(error) => {
                 let is_other_type = error == ErrorCode::InconsistentGroupProtocol;
@@ -456,10 +464,10 @@ impl GroupShard {
             // The classic group replaces an empty consumer or streams group, so write its
             // tombstones.
             if self.consumers.contains_key(&id) {
-                out.records.extend(consumer::group_gone(&id));
+                out.records.extend(consumer::group_tombstones(&id));
             }
             if self.streams.contains_key(&id) {
-                out.records.extend(streams::group_gone(&id));
+                out.records.extend(streams::group_tombstones(&id));
             }
             out.records.push(record);
             out.undo = Some(GroupUndo(Undo::NewGroup(id)));
@@ -469,7 +477,7 @@ impl GroupShard {
 
     /// Validates a JoinGroup's group id and session timeout, and creates the classic group for its
     /// first member. Returns whether the group was created.
-    fn admit(&mut self, request: &JoinGroupRequest, now: Now) -> Result<bool, ErrorCode> {
+    fn validate_join(&mut self, request: &JoinGroupRequest, now: Now) -> Result<bool, ErrorCode> {
         let id = &request.group_id;
         let timeouts = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
         if id.is_empty() {
@@ -499,7 +507,10 @@ impl GroupShard {
         } else if request.group_id.is_empty() {
             ErrorCode::InvalidGroupId
         } else if self.is_live_consumer_group(&request.group_id) {
-            out.complete(ticket, Response::SyncGroup(self.sync_consumer(request, ctx.now)));
+            out.complete(
+                ticket,
+                Response::SyncGroup(self.classic_sync_to_consumer_group(request, ctx.now)),
+            );
             return out;
         } else {
             let found = self.with_group(&request.group_id, ctx.now, &mut out, |group, step| {
@@ -520,7 +531,7 @@ impl GroupShard {
             return ErrorCode::InvalidGroupId;
         }
         if self.is_live_consumer_group(&request.group_id) {
-            return self.heartbeat_of_guest(request, now);
+            return self.classic_heartbeat_to_consumer_group(request, now);
         }
         self.with_group(&request.group_id, now, out, |group, step| group.heartbeat(step, request))
             .unwrap_or(ErrorCode::UnknownMemberId)
@@ -538,14 +549,21 @@ impl GroupShard {
         }
         let single = (ctx.api_version < LEAVE_BATCH_FROM)
             .then(|| MemberIdentity { member_id: request.member_id.clone(), ..Default::default() });
-        let who = single.as_ref().map_or(&*request.members, std::slice::from_ref);
+        let leaving = single.as_ref().map_or(&*request.members, std::slice::from_ref);
         if self.is_live_consumer_group(&request.group_id) {
-            let members = self.leave_consumers(&request.group_id, who, ctx.now, &mut out.records);
+            let members = self.classic_leave_to_consumer_group(
+                &request.group_id,
+                leaving,
+                ctx.now,
+                &mut out.records,
+            );
             return LeaveGroupResponse { members, ..Default::default() };
         }
         let members = self
-            .with_group(&request.group_id, ctx.now, out, |group, step| group.leave(step, who))
-            .unwrap_or_else(|| who.iter().map(|m| left(m, ErrorCode::UnknownMemberId)).collect());
+            .with_group(&request.group_id, ctx.now, out, |group, step| group.leave(step, leaving))
+            .unwrap_or_else(|| {
+                leaving.iter().map(|m| leave_result(m, ErrorCode::UnknownMemberId)).collect()
+            });
         LeaveGroupResponse { members, ..Default::default() }
     }
 
@@ -567,7 +585,7 @@ impl GroupShard {
         self.topics.identify(&key.topic, &mut committed);
         // Fast path for loading: most offset records belong to a known group and topic, and need no
         // allocation.
-        if !self.live
+        if !self.is_loaded
             && producer == ProducerId::NONE
             && let Some(partitions) = self.offsets.loaded_topic(key)
         {
@@ -582,7 +600,7 @@ impl GroupShard {
         match self.groups.get_mut(id) {
             // This coordinator wrote the record, so the group in memory already reflects it. Only
             // the transition to `Stable` waits for the append.
-            Some(group) if self.live && group.members.len() >= value.members.len() => {
+            Some(group) if self.is_loaded && group.members.len() >= value.members.len() => {
                 group.apply_assignment(value.generation)
             }
             _ => {
@@ -590,7 +608,7 @@ impl GroupShard {
                 for (member, protocols) in std::mem::take(&mut self.downgraded_protocols) {
                     group.update(&member, |member| member.protocols = protocols);
                 }
-                if self.live && group.needs_rebalance() {
+                if self.is_loaded && group.needs_rebalance() {
                     self.timers.set(Timer::Rebalance(group.id.clone()), self.now);
                 }
                 self.groups.insert(group.id.clone(), group);
@@ -604,19 +622,19 @@ impl GroupShard {
                 self.ensure_group(&id);
             }
         } else if let Some(group) = self.consumers.get_mut(&id) {
-            if self.live
+            if self.is_loaded
                 && let Change::Member(member, None) = &change
                 && let Some(protocols) = group.classic_protocols(member)
             {
                 self.downgraded_protocols.entry(member.clone()).or_insert(protocols);
             }
-            if self.live
+            if self.is_loaded
                 && let Some((member, timeout_ms)) = group.revocation(&change)
             {
                 self.timers.reset_revocation(&id, member, timeout_ms, self.now);
             }
             group.apply(change);
-        } else if change.is_news() {
+        } else if change.has_value() {
             self.remove_classic(&id);
             self.consumers.entry(id).or_default().apply(change);
         }
@@ -627,7 +645,7 @@ impl GroupShard {
     }
 
     fn replay_streams(&mut self, id: ByteString, change: streams::Change) {
-        if self.live {
+        if self.is_loaded {
             self.on_streams_record(&id, &change);
         }
         if matches!(change, streams::Change::Group(None)) {
@@ -635,34 +653,34 @@ impl GroupShard {
                 self.ensure_group(&id);
             }
         } else if let Some(group) = self.streams.get_mut(&id) {
-            if self.live
+            if self.is_loaded
                 && let Some((member, timeout_ms)) = group.revocation(&change)
             {
                 self.timers.reset_revocation(&id, member, timeout_ms, self.now);
             }
             group.apply(change);
-        } else if change.is_news() {
+        } else if change.has_value() {
             self.remove_classic(&id);
             self.streams.entry(id).or_default().apply(change);
         }
     }
 
     fn replay_share(&mut self, id: ByteString, change: ShareGroupChange) {
-        use ShareGroupChange::{Assignment, Current, Group, Member, States, Target};
+        use ShareGroupChange::{Assignment, Current, Group, Member, StatePartitions, Target};
         match change {
             Group(None) => drop(self.shares.remove(&id)),
-            Assignment(None) | States(None) => {}
+            Assignment(None) | StatePartitions(None) => {}
             Member(_, None) | Target(_, None) | Current(_, None) => {
                 if let Some(group) = self.shares.get_mut(&id) {
                     group.apply(change);
                 }
             }
-            news => self.shares.entry(id).or_default().apply(news),
+            update => self.shares.entry(id).or_default().apply(update),
         }
     }
 
     /// Removes a deleted classic group. If it still has offsets, a simple group takes its place.
-    fn forget(&mut self, id: &ByteString) {
+    fn remove_deleted_classic(&mut self, id: &ByteString) {
         self.remove_classic(id);
         if self.offsets.group(id).is_some() {
             self.ensure_group(id);
@@ -681,16 +699,20 @@ impl GroupShard {
 
 /// Fails a group's parked requests, and restarts those members' sessions, whose timers may have
 /// lapsed meanwhile.
-pub(crate) fn abandon(group: &mut ClassicGroup, step: &mut Step<'_>, error: ErrorCode) {
+pub(crate) fn fail_parked_requests(
+    group: &mut ClassicGroup,
+    step: &mut Step<'_>,
+    error: ErrorCode,
+) {
     let ids: Vec<ByteString> = group.members.keys().cloned().collect();
     for id in ids {
         if let Some(ticket) = group.unpark_join(&id) {
-            step.refuse_join(ticket, error, &id);
+            step.reject_join(ticket, error, &id);
             group.update(&id, |member| member.is_new = false);
             group.renew_session(step, &id);
         }
         if let Some(ticket) = group.unpark_sync(&id) {
-            step.refuse_sync(ticket, error);
+            step.reject_sync(ticket, error);
             group.renew_session(step, &id);
         }
     }

@@ -70,7 +70,7 @@ impl GroupShard {
 
     /// The partitions for which the share groups may have a start offset.
     pub fn share_partitions(&self) -> impl Iterator<Item = crate::ShareKey> {
-        let groups = self.shares.keys().filter_map(|id| self.look_at_share_group(id).ok());
+        let groups = self.shares.keys().filter_map(|id| self.share_group_state(id).ok());
         groups.flat_map(|group| group.partitions)
     }
 

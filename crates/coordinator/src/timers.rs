@@ -15,9 +15,9 @@ pub(crate) enum Timer {
     /// tasks. For a classic member of a consumer group, the deadline to rejoin or sync.
     Revocation { group: ByteString, member: ByteString },
     /// The end of a streams group's initial rebalance delay.
-    FirstTasks(ByteString),
+    InitialRebalanceDelay(ByteString),
     /// The next attempt to initialize the state of a share group's partitions.
-    ShareStates(ByteString),
+    InitializeShareState(ByteString),
     /// Starts the first rebalance of a group that was downgraded to the classic protocol.
     Rebalance(ByteString),
     /// Downgrades a consumer group that was loaded with only classic members.

@@ -21,7 +21,7 @@ pub(crate) enum GroupType {
 impl GroupShard {
     /// During loading, records a conflict if group `id` already exists with a type other than
     /// `kind`.
-    pub(crate) fn note_type(&mut self, id: &ByteString, kind: GroupType) {
+    pub(crate) fn detect_type_conflict(&mut self, id: &ByteString, kind: GroupType) {
         if self.types_of(id).any(|(other, _)| other != kind) {
             self.type_conflicts.insert(detach(id), kind);
         }

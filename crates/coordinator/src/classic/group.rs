@@ -108,7 +108,7 @@ impl Member {
             client_host: detach(&ctx.client_host),
             session_ms: request.session_timeout_ms,
             rebalance_ms: rebalance_timeout(request),
-            protocols: own_protocols(&request.protocols),
+            protocols: copy_protocols(&request.protocols),
             assignment: Bytes::new(),
             join: None,
             sync: None,
@@ -143,7 +143,7 @@ pub(crate) fn rebalance_timeout(request: &JoinGroupRequest) -> i32 {
 }
 
 /// Copies the protocols out of the request's buffer. Of duplicate names, the first is kept.
-pub(crate) fn own_protocols(protocols: &[JoinGroupRequestProtocol]) -> Protocols {
+pub(crate) fn copy_protocols(protocols: &[JoinGroupRequestProtocol]) -> Protocols {
     let mut seen = BTreeSet::new();
     protocols
         .iter()
@@ -354,7 +354,7 @@ impl ClassicGroup {
     }
 
     /// The member list for the leader's JoinGroup response.
-    pub(crate) fn for_leader(&self) -> Vec<JoinGroupResponseMember> {
+    pub(crate) fn members_for_leader(&self) -> Vec<JoinGroupResponseMember> {
         let protocol = self.protocol.clone().unwrap_or_default();
         self.members
             .iter()

@@ -5,7 +5,7 @@ use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::JoinGroupRequest;
 
-use super::group::{ClassicGroup, GroupState, Member, own_protocols, rebalance_timeout};
+use super::group::{ClassicGroup, GroupState, Member, copy_protocols, rebalance_timeout};
 use super::rebalance::{NEW_MEMBER_TIMEOUT_MS, Step};
 use crate::command::{GroupUndo, Undo};
 use crate::machine::{CommandContext, Ticket};
@@ -33,13 +33,13 @@ impl ClassicGroup {
     pub(crate) fn join(&mut self, step: &mut Step<'_>, join: Join<'_>) {
         let Join { ticket, request, .. } = join;
         if step.is_full() {
-            step.refuse_join(ticket, ErrorCode::CoordinatorNotAvailable, &request.member_id);
-        } else if !self.has_room_for(&request.member_id, step.config.group_size_max) {
-            step.refuse_join(ticket, ErrorCode::GroupMaxSizeReached, &ByteString::new());
+            step.reject_join(ticket, ErrorCode::CoordinatorNotAvailable, &request.member_id);
+        } else if !self.has_capacity_for(&request.member_id, step.config.group_size_max) {
+            step.reject_join(ticket, ErrorCode::GroupMaxSizeReached, &ByteString::new());
             self.evict(step, &request.member_id);
             self.maybe_complete_join(step);
         } else if !self.supports(request) {
-            step.refuse_join(ticket, ErrorCode::InconsistentGroupProtocol, &request.member_id);
+            step.reject_join(ticket, ErrorCode::InconsistentGroupProtocol, &request.member_id);
         } else if request.member_id.is_empty() {
             self.join_new(step, join);
         } else {
@@ -50,7 +50,7 @@ impl ClassicGroup {
     /// Whether `group.max.size` admits the member. During the join phase only members that have
     /// rejoined count, so a group shrinks to a lowered limit. Otherwise existing members always
     /// fit.
-    fn has_room_for(&self, member_id: &str, size_max: usize) -> bool {
+    fn has_capacity_for(&self, member_id: &str, size_max: usize) -> bool {
         let member = self.members.get(member_id);
         match self.state {
             GroupState::Empty => true,
@@ -74,7 +74,7 @@ impl ClassicGroup {
         } else if ctx.api_version >= MEMBER_ID_REQUIRED_FROM {
             self.pending_joins.insert(id.clone());
             step.set_timer(self.session_timer(&id), request.session_timeout_ms);
-            step.refuse_join(ticket, ErrorCode::MemberIdRequired, &id);
+            step.reject_join(ticket, ErrorCode::MemberIdRequired, &id);
         } else {
             self.add_and_rebalance(step, join, id);
         }
@@ -88,27 +88,27 @@ impl ClassicGroup {
             return self.add_and_rebalance(step, join, crate::machine::detach(id));
         }
         if let Err(error) = self.check_member(id, instance) {
-            return step.refuse_join(ticket, error, id);
+            return step.reject_join(ticket, error, id);
         }
         let changed = self.members.get(id).is_some_and(|m| !m.matches(&request.protocols));
-        let leads = self.is_leader(id);
+        let is_leader = self.is_leader(id);
         match self.state {
             GroupState::PreparingRebalance => self.rejoin_and_rebalance(step, join, id),
             // The member may have missed the JoinGroup response, so repeat it.
             GroupState::CompletingRebalance if !changed => {
-                let response = self.joined(id, leads);
-                step.answer_join(ticket, response);
+                let response = self.join_response(id, is_leader);
+                step.respond_to_join(ticket, response);
             }
             // An unchanged follower gets the current generation. A leader's rejoin triggers a
             // rebalance instead, because topic metadata may have changed.
-            GroupState::Stable if !changed && !leads => {
-                let response = self.joined(id, false);
-                step.answer_join(ticket, response);
+            GroupState::Stable if !changed && !is_leader => {
+                let response = self.join_response(id, false);
+                step.respond_to_join(ticket, response);
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 self.rejoin_and_rebalance(step, join, id);
             }
-            GroupState::Empty => step.refuse_join(ticket, ErrorCode::UnknownMemberId, id),
+            GroupState::Empty => step.reject_join(ticket, ErrorCode::UnknownMemberId, id),
         }
     }
 
@@ -131,7 +131,7 @@ impl ClassicGroup {
 
     fn update_from(&mut self, request: &JoinGroupRequest, id: &str) {
         self.update(id, |member| {
-            member.protocols = own_protocols(&request.protocols);
+            member.protocols = copy_protocols(&request.protocols);
             member.rebalance_ms = rebalance_timeout(request);
             member.session_ms = request.session_timeout_ms;
         });
@@ -141,7 +141,7 @@ impl ClassicGroup {
     /// REBALANCE_IN_PROGRESS.
     fn park(&mut self, step: &mut Step<'_>, ticket: Ticket, id: &ByteString) {
         if let Some(old) = self.park_join(id, ticket) {
-            step.refuse_join(old, ErrorCode::RebalanceInProgress, id);
+            step.reject_join(old, ErrorCode::RebalanceInProgress, id);
         }
     }
 
@@ -157,10 +157,10 @@ impl ClassicGroup {
         let Join { ticket, request, ctx } = join;
         let old_leader = self.leader.clone();
         if let Some(parked) = self.unpark_join(old_id) {
-            step.refuse_join(parked, ErrorCode::FencedInstanceId, old_id);
+            step.reject_join(parked, ErrorCode::FencedInstanceId, old_id);
         }
         if let Some(parked) = self.unpark_sync(old_id) {
-            step.refuse_sync(parked, ErrorCode::FencedInstanceId);
+            step.reject_sync(parked, ErrorCode::FencedInstanceId);
         }
         let Some(old) = self.members.get(old_id).cloned() else { return };
         self.rename(old_id, new_id.clone());
@@ -173,10 +173,10 @@ impl ClassicGroup {
             return self.rebalance(step);
         }
         let skips = ctx.api_version >= SKIP_ASSIGNMENT_FROM;
-        let leads = self.is_leader(&new_id);
-        let mut response = self.joined(&new_id, skips && leads);
+        let is_leader = self.is_leader(&new_id);
+        let mut response = self.join_response(&new_id, skips && is_leader);
         if skips {
-            response.skip_assignment = leads;
+            response.skip_assignment = is_leader;
         } else {
             // Return the old leader id, so that a client without KIP-814 does not compute an
             // assignment that the stable group would ignore.
@@ -189,7 +189,7 @@ impl ClassicGroup {
             new_id,
             old: Box::new(old),
         }));
-        step.answer_join(ticket, response);
+        step.respond_to_join(ticket, response);
     }
 
     /// Rolls back a static member's replacement after a failed append.

@@ -42,15 +42,15 @@ impl Step<'_> {
         self.waiting >= self.config.waiting_max
     }
 
-    pub(crate) fn answer_join(&mut self, ticket: Ticket, response: JoinGroupResponse) {
+    pub(crate) fn respond_to_join(&mut self, ticket: Ticket, response: JoinGroupResponse) {
         self.out.complete(ticket, Response::JoinGroup(response));
     }
 
-    pub(crate) fn refuse_join(&mut self, ticket: Ticket, error: ErrorCode, member_id: &ByteString) {
-        self.answer_join(ticket, join_error(error, member_id));
+    pub(crate) fn reject_join(&mut self, ticket: Ticket, error: ErrorCode, member_id: &ByteString) {
+        self.respond_to_join(ticket, join_error(error, member_id));
     }
 
-    pub(crate) fn refuse_sync(&mut self, ticket: Ticket, error: ErrorCode) {
+    pub(crate) fn reject_sync(&mut self, ticket: Ticket, error: ErrorCode) {
         let response = SyncGroupResponse { error_code: error.code(), ..Default::default() };
         self.out.complete(ticket, Response::SyncGroup(response));
     }
@@ -157,10 +157,10 @@ impl ClassicGroup {
     /// Removes a member, and fails its parked requests with UNKNOWN_MEMBER_ID.
     pub(crate) fn evict(&mut self, step: &mut Step<'_>, id: &str) {
         if let Some(ticket) = self.unpark_join(id) {
-            step.refuse_join(ticket, ErrorCode::UnknownMemberId, &ByteString::new());
+            step.reject_join(ticket, ErrorCode::UnknownMemberId, &ByteString::new());
         }
         if let Some(ticket) = self.unpark_sync(id) {
-            step.refuse_sync(ticket, ErrorCode::UnknownMemberId);
+            step.reject_sync(ticket, ErrorCode::UnknownMemberId);
         }
         self.remove(id);
         step.timers.cancel(self.session_timer(id));
@@ -183,7 +183,7 @@ impl ClassicGroup {
         let ids: Vec<ByteString> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(ticket) = self.unpark_sync(&id) {
-                step.refuse_sync(ticket, error);
+                step.reject_sync(ticket, error);
                 self.renew_session(step, &id);
             }
             if let Some(member) = self.members.get_mut(&id) {
@@ -193,14 +193,18 @@ impl ClassicGroup {
     }
 
     /// Builds a member's JoinGroup response for the current generation.
-    pub(crate) fn joined(&self, id: &ByteString, tell_members: bool) -> JoinGroupResponse {
+    pub(crate) fn join_response(
+        &self,
+        id: &ByteString,
+        include_members: bool,
+    ) -> JoinGroupResponse {
         JoinGroupResponse {
             generation_id: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol.clone(),
             leader: self.leader.clone().unwrap_or_default(),
             member_id: id.clone(),
-            members: if tell_members { self.for_leader() } else { Vec::new() },
+            members: if include_members { self.members_for_leader() } else { Vec::new() },
             ..Default::default()
         }
     }
@@ -237,7 +241,7 @@ impl ClassicGroup {
         let ids: Vec<ByteString> = self.members.keys().cloned().collect();
         for id in ids {
             if let Some(ticket) = self.unpark_join(&id) {
-                step.answer_join(ticket, self.joined(&id, self.is_leader(&id)));
+                step.respond_to_join(ticket, self.join_response(&id, self.is_leader(&id)));
             }
             self.renew_session(step, &id);
             if let Some(member) = self.members.get_mut(&id) {

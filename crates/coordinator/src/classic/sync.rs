@@ -21,30 +21,30 @@ impl ClassicGroup {
     /// Handles a SyncGroup. Followers wait until the leader's request delivers the assignment.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>, ticket: Ticket, request: &SyncGroupRequest) {
         if let Err(error) = self.check_sync(request) {
-            return step.refuse_sync(ticket, error);
+            return step.reject_sync(ticket, error);
         }
         let id = &request.member_id;
         match self.state {
-            GroupState::Empty => step.refuse_sync(ticket, ErrorCode::UnknownMemberId),
+            GroupState::Empty => step.reject_sync(ticket, ErrorCode::UnknownMemberId),
             GroupState::PreparingRebalance => {
-                step.refuse_sync(ticket, ErrorCode::RebalanceInProgress);
+                step.reject_sync(ticket, ErrorCode::RebalanceInProgress);
             }
             GroupState::CompletingRebalance if step.is_full() && !self.is_leader(id) => {
-                step.refuse_sync(ticket, ErrorCode::CoordinatorNotAvailable);
+                step.reject_sync(ticket, ErrorCode::CoordinatorNotAvailable);
             }
             GroupState::CompletingRebalance => {
                 if let Some(old) = self.park_sync(id, ticket) {
-                    step.refuse_sync(old, ErrorCode::RebalanceInProgress);
+                    step.reject_sync(old, ErrorCode::RebalanceInProgress);
                 }
-                self.synced(step, id);
+                self.mark_synced(step, id);
                 if self.is_leader(id) {
                     self.assign(step, request);
                 }
             }
             GroupState::Stable => {
-                self.synced(step, id);
+                self.mark_synced(step, id);
                 let assignment = self.members.get(id).map(|m| m.assignment.clone());
-                let response = self.assigned(assignment.unwrap_or_default());
+                let response = self.sync_response(assignment.unwrap_or_default());
                 step.out.complete(ticket, Response::SyncGroup(response));
                 self.renew_session(step, id);
             }
@@ -67,14 +67,14 @@ impl ClassicGroup {
         Ok(())
     }
 
-    fn synced(&mut self, step: &mut Step<'_>, id: &str) {
+    fn mark_synced(&mut self, step: &mut Step<'_>, id: &str) {
         self.pending_syncs.remove(id);
         if self.pending_syncs.is_empty() {
             step.timers.cancel(Timer::Sync(self.id.clone()));
         }
     }
 
-    fn assigned(&self, assignment: Bytes) -> SyncGroupResponse {
+    fn sync_response(&self, assignment: Bytes) -> SyncGroupResponse {
         SyncGroupResponse {
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol.clone(),
@@ -92,7 +92,7 @@ impl ClassicGroup {
         for id in ids {
             let assignment = given.get(&id).map(|bytes| detach_bytes(bytes)).unwrap_or_default();
             if let Some(ticket) = self.unpark_sync(&id) {
-                let response = self.assigned(assignment.clone());
+                let response = self.sync_response(assignment.clone());
                 step.out.complete(ticket, Response::SyncGroup(response));
                 self.renew_session(step, &id);
             }
@@ -135,12 +135,12 @@ impl ClassicGroup {
         step: &mut Step<'_>,
         members: &[MemberIdentity],
     ) -> Vec<MemberResponse> {
-        let mut answers = Vec::with_capacity(members.len());
+        let mut responses = Vec::with_capacity(members.len());
         for identity in members {
             let error = self.leave_one(step, identity).err().unwrap_or(ErrorCode::None);
-            answers.push(left(identity, error));
+            responses.push(leave_result(identity, error));
         }
-        if answers.iter().any(|a| a.error_code == 0) {
+        if responses.iter().any(|a| a.error_code == 0) {
             match self.state {
                 GroupState::Stable | GroupState::CompletingRebalance => {
                     self.prepare_rebalance(step);
@@ -149,31 +149,35 @@ impl ClassicGroup {
                 GroupState::Empty => {}
             }
         }
-        answers
+        responses
     }
 
-    fn leave_one(&mut self, step: &mut Step<'_>, who: &MemberIdentity) -> Result<(), ErrorCode> {
-        let instance = who.group_instance_id.as_ref();
-        if who.member_id.is_empty() {
+    fn leave_one(
+        &mut self,
+        step: &mut Step<'_>,
+        identity: &MemberIdentity,
+    ) -> Result<(), ErrorCode> {
+        let instance = identity.group_instance_id.as_ref();
+        if identity.member_id.is_empty() {
             // An administrator removes a static member by its instance id (KIP-345).
             let id = instance.and_then(|i| self.static_members.get(i)).cloned();
             let id = id.ok_or(ErrorCode::UnknownMemberId)?;
             self.evict(step, &id);
         } else {
-            if !self.pending_joins.contains(&who.member_id) {
-                self.check_member(&who.member_id, instance)?;
+            if !self.pending_joins.contains(&identity.member_id) {
+                self.check_member(&identity.member_id, instance)?;
             }
-            self.evict(step, &who.member_id);
+            self.evict(step, &identity.member_id);
         }
         Ok(())
     }
 }
 
 /// Builds a member's entry in a LeaveGroup response.
-pub(crate) fn left(who: &MemberIdentity, error: ErrorCode) -> MemberResponse {
+pub(crate) fn leave_result(identity: &MemberIdentity, error: ErrorCode) -> MemberResponse {
     MemberResponse {
-        member_id: who.member_id.clone(),
-        group_instance_id: who.group_instance_id.clone(),
+        member_id: identity.member_id.clone(),
+        group_instance_id: identity.group_instance_id.clone(),
         error_code: error.code(),
         ..Default::default()
     }

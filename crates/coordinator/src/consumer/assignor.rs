@@ -75,7 +75,7 @@ struct Balance {
     classes: Vec<Loads>,
     class_of: Vec<usize>,
     /// For each topic, the indexes in `classes` of the subscriptions that include it.
-    readers: BTreeMap<Uuid, Vec<usize>>,
+    subscribers: BTreeMap<Uuid, Vec<usize>>,
     owners: BTreeMap<(Uuid, i32), usize>,
 }
 
@@ -86,7 +86,7 @@ fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Part
             let count = topics.get(topic).copied().unwrap_or(0);
             if member.topics.binary_search(topic).is_ok() {
                 for partition in partitions.range(..count) {
-                    balance.give((*topic, *partition), index);
+                    balance.assign((*topic, *partition), index);
                 }
             }
         }
@@ -95,9 +95,9 @@ fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Part
         for partition in 0..*count {
             let key = (*topic, partition);
             if !balance.owners.contains_key(&key)
-                && let Some((_, least)) = balance.least(*topic)
+                && let Some((_, least_loaded)) = balance.least_loaded(*topic)
             {
-                balance.give(key, least);
+                balance.assign(key, least_loaded);
             }
         }
     }
@@ -135,16 +135,23 @@ impl Balance {
                 loads.insert((0, index));
             }
         }
-        let mut readers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
+        let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
         for (topics, class) in by_topics {
-            topics.iter().for_each(|topic| readers.entry(*topic).or_default().push(class));
+            topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(class));
         }
-        Self { loads: vec![0; members.len()], classes, class_of, readers, owners: BTreeMap::new() }
+        Self {
+            loads: vec![0; members.len()],
+            classes,
+            class_of,
+            subscribers,
+            owners: BTreeMap::new(),
+        }
     }
 
     /// The partition count and index of the least loaded subscriber of `topic`.
-    fn least(&self, topic: Uuid) -> Option<(usize, usize)> {
-        let classes = self.readers.get(&topic)?.iter().filter_map(|class| self.classes.get(*class));
+    fn least_loaded(&self, topic: Uuid) -> Option<(usize, usize)> {
+        let classes =
+            self.subscribers.get(&topic)?.iter().filter_map(|class| self.classes.get(*class));
         classes.filter_map(|loads| loads.first().copied()).min()
     }
 
@@ -152,7 +159,7 @@ impl Balance {
         self.loads.get(member).copied().unwrap_or(0)
     }
 
-    fn give(&mut self, key: (Uuid, i32), member: usize) {
+    fn assign(&mut self, key: (Uuid, i32), member: usize) {
         if let Some(owner) = self.owners.insert(key, member) {
             self.set_load(owner, self.load(owner).saturating_sub(1));
         }
@@ -174,10 +181,10 @@ impl Balance {
         let mut moved = false;
         for key in keys {
             let Some(owner) = self.owners.get(&key).copied() else { continue };
-            if let Some((load, least)) = self.least(key.0)
+            if let Some((load, least_loaded)) = self.least_loaded(key.0)
                 && keep.max(load + 1) < self.load(owner)
             {
-                self.give(key, least);
+                self.assign(key, least_loaded);
                 moved = true;
             }
         }
@@ -191,22 +198,22 @@ fn range(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partit
     order.sort_by_key(|index| {
         members.get(*index).map(|member| (member.instance.is_none(), member.instance, member.id))
     });
-    let mut readers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
+    let mut subscribers: BTreeMap<Uuid, Vec<usize>> = BTreeMap::new();
     for index in order {
         for topic in members.get(index).map(|member| &*member.topics).unwrap_or_default() {
-            readers.entry(*topic).or_default().push(index);
+            subscribers.entry(*topic).or_default().push(index);
         }
     }
     let mut targets = vec![Partitions::new(); members.len()];
-    for (topic, readers) in readers {
+    for (topic, subscribers) in subscribers {
         let count = topics.get(&topic).copied().and_then(|n| usize::try_from(n).ok()).unwrap_or(0);
-        let (each, extra) = (count / readers.len(), count % readers.len());
+        let (each, extra) = (count / subscribers.len(), count % subscribers.len());
         let mut partitions = 0_i32..;
-        for (place, member) in readers.into_iter().enumerate() {
+        for (place, member) in subscribers.into_iter().enumerate() {
             let share = each + usize::from(place < extra);
-            let stretch: BTreeSet<i32> = partitions.by_ref().take(share).collect();
+            let range: BTreeSet<i32> = partitions.by_ref().take(share).collect();
             if let Some(target) = targets.get_mut(member).filter(|_| share > 0) {
-                target.insert(topic, stretch);
+                target.insert(topic, range);
             }
         }
     }
@@ -227,8 +234,8 @@ mod tests {
             .collect();
         let topics: BTreeMap<Uuid, i32> =
             counts.iter().map(|(id, count)| (Uuid::from_u128(*id), *count)).collect();
-        let readers = |targets: Option<&'_ [Partitions]>| -> Vec<Partitions> {
-            let readers: Vec<MemberSpec<'_>> = ids
+        let subscribers = |targets: Option<&'_ [Partitions]>| -> Vec<Partitions> {
+            let subscribers: Vec<MemberSpec<'_>> = ids
                 .iter()
                 .zip(&lists)
                 .enumerate()
@@ -239,9 +246,9 @@ mod tests {
                     target: targets.and_then(|targets| targets.get(n)),
                 })
                 .collect();
-            how.assign(&readers, &topics)
+            how.assign(&subscribers, &topics)
         };
-        let targets = readers(None);
+        let targets = subscribers(None);
         let mut seen = BTreeSet::new();
         for (target, list) in targets.iter().zip(&lists) {
             for (topic, partitions) in target {
@@ -251,12 +258,12 @@ mod tests {
         }
         let read = topics.iter().filter(|(topic, _)| lists.iter().any(|list| list.contains(topic)));
         assert_eq!(seen.len(), read.map(|(_, count)| *count as usize).sum::<usize>());
-        assert_eq!(readers(Some(&targets)), targets, "nothing moves without a reason");
+        assert_eq!(subscribers(Some(&targets)), targets, "nothing moves without a reason");
         targets.iter().map(|target| target.values().map(BTreeSet::len).sum()).collect()
     }
 
     #[test]
-    fn every_partition_has_one_reader_and_stays() {
+    fn every_partition_has_one_owner_and_assignments_are_sticky() {
         let uniform = |s: &[&[u128]], c: &[(u128, i32)]| check(Assignor::Uniform, s, c);
         assert_eq!(uniform(&[&[1], &[1], &[1]], &[(1, 7)]), [3, 2, 2]);
         assert_eq!(uniform(&[&[1, 2], &[1, 2]], &[(1, 3), (2, 3)]), [3, 3]);
@@ -329,7 +336,10 @@ mod tests {
             check(Assignor::Range, &lists, &counts);
             let all: Vec<&[u128]> = lists.iter().map(|_| &[0, 1, 2, 3, 4][..]).collect();
             let loads = check(Assignor::Uniform, &all, &counts);
-            assert!(loads.iter().max() <= loads.iter().min().map(|least| least + 1).as_ref());
+            assert!(
+                loads.iter().max()
+                    <= loads.iter().min().map(|least_loaded| least_loaded + 1).as_ref()
+            );
         }
     }
 }

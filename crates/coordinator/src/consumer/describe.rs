@@ -17,11 +17,11 @@ const CONSUMER_MEMBER: i8 = 1;
 impl GroupShard {
     pub(crate) fn describe_consumer_group(&self, id: &ByteString) -> DescribedGroup {
         if id.is_empty() {
-            return undescribed(id, ErrorCode::InvalidGroupId.code());
+            return describe_error(id, ErrorCode::InvalidGroupId.code());
         }
         match self.consumers.get(id) {
             Some(group) => group.describe(id, &self.topics.image(), self.config.assignor()),
-            None => undescribed(id, ErrorCode::GroupIdNotFound.code()),
+            None => describe_error(id, ErrorCode::GroupIdNotFound.code()),
         }
     }
 }
@@ -78,7 +78,7 @@ fn assignment(image: &Image, partitions: &Partitions) -> Assignment {
 }
 
 /// Builds a group's entry in a ConsumerGroupDescribe response for the error `code`.
-pub(crate) fn undescribed(id: &ByteString, code: i16) -> DescribedGroup {
+pub(crate) fn describe_error(id: &ByteString, code: i16) -> DescribedGroup {
     let is_missing = code == ErrorCode::GroupIdNotFound.code();
     DescribedGroup {
         error_code: code,

@@ -20,24 +20,24 @@ use crate::timers::{RETRY_MS, Timer};
 
 impl GroupShard {
     /// Removes members, and downgrades the group if all remaining members use the classic protocol.
-    pub(super) fn take_out(
+    pub(super) fn remove_consumer_members(
         &self,
         group_id: &ByteString,
-        gone: &[&ByteString],
+        removed: &[&ByteString],
         now: Now,
         records: &mut Vec<LogRecord>,
     ) {
         let Some(group) = self.consumers.get(group_id) else { return };
         let image = self.topics.image();
-        if self.may_downgrade(group.members.len().saturating_sub(gone.len()))
-            && let Some(mut classic) = group.to_classic(group_id, gone, &image, now)
+        if self.may_downgrade(group.members.len().saturating_sub(removed.len()))
+            && let Some(mut classic) = group.to_classic(group_id, removed, &image, now)
         {
             classic.protocol = classic.select_protocol();
             classic.leader = None;
             records.extend(group.tombstones(group_id));
             records.push(group_metadata(&classic));
         } else {
-            group.remove(group_id, gone, &image, records);
+            group.remove(group_id, removed, &image, records);
         }
     }
 
@@ -66,7 +66,7 @@ impl GroupShard {
         let mut topics = subscription_of(metadata)?.topics;
         topics.sort_unstable();
         topics.dedup();
-        let keeps_assignment = group.expressions.is_empty()
+        let keeps_assignment = group.regexes.is_empty()
             && group.members.get(replaced)?.subscribed_topic_names == topics
             && group.is_reconciled(replaced, &image);
         classic.leader = keeps_assignment.then(|| id.clone());
@@ -74,7 +74,11 @@ impl GroupShard {
         records.push(group_metadata(&classic));
         let skip_assignment = keeps_assignment && ctx.api_version >= SKIP_ASSIGNMENT_FROM;
         let leader = if skip_assignment { id.clone() } else { ByteString::new() };
-        Some(JoinGroupResponse { leader, skip_assignment, ..classic.joined(id, skip_assignment) })
+        Some(JoinGroupResponse {
+            leader,
+            skip_assignment,
+            ..classic.join_response(id, skip_assignment)
+        })
     }
 
     /// Downgrades a loaded consumer group that has only classic members, as an earlier release or
@@ -86,7 +90,7 @@ impl GroupShard {
         records: &mut Vec<LogRecord>,
     ) {
         if self.consumers.get(&id).is_some_and(|group| self.needs_downgrade(group)) {
-            self.take_out(&id, &[], now, records);
+            self.remove_consumer_members(&id, &[], now, records);
             // Retry in case the append fails. After a successful downgrade the timer does nothing.
             self.timers.set(Timer::Downgrade(id), now.monotonic.plus_millis(RETRY_MS));
         }
@@ -106,7 +110,7 @@ impl ConsumerGroup {
     /// Whether the target assignment is up to date and every member has reached it. `replaced` may
     /// have any epoch.
     fn is_reconciled(&self, replaced: &ByteString, image: &Image) -> bool {
-        let names = subscription::names(self.members.values(), &self.expressions);
+        let names = subscription::names(self.members.values(), &self.regexes);
         self.epoch == self.assignment_epoch
             && self.metadata_hash == subscription::metadata_hash(image, &names)
             && self.current.iter().all(|(id, current)| {
@@ -122,12 +126,12 @@ impl ConsumerGroup {
     fn to_classic(
         &self,
         id: &ByteString,
-        gone: &[&ByteString],
+        removed: &[&ByteString],
         image: &Image,
         now: Now,
     ) -> Option<ClassicGroup> {
         let mut group = ClassicGroup::new(id.clone(), now.wall);
-        for (member_id, member) in self.members.iter().filter(|(id, _)| !gone.contains(id)) {
+        for (member_id, member) in self.members.iter().filter(|(id, _)| !removed.contains(id)) {
             let classic = member.classic_member_metadata.as_ref()?;
             let protocols = self.classic_protocols(member_id)?;
             let metadata = protocols.first().map(|(_, metadata)| metadata);

@@ -20,21 +20,22 @@ use super::assignor::{Assignor, MemberSpec};
 use super::reconcile::{self, Reconciliation};
 use super::subscription::{self, TopicFilter, TopicLists};
 use super::{
-    AWAY, Assigned, ConsumerGroup, Expressions, MemberAssignment, MemberState, Partitions, records,
+    Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, ResolvedRegexes,
+    STATIC_LEAVE_EPOCH, records,
 };
 use crate::classic::GroupState;
 use crate::command::Output;
-use crate::config::{ConsumerConfig, Times};
-use crate::heartbeat::{JOINING, Rejection};
+use crate::config::{ConsumerConfig, GroupTimings};
+use crate::heartbeat::{JOIN_EPOCH, Rejection};
 use crate::machine::{CommandContext, LogRecord, detach};
 use crate::pattern::{Alphabet, COMPILED_BYTES_MAX, PATTERN_BYTES_MAX, whole_match};
-use crate::shard::{GroupShard, abandon};
+use crate::shard::{GroupShard, fail_parked_requests};
 use crate::timers::Timer;
 
 /// The first version in which clients generate their member ids (KIP-1082).
 const MEMBER_ID_FROM: i16 = 1;
 /// The minimum interval between resolutions of a group's regexes after metadata changes.
-const RESOLVE_MS: i64 = 1_000;
+const REGEX_REFRESH_INTERVAL_MS: i64 = 1_000;
 
 /// A ConsumerGroupHeartbeat with its context. A classic member's JoinGroup is converted to one.
 pub(super) struct Heartbeat<'a> {
@@ -52,11 +53,11 @@ struct Plan<'a> {
     member_id: &'a ByteString,
     /// The member's id in the stored group: `None` for a new member, and the old id for a static
     /// member that is being replaced.
-    known_as: Option<&'a ByteString>,
+    stored_id: Option<&'a ByteString>,
     member: &'a Member,
     image: &'a Image,
     /// Whether the group has already been checked against the current metadata image.
-    is_seen: bool,
+    is_refreshed: bool,
     /// Whether the group has no records yet.
     is_new: bool,
     now: Now,
@@ -69,21 +70,21 @@ struct GroupUpdate {
     /// The member's target assignment, if this heartbeat computed a new one.
     new_target: Option<Partitions>,
     /// The group's resolved regexes; `None` if the heartbeat did not need to check them.
-    expressions: Option<Expressions>,
+    regexes: Option<ResolvedRegexes>,
     /// Whether the group now reflects the current metadata image.
-    is_seen: bool,
+    is_refreshed: bool,
 }
 
 /// A heartbeat's response, with its effects on timers and on state that is not persisted.
 #[derive(Default)]
-pub(super) struct Step {
+pub(super) struct Outcome {
     pub(super) response: ConsumerGroupHeartbeatResponse,
     member_id: ByteString,
     /// The session timeout to restart; `None` for a member that leaves. That member's old timer
     /// keeps running, so it still expires if the append fails.
     session_ms: Option<i32>,
     /// Whether the stored group reflects the current metadata image.
-    is_seen: bool,
+    is_refreshed: bool,
     /// Whether this heartbeat resolved the group's regexes against a new metadata image.
     is_resolved: bool,
 }
@@ -97,22 +98,22 @@ impl GroupShard {
         out: &mut Output,
     ) -> ConsumerGroupHeartbeatResponse {
         let mut records = Vec::new();
-        let step = self.check_heartbeat(request, ctx.api_version).and_then(|()| {
-            if request.member_epoch < JOINING {
+        let outcome = self.check_heartbeat(request, ctx.api_version).and_then(|()| {
+            if request.member_epoch < JOIN_EPOCH {
                 return self.leave_consumer_group(request, ctx.now, &mut records);
             }
             self.join_or_update(&Heartbeat { request, filter, ctx, classic: None }, &mut records)
         });
-        match step {
-            Ok(step) => {
+        match outcome {
+            Ok(outcome) => {
                 out.records = records;
-                self.after_visit(&request.group_id, &step, ctx.now);
+                self.after_consumer_heartbeat(&request.group_id, &outcome, ctx.now);
                 // If this heartbeat upgrades a classic group, members with parked requests must
                 // rejoin.
                 self.with_group(&request.group_id, ctx.now, out, |group, step| {
-                    abandon(group, step, ErrorCode::RebalanceInProgress);
+                    fail_parked_requests(group, step, ErrorCode::RebalanceInProgress);
                 });
-                step.response
+                outcome.response
             }
             Err(Rejection(error, message)) => ConsumerGroupHeartbeatResponse {
                 error_code: error.code(),
@@ -123,9 +124,14 @@ impl GroupShard {
     }
 
     /// Renews the member's session, and remembers the metadata image that the group reflects.
-    pub(super) fn after_visit(&mut self, group: &ByteString, step: &Step, now: Now) {
-        let member = &step.member_id;
-        if let Some(millis) = step.session_ms {
+    pub(super) fn after_consumer_heartbeat(
+        &mut self,
+        group: &ByteString,
+        outcome: &Outcome,
+        now: Now,
+    ) {
+        let member = &outcome.member_id;
+        if let Some(millis) = outcome.session_ms {
             let session = Timer::Session { group: group.clone(), member: member.clone() };
             let until = now.monotonic.plus_millis(millis.into());
             if !self.timers.postpone(&session, until) {
@@ -134,10 +140,10 @@ impl GroupShard {
             }
         }
         if let Some(known) = self.consumers.get_mut(group) {
-            if step.is_seen {
-                known.seen = self.topics.changes();
+            if outcome.is_refreshed {
+                known.refreshed_image = self.topics.changes();
             }
-            if step.is_resolved {
+            if outcome.is_resolved {
                 known.resolved = now.monotonic;
             }
         }
@@ -148,30 +154,30 @@ impl GroupShard {
         &self,
         heartbeat: &Heartbeat<'_>,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Rejection> {
+    ) -> Result<Outcome, Rejection> {
         let Heartbeat { request, ctx, .. } = heartbeat;
-        let made;
+        let created;
         let (group, is_new) = match self.consumers.get(&request.group_id) {
             Some(group) => (group, false),
             None => {
-                made = self.admit_consumer_group(request, records)?;
-                (&made, true)
+                created = self.admit_consumer_group(request, records)?;
+                (&created, true)
             }
         };
-        let made_here;
+        let generated_id;
         let member_id = if request.member_id.is_empty() {
-            made_here = ByteString::from(Uuid::from_u128(ctx.random).to_string());
-            &made_here
+            generated_id = ByteString::from(Uuid::from_u128(ctx.random).to_string());
+            &generated_id
         } else {
             &request.member_id
         };
-        let known_as =
+        let stored_id =
             group.resolve_member_id(heartbeat, member_id, self.config.consumer.size_max)?;
-        let before = known_as.and_then(|id| group.members.get(id));
-        let member = described_by(heartbeat, before);
-        if let Some(text) = subscription::expression(&member)
-            && before.and_then(subscription::expression) != Some(text)
-            && !group.expressions.contains_key(text)
+        let before = stored_id.and_then(|id| group.members.get(id));
+        let member = updated_member(heartbeat, before);
+        if let Some(text) = subscription::regex(&member)
+            && before.and_then(subscription::regex) != Some(text)
+            && !group.regexes.contains_key(text)
         {
             whole_match(text, Alphabet::Ascii).map_err(|error| {
                 let message = format!(
@@ -181,10 +187,10 @@ impl GroupShard {
                 Rejection(error, message)
             })?;
         }
-        if let Some(old) = known_as.filter(|old| *old != member_id) {
-            records.extend(records::member_gone(&request.group_id, old));
+        if let Some(old) = stored_id.filter(|old| *old != member_id) {
+            records.extend(records::member_tombstones(&request.group_id, old));
         }
-        if before != Some(&*member) || known_as != Some(member_id) {
+        if before != Some(&*member) || stored_id != Some(member_id) {
             records.push(records::member(&request.group_id, member_id, &member));
         }
         let image = self.topics.image();
@@ -192,14 +198,14 @@ impl GroupShard {
             group,
             group_id: &request.group_id,
             member_id,
-            known_as,
+            stored_id,
             member: &member,
             image: &image,
-            is_seen: !is_new && group.seen == self.topics.changes(),
+            is_refreshed: !is_new && group.refreshed_image == self.topics.changes(),
             is_new: is_new && group.is_empty(),
             now: ctx.now,
         };
-        Ok(plan.carry_out(heartbeat, &self.config.consumer, records))
+        Ok(plan.execute(heartbeat, &self.config.consumer, records))
     }
 
     fn check_heartbeat(&self, request: &Request, version: i16) -> Result<(), Rejection> {
@@ -210,7 +216,7 @@ impl GroupShard {
             return invalid("GroupId can't be empty.");
         }
         if request.member_id.is_empty()
-            && (version >= MEMBER_ID_FROM || request.member_epoch != JOINING)
+            && (version >= MEMBER_ID_FROM || request.member_epoch != JOIN_EPOCH)
         {
             return invalid("MemberId can't be empty.");
         }
@@ -221,7 +227,7 @@ impl GroupShard {
             return invalid("RackId can't be empty.");
         }
         match request.member_epoch {
-            JOINING => {
+            JOIN_EPOCH => {
                 if request.rebalance_timeout_ms == -1 {
                     return invalid("RebalanceTimeoutMs must be provided in first request.");
                 }
@@ -237,10 +243,10 @@ impl GroupShard {
                     );
                 }
             }
-            AWAY if request.instance_id.is_none() => {
+            STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
                 return invalid("InstanceId can't be null.");
             }
-            epoch if epoch < AWAY => return invalid("MemberEpoch is invalid."),
+            epoch if epoch < STATIC_LEAVE_EPOCH => return invalid("MemberEpoch is invalid."),
             _ => {}
         }
         let assignors = &self.config.consumer.assignors;
@@ -265,8 +271,8 @@ impl GroupShard {
     ) -> Result<ConsumerGroup, Rejection> {
         let id = &request.group_id;
         let is_other = self.streams.contains_key(id) || self.shares.contains_key(id);
-        if request.member_epoch != JOINING || is_other {
-            return Err(Rejection::no_group(id));
+        if request.member_epoch != JOIN_EPOCH || is_other {
+            return Err(Rejection::group_not_found(id));
         }
         match self.groups.get(id) {
             Some(group) => {
@@ -293,34 +299,40 @@ impl GroupShard {
         request: &Request,
         now: Now,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Rejection> {
+    ) -> Result<Outcome, Rejection> {
         let group_id = &request.group_id;
-        let group = self.consumers.get(group_id).ok_or_else(|| Rejection::no_group(group_id))?;
+        let group =
+            self.consumers.get(group_id).ok_or_else(|| Rejection::group_not_found(group_id))?;
         let member_id = &request.member_id;
         group.check_instance(request, member_id)?;
         let current =
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
-        let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
-        if request.member_epoch == AWAY {
+        let current = current.ok_or_else(|| Rejection::unknown_member(group_id, member_id))?;
+        if request.member_epoch == STATIC_LEAVE_EPOCH {
             // The member has stopped consuming, which completes any revocation.
             let (previous, mut assigned) = (current.previous, current.assigned.clone());
             assigned.values_mut().flat_map(BTreeMap::values_mut).for_each(|epoch| *epoch = 0);
-            let away = MemberAssignment { epoch: AWAY, previous, assigned, ..Default::default() };
+            let away = MemberAssignment {
+                epoch: STATIC_LEAVE_EPOCH,
+                previous,
+                assigned,
+                ..Default::default()
+            };
             records.push(records::current(group_id, member_id, &away));
         } else {
-            self.take_out(group_id, &[member_id], now, records);
+            self.remove_consumer_members(group_id, &[member_id], now, records);
         }
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.clone()),
             member_epoch: request.member_epoch,
             ..Default::default()
         };
-        Ok(Step { response, member_id: member_id.clone(), ..Step::default() })
+        Ok(Outcome { response, member_id: member_id.clone(), ..Outcome::default() })
     }
 
     /// A member was silent too long, or did not give partitions back in time. Returns whether there
     /// is such a group.
-    pub(crate) fn put_out(
+    pub(crate) fn fence_consumer_member(
         &mut self,
         group: &ByteString,
         member: &ByteString,
@@ -329,7 +341,7 @@ impl GroupShard {
     ) -> bool {
         let Some(known) = self.consumers.get(group) else { return false };
         if known.members.contains_key(member) {
-            self.take_out(group, &[member], now, &mut out.records);
+            self.remove_consumer_members(group, &[member], now, &mut out.records);
             self.timers.retry_removal(group, member, now.monotonic);
         }
         true
@@ -337,7 +349,7 @@ impl GroupShard {
 
     /// After loading, gives each consumer group member a full session timeout, and schedules
     /// rebalance timeouts and pending downgrades.
-    pub(crate) fn expect_consumers(&mut self, now: Now) {
+    pub(crate) fn schedule_consumer_timers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.consumers {
             if self.needs_downgrade(group) {
@@ -346,13 +358,13 @@ impl GroupShard {
             let times = self.config.consumer.of(&image, id);
             for (member_id, member) in &group.members {
                 let current = group.current.get(member_id);
-                if current.is_some_and(|current| current.progress == MemberState::Unrevoked) {
+                if current.is_some_and(|current| current.state == MemberState::Unrevoked) {
                     let timer = Timer::Revocation { group: id.clone(), member: member_id.clone() };
                     let millis = member.rebalance_timeout_ms.into();
                     self.timers.set(timer, now.monotonic.plus_millis(millis));
                 }
                 let timer = Timer::Session { group: id.clone(), member: member_id.clone() };
-                let millis = session_of(member, times).into();
+                let millis = session_timeout_ms(member, times).into();
                 self.timers.set(timer, now.monotonic.plus_millis(millis));
             }
         }
@@ -369,13 +381,13 @@ impl ConsumerGroup {
         size_max: usize,
     ) -> Result<Option<&'a ByteString>, Rejection> {
         let request = heartbeat.request;
-        let joins = request.member_epoch == JOINING;
+        let joins = request.member_epoch == JOIN_EPOCH;
         let instance = request.instance_id.as_ref().and_then(|id| self.instances.get(id));
         if joins && let Some(known) = instance {
-            let epoch = self.current.get(known).map_or(AWAY, |current| current.epoch);
+            let epoch = self.current.get(known).map_or(STATIC_LEAVE_EPOCH, |current| current.epoch);
             // The classic protocol has no request that releases an instance id.
             let needs_release = heartbeat.classic.is_none() && !self.is_classic(known);
-            if known != member_id && epoch != AWAY && needs_release {
+            if known != member_id && epoch != STATIC_LEAVE_EPOCH && needs_release {
                 let message = format!(
                     "Static member {member_id} with instance id {} cannot join the group because the \
                      instance id is owned by member {known}.",
@@ -385,20 +397,20 @@ impl ConsumerGroup {
             }
             return Ok(Some(known));
         }
-        if !self.has_room_for(member_id, request.instance_id.as_ref(), size_max) {
+        if !self.has_capacity_for(member_id, request.instance_id.as_ref(), size_max) {
             return Err(Rejection::group_full(size_max));
         }
         self.check_instance(request, member_id)?;
         match self.members.get_key_value(member_id) {
             Some((known, _)) if joins => Ok(Some(known)),
             Some((known, _)) => self.check_epoch(request, known).map(|()| Some(known)),
-            None if !joins => Err(Rejection::no_member(&request.group_id, member_id)),
+            None if !joins => Err(Rejection::unknown_member(&request.group_id, member_id)),
             None => Ok(None),
         }
     }
 
     /// Whether the group is below its size limit, or already has the member or its instance id.
-    pub(super) fn has_room_for(
+    pub(super) fn has_capacity_for(
         &self,
         member_id: &str,
         instance: Option<&ByteString>,
@@ -420,7 +432,7 @@ impl ConsumerGroup {
                 );
                 Err(Rejection(ErrorCode::FencedInstanceId, message))
             }
-            None if request.member_epoch == JOINING => Ok(()),
+            None if request.member_epoch == JOIN_EPOCH => Ok(()),
             None => {
                 let message = format!("Instance id {instance} is unknown.");
                 Err(Rejection(ErrorCode::UnknownMemberId, message))
@@ -432,7 +444,7 @@ impl ConsumerGroup {
         let none = MemberAssignment::default();
         let current = self.current.get(member_id).unwrap_or(&none);
         // The answer with the new epoch may have been lost.
-        let owns_no_more = || {
+        let owns_only_assigned = || {
             request.topic_partitions.as_ref().is_some_and(|owned| {
                 owned.iter().all(|topic| {
                     let has = current.assigned.get(&topic.topic_id);
@@ -442,7 +454,7 @@ impl ConsumerGroup {
         };
         let epoch = request.member_epoch;
         if epoch == current.epoch
-            || (epoch < current.epoch && epoch == current.previous && owns_no_more())
+            || (epoch < current.epoch && epoch == current.previous && owns_only_assigned())
         {
             return Ok(());
         }
@@ -458,21 +470,21 @@ impl ConsumerGroup {
     pub(super) fn remove(
         &self,
         group_id: &ByteString,
-        gone: &[&ByteString],
+        removed: &[&ByteString],
         image: &Image,
         to: &mut Vec<LogRecord>,
     ) {
-        to.extend(gone.iter().flat_map(|id| records::member_gone(group_id, id)));
-        let others = || self.members.iter().filter(|(id, _)| !gone.contains(id)).map(|(_, m)| m);
-        let mut expressions = self.expressions.clone();
-        expressions.retain(|text, _| {
-            let is_used = others().any(|member| subscription::expression(member) == Some(text));
+        to.extend(removed.iter().flat_map(|id| records::member_tombstones(group_id, id)));
+        let others = || self.members.iter().filter(|(id, _)| !removed.contains(id)).map(|(_, m)| m);
+        let mut regexes = self.regexes.clone();
+        regexes.retain(|text, _| {
+            let is_used = others().any(|member| subscription::regex(member) == Some(text));
             if !is_used {
-                to.push(records::expression_gone(group_id, text));
+                to.push(records::regex_tombstone(group_id, text));
             }
             is_used
         });
-        let hash = subscription::metadata_hash(image, &subscription::names(others(), &expressions));
+        let hash = subscription::metadata_hash(image, &subscription::names(others(), &regexes));
         to.push(records::group(group_id, self.epoch.saturating_add(1), hash));
         if others().next().is_none() {
             // Reset the assignment timestamp, so that the next member is assigned without delay.
@@ -495,9 +507,9 @@ fn preferred<'a>(members: impl Iterator<Item = &'a Member>) -> Option<&'a ByteSt
 }
 
 /// Applies a heartbeat to the member's metadata. Fields that the request omits keep their values.
-fn described_by<'a>(heartbeat: &Heartbeat<'_>, before: Option<&'a Member>) -> Cow<'a, Member> {
+fn updated_member<'a>(heartbeat: &Heartbeat<'_>, before: Option<&'a Member>) -> Cow<'a, Member> {
     let Heartbeat { request, ctx, .. } = heartbeat;
-    if let Some(before) = before.filter(|before| heartbeat.says_nothing_new(before)) {
+    if let Some(before) = before.filter(|before| heartbeat.leaves_unchanged(before)) {
         return Cow::Borrowed(before);
     }
     let mut member = before.cloned().unwrap_or_else(|| Member {
@@ -528,7 +540,7 @@ fn described_by<'a>(heartbeat: &Heartbeat<'_>, before: Option<&'a Member>) -> Co
 
 impl Heartbeat<'_> {
     /// Whether the heartbeat leaves the member's metadata unchanged, which is the common case.
-    fn says_nothing_new(&self, before: &Member) -> bool {
+    fn leaves_unchanged(&self, before: &Member) -> bool {
         let Heartbeat { request, ctx, classic, .. } = self;
         (request.instance_id.is_none() || request.instance_id == before.instance_id)
             && request.rack_id.is_none()
@@ -544,43 +556,43 @@ impl Heartbeat<'_> {
 
 impl Plan<'_> {
     /// Adds the heartbeat's group and assignment records, and builds its response.
-    fn carry_out(
+    fn execute(
         &self,
         heartbeat: &Heartbeat<'_>,
         config: &ConsumerConfig,
         records: &mut Vec<LogRecord>,
-    ) -> Step {
+    ) -> Outcome {
         let request = heartbeat.request;
         let times = config.of(self.image, self.group_id);
-        let target_before = self.known_as.and_then(|id| self.group.targets.get(id));
-        let GroupUpdate { epoch, assignment_epoch, new_target, expressions, is_seen } =
+        let target_before = self.stored_id.and_then(|id| self.group.targets.get(id));
+        let GroupUpdate { epoch, assignment_epoch, new_target, regexes, is_refreshed } =
             self.update_group(heartbeat, config, times, records);
         let none = Partitions::new();
         let target = new_target.as_ref().or(target_before).unwrap_or(&none);
         if new_target.is_none()
-            && self.known_as.is_some_and(|id| id != self.member_id)
+            && self.stored_id.is_some_and(|id| id != self.member_id)
             && !target.is_empty()
         {
             records.push(records::target(self.group_id, self.member_id, target));
         }
-        let expressions = expressions.as_ref().unwrap_or(&self.group.expressions);
+        let regexes = regexes.as_ref().unwrap_or(&self.group.regexes);
         let (current, changed) =
-            self.reconcile(request, assignment_epoch, target, expressions, records);
-        let answers = request.member_epoch == JOINING || changed || is_full(request);
+            self.reconcile(request, assignment_epoch, target, regexes, records);
+        let sends_assignment = request.member_epoch == JOIN_EPOCH || changed || is_full(request);
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(self.member_id.clone()),
             member_epoch: current.epoch,
             heartbeat_interval_ms: times.heartbeat_ms,
-            assignment: answers.then(|| assignment(&current.assigned)),
+            assignment: sends_assignment.then(|| assignment(&current.assigned)),
             ..Default::default()
         };
-        Step {
+        Outcome {
             response,
             member_id: self.member_id.clone(),
-            session_ms: Some(session_of(self.member, times)),
+            session_ms: Some(session_timeout_ms(self.member, times)),
             // The append of a new group epoch may fail, so the next heartbeat must check again.
-            is_seen: is_seen && epoch == self.group.epoch,
-            is_resolved: is_seen && !self.is_seen,
+            is_refreshed: is_refreshed && epoch == self.group.epoch,
+            is_resolved: is_refreshed && !self.is_refreshed,
         }
     }
 
@@ -590,60 +602,60 @@ impl Plan<'_> {
         &self,
         heartbeat: &Heartbeat<'_>,
         config: &ConsumerConfig,
-        times: Times,
+        times: GroupTimings,
         records: &mut Vec<LogRecord>,
     ) -> GroupUpdate {
-        let before = self.known_as.and_then(|id| self.group.members.get(id));
+        let before = self.stored_id.and_then(|id| self.group.members.get(id));
         let is_same = before.is_some_and(|before| {
             before.subscribed_topic_names == self.member.subscribed_topic_names
-                && subscription::expression(before) == subscription::expression(self.member)
+                && subscription::regex(before) == subscription::regex(self.member)
         });
-        let mut news = GroupUpdate {
+        let mut update = GroupUpdate {
             epoch: self.group.epoch,
             assignment_epoch: self.group.assignment_epoch,
             new_target: None,
-            expressions: None,
-            is_seen: true,
+            regexes: None,
+            is_refreshed: true,
         };
         let (now, last) = (self.now.wall.0, self.group.assigned_at);
         let is_due = now < last || now - last >= i64::from(times.assignment_ms);
-        let is_assigning = news.epoch > news.assignment_epoch && is_due;
-        if is_same && self.is_seen && before == Some(self.member) && !is_assigning {
-            return news;
+        let is_assigning = update.epoch > update.assignment_epoch && is_due;
+        if is_same && self.is_refreshed && before == Some(self.member) && !is_assigning {
+            return update;
         }
         let members = self.members();
-        let (resolved, is_seen) = self.resolve(&members, heartbeat.filter, records);
+        let (resolved, is_refreshed) = self.resolve(&members, heartbeat.filter, records);
         let names = subscription::names(members.iter().map(|(_, member)| *member), &resolved);
         let hash = subscription::metadata_hash(self.image, &names);
-        let reads = !self.member.subscribed_topic_names.is_empty()
-            || subscription::expression(self.member).is_some();
+        let is_subscribed = !self.member.subscribed_topic_names.is_empty()
+            || subscription::regex(self.member).is_some();
         let is_changed = match before {
-            None => reads,
+            None => is_subscribed,
             Some(_) => !is_same,
         };
         let assignor = config.assignor(preferred(members.iter().map(|(_, member)| *member)));
         if is_changed
-            || resolved != self.group.expressions
+            || resolved != self.group.regexes
             || hash != self.group.metadata_hash
             || assignor != config.assignor(self.group.preferred_assignor())
         {
-            news.epoch = news.epoch.saturating_add(1);
+            update.epoch = update.epoch.saturating_add(1);
         }
-        if self.is_new || news.epoch != self.group.epoch {
-            records.push(records::group(self.group_id, news.epoch, hash));
+        if self.is_new || update.epoch != self.group.epoch {
+            records.push(records::group(self.group_id, update.epoch, hash));
         }
-        if news.epoch > news.assignment_epoch && is_due {
-            news.new_target = Some(self.assign(assignor, &members, &resolved, records));
-            news.assignment_epoch = news.epoch;
-            records.push(records::assignment(self.group_id, news.epoch, now));
+        if update.epoch > update.assignment_epoch && is_due {
+            update.new_target = Some(self.assign(assignor, &members, &resolved, records));
+            update.assignment_epoch = update.epoch;
+            records.push(records::assignment(self.group_id, update.epoch, now));
         }
-        GroupUpdate { expressions: Some(resolved), is_seen, ..news }
+        GroupUpdate { regexes: Some(resolved), is_refreshed, ..update }
     }
 
     /// The group's members with this heartbeat applied, sorted by member id.
     fn members(&self) -> Vec<(&ByteString, &Member)> {
         let mut members: Vec<_> = self.group.members.iter().collect();
-        for id in self.known_as.into_iter().chain([self.member_id]) {
+        for id in self.stored_id.into_iter().chain([self.member_id]) {
             if let Ok(index) = members.binary_search_by(|(known, _)| (*known).cmp(id)) {
                 members.remove(index);
             }
@@ -660,32 +672,32 @@ impl Plan<'_> {
         members: &[(&ByteString, &Member)],
         filter: &TopicFilter,
         to: &mut Vec<LogRecord>,
-    ) -> (Expressions, bool) {
-        let known = &self.group.expressions;
-        let mut expressions = Expressions::new();
-        for text in members.iter().filter_map(|(_, member)| subscription::expression(member)) {
-            if !expressions.contains_key(text) {
-                expressions.insert(text.clone(), known.get(text).cloned().unwrap_or_default());
+    ) -> (ResolvedRegexes, bool) {
+        let known = &self.group.regexes;
+        let mut regexes = ResolvedRegexes::new();
+        for text in members.iter().filter_map(|(_, member)| subscription::regex(member)) {
+            if !regexes.contains_key(text) {
+                regexes.insert(text.clone(), known.get(text).cloned().unwrap_or_default());
             }
         }
-        for text in known.keys().filter(|text| !expressions.contains_key(*text)) {
-            to.push(records::expression_gone(self.group_id, text));
+        for text in known.keys().filter(|text| !regexes.contains_key(*text)) {
+            to.push(records::regex_tombstone(self.group_id, text));
         }
-        let is_new = expressions.keys().any(|text| !known.contains_key(text));
-        let since = self.group.resolved.plus_millis(RESOLVE_MS);
+        let is_new = regexes.keys().any(|text| !known.contains_key(text));
+        let since = self.group.resolved.plus_millis(REGEX_REFRESH_INTERVAL_MS);
         let is_due = self.now.monotonic >= since;
-        if expressions.is_empty() || !(is_new || (!self.is_seen && is_due)) {
-            return (expressions, self.is_seen || known.is_empty());
+        if regexes.is_empty() || !(is_new || (!self.is_refreshed && is_due)) {
+            return (regexes, self.is_refreshed || known.is_empty());
         }
         let version = self.image.provenance().offset;
-        for (text, topics) in &mut expressions {
+        for (text, topics) in &mut regexes {
             let matching = subscription::matching(self.image, text, filter);
             if *topics != matching || !known.contains_key(text) {
                 *topics = matching;
-                to.push(records::expression(self.group_id, text, topics, version, self.now.wall));
+                to.push(records::regex(self.group_id, text, topics, version, self.now.wall));
             }
         }
-        (expressions, true)
+        (regexes, true)
     }
 
     /// Computes the group's target assignment and adds its records. Returns this member's target.
@@ -693,15 +705,15 @@ impl Plan<'_> {
         &self,
         assignor: Assignor,
         members: &[(&ByteString, &Member)],
-        expressions: &Expressions,
+        regexes: &ResolvedRegexes,
         to: &mut Vec<LogRecord>,
     ) -> Partitions {
-        let mut lists = TopicLists::new(self.image, expressions);
+        let mut lists = TopicLists::new(self.image, regexes);
         let target_of = |id: &ByteString| {
-            let id = if id == self.member_id { self.known_as } else { Some(id) };
+            let id = if id == self.member_id { self.stored_id } else { Some(id) };
             id.and_then(|id| self.group.targets.get(id))
         };
-        let readers: Vec<MemberSpec<'_>> = members
+        let specs: Vec<MemberSpec<'_>> = members
             .iter()
             .map(|(id, member)| MemberSpec {
                 id,
@@ -710,13 +722,13 @@ impl Plan<'_> {
                 target: target_of(id),
             })
             .collect();
-        let targets = assignor.assign(&readers, &lists.partitions);
+        let targets = assignor.assign(&specs, &lists.partitions);
         let mut own = Partitions::new();
-        for (reader, target) in readers.iter().zip(targets) {
-            let is_own = reader.id == self.member_id;
-            let is_renamed = is_own && self.known_as != Some(self.member_id);
-            if reader.target != Some(&target) || is_renamed {
-                to.push(records::target(self.group_id, reader.id, &target));
+        for (spec, target) in specs.iter().zip(targets) {
+            let is_own = spec.id == self.member_id;
+            let is_renamed = is_own && self.stored_id != Some(self.member_id);
+            if spec.target != Some(&target) || is_renamed {
+                to.push(records::target(self.group_id, spec.id, &target));
             }
             if is_own {
                 own = target;
@@ -725,25 +737,27 @@ impl Plan<'_> {
         own
     }
 
-    /// Moves the member one step towards its target assignment. Returns its current assignment, and
+    /// Moves the member one outcome towards its target assignment. Returns its current assignment, and
     /// whether the assigned partitions changed.
     fn reconcile(
         &self,
         request: &Request,
         epoch: i32,
         target: &Partitions,
-        expressions: &Expressions,
+        regexes: &ResolvedRegexes,
         to: &mut Vec<LogRecord>,
     ) -> (Cow<'_, MemberAssignment>, bool) {
-        let before = self.known_as.and_then(|id| self.group.current.get(id));
-        let is_renamed = self.known_as != Some(self.member_id);
+        let before = self.stored_id.and_then(|id| self.group.current.get(id));
+        let is_renamed = self.stored_id != Some(self.member_id);
         let from = match before {
-            Some(before) if !is_renamed && before.epoch != AWAY => Cow::Borrowed(before),
+            Some(before) if !is_renamed && before.epoch != STATIC_LEAVE_EPOCH => {
+                Cow::Borrowed(before)
+            }
             Some(before) => Cow::Owned(MemberAssignment { epoch: 0, ..before.clone() }),
             None => Cow::default(),
         };
-        let matched = subscription::expression(self.member).and_then(|text| expressions.get(text));
-        let reads = |topic: Uuid| {
+        let matched = subscription::regex(self.member).and_then(|text| regexes.get(text));
+        let is_subscribed = |topic: Uuid| {
             // A deleted topic is revoked with the next target assignment.
             self.image.topic_by_id(topic).is_none_or(|topic| {
                 let is_in = |names: &[ByteString]| {
@@ -754,10 +768,16 @@ impl Plan<'_> {
         };
         let is_free = |topic: Uuid, partition: i32| {
             let owner = self.group.owners.get(&(topic, partition));
-            owner.is_none_or(|owner| Some(owner) == self.known_as)
+            owner.is_none_or(|owner| Some(owner) == self.stored_id)
         };
         let owned = request.topic_partitions.as_deref();
-        let input = Reconciliation { epoch, target, owned, reads: &reads, is_free: &is_free };
+        let input = Reconciliation {
+            epoch,
+            target,
+            owned,
+            is_subscribed: &is_subscribed,
+            is_free: &is_free,
+        };
         let stepped = reconcile::step(&from, &input);
         if stepped.is_none() && !is_renamed && before.is_some() {
             return (from, false);
@@ -767,8 +787,8 @@ impl Plan<'_> {
         if is_renamed || before != Some(&current) {
             to.push(records::current(self.group_id, self.member_id, &current));
         }
-        let is_other = !partitions(&current.assigned).eq(partitions(&from.assigned));
-        (Cow::Owned(current), is_other)
+        let has_changed = !partitions(&current.assigned).eq(partitions(&from.assigned));
+        (Cow::Owned(current), has_changed)
     }
 }
 
@@ -777,7 +797,7 @@ pub(super) fn partitions(assigned: &Assigned) -> impl Iterator<Item = (&Uuid, &i
 }
 
 /// The member's session timeout: its own if it uses the classic protocol, otherwise the group's.
-fn session_of(member: &Member, times: Times) -> i32 {
+fn session_timeout_ms(member: &Member, times: GroupTimings) -> i32 {
     let classic = member.classic_member_metadata.as_ref();
     classic.map_or(times.session_ms, |classic| classic.session_timeout_ms)
 }

@@ -29,7 +29,8 @@ use super::{
     Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, TopicFilter, records,
 };
 use crate::classic::{
-    ClassicGroup, GroupState, MEMBER_ID_REQUIRED_FROM, Member, join_error, left, own_protocols,
+    ClassicGroup, GroupState, MEMBER_ID_REQUIRED_FROM, Member, copy_protocols, join_error,
+    leave_result,
 };
 use crate::command::{Output, Response};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach};
@@ -48,30 +49,30 @@ impl GroupShard {
     }
 
     /// Handles a JoinGroup for a non-empty consumer group. It does not wait for other members.
-    pub(crate) fn join_consumers(
+    pub(crate) fn classic_join_to_consumer_group(
         &mut self,
         ticket: Ticket,
         request: &JoinGroupRequest,
         ctx: &CommandContext,
     ) -> Output {
         let mut out = Output::default();
-        let made_here = ByteString::from(Uuid::from_u128(ctx.random).to_string());
+        let generated_id = ByteString::from(Uuid::from_u128(ctx.random).to_string());
         let is_new = request.member_id.is_empty();
-        let id = if is_new { &made_here } else { &request.member_id };
-        let response = match self.join_as_guest(request, id, ctx, &mut out.records) {
+        let id = if is_new { &generated_id } else { &request.member_id };
+        let response = match self.join_classic_member(request, id, ctx, &mut out.records) {
             Ok(joined) => joined,
             Err(error) => {
                 out.records.clear();
-                let told =
+                let member_id =
                     if error == ErrorCode::MemberIdRequired { id } else { &ByteString::new() };
-                join_error(error, told)
+                join_error(error, member_id)
             }
         };
         out.complete(ticket, Response::JoinGroup(response));
         out
     }
 
-    fn join_as_guest(
+    fn join_classic_member(
         &mut self,
         request: &JoinGroupRequest,
         id: &ByteString,
@@ -86,7 +87,7 @@ impl GroupShard {
         if !(config.may_upgrade || config.may_downgrade || is_known) {
             return Err(inconsistent);
         }
-        if !group.has_room_for(id, request.group_instance_id.as_ref(), config.size_max) {
+        if !group.has_capacity_for(id, request.group_instance_id.as_ref(), config.size_max) {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
         let first = request.protocols.first().ok_or(inconsistent)?;
@@ -103,8 +104,8 @@ impl GroupShard {
         }
         let subscription = subscription_of(&first.metadata).ok_or(inconsistent)?;
         if let Some(response) = self.downgrade_on_join(request, id, ctx, records) {
-            self.downgraded_protocols.insert(detach(id), own_protocols(&request.protocols));
-            self.expect_guest(&request.group_id, id, request.session_timeout_ms, ctx.now);
+            self.downgraded_protocols.insert(detach(id), copy_protocols(&request.protocols));
+            self.renew_classic_session(&request.group_id, id, request.session_timeout_ms, ctx.now);
             return Ok(response);
         }
         let image = self.topics.image();
@@ -129,7 +130,7 @@ impl GroupShard {
         let heartbeat =
             Heartbeat { request: &heartbeat, filter: &filter, ctx, classic: Some(classic) };
         let step = self.join_or_update(&heartbeat, records).map_err(|rejection| rejection.0)?;
-        self.after_visit(&request.group_id, &step, ctx.now);
+        self.after_consumer_heartbeat(&request.group_id, &step, ctx.now);
         let sync_by = ctx.now.monotonic.plus_millis(heartbeat.request.rebalance_timeout_ms.into());
         self.timers.set(revocation(&request.group_id, id), sync_by);
         Ok(JoinGroupResponse {
@@ -143,13 +144,13 @@ impl GroupShard {
 
     /// Handles a SyncGroup for a consumer group: returns the member's current assignment, and
     /// ignores any assignments in the request.
-    pub(crate) fn sync_consumer(
+    pub(crate) fn classic_sync_to_consumer_group(
         &mut self,
         request: &SyncGroupRequest,
         now: Now,
     ) -> SyncGroupResponse {
         let (id, instance) = (&request.member_id, request.group_instance_id.as_ref());
-        let answer = self
+        let result = self
             .classic_member(&request.group_id, id, instance, request.generation_id)
             .and_then(|(group, member, classic)| {
                 let protocol = classic.supported_protocols.first();
@@ -159,19 +160,17 @@ impl GroupShard {
                 {
                     return Err(ErrorCode::InconsistentGroupProtocol);
                 }
-                if member.epoch < group.assignment_epoch
-                    && member.progress != MemberState::Unrevoked
-                {
+                if member.epoch < group.assignment_epoch && member.state != MemberState::Unrevoked {
                     return Err(ErrorCode::RebalanceInProgress);
                 }
                 let assignment =
                     encode_assignment(&self.topics.image(), metadata, &member.assigned);
                 Ok((assignment, name, classic.session_timeout_ms))
             });
-        match answer {
+        match result {
             Err(error) => SyncGroupResponse { error_code: error.code(), ..Default::default() },
             Ok((assignment, protocol_name, session_ms)) => {
-                self.expect_guest(&request.group_id, &request.member_id, session_ms, now);
+                self.renew_classic_session(&request.group_id, &request.member_id, session_ms, now);
                 self.timers.cancel(revocation(&request.group_id, &request.member_id));
                 let protocol_type = Some(CONSUMER);
                 SyncGroupResponse { protocol_type, protocol_name, assignment, ..Default::default() }
@@ -181,25 +180,29 @@ impl GroupShard {
 
     /// Handles a Heartbeat for a consumer group. REBALANCE_IN_PROGRESS tells the classic member to
     /// rejoin, so that it can continue reconciling.
-    pub(crate) fn heartbeat_of_guest(&mut self, request: &HeartbeatRequest, now: Now) -> ErrorCode {
+    pub(crate) fn classic_heartbeat_to_consumer_group(
+        &mut self,
+        request: &HeartbeatRequest,
+        now: Now,
+    ) -> ErrorCode {
         let (group_id, id) = (&request.group_id, &request.member_id);
         let instance = request.group_instance_id.as_ref();
         let found = self.classic_member(group_id, id, instance, request.generation_id);
-        let (session_ms, rebalance_ms, joins) = match found {
+        let (session_ms, rebalance_ms, must_rejoin) = match found {
             Err(error) => return error,
             Ok((group, member, classic)) => {
-                let joins = member.epoch < group.assignment_epoch
-                    || match member.progress {
+                let must_rejoin = member.epoch < group.assignment_epoch
+                    || match member.state {
                         MemberState::Stable => false,
                         MemberState::Unrevoked => true,
                         MemberState::Unreleased => !group.awaits_release(id, member),
                     };
                 let rebalance_ms = group.members.get(id).map_or(0, |m| m.rebalance_timeout_ms);
-                (classic.session_timeout_ms, rebalance_ms, joins)
+                (classic.session_timeout_ms, rebalance_ms, must_rejoin)
             }
         };
-        self.expect_guest(group_id, id, session_ms, now);
-        if !joins {
+        self.renew_classic_session(group_id, id, session_ms, now);
+        if !must_rejoin {
             return ErrorCode::None;
         }
         let deadline = now.monotonic.plus_millis(rebalance_ms.into());
@@ -208,17 +211,17 @@ impl GroupShard {
     }
 
     /// Handles a LeaveGroup for a consumer group. It can remove members of either protocol.
-    pub(crate) fn leave_consumers(
+    pub(crate) fn classic_leave_to_consumer_group(
         &mut self,
         group_id: &ByteString,
-        who: &[MemberIdentity],
+        leaving: &[MemberIdentity],
         now: Now,
         records: &mut Vec<LogRecord>,
     ) -> Vec<MemberResponse> {
         let Some(group) = self.consumers.get(group_id) else { return Vec::new() };
-        let mut gone = Vec::new();
-        let mut answers = Vec::with_capacity(who.len());
-        for member in who {
+        let mut removed = Vec::new();
+        let mut responses = Vec::with_capacity(leaving.len());
+        for member in leaving {
             let instance = member.group_instance_id.as_ref();
             let known = match instance.map(|instance| group.instances.get(instance)) {
                 Some(Some(known)) if member.member_id.is_empty() || *known == member.member_id => {
@@ -229,13 +232,13 @@ impl GroupShard {
                 None if group.members.contains_key(&member.member_id) => Ok(&member.member_id),
                 None => Err(ErrorCode::UnknownMemberId),
             };
-            answers.push(left(member, known.err().unwrap_or(ErrorCode::None)));
-            gone.extend(known.ok().filter(|id| !gone.contains(id)));
+            responses.push(leave_result(member, known.err().unwrap_or(ErrorCode::None)));
+            removed.extend(known.ok().filter(|id| !removed.contains(id)));
         }
-        if !gone.is_empty() {
-            self.take_out(group_id, &gone, now, records);
+        if !removed.is_empty() {
+            self.remove_consumer_members(group_id, &removed, now, records);
         }
-        answers
+        responses
     }
 
     /// Converts a non-empty classic group to a consumer group, and adds its records. Returns `None`
@@ -264,7 +267,7 @@ impl GroupShard {
                 MemberAssignment { epoch, previous: epoch, assigned, ..Default::default() };
             currents.push((member_id, current));
         }
-        let names = super::subscription::names(group.members.values(), &group.expressions);
+        let names = super::subscription::names(group.members.values(), &group.regexes);
         let assigned: BTreeSet<_> =
             currents.iter().flat_map(|(_, current)| partitions(&current.assigned)).collect();
         let is_complete = classic.is(GroupState::Stable)
@@ -294,7 +297,13 @@ impl GroupShard {
         Some(group)
     }
 
-    fn expect_guest(&mut self, group: &ByteString, id: &ByteString, session_ms: i32, now: Now) {
+    fn renew_classic_session(
+        &mut self,
+        group: &ByteString,
+        id: &ByteString,
+        session_ms: i32,
+        now: Now,
+    ) {
         let timer = Timer::Session { group: detach(group), member: detach(id) };
         self.timers.set(timer, now.monotonic.plus_millis(session_ms.into()));
     }

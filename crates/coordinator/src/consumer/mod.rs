@@ -22,14 +22,14 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 pub use assignor::Assignor;
 pub(crate) use assignor::MemberSpec;
-pub(crate) use describe::undescribed;
-pub(crate) use records::{Change, change, group_gone};
+pub(crate) use describe::describe_error;
+pub(crate) use records::{Change, change, group_tombstones};
 pub use subscription::TopicFilter;
 pub(crate) use subscription::metadata_hash;
 
 use crate::classic::Protocols;
 use crate::commit::Committer;
-use crate::heartbeat::{AWAY, FIRST_EPOCH};
+use crate::heartbeat::{INITIAL_GROUP_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::machine::LogRecord;
 
 /// Partition indexes by topic id.
@@ -37,7 +37,7 @@ pub(crate) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 /// Partitions by topic, with the epochs in which they were assigned.
 pub(crate) type Assigned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 /// The topics that each regular expression of a group matches.
-pub(crate) type Expressions = BTreeMap<ByteString, Vec<ByteString>>;
+pub(crate) type ResolvedRegexes = BTreeMap<ByteString, Vec<ByteString>>;
 
 /// A group of the consumer protocol.
 #[derive(Debug)]
@@ -53,13 +53,13 @@ pub(crate) struct ConsumerGroup {
     members: BTreeMap<ByteString, ConsumerGroupMemberMetadataValue>,
     targets: BTreeMap<ByteString, Partitions>,
     current: BTreeMap<ByteString, MemberAssignment>,
-    expressions: Expressions,
+    regexes: ResolvedRegexes,
     /// The member that owns each partition, including partitions that are pending revocation.
     owners: BTreeMap<(Uuid, i32), ByteString>,
     /// Member ids by instance id.
     instances: BTreeMap<ByteString, ByteString>,
     /// Which metadata the group was last compared with; not stored.
-    seen: u64,
+    refreshed_image: u64,
     /// When the group's regexes were last resolved. Not persisted.
     resolved: Monotonic,
 }
@@ -92,7 +92,7 @@ pub(crate) struct MemberAssignment {
     epoch: i32,
     /// The previous member epoch, which the member sends again if it missed a response.
     previous: i32,
-    progress: MemberState,
+    state: MemberState,
     assigned: Assigned,
     /// The partitions that are pending revocation.
     revoking: Assigned,
@@ -101,17 +101,17 @@ pub(crate) struct MemberAssignment {
 impl Default for ConsumerGroup {
     fn default() -> Self {
         Self {
-            epoch: FIRST_EPOCH,
+            epoch: INITIAL_GROUP_EPOCH,
             metadata_hash: 0,
-            assignment_epoch: FIRST_EPOCH,
+            assignment_epoch: INITIAL_GROUP_EPOCH,
             assigned_at: 0,
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
             current: BTreeMap::new(),
-            expressions: BTreeMap::new(),
+            regexes: BTreeMap::new(),
             owners: BTreeMap::new(),
             instances: BTreeMap::new(),
-            seen: 0,
+            refreshed_image: 0,
             resolved: Monotonic(0),
         }
     }
@@ -133,7 +133,7 @@ impl ConsumerGroup {
             Change::Current(id, None) => Some((id, None)),
             Change::Current(id, Some(current)) if !self.is_classic(id) => {
                 let timeout_ms = self.members.get(id)?.rebalance_timeout_ms;
-                Some((id, (current.progress == MemberState::Unrevoked).then_some(timeout_ms)))
+                Some((id, (current.state == MemberState::Unrevoked).then_some(timeout_ms)))
             }
             _ => None,
         }
@@ -155,8 +155,8 @@ impl ConsumerGroup {
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),
             Change::Current(id, current) => self.apply_current(id, current),
-            Change::Expression(text, Some(topics)) => drop(self.expressions.insert(text, topics)),
-            Change::Expression(text, None) => drop(self.expressions.remove(&text)),
+            Change::Regex(text, Some(topics)) => drop(self.regexes.insert(text, topics)),
+            Change::Regex(text, None) => drop(self.regexes.remove(&text)),
         }
     }
 
@@ -198,9 +198,9 @@ impl ConsumerGroup {
 
     /// The records that delete the group with its members, but not its offsets.
     pub(crate) fn tombstones(&self, id: &ByteString) -> Vec<LogRecord> {
-        let members = self.members.keys().flat_map(|member| records::member_gone(id, member));
-        let expressions = self.expressions.keys().map(|text| records::expression_gone(id, text));
-        members.chain(expressions).chain(group_gone(id)).collect()
+        let members = self.members.keys().flat_map(|member| records::member_tombstones(id, member));
+        let regexes = self.regexes.keys().map(|text| records::regex_tombstone(id, text));
+        members.chain(regexes).chain(group_tombstones(id)).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -211,7 +211,7 @@ impl ConsumerGroup {
     pub(crate) fn state(&self) -> &'static str {
         let is_stable = |id: &ByteString| {
             self.current.get(id).is_some_and(|current| {
-                current.progress == MemberState::Stable && current.epoch == self.assignment_epoch
+                current.state == MemberState::Stable && current.epoch == self.assignment_epoch
             })
         };
         if self.members.is_empty() {
@@ -227,36 +227,40 @@ impl ConsumerGroup {
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         let names = self.members.values().flat_map(|member| &member.subscribed_topic_names);
-        names.chain(self.expressions.values().flatten()).any(|name| *name == topic)
+        names.chain(self.regexes.values().flatten()).any(|name| *name == topic)
     }
 
     /// Whether a commit may go on; [`ConsumerGroup::may_commit`] has the last word on each
     /// partition.
-    pub(crate) fn check_commit(&self, who: &Committer<'_>) -> Result<(), ErrorCode> {
-        if (who.generation < 0 && self.members.is_empty()) || who.is_anonymous_producer() {
+    pub(crate) fn check_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
+        if (committer.generation < 0 && self.members.is_empty())
+            || committer.is_anonymous_producer()
+        {
             return Ok(());
         }
-        let current = self.current.get(who.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        if !self.is_classic(who.member_id) {
-            who.check_epoch_version()?;
+        let current = self.current.get(committer.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        if !self.is_classic(committer.member_id) {
+            committer.check_epoch_version()?;
         }
-        if who.generation > current.epoch { Err(self.stale(who)) } else { Ok(()) }
+        if committer.generation > current.epoch { Err(self.stale(committer)) } else { Ok(()) }
     }
 
     /// A member that has not heard of its new epoch commits what it has had since then.
     pub(crate) fn may_commit(
         &self,
-        who: &Committer<'_>,
+        committer: &Committer<'_>,
         topic: Uuid,
         partition: i32,
     ) -> Result<(), ErrorCode> {
-        let Some(current) = self.current.get(who.member_id) else { return Ok(()) };
+        let Some(current) = self.current.get(committer.member_id) else { return Ok(()) };
         let epoch = |assigned: &Assigned| assigned.get(&topic)?.get(&partition).copied();
         let since = epoch(&current.assigned).or_else(|| epoch(&current.revoking));
-        if who.generation == current.epoch || since.is_some_and(|since| who.generation >= since) {
+        if committer.generation == current.epoch
+            || since.is_some_and(|since| committer.generation >= since)
+        {
             Ok(())
         } else {
-            Err(self.stale(who))
+            Err(self.stale(committer))
         }
     }
 
@@ -277,11 +281,11 @@ impl ConsumerGroup {
         self.members.get(member).is_some_and(|member| member.classic_member_metadata.is_some())
     }
 
-    fn stale(&self, who: &Committer<'_>) -> ErrorCode {
-        if self.is_classic(who.member_id) {
+    fn stale(&self, committer: &Committer<'_>) -> ErrorCode {
+        if self.is_classic(committer.member_id) {
             ErrorCode::IllegalGeneration
         } else {
-            who.stale_epoch()
+            committer.stale_epoch()
         }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) struct Reconciliation<'a> {
     /// The partitions that the heartbeat reports as owned; `None` if it omits them.
     pub(crate) owned: Option<&'a [TopicPartitions]>,
     /// Whether the member subscribes to a topic.
-    pub(crate) reads: &'a dyn Fn(Uuid) -> bool,
+    pub(crate) is_subscribed: &'a dyn Fn(Uuid) -> bool,
     /// Whether no other member owns a partition.
     pub(crate) is_free: &'a dyn Fn(Uuid, i32) -> bool,
 }
@@ -25,11 +25,11 @@ pub(crate) fn step(
     current: &MemberAssignment,
     input: &Reconciliation<'_>,
 ) -> Option<MemberAssignment> {
-    match current.progress {
+    match current.state {
         MemberState::Unrevoked if !input.proves_revoked(&current.revoking) => {
-            drop_unread(current, input)
+            revoke_unsubscribed(current, input)
         }
-        MemberState::Stable if current.epoch == input.epoch => drop_unread(current, input),
+        MemberState::Stable if current.epoch == input.epoch => revoke_unsubscribed(current, input),
         _ => Some(next(current, input)),
     }
 }
@@ -46,28 +46,31 @@ impl Reconciliation<'_> {
 
     fn wants(&self, topic: Uuid, partition: i32) -> bool {
         self.target.get(&topic).is_some_and(|partitions| partitions.contains(&partition))
-            && (self.reads)(topic)
+            && (self.is_subscribed)(topic)
     }
 }
 
 /// Revokes the partitions of unsubscribed topics without waiting for a new target assignment.
 /// Returns `None` if there are none.
-fn drop_unread(current: &MemberAssignment, input: &Reconciliation<'_>) -> Option<MemberAssignment> {
-    if current.assigned.keys().all(|topic| (input.reads)(*topic)) {
+fn revoke_unsubscribed(
+    current: &MemberAssignment,
+    input: &Reconciliation<'_>,
+) -> Option<MemberAssignment> {
+    if current.assigned.keys().all(|topic| (input.is_subscribed)(*topic)) {
         return None;
     }
     let mut current = current.clone();
-    let (kept, unread) = std::mem::take(&mut current.assigned)
+    let (kept, unsubscribed) = std::mem::take(&mut current.assigned)
         .into_iter()
-        .partition::<Assigned, _>(|(topic, _)| (input.reads)(*topic));
+        .partition::<Assigned, _>(|(topic, _)| (input.is_subscribed)(*topic));
     current.assigned = kept;
-    for (topic, partitions) in unread {
+    for (topic, partitions) in unsubscribed {
         current.revoking.entry(topic).or_default().extend(partitions);
     }
-    if current.progress != MemberState::Unrevoked && input.proves_revoked(&current.revoking) {
+    if current.state != MemberState::Unrevoked && input.proves_revoked(&current.revoking) {
         current.revoking.clear();
     } else {
-        current.progress = MemberState::Unrevoked;
+        current.state = MemberState::Unrevoked;
     }
     Some(current)
 }
@@ -81,15 +84,12 @@ fn next(current: &MemberAssignment, input: &Reconciliation<'_>) -> MemberAssignm
         }
     }
     if !revoking.is_empty() && !input.proves_revoked(&revoking) {
-        return MemberAssignment {
-            progress: MemberState::Unrevoked,
-            assigned,
-            revoking,
-            ..*current
-        };
+        return MemberAssignment { state: MemberState::Unrevoked, assigned, revoking, ..*current };
     }
-    let mut progress = MemberState::Stable;
-    for (topic, partitions) in input.target.iter().filter(|(topic, _)| (input.reads)(**topic)) {
+    let mut state = MemberState::Stable;
+    for (topic, partitions) in
+        input.target.iter().filter(|(topic, _)| (input.is_subscribed)(**topic))
+    {
         for partition in partitions {
             if assigned.get(topic).is_some_and(|has| has.contains_key(partition)) {
                 continue;
@@ -97,10 +97,10 @@ fn next(current: &MemberAssignment, input: &Reconciliation<'_>) -> MemberAssignm
             if (input.is_free)(*topic, *partition) {
                 assigned.entry(*topic).or_default().insert(*partition, input.epoch);
             } else {
-                progress = MemberState::Unreleased;
+                state = MemberState::Unreleased;
             }
         }
     }
     let revoking = Assigned::new();
-    MemberAssignment { epoch: input.epoch, progress, assigned, revoking, ..*current }
+    MemberAssignment { epoch: input.epoch, state, assigned, revoking, ..*current }
 }

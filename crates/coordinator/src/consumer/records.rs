@@ -30,19 +30,19 @@ pub(crate) enum Change {
     Assignment(Option<ConsumerGroupTargetAssignmentMetadataValue>),
     Target(ByteString, Option<Partitions>),
     Current(ByteString, Option<MemberAssignment>),
-    Expression(ByteString, Option<Vec<ByteString>>),
+    Regex(ByteString, Option<Vec<ByteString>>),
 }
 
 impl Change {
     /// Whether the record has a value, as opposed to being a tombstone.
-    pub(crate) const fn is_news(&self) -> bool {
+    pub(crate) const fn has_value(&self) -> bool {
         match self {
             Self::Group(value) => value.is_some(),
             Self::Member(_, value) => value.is_some(),
             Self::Assignment(value) => value.is_some(),
             Self::Target(_, value) => value.is_some(),
             Self::Current(_, value) => value.is_some(),
-            Self::Expression(_, value) => value.is_some(),
+            Self::Regex(_, value) => value.is_some(),
         }
     }
 }
@@ -86,7 +86,7 @@ pub(crate) fn change(
                 value.topics.sort_unstable();
                 value.topics
             });
-            (key.group_id, Change::Expression(key.regular_expression, topics))
+            (key.group_id, Change::Regex(key.regular_expression, topics))
         }
         _ => return Ok(None),
     }))
@@ -140,7 +140,7 @@ pub(crate) fn current(
     let value = ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous,
-        state: current.progress as i8,
+        state: current.state as i8,
         assigned_partitions: from_assigned(&current.assigned),
         partitions_pending_revocation: from_assigned(&current.revoking),
         ..Default::default()
@@ -149,7 +149,7 @@ pub(crate) fn current(
 }
 
 /// Builds the record with the topics that a regex matches.
-pub(crate) fn expression(
+pub(crate) fn regex(
     group: &ByteString,
     text: &ByteString,
     topics: &[ByteString],
@@ -162,16 +162,16 @@ pub(crate) fn expression(
         timestamp: timestamp.0,
         ..Default::default()
     };
-    record(&expression_key(group, text), Some(&value))
+    record(&regex_key(group, text), Some(&value))
 }
 
 /// Builds the tombstone of a regex that no member subscribes to any more.
-pub(crate) fn expression_gone(group: &ByteString, text: &ByteString) -> LogRecord {
-    tombstone(&expression_key(group, text))
+pub(crate) fn regex_tombstone(group: &ByteString, text: &ByteString) -> LogRecord {
+    tombstone(&regex_key(group, text))
 }
 
 /// Builds the tombstones that remove a member, in the order that Kafka's replay requires.
-pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3] {
+pub(crate) fn member_tombstones(group: &ByteString, id: &ByteString) -> [LogRecord; 3] {
     [
         tombstone(&current_key(group, id)),
         tombstone(&target_key(group, id)),
@@ -180,7 +180,7 @@ pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3]
 }
 
 /// Builds the tombstones that delete an empty consumer group.
-pub(crate) fn group_gone(id: &ByteString) -> [LogRecord; 2] {
+pub(crate) fn group_tombstones(id: &ByteString) -> [LogRecord; 2] {
     [tombstone(&assignment_key(id)), tombstone(&group_key(id))]
 }
 
@@ -204,7 +204,7 @@ fn current_key(group: &ByteString, id: &ByteString) -> ConsumerGroupCurrentMembe
     ConsumerGroupCurrentMemberAssignmentKey { group_id: group.clone(), member_id: id.clone() }
 }
 
-fn expression_key(group: &ByteString, text: &ByteString) -> ConsumerGroupRegularExpressionKey {
+fn regex_key(group: &ByteString, text: &ByteString) -> ConsumerGroupRegularExpressionKey {
     ConsumerGroupRegularExpressionKey { group_id: group.clone(), regular_expression: text.clone() }
 }
 
@@ -217,7 +217,7 @@ fn to_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> MemberAssign
     MemberAssignment {
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
-        progress: MemberState::from_number(value.state),
+        state: MemberState::from_number(value.state),
         assigned: to_assigned(&value.assigned_partitions, value.member_epoch),
         revoking: to_assigned(&value.partitions_pending_revocation, value.member_epoch),
     }

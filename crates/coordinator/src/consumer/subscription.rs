@@ -12,7 +12,7 @@ use ottla_protocol::Uuid;
 use ottla_protocol::messages::ConsumerGroupMemberMetadataValue;
 use twox_hash::XxHash3_64;
 
-use super::Expressions;
+use super::ResolvedRegexes;
 use crate::pattern::stored_subscription;
 
 /// Whether a topic, given by name, is visible to the requester.
@@ -47,7 +47,7 @@ impl PartialEq for TopicFilter {
 }
 
 /// The member's subscribed regex, unless it is null or empty.
-pub(crate) fn expression(member: &ConsumerGroupMemberMetadataValue) -> Option<&ByteString> {
+pub(crate) fn regex(member: &ConsumerGroupMemberMetadataValue) -> Option<&ByteString> {
     member.subscribed_topic_regex.as_ref().filter(|text| !text.is_empty())
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn matching(image: &Image, text: &str, filter: &TopicFilter) -> Vec<B
 /// The names of all subscribed topics, including topics that do not exist.
 pub(crate) fn names<'a>(
     members: impl IntoIterator<Item = &'a ConsumerGroupMemberMetadataValue>,
-    expressions: &'a Expressions,
+    regexes: &'a ResolvedRegexes,
 ) -> BTreeSet<&'a ByteString> {
     let mut names = BTreeSet::new();
     // Most members have the same subscription, so skip consecutive duplicates.
@@ -78,7 +78,7 @@ pub(crate) fn names<'a>(
             last = Some(&member.subscribed_topic_names);
         }
     }
-    names.extend(expressions.values().flatten());
+    names.extend(regexes.values().flatten());
     names
 }
 
@@ -88,23 +88,23 @@ type Subscribed<'a> = (&'a [ByteString], Option<&'a ByteString>);
 /// Resolves subscriptions to topic ids, with one shared list for each distinct subscription.
 pub(crate) struct TopicLists<'a> {
     image: &'a Image,
-    expressions: &'a Expressions,
+    regexes: &'a ResolvedRegexes,
     lists: BTreeMap<Subscribed<'a>, Rc<[Uuid]>>,
     /// How many partitions each topic has.
     pub(crate) partitions: BTreeMap<Uuid, i32>,
 }
 
 impl<'a> TopicLists<'a> {
-    pub(crate) fn new(image: &'a Image, expressions: &'a Expressions) -> Self {
-        Self { image, expressions, lists: BTreeMap::new(), partitions: BTreeMap::new() }
+    pub(crate) fn new(image: &'a Image, regexes: &'a ResolvedRegexes) -> Self {
+        Self { image, regexes, lists: BTreeMap::new(), partitions: BTreeMap::new() }
     }
 
     pub(crate) fn of(&mut self, member: &'a ConsumerGroupMemberMetadataValue) -> Rc<[Uuid]> {
-        let key = (&*member.subscribed_topic_names, expression(member));
+        let key = (&*member.subscribed_topic_names, regex(member));
         if let Some(list) = self.lists.get(&key) {
             return Rc::clone(list);
         }
-        let matched = key.1.and_then(|text| self.expressions.get(text)).into_iter().flatten();
+        let matched = key.1.and_then(|text| self.regexes.get(text)).into_iter().flatten();
         let topics = key.0.iter().chain(matched).filter_map(|name| self.image.topic(name));
         let mut ids = BTreeSet::new();
         for topic in topics {

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_stands_for_the_whole_name() {
+    fn a_pattern_must_match_the_whole_name() {
         for (pattern, name, matches) in [
             ("t", "t", true),
             ("t", "t1", false),

@@ -34,18 +34,18 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::state::ShareKey;
 use crate::command::{GroupAction, Output};
 use crate::consumer::{MemberSpec, Partitions, metadata_hash};
-use crate::heartbeat::{FIRST_EPOCH, JOINING, Rejection};
+use crate::heartbeat::{INITIAL_GROUP_EPOCH, JOIN_EPOCH, Rejection};
 use crate::machine::{CommandContext, LogRecord, detach, detach_bytes};
 use crate::records::{read_value, record, tombstone};
 use crate::shard::GroupShard;
 use crate::timers::{RETRY_MS, Timer};
 
 const VERSION: i16 = 0;
-const LEAVING: i32 = -1;
+const LEAVE_EPOCH: i32 = -1;
 /// The name of the only assignor for share groups.
 const ASSIGNOR: ByteString = ByteString::from_static("simple");
 /// The interval between attempts to initialize share partition state.
-const ASK_AGAIN_MS: i64 = 500;
+const INITIALIZE_RETRY_MS: i64 = 500;
 
 /// The amount added to the group epoch after FENCED_STATE_EPOCH, to exceed the state epoch that a
 /// deleted group with the same id left behind.
@@ -67,9 +67,9 @@ pub(crate) struct ShareGroup {
     /// The partitions whose state is being initialized.
     initializing: Partitions,
     /// The partitions in `initializing` that the share coordinator has confirmed. Not persisted.
-    begun: Partitions,
+    confirmed: Partitions,
     /// Which metadata the group was last compared with; not stored.
-    seen: u64,
+    refreshed_image: u64,
 }
 
 /// The share group metadata that is needed to describe, alter or delete its offsets.
@@ -101,17 +101,17 @@ struct MemberAssignment {
 impl Default for ShareGroup {
     fn default() -> Self {
         Self {
-            epoch: FIRST_EPOCH,
+            epoch: INITIAL_GROUP_EPOCH,
             metadata_hash: 0,
-            assignment_epoch: FIRST_EPOCH,
+            assignment_epoch: INITIAL_GROUP_EPOCH,
             assigned_at: 0,
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
             current: BTreeMap::new(),
             initialized: Partitions::new(),
             initializing: Partitions::new(),
-            begun: Partitions::new(),
-            seen: 0,
+            confirmed: Partitions::new(),
+            refreshed_image: 0,
         }
     }
 }
@@ -124,7 +124,7 @@ pub(crate) enum ShareGroupChange {
     Assignment(Option<ShareGroupTargetAssignmentMetadataValue>),
     Target(ByteString, Option<ShareGroupTargetAssignmentMemberValue>),
     Current(ByteString, Option<ShareGroupCurrentMemberAssignmentValue>),
-    States(Option<ShareGroupStatePartitionMetadataValue>),
+    StatePartitions(Option<ShareGroupStatePartitionMetadataValue>),
 }
 
 /// Decodes a record and its group id. Returns `None` if `kind` is not a share group record type.
@@ -159,7 +159,7 @@ pub(crate) fn share_group_change(
         }
         ShareGroupStatePartitionMetadataKey::TYPE => {
             let key: ShareGroupStatePartitionMetadataKey = decode_exact(key, VERSION)?;
-            (key.group_id, Change::States(read_value(value)?))
+            (key.group_id, Change::StatePartitions(read_value(value)?))
         }
         _ => return Ok(None),
     }))
@@ -230,7 +230,12 @@ impl Records<'_> {
         self.to.push(record(&key, value.as_ref()));
     }
 
-    fn states(&mut self, image: &Image, initializing: &Partitions, initialized: &Partitions) {
+    fn state_partitions(
+        &mut self,
+        image: &Image,
+        initializing: &Partitions,
+        initialized: &Partitions,
+    ) {
         let info = |partitions: &Partitions| -> Vec<TopicPartitionsInfo> {
             let topics = partitions.iter().map(|(topic, partitions)| TopicPartitionsInfo {
                 topic_id: *topic,
@@ -252,13 +257,13 @@ impl Records<'_> {
         self.to.push(record(&key, Some(&value)));
     }
 
-    fn member_gone(&mut self, id: &ByteString) {
+    fn member_tombstones(&mut self, id: &ByteString) {
         self.current(id, None);
         self.target(id, None);
         self.member(id, None);
     }
 
-    fn group_gone(&mut self) {
+    fn group_tombstones(&mut self) {
         let group_id = || self.group.clone();
         self.to.extend([
             tombstone(&ShareGroupTargetAssignmentMetadataKey { group_id: group_id() }),
@@ -270,14 +275,14 @@ impl Records<'_> {
 
 fn check(request: &Request) -> Result<(), Rejection> {
     let invalid = |message: &str| Err(Rejection::invalid(message));
-    let joins = request.member_epoch == JOINING;
+    let joins = request.member_epoch == JOIN_EPOCH;
     if request.group_id.is_empty() {
         invalid("GroupId can't be empty.")
     } else if request.member_id.is_empty() {
         invalid("")
     } else if request.rack_id.as_ref().is_some_and(|rack| rack.is_empty()) {
         invalid("RackId can't be empty.")
-    } else if request.member_epoch < LEAVING {
+    } else if request.member_epoch < LEAVE_EPOCH {
         invalid("MemberEpoch is invalid.")
     } else if joins && request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) {
         invalid("SubscribedTopicNames must be set in first request.")
@@ -303,7 +308,7 @@ impl ShareGroup {
                 self.assignment_epoch = value.assignment_epoch;
                 self.assigned_at = value.assignment_timestamp;
             }
-            Change::States(Some(value)) => {
+            Change::StatePartitions(Some(value)) => {
                 let sets = |topics: Vec<TopicPartitionsInfo>| -> Partitions {
                     let set =
                         |t: TopicPartitionsInfo| (t.topic_id, BTreeSet::from_iter(t.partitions));
@@ -313,9 +318,9 @@ impl ShareGroup {
                 self.initializing = sets(value.initializing_topics);
                 // Force a metadata refresh, so that the next heartbeat assigns newly initialized
                 // partitions.
-                self.seen = 0;
+                self.refreshed_image = 0;
             }
-            Change::Group(None) | Change::Assignment(None) | Change::States(None) => {}
+            Change::Group(None) | Change::Assignment(None) | Change::StatePartitions(None) => {}
             Change::Member(id, Some(value)) => drop(self.members.insert(id, value)),
             Change::Member(id, None) => drop(self.members.remove(&id)),
             Change::Target(id, Some(value)) => {
@@ -348,20 +353,21 @@ impl ShareGroup {
     /// The initialization requests that the share coordinator has yet to confirm. A partition that
     /// was added to an initialized topic starts at offset 0; others follow
     /// `share.auto.offset.reset`.
-    fn asks(&self, group: &ByteString) -> Vec<GroupAction> {
+    fn initialize_actions(&self, group: &ByteString) -> Vec<GroupAction> {
         let partitions = self.initializing.iter().flat_map(|(topic, partitions)| {
             let start_offset = if self.initialized.contains_key(topic) { 0 } else { -1 };
-            let begun = self.begun.get(topic);
-            let left =
-                partitions.iter().filter(move |p| begun.is_none_or(|begun| !begun.contains(p)));
+            let confirmed = self.confirmed.get(topic);
+            let left = partitions
+                .iter()
+                .filter(move |p| confirmed.is_none_or(|confirmed| !confirmed.contains(p)));
             left.map(move |partition| (*topic, *partition, start_offset))
         });
-        let ask = |(topic_id, partition, start_offset)| GroupAction::BeginShare {
+        let action = |(topic_id, partition, start_offset)| GroupAction::BeginShare {
             key: ShareKey { group: group.clone(), topic_id, partition },
             state_epoch: self.epoch,
             start_offset,
         };
-        partitions.map(ask).collect()
+        partitions.map(action).collect()
     }
 
     /// The keys of all initialized and initializing share partitions.
@@ -385,7 +391,7 @@ impl GroupShard {
         ctx: &CommandContext,
         out: &mut Output,
     ) -> ShareGroupHeartbeatResponse {
-        self.share_beat(request, ctx, out).unwrap_or_else(|Rejection(error, message)| {
+        self.try_share_heartbeat(request, ctx, out).unwrap_or_else(|Rejection(error, message)| {
             out.records.clear();
             ShareGroupHeartbeatResponse {
                 error_code: error.code(),
@@ -395,7 +401,7 @@ impl GroupShard {
         })
     }
 
-    fn share_beat(
+    fn try_share_heartbeat(
         &mut self,
         request: &Request,
         ctx: &CommandContext,
@@ -403,15 +409,15 @@ impl GroupShard {
     ) -> Result<ShareGroupHeartbeatResponse, Rejection> {
         check(request)?;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
-        let joins = request.member_epoch == JOINING;
+        let joins = request.member_epoch == JOIN_EPOCH;
         let fresh = ShareGroup::default();
-        let no_group = || {
+        let group_not_found = || {
             let message = format!("Group {group_id} not found, or it is not a share group.");
             Rejection(ErrorCode::GroupIdNotFound, message)
         };
         let group = match self.shares.get(group_id) {
             Some(group) => group,
-            None if !joins || self.has_other_kind(group_id) => return Err(no_group()),
+            None if !joins || self.has_non_share_group(group_id) => return Err(group_not_found()),
             None if self.groups_count() >= self.config.groups_max => {
                 return Err(Rejection::group_limit());
             }
@@ -419,17 +425,20 @@ impl GroupShard {
         };
         let before = group.members.get(member_id);
         let size_max = self.config.share.size_max;
-        if before.is_none() && request.member_epoch != LEAVING && group.members.len() >= size_max {
+        if before.is_none()
+            && request.member_epoch != LEAVE_EPOCH
+            && group.members.len() >= size_max
+        {
             return Err(Rejection::group_full(size_max));
         }
         if before.is_none() && !joins {
-            return Err(Rejection::no_member(group_id, member_id));
+            return Err(Rejection::unknown_member(group_id, member_id));
         }
         let image = self.topics.image();
-        if request.member_epoch == LEAVING {
+        if request.member_epoch == LEAVE_EPOCH {
             let response = ShareGroupHeartbeatResponse {
                 member_id: Some(member_id.clone()),
-                member_epoch: LEAVING,
+                member_epoch: LEAVE_EPOCH,
                 ..Default::default()
             };
             let mut records = Records { group: group_id, to: &mut out.records };
@@ -446,9 +455,14 @@ impl GroupShard {
         }
         let times = self.config.share.of(&image, group_id);
         let changes = self.topics.changes();
-        let step = Step { group, image: &image, now: ctx.now, is_seen: group.seen == changes };
+        let plan = Plan {
+            group,
+            image: &image,
+            now: ctx.now,
+            is_refreshed: group.refreshed_image == changes,
+        };
         let mut records = Records { group: group_id, to: &mut out.records };
-        let outcome = step.carry_out(&mut records, request, ctx, times.assignment_ms);
+        let outcome = plan.execute(&mut records, request, ctx, times.assignment_ms);
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.clone()),
             member_epoch: outcome.epoch,
@@ -458,13 +472,14 @@ impl GroupShard {
         };
         let (group, member) = (detach(group_id), detach(member_id));
         if outcome.initializes {
-            self.timers.set_if_absent(Timer::ShareStates(group.clone()), ctx.now.monotonic);
+            self.timers
+                .set_if_absent(Timer::InitializeShareState(group.clone()), ctx.now.monotonic);
         }
         // Mark the metadata as refreshed only if nothing was written, because an append may fail.
         if out.records.is_empty()
             && let Some(known) = self.shares.get_mut(&group)
         {
-            known.seen = changes;
+            known.refreshed_image = changes;
         }
         let timer = Timer::Session { group, member };
         self.timers.set(timer, ctx.now.monotonic.plus_millis(times.session_ms.into()));
@@ -472,38 +487,47 @@ impl GroupShard {
     }
 
     /// Whether a classic, consumer or streams group has this id.
-    fn has_other_kind(&self, id: &str) -> bool {
+    fn has_non_share_group(&self, id: &str) -> bool {
         self.groups.contains_key(id)
             || self.consumers.contains_key(id)
             || self.streams.contains_key(id)
     }
 
     /// Requests the initialization of a group's pending share partitions, and schedules a retry.
-    pub(crate) fn begin_shares(&mut self, id: &ByteString, now: Now, out: &mut Output) {
+    pub(crate) fn initialize_share_partitions(
+        &mut self,
+        id: &ByteString,
+        now: Now,
+        out: &mut Output,
+    ) {
         let Some(group) = self.shares.get(id) else { return };
-        out.actions.extend(group.asks(id));
+        out.actions.extend(group.initialize_actions(id));
         if !group.initializing.is_empty() {
-            let again = now.monotonic.plus_millis(ASK_AGAIN_MS);
-            self.timers.set(Timer::ShareStates(id.clone()), again);
+            let again = now.monotonic.plus_millis(INITIALIZE_RETRY_MS);
+            self.timers.set(Timer::InitializeShareState(id.clone()), again);
         }
     }
 
     /// Handles the successful initialization of a share partition. A topic's partitions become
     /// assignable together; otherwise a retried partition would be mistaken for one that was added
     /// to the topic later, and start at offset 0.
-    pub(crate) fn share_begun(&mut self, key: &ShareKey, out: &mut Output) {
+    pub(crate) fn on_share_partition_initialized(&mut self, key: &ShareKey, out: &mut Output) {
         let Some(group) = self.shares.get_mut(&key.group) else { return };
         let mut initializing = group.initializing.clone();
         let Some(partitions) = initializing.remove(&key.topic_id) else { return };
-        group.begun.entry(key.topic_id).or_default().insert(key.partition);
-        if !group.begun.get(&key.topic_id).is_some_and(|begun| partitions.is_subset(begun)) {
+        group.confirmed.entry(key.topic_id).or_default().insert(key.partition);
+        if !group
+            .confirmed
+            .get(&key.topic_id)
+            .is_some_and(|confirmed| partitions.is_subset(confirmed))
+        {
             return;
         }
-        group.begun.remove(&key.topic_id);
+        group.confirmed.remove(&key.topic_id);
         let mut initialized = group.initialized.clone();
         initialized.entry(key.topic_id).or_default().extend(partitions);
         let mut records = Records { group: &key.group, to: &mut out.records };
-        records.states(&self.topics.image(), &initializing, &initialized);
+        records.state_partitions(&self.topics.image(), &initializing, &initialized);
         if group.epoch <= group.assignment_epoch {
             // Reset the metadata hash: a coordinator of an earlier release computes a new
             // assignment only if the hash differs.
@@ -528,7 +552,7 @@ impl GroupShard {
     }
 
     /// A member was silent too long. Returns whether there is such a group.
-    pub(crate) fn put_out_of_share(
+    pub(crate) fn fence_share_member(
         &mut self,
         group: &ByteString,
         member: &ByteString,
@@ -546,7 +570,7 @@ impl GroupShard {
 
     /// After loading, gives each share group member a full session timeout, and resumes unfinished
     /// initializations.
-    pub(crate) fn expect_share_members(&mut self, now: Now) {
+    pub(crate) fn schedule_share_timers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.shares {
             let session = self.config.share.of(&image, id).session_ms;
@@ -555,7 +579,7 @@ impl GroupShard {
                 self.timers.set(timer, now.monotonic.plus_millis(session.into()));
             }
             if !group.initializing.is_empty() {
-                self.timers.set(Timer::ShareStates(id.clone()), now.monotonic);
+                self.timers.set(Timer::InitializeShareState(id.clone()), now.monotonic);
             }
         }
     }
@@ -567,21 +591,21 @@ impl GroupShard {
         now: Now,
         out: &mut Output,
     ) -> Result<ShareGroupState, ErrorCode> {
-        let state = self.look_at_share_group(id)?;
+        let state = self.share_group_state(id)?;
         if !state.is_empty || state.partitions.is_empty() {
             return Ok(state);
         }
         let group = self.shares.get_mut(id).ok_or(ErrorCode::GroupIdNotFound)?;
-        group.begun.clear();
+        group.confirmed.clear();
         let mut initializing = group.initializing.clone();
         for (topic, partitions) in &group.initialized {
             initializing.entry(*topic).or_default().extend(partitions);
         }
         let mut records = Records { group: id, to: &mut out.records };
         records.group(group.epoch.saturating_add(1), group.metadata_hash);
-        records.states(&self.topics.image(), &initializing, &<_>::default());
+        records.state_partitions(&self.topics.image(), &initializing, &<_>::default());
         let retry_at = now.monotonic.plus_millis(RETRY_MS);
-        self.timers.set(Timer::ShareStates(detach(id)), retry_at);
+        self.timers.set(Timer::InitializeShareState(detach(id)), retry_at);
         Ok(state)
     }
 
@@ -589,17 +613,14 @@ impl GroupShard {
     /// only partitions that were initialized since then need a deletion request.
     pub(crate) fn delete_share_group(&self, id: &ByteString, out: &mut Output) {
         let Some(group) = self.shares.get(id) else { return };
-        Records { group: id, to: &mut out.records }.group_gone();
+        Records { group: id, to: &mut out.records }.group_tombstones();
         let keys = group.keys(id).into_iter();
         let initialized = keys.filter(|key| group.initialized.contains_key(&key.topic_id));
         out.actions.extend(initialized.map(GroupAction::EndShare));
     }
 
     /// Returns a share group's epoch, whether it is empty, and its share partitions.
-    pub(crate) fn look_at_share_group(
-        &self,
-        id: &ByteString,
-    ) -> Result<ShareGroupState, ErrorCode> {
+    pub(crate) fn share_group_state(&self, id: &ByteString) -> Result<ShareGroupState, ErrorCode> {
         let group = self.shares.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
         let (epoch, is_empty) = (group.epoch, group.is_empty());
         Ok(ShareGroupState { epoch, is_empty, partitions: group.keys(id) })
@@ -610,54 +631,54 @@ impl GroupShard {
     pub(crate) fn change_share_group(
         &self,
         id: &ByteString,
-        begun: &[ShareKey],
-        ended: &[ShareKey],
+        added: &[ShareKey],
+        deleted: &[ShareKey],
         out: &mut Output,
     ) -> Result<(), ErrorCode> {
         let fresh = ShareGroup::default();
         let group = match self.shares.get(id) {
             Some(group) if !group.is_empty() => return Err(ErrorCode::NonEmptyGroup),
             Some(group) => group,
-            None if self.has_other_kind(id) => return Err(ErrorCode::GroupIdNotFound),
-            None if begun.is_empty() => return Ok(()),
+            None if self.has_non_share_group(id) => return Err(ErrorCode::GroupIdNotFound),
+            None if added.is_empty() => return Ok(()),
             None => &fresh,
         };
         let (mut initializing, mut initialized) =
             (group.initializing.clone(), group.initialized.clone());
-        for key in begun.iter().chain(ended) {
+        for key in added.iter().chain(deleted) {
             for partitions in [&mut initializing, &mut initialized] {
                 if let Some(of_topic) = partitions.get_mut(&key.topic_id) {
                     of_topic.remove(&key.partition);
                 }
             }
         }
-        for key in begun {
+        for key in added {
             initialized.entry(key.topic_id).or_default().insert(key.partition);
         }
         initializing.retain(|_, partitions| !partitions.is_empty());
         initialized.retain(|_, partitions| !partitions.is_empty());
         let mut records = Records { group: id, to: &mut out.records };
         records.group(group.epoch.saturating_add(1), group.metadata_hash);
-        records.states(&self.topics.image(), &initializing, &initialized);
+        records.state_partitions(&self.topics.image(), &initializing, &initialized);
         Ok(())
     }
 
     pub(crate) fn describe_share_group(&self, id: &ByteString) -> DescribedGroup {
         match self.shares.get(id) {
-            _ if id.is_empty() => undescribed_share(id, ErrorCode::InvalidGroupId.code()),
-            None => undescribed_share(id, ErrorCode::GroupIdNotFound.code()),
+            _ if id.is_empty() => describe_error(id, ErrorCode::InvalidGroupId.code()),
+            None => describe_error(id, ErrorCode::GroupIdNotFound.code()),
             Some(group) => group.describe(id, &self.topics.image()),
         }
     }
 }
 
 /// The inputs for computing the records of a heartbeat that joins or stays in the group.
-struct Step<'a> {
+struct Plan<'a> {
     group: &'a ShareGroup,
     image: &'a Image,
     now: Now,
     /// Whether the group has already been checked against the current metadata image.
-    is_seen: bool,
+    is_refreshed: bool,
 }
 
 struct Outcome {
@@ -667,8 +688,8 @@ struct Outcome {
     initializes: bool,
 }
 
-impl Step<'_> {
-    fn carry_out(
+impl Plan<'_> {
+    fn execute(
         &self,
         records: &mut Records<'_>,
         request: &Request,
@@ -699,7 +720,7 @@ impl Step<'_> {
         let is_changed = before
             .is_none_or(|before| before.subscribed_topic_names != member.subscribed_topic_names);
         let mut initializes = false;
-        if is_changed || !self.is_seen {
+        if is_changed || !self.is_refreshed {
             let members = members();
             let names: BTreeSet<&ByteString> =
                 members.values().flat_map(|member| &member.subscribed_topic_names).collect();
@@ -708,7 +729,7 @@ impl Step<'_> {
                 epoch = epoch.saturating_add(1);
                 records.group(epoch, hash);
             }
-            initializes = self.begin(records, &names);
+            initializes = self.mark_initializing(records, &names);
         }
         let (now, last) = (self.now.wall.0, group.assigned_at);
         let is_due = now < last || now - last >= i64::from(assignment_ms);
@@ -720,21 +741,22 @@ impl Step<'_> {
             records.assignment(epoch, now);
         }
         let target = &self.subscribed(own.as_ref().or_else(|| group.targets.get(id)), &member);
-        let standing = group.current.get(id);
-        let epochs = standing.map_or(Epochs::default(), |standing| standing.epochs);
+        let current = group.current.get(id);
+        let epochs = current.map_or(Epochs::default(), |current| current.epochs);
         // Another member's heartbeat may have changed the target.
-        let is_new = standing.is_none_or(|standing| standing.assigned != *target);
+        let is_new = current.is_none_or(|current| current.assigned != *target);
         if epochs.now != assignment_epoch || before.is_none() {
             let epochs = Epochs { now: assignment_epoch, before: epochs.now };
             records.current(id, Some((epochs, target)));
         } else if is_new {
             records.current(id, Some((epochs, target)));
         }
-        let tells =
-            request.member_epoch == JOINING || request.subscribed_topic_names.is_some() || is_new;
+        let sends_assignment = request.member_epoch == JOIN_EPOCH
+            || request.subscribed_topic_names.is_some()
+            || is_new;
         Outcome {
             epoch: assignment_epoch,
-            assignment: tells.then(|| assignment(target)),
+            assignment: sends_assignment.then(|| assignment(target)),
             initializes,
         }
     }
@@ -768,7 +790,7 @@ impl Step<'_> {
 
     /// Marks newly subscribed partitions as initializing. Returns whether any partition is
     /// initializing.
-    fn begin(&self, records: &mut Records<'_>, names: &BTreeSet<&ByteString>) -> bool {
+    fn mark_initializing(&self, records: &mut Records<'_>, names: &BTreeSet<&ByteString>) -> bool {
         let group = self.group;
         let mut initializing = group.initializing.clone();
         let mut initialized = group.initialized.clone();
@@ -785,7 +807,7 @@ impl Step<'_> {
             }
         }
         if initializing != group.initializing || initialized != group.initialized {
-            records.states(self.image, &initializing, &initialized);
+            records.state_partitions(self.image, &initializing, &initialized);
         }
         !initializing.is_empty()
     }
@@ -800,7 +822,7 @@ impl Step<'_> {
     ) -> Option<Partitions> {
         let group = self.group;
         let ready = |topic: &Uuid| group.initialized.contains_key(topic);
-        let readers: Vec<MemberSpec<'_>> = members
+        let specs: Vec<MemberSpec<'_>> = members
             .iter()
             .map(|(id, member)| {
                 let names = member.subscribed_topic_names.iter();
@@ -812,13 +834,13 @@ impl Step<'_> {
                 MemberSpec { id, instance: None, topics, target: group.targets.get(*id) }
             })
             .collect();
-        let targets = super::assignor::assign(&readers, &group.initialized);
+        let targets = super::assignor::assign(&specs, &group.initialized);
         let mut found = None;
-        for (reader, target) in readers.iter().zip(targets) {
-            if reader.target != Some(&target) {
-                records.target(reader.id, Some(&target));
+        for (spec, target) in specs.iter().zip(targets) {
+            if spec.target != Some(&target) {
+                records.target(spec.id, Some(&target));
             }
-            if reader.id == own {
+            if spec.id == own {
                 found = Some(target);
             }
         }
@@ -828,7 +850,7 @@ impl Step<'_> {
 
 impl ShareGroup {
     fn remove(&self, records: &mut Records<'_>, member: &ByteString, image: &Image) {
-        records.member_gone(member);
+        records.member_tombstones(member);
         let others = self.members.iter().filter(|(id, _)| *id != member);
         let names: BTreeSet<&ByteString> =
             others.flat_map(|(_, member)| &member.subscribed_topic_names).collect();
@@ -880,7 +902,7 @@ fn assignment(target: &Partitions) -> Assignment {
 }
 
 /// Builds a group's entry in a ShareGroupDescribe response for the error `code`.
-pub(crate) fn undescribed_share(id: &ByteString, code: i16) -> DescribedGroup {
+pub(crate) fn describe_error(id: &ByteString, code: i16) -> DescribedGroup {
     let is_missing = code == ErrorCode::GroupIdNotFound.code();
     DescribedGroup {
         error_code: code,

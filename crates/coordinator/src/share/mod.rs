@@ -13,7 +13,7 @@ mod state;
 
 pub use batch::{DeliveryState, StateBatch};
 pub use group::ShareGroupState;
-pub(crate) use group::{ShareGroup, ShareGroupChange, share_group_change, undescribed_share};
+pub(crate) use group::{ShareGroup, ShareGroupChange, describe_error, share_group_change};
 pub use partition::{
     Acknowledge, Acquire, AcquireMode, Acquired, DeadLetters, ShareChange, ShareLimits,
     SharePartition,

@@ -15,8 +15,8 @@ const ASSIGNOR: ByteString = ByteString::from_static("sticky");
 impl GroupShard {
     pub(crate) fn describe_streams_group(&self, id: &ByteString) -> r::DescribedGroup {
         match self.streams.get(id) {
-            _ if id.is_empty() => undescribed(id, ErrorCode::InvalidGroupId.code()),
-            None => undescribed(id, ErrorCode::GroupIdNotFound.code()),
+            _ if id.is_empty() => describe_error(id, ErrorCode::InvalidGroupId.code()),
+            None => describe_error(id, ErrorCode::GroupIdNotFound.code()),
             Some(group) => group.describe(id, &self.topics.image()),
         }
     }
@@ -50,8 +50,8 @@ impl StreamsGroup {
                         ..Default::default()
                     })
                     .collect(),
-                task_offsets: told_offsets(&offsets.positions),
-                task_end_offsets: told_offsets(&offsets.ends),
+                task_offsets: described_offsets(&offsets.positions),
+                task_end_offsets: described_offsets(&offsets.ends),
                 assignment: assignment(&current.assigned),
                 target_assignment: self.targets.get(member_id).map(assignment).unwrap_or_default(),
                 ..Default::default()
@@ -70,7 +70,7 @@ impl StreamsGroup {
     }
 }
 
-fn told_offsets(offsets: &[super::heartbeat::TaskOffset]) -> Vec<r::TaskOffset> {
+fn described_offsets(offsets: &[super::heartbeat::TaskOffset]) -> Vec<r::TaskOffset> {
     let offsets = offsets.iter().map(|offset| r::TaskOffset {
         subtopology_id: offset.subtopology_id.clone(),
         partition: offset.partition,
@@ -96,11 +96,11 @@ fn assignment(tasks: &Assignment) -> r::Assignment {
 /// Converts the topology for the response, with the derived partition counts of its internal
 /// topics.
 fn described(topology: &super::StreamsGroupTopologyValue, image: &Image) -> r::Topology {
-    let fitted = topology::fit(image, topology);
+    let configured = topology::configure(image, topology);
     let info = |topics: &[stored::TopicInfo]| -> Vec<r::TopicInfo> {
         let topics = topics.iter().map(|topic| r::TopicInfo {
             name: topic.name.clone(),
-            partitions: fitted.partitions.get(&topic.name).copied().unwrap_or(topic.partitions),
+            partitions: configured.partitions.get(&topic.name).copied().unwrap_or(topic.partitions),
             replication_factor: topic.replication_factor,
             topic_configs: topic
                 .topic_configs
@@ -128,7 +128,7 @@ fn described(topology: &super::StreamsGroupTopologyValue, image: &Image) -> r::T
 }
 
 /// Builds a group's entry in a StreamsGroupDescribe response for the error `code`.
-pub(crate) fn undescribed(id: &ByteString, code: i16) -> r::DescribedGroup {
+pub(crate) fn describe_error(id: &ByteString, code: i16) -> r::DescribedGroup {
     let is_missing = code == ErrorCode::GroupIdNotFound.code();
     r::DescribedGroup {
         error_code: code,

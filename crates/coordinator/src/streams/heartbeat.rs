@@ -25,14 +25,14 @@ use super::reconcile::collect;
 use super::topology::{self, ConfiguredTopology};
 use super::validation::{check, check_inputs, check_tasks};
 use super::{
-    AWAY, Assignment, Change, MemberAssignment, MemberState, StreamsGroup, TaskOffsets, Tasks,
-    records,
+    Assignment, Change, MemberAssignment, MemberState, STATIC_LEAVE_EPOCH, StreamsGroup,
+    TaskOffsets, Tasks, records,
 };
 use crate::classic::GroupState;
 use crate::command::Output;
 use crate::config::StreamsSettings;
 use crate::consumer::metadata_hash;
-use crate::heartbeat::{JOINING, Rejection};
+use crate::heartbeat::{JOIN_EPOCH, Rejection};
 use crate::machine::{CommandContext, LogRecord, detach};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
@@ -54,15 +54,15 @@ const STATUS_DELAYED: i8 = 5;
 
 /// A heartbeat's response, with its effects on timers and on state that is not persisted.
 #[derive(Default)]
-struct Step {
+struct Outcome {
     response: StreamsGroupHeartbeatResponse,
     to_create: Vec<CreatableTopic>,
     session_ms: Option<i32>,
     /// The initial rebalance delay to start, if the member joins an empty group.
     delay_ms: Option<i32>,
-    is_settled: bool,
+    is_refreshed: bool,
     /// Whether the member's interactive query endpoint, or the tasks that it serves, changed.
-    moves_endpoints: bool,
+    endpoints_changed: bool,
 }
 
 impl GroupShard {
@@ -74,11 +74,11 @@ impl GroupShard {
         out: &mut Output,
     ) -> (StreamsGroupHeartbeatResponse, Vec<CreatableTopic>) {
         let mut records = Vec::new();
-        match self.streams_beat(request, ctx, &mut records) {
-            Ok(step) => {
+        match self.try_streams_heartbeat(request, ctx, &mut records) {
+            Ok(outcome) => {
                 out.records = records;
-                self.after_streams_beat(request, &step, ctx.now);
-                (step.response, step.to_create)
+                self.after_streams_heartbeat(request, &outcome, ctx.now);
+                (outcome.response, outcome.to_create)
             }
             Err(Rejection(error, message)) => {
                 let mut response = heartbeat_error(error.code());
@@ -88,19 +88,19 @@ impl GroupShard {
         }
     }
 
-    fn after_streams_beat(&mut self, request: &Request, step: &Step, now: Now) {
+    fn after_streams_heartbeat(&mut self, request: &Request, outcome: &Outcome, now: Now) {
         let (group, member) = (detach(&request.group_id), detach(&request.member_id));
         let at = |millis: i32| now.monotonic.plus_millis(millis.into());
-        if let Some(millis) = step.session_ms {
+        if let Some(millis) = outcome.session_ms {
             let session = Timer::Session { group: group.clone(), member: member.clone() };
             self.timers.set(session, at(millis));
         }
-        if let Some(millis) = step.delay_ms {
-            self.timers.set_if_absent(Timer::FirstTasks(group.clone()), at(millis));
+        if let Some(millis) = outcome.delay_ms {
+            self.timers.set_if_absent(Timer::InitialRebalanceDelay(group.clone()), at(millis));
         }
         let reported = (request.task_offsets.as_deref(), request.task_end_offsets.as_deref());
-        self.joining_offsets =
-            (request.member_epoch >= JOINING && reported != (None, None)).then(|| {
+        self.joining_offsets = (request.member_epoch >= JOIN_EPOCH && reported != (None, None))
+            .then(|| {
                 let known =
                     self.streams.get(&group).and_then(|known| known.transient.offsets.get(&member));
                 let known = known.cloned().unwrap_or_default();
@@ -110,13 +110,13 @@ impl GroupShard {
                 }
             });
         if let Some(known) = self.streams.get_mut(&group) {
-            if step.is_settled {
-                known.transient.seen = self.topics.changes();
+            if outcome.is_refreshed {
+                known.transient.refreshed_image = self.topics.changes();
             }
-            if step.moves_endpoints {
-                known.transient.endpoint_epoch = step.response.endpoint_information_epoch;
+            if outcome.endpoints_changed {
+                known.transient.endpoint_epoch = outcome.response.endpoint_information_epoch;
             }
-            known.transient.shuts_down |= request.shutdown_application;
+            known.transient.shutdown_requested |= request.shutdown_application;
             if known.members.contains_key(&member)
                 && let Some(offsets) = self.joining_offsets.take()
             {
@@ -125,15 +125,15 @@ impl GroupShard {
         }
     }
 
-    fn streams_beat(
+    fn try_streams_heartbeat(
         &self,
         request: &Request,
         ctx: &CommandContext,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Rejection> {
+    ) -> Result<Outcome, Rejection> {
         check(request)?;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
-        if request.member_epoch < JOINING {
+        if request.member_epoch < JOIN_EPOCH {
             return self.leave_streams_group(request, records);
         }
         let fresh = StreamsGroup::default();
@@ -144,25 +144,25 @@ impl GroupShard {
                 &fresh
             }
         };
-        let known_as = group.resolve_member_id(request, self.config.streams.size_max)?;
-        let before = known_as.and_then(|id| group.members.get(id));
+        let stored_id = group.resolve_member_id(request, self.config.streams.size_max)?;
+        let before = stored_id.and_then(|id| group.members.get(id));
         let given = request.topology.as_ref().map(topology::stored);
         if let (Some(given), Some(known)) = (&given, &group.topology)
             && given.epoch >= known.epoch
             && !topology::is_same(given, known)
         {
-            let sentence = "The topology differs from the group's topology. Topology updates are not \
+            let message = "The topology differs from the group's topology. Topology updates are not \
                  supported: delete the group first.";
-            return Err(Rejection::invalid(sentence));
+            return Err(Rejection::invalid(message));
         }
         let topology = group.topology.as_ref().or(given.as_ref());
         let topology = topology.ok_or_else(|| Rejection::invalid("The group has no topology."))?;
         check_tasks(request, topology)?;
-        let member = described_by(request, before, ctx);
-        if let Some(old) = known_as.filter(|old| *old != member_id) {
-            records.extend(records::member_gone(group_id, old));
+        let member = updated_member(request, before, ctx);
+        if let Some(old) = stored_id.filter(|old| *old != member_id) {
+            records.extend(records::member_tombstones(group_id, old));
         }
-        if before != Some(&member) || known_as != Some(member_id) {
+        if before != Some(&member) || stored_id != Some(member_id) {
             records.push(records::member(group_id, member_id, &member));
         }
         if group.topology.is_none() {
@@ -173,17 +173,17 @@ impl GroupShard {
             group,
             request,
             member: &member,
-            known_as,
+            stored_id,
             topology,
             image: &image,
             settings: self.config.streams.of(&image, group_id),
-            is_seen: group.transient.seen == self.topics.changes(),
-            is_delayed: self.timers.is_set(&Timer::FirstTasks(group_id.clone())),
+            is_refreshed: group.transient.refreshed_image == self.topics.changes(),
+            is_delayed: self.timers.is_set(&Timer::InitialRebalanceDelay(group_id.clone())),
             now: ctx.now,
         };
-        let fitted = topology::fit(&image, topology);
-        check_inputs(topology, &fitted)?;
-        Ok(heartbeat.carry_out(fitted, records))
+        let configured = topology::configure(&image, topology);
+        check_inputs(topology, &configured)?;
+        Ok(heartbeat.execute(configured, records))
     }
 
     fn admit_streams_group(
@@ -192,20 +192,20 @@ impl GroupShard {
         records: &mut Vec<LogRecord>,
     ) -> Result<(), Rejection> {
         let id = &request.group_id;
-        let no_group = || {
+        let group_not_found = || {
             let message = format!("Group {id} not found, or it is not a streams group.");
             Rejection(ErrorCode::GroupIdNotFound, message)
         };
         let is_other = self.consumers.contains_key(id) || self.shares.contains_key(id);
-        if request.member_epoch != JOINING || is_other {
-            return Err(no_group());
+        if request.member_epoch != JOIN_EPOCH || is_other {
+            return Err(group_not_found());
         }
         match self.groups.get(id) {
             Some(group) if group.is(GroupState::Empty) => {
                 records.push(crate::records::group_tombstone(id));
                 Ok(())
             }
-            Some(_) => Err(no_group()),
+            Some(_) => Err(group_not_found()),
             None if self.groups_count() >= self.config.groups_max => Err(Rejection::group_limit()),
             None => Ok(()),
         }
@@ -215,17 +215,23 @@ impl GroupShard {
         &self,
         request: &Request,
         records: &mut Vec<LogRecord>,
-    ) -> Result<Step, Rejection> {
+    ) -> Result<Outcome, Rejection> {
         let (group_id, member_id) = (&request.group_id, &request.member_id);
-        let group = self.streams.get(group_id).ok_or_else(|| Rejection::no_group(group_id))?;
+        let group =
+            self.streams.get(group_id).ok_or_else(|| Rejection::group_not_found(group_id))?;
         group.check_instance(request)?;
         let current =
             group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
-        let current = current.ok_or_else(|| Rejection::no_member(group_id, member_id))?;
-        if request.member_epoch == AWAY {
+        let current = current.ok_or_else(|| Rejection::unknown_member(group_id, member_id))?;
+        if request.member_epoch == STATIC_LEAVE_EPOCH {
             // The member has closed its tasks, which completes any revocation.
             let (previous, assigned) = (current.previous, current.assigned.clone());
-            let away = MemberAssignment { epoch: AWAY, previous, assigned, ..Default::default() };
+            let away = MemberAssignment {
+                epoch: STATIC_LEAVE_EPOCH,
+                previous,
+                assigned,
+                ..Default::default()
+            };
             records.push(records::current(group_id, member_id, &away));
         } else {
             group.remove(group_id, member_id, records);
@@ -236,19 +242,20 @@ impl GroupShard {
             status: Some(Vec::new()),
             ..Default::default()
         };
-        Ok(Step { response, ..Step::default() })
+        Ok(Outcome { response, ..Outcome::default() })
     }
 
     /// Computes a streams group's target assignment when its initial rebalance delay ends.
-    pub(crate) fn hand_out_first_tasks(&self, id: &ByteString, now: Now, out: &mut Output) {
+    pub(crate) fn assign_after_initial_delay(&self, id: &ByteString, now: Now, out: &mut Output) {
         let Some(group) = self.streams.get(id) else { return };
         let Some(topology) = &group.topology else { return };
         let image = self.topics.image();
-        let fitted = topology::fit(&image, topology);
+        let configured = topology::configure(&image, topology);
         let settings = self.config.streams.of(&image, id);
         if group.epoch > group.assignment_epoch && !group.members.is_empty() {
             let members = group.members.iter().collect();
-            let targets = group.targets_of(&members, topology, &fitted, settings.standbys, None);
+            let targets =
+                group.targets_of(&members, topology, &configured, settings.standbys, None);
             for (member, target) in &targets {
                 if group.targets.get(*member) != Some(target) {
                     out.records.push(records::target(id, member, target));
@@ -270,7 +277,7 @@ impl GroupShard {
 
     /// A member was silent too long, or did not give tasks back in time. Returns whether there is
     /// such a group.
-    pub(crate) fn put_out_of_streams(
+    pub(crate) fn fence_streams_member(
         &mut self,
         group: &ByteString,
         member: &ByteString,
@@ -287,14 +294,14 @@ impl GroupShard {
 
     /// After loading, gives each streams group member a full session timeout, and schedules
     /// rebalance timeouts and pending target assignments.
-    pub(crate) fn expect_streams_members(&mut self, now: Now) {
+    pub(crate) fn schedule_streams_timers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.streams {
             let settings = self.config.streams.of(&image, id);
             for (member_id, member) in &group.members {
                 let (group_id, id) = (id.clone(), member_id.clone());
                 let current = group.current.get(member_id);
-                if current.is_some_and(|current| current.progress == MemberState::Unrevoked) {
+                if current.is_some_and(|current| current.state == MemberState::Unrevoked) {
                     let timer = Timer::Revocation { group: group_id.clone(), member: id.clone() };
                     let millis = member.rebalance_timeout_ms.into();
                     self.timers.set(timer, now.monotonic.plus_millis(millis));
@@ -303,7 +310,7 @@ impl GroupShard {
                 self.timers.set(timer, now.monotonic.plus_millis(settings.times.session_ms.into()));
             }
             if group.epoch > group.assignment_epoch && !group.members.is_empty() {
-                self.timers.set(Timer::FirstTasks(id.clone()), now.monotonic);
+                self.timers.set(Timer::InitialRebalanceDelay(id.clone()), now.monotonic);
             }
         }
     }
@@ -315,7 +322,7 @@ pub(crate) fn heartbeat_error(error_code: i16) -> StreamsGroupHeartbeatResponse 
 }
 
 /// Applies a heartbeat to the member's metadata. Fields that the request omits keep their values.
-fn described_by(request: &Request, before: Option<&Member>, ctx: &CommandContext) -> Member {
+fn updated_member(request: &Request, before: Option<&Member>, ctx: &CommandContext) -> Member {
     let mut member = before.cloned().unwrap_or_else(|| Member {
         instance_id: None,
         rack_id: None,
@@ -363,7 +370,7 @@ impl StreamsGroup {
                 let message = format!("The static member was fenced by member {known}.");
                 Err(Rejection(ErrorCode::FencedInstanceId, message))
             }
-            None if request.instance_id.is_some() && request.member_epoch != JOINING => {
+            None if request.instance_id.is_some() && request.member_epoch != JOIN_EPOCH => {
                 let instance = request.instance_id.as_deref().unwrap_or_default();
                 Err(Rejection(
                     ErrorCode::UnknownMemberId,
@@ -380,10 +387,10 @@ impl StreamsGroup {
         request: &Request,
         size_max: usize,
     ) -> Result<Option<&ByteString>, Rejection> {
-        let joins = request.member_epoch == JOINING;
+        let joins = request.member_epoch == JOIN_EPOCH;
         if joins && let Some(known) = self.known_instance(request) {
-            let epoch = self.current.get(known).map_or(AWAY, |current| current.epoch);
-            if *known != request.member_id && epoch != AWAY {
+            let epoch = self.current.get(known).map_or(STATIC_LEAVE_EPOCH, |current| current.epoch);
+            if *known != request.member_id && epoch != STATIC_LEAVE_EPOCH {
                 let message = format!("The instance id is owned by member {known}.");
                 return Err(Rejection(ErrorCode::UnreleasedInstanceId, message));
             }
@@ -392,7 +399,7 @@ impl StreamsGroup {
         self.check_instance(request)?;
         let Some((known, _)) = self.members.get_key_value(&request.member_id) else {
             if !joins {
-                return Err(Rejection::no_member(&request.group_id, &request.member_id));
+                return Err(Rejection::unknown_member(&request.group_id, &request.member_id));
             } else if self.members.len() >= size_max {
                 return Err(Rejection::group_full(size_max));
             }
@@ -401,10 +408,11 @@ impl StreamsGroup {
         let current = self.current.get(known).cloned().unwrap_or_default();
         let epoch = request.member_epoch;
         // The answer with the new epoch may have been lost.
-        let owns_no_more = || owned(request).is_some_and(|owned| current.assigned.includes(&owned));
+        let owns_only_assigned =
+            || owned(request).is_some_and(|owned| current.assigned.includes(&owned));
         if joins
             || epoch == current.epoch
-            || (epoch < current.epoch && epoch == current.previous && owns_no_more())
+            || (epoch < current.epoch && epoch == current.previous && owns_only_assigned())
         {
             return Ok(Some(known));
         }
@@ -418,7 +426,7 @@ impl StreamsGroup {
 
     /// Adds the records that remove a member and bump the group epoch.
     fn remove(&self, group_id: &ByteString, member_id: &ByteString, to: &mut Vec<LogRecord>) {
-        to.extend(records::member_gone(group_id, member_id));
+        to.extend(records::member_tombstones(group_id, member_id));
         let epoch = self.epoch.saturating_add(1);
         to.push(records::group(
             group_id,
@@ -436,27 +444,27 @@ impl StreamsGroup {
         &self,
         members: &BTreeMap<&'a ByteString, &Member>,
         topology: &StreamsGroupTopologyValue,
-        fitted: &ConfiguredTopology,
+        configured: &ConfiguredTopology,
         standbys: usize,
         heartbeat: Option<&Heartbeat<'_>>,
     ) -> Vec<(&'a ByteString, Assignment)> {
         let ids: Vec<&ByteString> = members.keys().copied().collect();
-        if !fitted.is_ready() {
+        if !configured.is_ready() {
             return ids.into_iter().map(|id| (id, Assignment::default())).collect();
         }
         let specs = members.iter().map(|(id, member)| {
             let own = heartbeat.filter(|heartbeat| heartbeat.request.member_id == **id);
-            let known_as = own.and_then(|own| own.known_as).unwrap_or(id);
+            let stored_id = own.and_then(|own| own.stored_id).unwrap_or(id);
             let reported = own.and_then(|own| own.request.task_offsets.as_deref());
             let offsets = reported.or_else(|| Some(&self.transient.offsets.get(*id)?.positions));
-            let (target, offsets) = (self.targets.get(known_as), offsets.unwrap_or_default());
+            let (target, offsets) = (self.targets.get(stored_id), offsets.unwrap_or_default());
             MemberSpec { process: &member.process_id, target, offsets }
         });
         let specs: Vec<MemberSpec<'_>> = specs.collect();
         let stateful =
             topology.subtopologies.iter().filter(|s| !s.state_changelog_topics.is_empty());
         let stateful: BTreeSet<ByteString> = stateful.map(|s| s.subtopology_id.clone()).collect();
-        ids.into_iter().zip(assign(&specs, &fitted.tasks, &stateful, standbys)).collect()
+        ids.into_iter().zip(assign(&specs, &configured.tasks, &stateful, standbys)).collect()
     }
 }
 
@@ -476,23 +484,23 @@ struct Heartbeat<'a> {
     group: &'a StreamsGroup,
     request: &'a Request,
     member: &'a Member,
-    known_as: Option<&'a ByteString>,
+    stored_id: Option<&'a ByteString>,
     topology: &'a StreamsGroupTopologyValue,
     image: &'a Image,
     settings: StreamsSettings,
-    is_seen: bool,
+    is_refreshed: bool,
     /// Whether the group is in its initial rebalance delay.
     is_delayed: bool,
     now: Now,
 }
 
 impl Heartbeat<'_> {
-    fn carry_out(&self, fitted: ConfiguredTopology, to: &mut Vec<LogRecord>) -> Step {
+    fn execute(&self, configured: ConfiguredTopology, to: &mut Vec<LogRecord>) -> Outcome {
         let Self { group, request, member, settings, .. } = self;
         let (group_id, member_id) = (&request.group_id, &request.member_id);
-        let before = self.known_as.and_then(|id| group.members.get(id));
+        let before = self.stored_id.and_then(|id| group.members.get(id));
         let hash = metadata_hash(self.image, &topology::topics(self.topology));
-        let validated = if fitted.is_ready() { self.topology.epoch } else { -1 };
+        let validated = if configured.is_ready() { self.topology.epoch } else { -1 };
         // A static member that restarts with another client id or endpoint causes no rebalance.
         let is_changed = before.is_none_or(|before| match request.instance_id {
             None => before != *member,
@@ -506,11 +514,11 @@ impl Heartbeat<'_> {
                     )
             }
         });
-        let is_resized = group.standbys != Some(settings.standbys);
+        let standbys_changed = group.standbys != Some(settings.standbys);
         let mut epoch = group.epoch;
         let is_outdated =
-            !self.is_seen && (hash, validated) != (group.metadata_hash, group.validated);
-        if is_changed || is_resized || is_outdated {
+            !self.is_refreshed && (hash, validated) != (group.metadata_hash, group.validated);
+        if is_changed || standbys_changed || is_outdated {
             epoch = epoch.saturating_add(1);
             to.push(records::group(group_id, epoch, (hash, validated), Some(settings.standbys)));
         }
@@ -522,19 +530,19 @@ impl Heartbeat<'_> {
         let mut own = None;
         if epoch > assignment_epoch && is_due && !is_delayed {
             assignment_epoch = epoch;
-            own = self.assign(&fitted, to);
+            own = self.assign(&configured, to);
             to.push(records::targets(group_id, epoch, now));
         }
         let none = Assignment::default();
-        let target_before = self.known_as.and_then(|id| group.targets.get(id));
+        let target_before = self.stored_id.and_then(|id| group.targets.get(id));
         let target = own.as_ref().or(target_before).unwrap_or(&none);
-        let is_renamed = self.known_as != Some(member_id);
+        let is_renamed = self.stored_id != Some(member_id);
         if own.is_none() && is_renamed && !target.is_empty() {
             to.push(records::target(group_id, member_id, target));
         }
-        let known = self.known_as.and_then(|id| group.current.get(id));
+        let known = self.stored_id.and_then(|id| group.current.get(id));
         let mut from = known.cloned().unwrap_or_default();
-        if is_renamed || from.epoch == AWAY {
+        if is_renamed || from.epoch == STATIC_LEAVE_EPOCH {
             from.epoch = 0;
         }
         let is_free = |id: &ByteString, partition| self.is_free(id, partition, target);
@@ -544,42 +552,44 @@ impl Heartbeat<'_> {
             current.previous = from.epoch;
             to.push(records::current(group_id, member_id, &current));
         }
-        let tells = request.member_epoch == JOINING || current.assigned != from.assigned;
-        let moves_endpoints = before.and_then(|before| before.user_endpoint.as_ref())
+        let sends_assignment =
+            request.member_epoch == JOIN_EPOCH || current.assigned != from.assigned;
+        let endpoints_changed = before.and_then(|before| before.user_endpoint.as_ref())
             != member.user_endpoint.as_ref()
             || (member.user_endpoint.is_some() && current.assigned != from.assigned);
-        let mut response = self.answer(&fitted, &current, tells, epoch > assignment_epoch);
-        self.add_endpoints(&mut response, &fitted, &current.assigned, moves_endpoints);
-        Step {
+        let mut response =
+            self.response(&configured, &current, sends_assignment, epoch > assignment_epoch);
+        self.add_endpoints(&mut response, &configured, &current.assigned, endpoints_changed);
+        Outcome {
             response,
-            to_create: fitted.to_create,
+            to_create: configured.to_create,
             session_ms: Some(settings.times.session_ms),
             delay_ms: is_first.then_some(settings.initial_delay_ms),
-            is_settled: epoch == group.epoch,
-            moves_endpoints,
+            is_refreshed: epoch == group.epoch,
+            endpoints_changed,
         }
     }
 
-    fn answer(
+    fn response(
         &self,
-        fitted: &ConfiguredTopology,
+        configured: &ConfiguredTopology,
         current: &MemberAssignment,
-        tells: bool,
-        is_late: bool,
+        sends_assignment: bool,
+        is_assignment_pending: bool,
     ) -> StreamsGroupHeartbeatResponse {
         let Self { request, settings, .. } = self;
         let member_id = &request.member_id;
-        let tasks = |tasks: &Tasks| tells.then(|| told(tasks));
+        let tasks = |tasks: &Tasks| sends_assignment.then(|| task_ids(tasks));
         StreamsGroupHeartbeatResponse {
             member_id: member_id.clone(),
             member_epoch: current.epoch,
             heartbeat_interval_ms: settings.times.heartbeat_ms,
             acceptable_recovery_lag: ACCEPTABLE_RECOVERY_LAG,
             task_offset_interval_ms: TASK_OFFSET_INTERVAL_MS,
-            status: Some(self.status(fitted, is_late)),
+            status: Some(self.status(configured, is_assignment_pending)),
             active_tasks: tasks(&current.assigned.active),
             standby_tasks: tasks(&current.assigned.standby),
-            warmup_tasks: tells.then(Vec::new),
+            warmup_tasks: sends_assignment.then(Vec::new),
             ..Default::default()
         }
     }
@@ -588,13 +598,13 @@ impl Heartbeat<'_> {
     fn add_endpoints(
         &self,
         response: &mut StreamsGroupHeartbeatResponse,
-        fitted: &ConfiguredTopology,
+        configured: &ConfiguredTopology,
         own: &Assignment,
-        have_moved: bool,
+        endpoints_changed: bool,
     ) {
-        let epoch = self.group.transient.endpoint_epoch.wrapping_add(have_moved.into());
+        let epoch = self.group.transient.endpoint_epoch.wrapping_add(endpoints_changed.into());
         if epoch != self.request.endpoint_information_epoch {
-            response.partitions_by_user_endpoint = Some(self.endpoints(fitted, own));
+            response.partitions_by_user_endpoint = Some(self.endpoints(configured, own));
         }
         // A new group has no transient state yet, and will begin at epoch 0.
         if self.group.topology.is_some() {
@@ -602,9 +612,9 @@ impl Heartbeat<'_> {
         }
     }
 
-    fn status(&self, fitted: &ConfiguredTopology, is_late: bool) -> Vec<Status> {
+    fn status(&self, configured: &ConfiguredTopology, is_assignment_pending: bool) -> Vec<Status> {
         let mut all = Vec::new();
-        let mut say = |status_code: i8, detail: String| {
+        let mut add = |status_code: i8, detail: String| {
             let status_detail = detail.into();
             all.push(Status { status_code, status_detail, ..Default::default() });
         };
@@ -613,48 +623,53 @@ impl Heartbeat<'_> {
         };
         let (own, current) = (self.member.topology_epoch, self.topology.epoch);
         if own < current {
-            say(
+            add(
                 STATUS_STALE_TOPOLOGY,
                 format!("The member has topology epoch {own}, but the group has {current}."),
             );
         }
-        if self.group.transient.shuts_down || self.request.shutdown_application {
-            say(STATUS_SHUTDOWN, "A member requested the shutdown of the application.".to_owned());
+        if self.group.transient.shutdown_requested || self.request.shutdown_application {
+            add(STATUS_SHUTDOWN, "A member requested the shutdown of the application.".to_owned());
         }
-        if is_late {
-            say(
+        if is_assignment_pending {
+            add(
                 STATUS_DELAYED,
                 "Assignment is delayed: more members may be about to join.".to_owned(),
             );
         }
-        if !fitted.missing.is_empty() {
-            let missing = names(&mut fitted.missing.iter());
-            say(STATUS_MISSING_SOURCES, format!("Source topics {missing} are missing."));
+        if !configured.missing.is_empty() {
+            let missing = names(&mut configured.missing.iter());
+            add(STATUS_MISSING_SOURCES, format!("Source topics {missing} are missing."));
         }
-        if let Some(sentence) = &fitted.mismatch {
-            say(STATUS_MISMATCH, sentence.clone());
+        if let Some(message) = &configured.mismatch {
+            add(STATUS_MISMATCH, message.clone());
         }
-        if !fitted.to_create.is_empty() {
-            let missing = names(&mut fitted.to_create.iter().map(|topic| &topic.name));
-            say(STATUS_MISSING_INTERNAL, format!("Internal topics are missing: {missing}"));
+        if !configured.to_create.is_empty() {
+            let missing = names(&mut configured.to_create.iter().map(|topic| &topic.name));
+            add(STATUS_MISSING_INTERNAL, format!("Internal topics are missing: {missing}"));
         }
         all
     }
 
     /// Computes the group's target assignment and adds its records. Returns this member's target.
-    fn assign(&self, fitted: &ConfiguredTopology, to: &mut Vec<LogRecord>) -> Option<Assignment> {
+    fn assign(
+        &self,
+        configured: &ConfiguredTopology,
+        to: &mut Vec<LogRecord>,
+    ) -> Option<Assignment> {
         let member_id = &self.request.member_id;
         let mut members: BTreeMap<&ByteString, &Member> = self.group.members.iter().collect();
-        if let Some(known_as) = self.known_as {
-            members.remove(known_as);
+        if let Some(stored_id) = self.stored_id {
+            members.remove(stored_id);
         }
         members.insert(member_id, self.member);
         let standbys = self.settings.standbys;
-        let targets = self.group.targets_of(&members, self.topology, fitted, standbys, Some(self));
+        let targets =
+            self.group.targets_of(&members, self.topology, configured, standbys, Some(self));
         let mut own = None;
         for (id, target) in targets {
             let is_own = id == member_id;
-            let is_renamed = is_own && self.known_as != Some(member_id);
+            let is_renamed = is_own && self.stored_id != Some(member_id);
             if is_renamed || self.group.targets.get(id) != Some(&target) {
                 to.push(records::target(&self.request.group_id, id, &target));
             }
@@ -670,13 +685,13 @@ impl Heartbeat<'_> {
     fn is_free(&self, id: &ByteString, partition: i32, target: &Assignment) -> bool {
         let runs = |tasks: &Assignment| tasks.runs(id, partition);
         let is_active = runs(target);
-        self.group.current.iter().filter(|(other, _)| Some(*other) != self.known_as).all(
+        self.group.current.iter().filter(|(other, _)| Some(*other) != self.stored_id).all(
             |(other, has)| {
                 let process = self.group.members.get(other).map(|member| &member.process_id);
-                let is_near = process == Some(&self.member.process_id);
+                let is_same_process = process == Some(&self.member.process_id);
                 let is_run = is_active && (runs(&has.assigned) || runs(&has.revoking));
                 let has_copy = has.assigned.has(id, partition) || has.revoking.has(id, partition);
-                !(is_run || is_near && has_copy)
+                !(is_run || is_same_process && has_copy)
             },
         )
     }
@@ -684,7 +699,7 @@ impl Heartbeat<'_> {
     /// The partitions that each member's endpoint serves for interactive queries.
     fn endpoints(
         &self,
-        fitted: &ConfiguredTopology,
+        configured: &ConfiguredTopology,
         own: &Assignment,
     ) -> Vec<EndpointToPartitions> {
         let partitions = |tasks: &Tasks| -> Vec<TopicPartition> {
@@ -692,7 +707,7 @@ impl Heartbeat<'_> {
             for sub in &self.topology.subtopologies {
                 let Some(tasks) = tasks.get(&sub.subtopology_id) else { continue };
                 for name in topology::inputs(sub) {
-                    let count = fitted.partitions.get(name).copied().unwrap_or(0);
+                    let count = configured.partitions.get(name).copied().unwrap_or(0);
                     topics.entry(name).or_default().extend(tasks.range(..count));
                 }
             }
@@ -704,7 +719,7 @@ impl Heartbeat<'_> {
             });
             topics.collect()
         };
-        let others = self.group.members.iter().filter(|(id, _)| Some(*id) != self.known_as);
+        let others = self.group.members.iter().filter(|(id, _)| Some(*id) != self.stored_id);
         let others =
             others.filter_map(|(id, member)| Some((member, &self.group.current.get(id)?.assigned)));
         let members = others.chain([(self.member, own)]).filter_map(|(member, assigned)| {
@@ -721,7 +736,7 @@ impl Heartbeat<'_> {
     }
 }
 
-fn told(tasks: &Tasks) -> Vec<TaskIds> {
+fn task_ids(tasks: &Tasks) -> Vec<TaskIds> {
     let tasks = tasks.iter().map(|(id, partitions)| TaskIds {
         subtopology_id: id.clone(),
         partitions: partitions.iter().copied().collect(),

@@ -19,12 +19,12 @@ use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{StreamsGroupMemberMetadataValue, StreamsGroupTopologyValue};
 
-pub(crate) use describe::undescribed;
+pub(crate) use describe::describe_error;
 pub(crate) use heartbeat::heartbeat_error;
-pub(crate) use records::{Change, change, group_gone};
+pub(crate) use records::{Change, change, group_tombstones};
 
 use crate::commit::Committer;
-use crate::heartbeat::{AWAY, FIRST_EPOCH};
+use crate::heartbeat::{INITIAL_GROUP_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::machine::LogRecord;
 
 /// A set of tasks: partition indexes by subtopology id.
@@ -79,7 +79,7 @@ impl MemberState {
 pub(crate) struct MemberAssignment {
     epoch: i32,
     previous: i32,
-    progress: MemberState,
+    state: MemberState,
     assigned: Assignment,
     /// The tasks that are pending revocation.
     revoking: Assignment,
@@ -121,11 +121,11 @@ pub(crate) struct StreamsGroup {
 #[derive(Debug, Default)]
 struct TransientState {
     /// Which metadata the group was last compared with.
-    seen: u64,
+    refreshed_image: u64,
     /// The endpoint information epoch, which increases when an endpoint or its tasks change.
     endpoint_epoch: i32,
     /// Whether a member has requested the shutdown of the application.
-    shuts_down: bool,
+    shutdown_requested: bool,
     offsets: BTreeMap<ByteString, TaskOffsets>,
 }
 
@@ -139,12 +139,12 @@ pub(crate) struct TaskOffsets {
 impl Default for StreamsGroup {
     fn default() -> Self {
         Self {
-            epoch: FIRST_EPOCH,
+            epoch: INITIAL_GROUP_EPOCH,
             metadata_hash: 0,
             validated: -1,
             standbys: None,
             topology: None,
-            assignment_epoch: FIRST_EPOCH,
+            assignment_epoch: INITIAL_GROUP_EPOCH,
             assigned_at: 0,
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
@@ -169,7 +169,7 @@ impl StreamsGroup {
             Change::Current(id, None) => Some((id, None)),
             Change::Current(id, Some(current)) => {
                 let timeout_ms = self.members.get(id)?.rebalance_timeout_ms;
-                Some((id, (current.progress == MemberState::Unrevoked).then_some(timeout_ms)))
+                Some((id, (current.state == MemberState::Unrevoked).then_some(timeout_ms)))
             }
             _ => None,
         }
@@ -195,7 +195,7 @@ impl StreamsGroup {
                 if self.members.remove(&id).is_some_and(|member| member.user_endpoint.is_some()) {
                     self.transient.endpoint_epoch = self.transient.endpoint_epoch.wrapping_add(1);
                 }
-                self.transient.shuts_down &= !self.members.is_empty();
+                self.transient.shutdown_requested &= !self.members.is_empty();
             }
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),
@@ -206,8 +206,8 @@ impl StreamsGroup {
 
     /// The records that delete the group with its members, but not its offsets.
     pub(crate) fn tombstones(&self, id: &ByteString) -> Vec<LogRecord> {
-        let members = self.members.keys().flat_map(|member| records::member_gone(id, member));
-        members.chain(group_gone(id)).collect()
+        let members = self.members.keys().flat_map(|member| records::member_tombstones(id, member));
+        members.chain(group_tombstones(id)).collect()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -218,7 +218,7 @@ impl StreamsGroup {
     pub(crate) fn state(&self) -> &'static str {
         let is_stable = |id: &ByteString| {
             self.current.get(id).is_some_and(|current| {
-                current.progress == MemberState::Stable && current.epoch == self.assignment_epoch
+                current.state == MemberState::Stable && current.epoch == self.assignment_epoch
             })
         };
         if self.members.is_empty() {
@@ -243,14 +243,16 @@ impl StreamsGroup {
 
     /// Whether a member may commit; [`StreamsGroup::may_commit`] has the last word on each
     /// partition.
-    pub(crate) fn check_commit(&self, who: &Committer<'_>) -> Result<(), ErrorCode> {
-        if (who.generation < 0 && self.members.is_empty()) || who.is_anonymous_producer() {
+    pub(crate) fn check_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
+        if (committer.generation < 0 && self.members.is_empty())
+            || committer.is_anonymous_producer()
+        {
             return Ok(());
         }
-        let current = self.current.get(who.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        who.check_epoch_version()?;
-        if who.generation > current.epoch {
-            return Err(who.stale_epoch());
+        let current = self.current.get(committer.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        committer.check_epoch_version()?;
+        if committer.generation > current.epoch {
+            return Err(committer.stale_epoch());
         }
         Ok(())
     }
@@ -259,23 +261,23 @@ impl StreamsGroup {
     /// own.
     pub(crate) fn may_commit(
         &self,
-        who: &Committer<'_>,
+        committer: &Committer<'_>,
         topic: &str,
         partition: i32,
     ) -> Result<(), ErrorCode> {
-        let Some(current) = self.current.get(who.member_id) else { return Ok(()) };
+        let Some(current) = self.current.get(committer.member_id) else { return Ok(()) };
         let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
         let mut readers =
             subtopologies.filter(|sub| topology::inputs(sub).any(|name| **name == *topic));
         let was_assigned = readers.any(|sub| {
             current
                 .active_since(&sub.subtopology_id, partition)
-                .is_some_and(|since| since <= who.generation)
+                .is_some_and(|since| since <= committer.generation)
         });
-        if who.generation == current.epoch || was_assigned {
+        if committer.generation == current.epoch || was_assigned {
             Ok(())
         } else {
-            Err(who.stale_epoch())
+            Err(committer.stale_epoch())
         }
     }
 

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytestring::ByteString;
 use ottla_protocol::messages::streams_group_topology_value::Subtopology;
 
-use super::topology::{inputs, together};
+use super::topology::{copartitioned_topics, inputs};
 
 /// Partition counts by topic name.
 type Counts = BTreeMap<ByteString, i32>;
 
 /// The reason why a topology's partition counts cannot be derived.
-pub(super) enum Undecided {
+pub(super) enum PartitionCountError {
     /// The status detail for topics that cannot be co-partitioned.
     Mismatch(String),
     /// No source topic leads to this repartition topic.
@@ -28,7 +28,7 @@ pub(super) fn decide(
     subtopologies: &[Subtopology],
     sources: &Counts,
     existing: impl Fn(&ByteString) -> Option<i32>,
-) -> Result<Counts, Undecided> {
+) -> Result<Counts, PartitionCountError> {
     let mut fixed = sources.clone();
     let repartition = subtopologies.iter().flat_map(|sub| &sub.repartition_source_topics);
     fixed.extend(repartition.filter(|t| t.partitions > 0).map(|t| (t.name.clone(), t.partitions)));
@@ -42,7 +42,7 @@ pub(super) fn decide(
     if let Some(name) =
         subtopologies.iter().flat_map(inputs).find(|name| !counts.contains_key(*name))
     {
-        return Err(Undecided::Unwritten(name.clone()));
+        return Err(PartitionCountError::Unwritten(name.clone()));
     }
     for names in copartitioned(subtopologies) {
         let required: BTreeSet<i32> =
@@ -50,7 +50,7 @@ pub(super) fn decide(
         if required.len() > 1 {
             let names: Vec<&str> = names.iter().map(|name| &**name).collect();
             let names = names.join(", ");
-            return Err(Undecided::Mismatch(format!(
+            return Err(PartitionCountError::Mismatch(format!(
                 "Following topics do not have the same number of partitions: {names}."
             )));
         }
@@ -95,7 +95,7 @@ fn copartitioned(subtopologies: &[Subtopology]) -> Vec<BTreeSet<ByteString>> {
     let mut merged: Vec<BTreeSet<ByteString>> = Vec::new();
     for sub in subtopologies {
         for group in &sub.copartition_groups {
-            let mut names = together(sub, group);
+            let mut names = copartitioned_topics(sub, group);
             let overlapping: Vec<_> =
                 merged.extract_if(.., |other| !other.is_disjoint(&names)).collect();
             names.extend(overlapping.into_iter().flatten());

@@ -23,7 +23,7 @@ impl MemberAssignment {
         is_free: impl Fn(&ByteString, i32) -> bool,
     ) -> Self {
         let has_revoked = |tasks: &Assignment| owned.is_some_and(|owned| !owned.overlaps(tasks));
-        let revocation_epoch = match self.progress {
+        let revocation_epoch = match self.state {
             MemberState::Stable if self.epoch == epoch => return self.clone(),
             MemberState::Unrevoked if !has_revoked(&self.revoking) => return self.clone(),
             MemberState::Unrevoked => self.epoch.saturating_add(1),
@@ -51,15 +51,15 @@ impl MemberAssignment {
             active: next_active,
         };
         if is_revoking {
-            let (progress, since) = (MemberState::Unrevoked, self.since.clone());
-            return Self { epoch: revocation_epoch, progress, assigned, revoking, since, ..*self };
+            let (state, since) = (MemberState::Unrevoked, self.since.clone());
+            return Self { epoch: revocation_epoch, state, assigned, revoking, since, ..*self };
         }
         let since = each(&assigned.active)
             .map(|(id, p)| ((id.clone(), p), self.active_since(id, p).unwrap_or(epoch)));
         Self {
             epoch,
             previous: self.epoch,
-            progress: if assigned.includes(target) {
+            state: if assigned.includes(target) {
                 MemberState::Stable
             } else {
                 MemberState::Unreleased

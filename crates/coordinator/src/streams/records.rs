@@ -35,7 +35,7 @@ pub(crate) enum Change {
 
 impl Change {
     /// Whether the record has a value, as opposed to being a tombstone.
-    pub(crate) const fn is_news(&self) -> bool {
+    pub(crate) const fn has_value(&self) -> bool {
         match self {
             Self::Group(value) => value.is_some(),
             Self::Topology(value) => value.is_some(),
@@ -186,7 +186,7 @@ pub(crate) fn current(
     let value = StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous,
-        state: current.progress as i8,
+        state: current.state as i8,
         active_tasks: active(&current.assigned.active),
         standby_tasks: tasks(&current.assigned.standby),
         active_tasks_pending_revocation: active(&current.revoking.active),
@@ -198,7 +198,7 @@ pub(crate) fn current(
 }
 
 /// Builds the tombstones that remove a member, in the order that Kafka's replay requires.
-pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3] {
+pub(crate) fn member_tombstones(group: &ByteString, id: &ByteString) -> [LogRecord; 3] {
     let (group, id) = (|| group.clone(), || id.clone());
     let current = StreamsGroupCurrentMemberAssignmentKey { group_id: group(), member_id: id() };
     let target = StreamsGroupTargetAssignmentMemberKey { group_id: group(), member_id: id() };
@@ -207,7 +207,7 @@ pub(crate) fn member_gone(group: &ByteString, id: &ByteString) -> [LogRecord; 3]
 }
 
 /// Builds the tombstones that delete an empty streams group.
-pub(crate) fn group_gone(id: &ByteString) -> [LogRecord; 3] {
+pub(crate) fn group_tombstones(id: &ByteString) -> [LogRecord; 3] {
     let targets = StreamsGroupTargetAssignmentMetadataKey { group_id: id.clone() };
     let group = StreamsGroupMetadataKey { group_id: id.clone() };
     let topology = StreamsGroupTopologyKey { group_id: id.clone() };
@@ -241,7 +241,7 @@ fn to_current(value: StreamsGroupCurrentMemberAssignmentValue) -> MemberAssignme
         since: since.collect(),
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
-        progress: MemberState::from_number(value.state),
+        state: MemberState::from_number(value.state),
         assigned: Assignment {
             active: tasks(value.active_tasks),
             standby: tasks(value.standby_tasks),

@@ -12,7 +12,7 @@ use ottla_protocol::messages::streams_group_topology_value::{
     CopartitionGroup, Subtopology, TopicConfig, TopicInfo,
 };
 
-use super::partition_counts::{self, Undecided};
+use super::partition_counts::{self, PartitionCountError};
 
 /// A topology resolved against the cluster's topics: task counts, partition counts and missing
 /// topics.
@@ -113,7 +113,7 @@ fn canonical(topology: &StreamsGroupTopologyValue) -> Canonical {
             sub.repartition_sink_topics.iter().cloned().collect(),
             named(&sub.state_changelog_topics),
             named(&sub.repartition_source_topics),
-            sub.copartition_groups.iter().map(|group| together(sub, group)).collect(),
+            sub.copartition_groups.iter().map(|group| copartitioned_topics(sub, group)).collect(),
         );
         (sub.subtopology_id.clone(), parts)
     });
@@ -121,7 +121,10 @@ fn canonical(topology: &StreamsGroupTopologyValue) -> Canonical {
 }
 
 /// Resolves a copartition group's topic indexes to topic names.
-pub(super) fn together(sub: &Subtopology, group: &CopartitionGroup) -> BTreeSet<ByteString> {
+pub(super) fn copartitioned_topics(
+    sub: &Subtopology,
+    group: &CopartitionGroup,
+) -> BTreeSet<ByteString> {
     let at = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
     let sources = group.source_topics.iter().filter_map(|i| sub.source_topics.get(at(i)).cloned());
     let repartitioned = group.repartition_source_topics.iter();
@@ -146,64 +149,64 @@ pub(crate) fn topics(topology: &StreamsGroupTopologyValue) -> BTreeSet<&ByteStri
 }
 
 /// Resolves a topology against the topics in `image`.
-pub(crate) fn fit(image: &Image, topology: &StreamsGroupTopologyValue) -> ConfiguredTopology {
-    let mut fitted = ConfiguredTopology::default();
+pub(crate) fn configure(image: &Image, topology: &StreamsGroupTopologyValue) -> ConfiguredTopology {
+    let mut configured = ConfiguredTopology::default();
     let count = |name: &ByteString| {
         image.topic(name).map(|topic| i32::try_from(topic.partition_count()).unwrap_or(i32::MAX))
     };
     for name in topology.subtopologies.iter().flat_map(|sub| &sub.source_topics) {
         match count(name) {
-            Some(partitions) => drop(fitted.partitions.insert(name.clone(), partitions)),
-            None => drop(fitted.missing.insert(name.clone())),
+            Some(partitions) => drop(configured.partitions.insert(name.clone(), partitions)),
+            None => drop(configured.missing.insert(name.clone())),
         }
     }
-    if !fitted.missing.is_empty() {
-        return fitted;
+    if !configured.missing.is_empty() {
+        return configured;
     }
-    let counts = match partition_counts::decide(&topology.subtopologies, &fitted.partitions, count)
-    {
-        Ok(counts) => counts,
-        Err(Undecided::Mismatch(detail)) => {
-            return ConfiguredTopology { mismatch: Some(detail), ..fitted };
-        }
-        Err(Undecided::Unwritten(name)) => {
-            return ConfiguredTopology { unwritten: Some(name), ..fitted };
-        }
-    };
-    fitted.partitions.clone_from(&counts);
+    let counts =
+        match partition_counts::decide(&topology.subtopologies, &configured.partitions, count) {
+            Ok(counts) => counts,
+            Err(PartitionCountError::Mismatch(detail)) => {
+                return ConfiguredTopology { mismatch: Some(detail), ..configured };
+            }
+            Err(PartitionCountError::Unwritten(name)) => {
+                return ConfiguredTopology { unwritten: Some(name), ..configured };
+            }
+        };
+    configured.partitions.clone_from(&counts);
     for sub in &topology.subtopologies {
         let tasks = inputs(sub).filter_map(|name| counts.get(name)).max().copied();
         let tasks = tasks.unwrap_or(0);
-        fitted.tasks.insert(sub.subtopology_id.clone(), tasks);
+        configured.tasks.insert(sub.subtopology_id.clone(), tasks);
         for topic in &sub.state_changelog_topics {
-            let partitions = fitted.partitions.entry(topic.name.clone()).or_default();
+            let partitions = configured.partitions.entry(topic.name.clone()).or_default();
             *partitions = tasks.max(*partitions);
         }
     }
     let mut seen = BTreeSet::new();
     for sub in &topology.subtopologies {
         for topic in sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics) {
-            let wanted = fitted.partitions.get(&topic.name).copied().unwrap_or(0);
+            let wanted = configured.partitions.get(&topic.name).copied().unwrap_or(0);
             match count(&topic.name) {
                 Some(partitions) if partitions != wanted => {
-                    let sentence = format!(
+                    let message = format!(
                         "Existing internal topic {} has {partitions} partitions instead of {wanted}.",
                         topic.name
                     );
-                    fitted.mismatch.get_or_insert(sentence);
+                    configured.mismatch.get_or_insert(message);
                 }
                 Some(_) => {}
                 None if seen.insert(&topic.name) => {
-                    fitted.to_create.push(creatable(topic, wanted));
+                    configured.to_create.push(creatable(topic, wanted));
                 }
                 None => {}
             }
         }
     }
-    if fitted.mismatch.is_some() {
-        fitted.to_create.clear();
+    if configured.mismatch.is_some() {
+        configured.to_create.clear();
     }
-    fitted
+    configured
 }
 
 fn creatable(topic: &TopicInfo, partitions: i32) -> CreatableTopic {

@@ -8,7 +8,7 @@ use ottla_protocol::messages::{
 };
 
 use super::topology::{self, ConfiguredTopology};
-use crate::heartbeat::{AWAY, JOINING, Rejection};
+use crate::heartbeat::{JOIN_EPOCH, Rejection, STATIC_LEAVE_EPOCH};
 
 /// Validates the request fields that do not depend on the group's state.
 pub(super) fn check(request: &Request) -> Result<(), Rejection> {
@@ -25,7 +25,7 @@ pub(super) fn check(request: &Request) -> Result<(), Rejection> {
     }
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     match request.member_epoch {
-        JOINING => {
+        JOIN_EPOCH => {
             let none = |tasks: &Option<Vec<OwnedTasks>>| tasks.as_ref().is_some_and(Vec::is_empty);
             if request.rebalance_timeout_ms == -1 {
                 return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -43,8 +43,10 @@ pub(super) fn check(request: &Request) -> Result<(), Rejection> {
             }
             check_changelogs(topology)?;
         }
-        AWAY if request.instance_id.is_none() => return invalid("InstanceId can't be null."),
-        epoch if epoch < AWAY => return invalid("MemberEpoch is invalid."),
+        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
+            return invalid("InstanceId can't be null.");
+        }
+        epoch if epoch < STATIC_LEAVE_EPOCH => return invalid("MemberEpoch is invalid."),
         _ if request.topology.is_some() => {
             return invalid("Topology can only be provided when (re-)joining.");
         }
@@ -88,10 +90,10 @@ fn check_changelogs(topology: &Topology) -> Result<(), Rejection> {
 /// Rejects a topology whose task counts can never be derived.
 pub(super) fn check_inputs(
     topology: &StreamsGroupTopologyValue,
-    fitted: &ConfiguredTopology,
+    configured: &ConfiguredTopology,
 ) -> Result<(), Rejection> {
     let invalid = |message| Err(Rejection(ErrorCode::StreamsInvalidTopology, message));
-    if let Some(name) = &fitted.unwritten {
+    if let Some(name) = &configured.unwritten {
         return invalid(format!(
             "Repartition topic {name} has no partition count, and no source topic leads to it."
         ));

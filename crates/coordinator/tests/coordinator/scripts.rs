@@ -33,21 +33,21 @@ use ottla_protocol::{ByteString, ErrorCode, MetadataRecord, Uuid, codec};
 
 use crate::node::{Entry, GroupNode as Node};
 
-macro_rules! stories {
+macro_rules! scripts {
     ($($name:ident)*) => {$(
         #[test]
         fn $name() {
-            let mut story = Story::new();
+            let mut script = Script::new();
             let path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/", stringify!($name), ".txt");
-            ottla_testkit::run_script(path, |block| story.run(block));
+            ottla_testkit::run_script(path, |block| script.run(block));
         }
     )*};
 }
 
-stories! { rebalance static_members error_matrix offsets retention failures transactions deleted_topics zero_rebalance_timeout }
+scripts! { rebalance static_members error_matrix offsets retention failures transactions deleted_topics zero_rebalance_timeout }
 
 #[derive(Debug, Clone, Default)]
-struct Known {
+struct MemberState {
     id: String,
     generation: i32,
     instance: Option<String>,
@@ -55,11 +55,11 @@ struct Known {
     protocol: String,
 }
 
-struct Story {
+struct Script {
     node: Node,
-    known: BTreeMap<String, Known>,
+    known: BTreeMap<String, MemberState>,
     /// The member alias, verb and API version of each request in flight.
-    asked: BTreeMap<Ticket, (String, &'static str, i16)>,
+    in_flight: BTreeMap<Ticket, (String, &'static str, i16)>,
     shown: usize,
     out: Vec<String>,
 }
@@ -108,10 +108,10 @@ impl<'a> Line<'a> {
     }
 }
 
-impl Story {
+impl Script {
     fn new() -> Self {
         let node = Node::new(GroupConfig::default());
-        Self { node, known: BTreeMap::new(), asked: BTreeMap::new(), shown: 0, out: Vec::new() }
+        Self { node, known: BTreeMap::new(), in_flight: BTreeMap::new(), shown: 0, out: Vec::new() }
     }
 
     fn run(&mut self, block: &str) -> String {
@@ -123,11 +123,11 @@ impl Story {
     }
 
     fn line(&mut self, line: &Line<'_>) {
-        let who = line.words.get(1).copied().unwrap_or("-");
+        let alias = line.words.get(1).copied().unwrap_or("-");
         match line.words[0] {
             "config" => self.configure(line),
             "advance" => {
-                let done = self.node.advance(millis(who));
+                let done = self.node.advance(millis(alias));
                 self.show(done);
             }
             "topics" => self.node.delete_topics(image(&line.options)),
@@ -135,15 +135,15 @@ impl Story {
                 let done = self.node.reload(false);
                 self.show(done);
             }
-            "fail" => self.node.failures.push(error_named(who)),
+            "fail" => self.node.failures.push(error_named(alias)),
             "end-txn" => {
                 let producer = ProducerId(line.number("producer", 1));
-                self.node.end_transaction(producer, who == "commit");
+                self.node.end_transaction(producer, alias == "commit");
             }
-            "join" => self.join(who, line),
-            "sync" => self.sync(who, line),
+            "join" => self.join(alias, line),
+            "sync" => self.sync(alias, line),
             "heartbeat" => {
-                let member = self.member(who, line);
+                let member = self.member(alias, line);
                 let request = HeartbeatRequest {
                     group_id: line.text("group", "g"),
                     generation_id: member.generation,
@@ -151,17 +151,17 @@ impl Story {
                     group_instance_id: member.instance.map(Into::into),
                     ..Default::default()
                 };
-                self.ask(who, "heartbeat", 4, Command::Heartbeat(request));
+                self.send(alias, "heartbeat", 4, Command::Heartbeat(request));
             }
-            "leave" => self.leave(who, line),
-            "commit" => self.commit(who, line),
-            "txn-commit" => self.txn_commit(who, line),
-            "fetch" => self.fetch(who, line),
+            "leave" => self.leave(alias, line),
+            "commit" => self.commit(alias, line),
+            "txn-commit" => self.txn_commit(alias, line),
+            "fetch" => self.fetch(alias, line),
             "offset-delete" => self.offset_delete(line),
             "describe" => {
                 let groups = vec![line.text("group", "g")];
                 let version = line.number("v", 6);
-                self.ask("-", "describe", version, Command::DescribeGroups(groups));
+                self.send("-", "describe", version, Command::DescribeGroups(groups));
             }
             "list" => {
                 let filter = |key| -> Vec<ByteString> {
@@ -170,11 +170,11 @@ impl Story {
                 };
                 let command =
                     Command::ListGroups { states: filter("states"), types: filter("types") };
-                self.ask("-", "list", 5, command);
+                self.send("-", "list", 5, command);
             }
             "delete" => {
                 let groups = vec![line.text("group", "g")];
-                self.ask("-", "delete", 3, Command::DeleteGroups(groups));
+                self.send("-", "delete", 3, Command::DeleteGroups(groups));
             }
             verb => panic!("no such command: {verb}"),
         }
@@ -187,7 +187,7 @@ impl Story {
         });
         let request =
             OffsetDeleteRequest { group_id: line.text("group", "g"), topics: topics.collect() };
-        self.ask("-", "offset-delete", 0, Command::OffsetDelete(request));
+        self.send("-", "offset-delete", 0, Command::OffsetDelete(request));
     }
 
     fn configure(&mut self, line: &Line<'_>) {
@@ -206,8 +206,8 @@ impl Story {
         self.node.shard.set_config(config.clone());
     }
 
-    fn member(&self, who: &str, line: &Line<'_>) -> Known {
-        let mut member = self.known.get(who).cloned().unwrap_or_default();
+    fn member(&self, alias: &str, line: &Line<'_>) -> MemberState {
+        let mut member = self.known.get(alias).cloned().unwrap_or_default();
         if line.options.contains_key("id") {
             let id = line.text("id", "");
             member.id =
@@ -220,8 +220,8 @@ impl Story {
         member
     }
 
-    fn join(&mut self, who: &str, line: &Line<'_>) {
-        let member = self.member(who, line);
+    fn join(&mut self, alias: &str, line: &Line<'_>) {
+        let member = self.member(alias, line);
         let topics = line.text("topics", "t1");
         let subscription = ConsumerProtocolSubscription {
             topics: topics.split(',').map(Into::into).collect(),
@@ -247,12 +247,12 @@ impl Story {
                 .collect(),
             ..Default::default()
         };
-        self.known.entry(who.to_owned()).or_default().instance = member.instance;
-        self.ask(who, "join", line.number("v", 9), Command::JoinGroup(request));
+        self.known.entry(alias.to_owned()).or_default().instance = member.instance;
+        self.send(alias, "join", line.number("v", 9), Command::JoinGroup(request));
     }
 
-    fn sync(&mut self, who: &str, line: &Line<'_>) {
-        let member = self.member(who, line);
+    fn sync(&mut self, alias: &str, line: &Line<'_>) {
+        let member = self.member(alias, line);
         let version = line.number("v", 5);
         let named = |key, value: &str| Some(line.text(key, value)).filter(|text| !text.is_empty());
         let given = line.options.get("assign").copied().unwrap_or_default();
@@ -273,12 +273,13 @@ impl Story {
                 .collect(),
             ..Default::default()
         };
-        self.ask(who, "sync", version, Command::SyncGroup(request));
+        self.send(alias, "sync", version, Command::SyncGroup(request));
     }
 
-    fn leave(&mut self, who: &str, line: &Line<'_>) {
+    fn leave(&mut self, alias: &str, line: &Line<'_>) {
         let version = line.number("v", 5);
-        let members: Vec<Known> = who.split(',').map(|alias| self.member(alias, line)).collect();
+        let members: Vec<MemberState> =
+            alias.split(',').map(|alias| self.member(alias, line)).collect();
         let request = LeaveGroupRequest {
             group_id: line.text("group", "g"),
             member_id: if version < 3 { members[0].id.clone().into() } else { ByteString::new() },
@@ -293,12 +294,12 @@ impl Story {
                 .collect(),
             ..Default::default()
         };
-        self.ask(who, "leave", version, Command::LeaveGroup(request));
+        self.send(alias, "leave", version, Command::LeaveGroup(request));
     }
 
-    fn commit(&mut self, who: &str, line: &Line<'_>) {
-        let mut member = self.member(who, line);
-        if who == "-" && !line.options.contains_key("gen") {
+    fn commit(&mut self, alias: &str, line: &Line<'_>) {
+        let mut member = self.member(alias, line);
+        if alias == "-" && !line.options.contains_key("gen") {
             member.generation = -1;
         }
         let metadata: ByteString = "x".repeat(line.number("meta", 0)).into();
@@ -322,12 +323,12 @@ impl Story {
             topics: topics.collect(),
             ..Default::default()
         };
-        self.ask(who, "commit", line.number("v", 9), Command::OffsetCommit(request));
+        self.send(alias, "commit", line.number("v", 9), Command::OffsetCommit(request));
     }
 
-    fn txn_commit(&mut self, who: &str, line: &Line<'_>) {
-        let mut member = self.member(who, line);
-        if who == "-" && !line.options.contains_key("gen") {
+    fn txn_commit(&mut self, alias: &str, line: &Line<'_>) {
+        let mut member = self.member(alias, line);
+        if alias == "-" && !line.options.contains_key("gen") {
             member.generation = -1;
         }
         let topics = partitions(&line.words[2..]).map(|(name, index, offset)| {
@@ -348,7 +349,7 @@ impl Story {
             topics: topics.collect(),
             ..Default::default()
         };
-        self.ask(who, "txn-commit", 4, Command::TxnOffsetCommit(request));
+        self.send(alias, "txn-commit", 4, Command::TxnOffsetCommit(request));
     }
 
     /// The topic id that the request handler would resolve. `of=` selects an earlier topic of that
@@ -370,27 +371,27 @@ impl Story {
         };
         let require_stable = line.number("stable", false);
         let command = Command::OffsetFetch { group, require_stable };
-        self.ask("-", "fetch", 9, command);
+        self.send("-", "fetch", 9, command);
     }
 
-    fn ask(&mut self, who: &str, verb: &'static str, version: i16, command: Command) {
+    fn send(&mut self, alias: &str, verb: &'static str, version: i16, command: Command) {
         let (ticket, done) = self.node.handle(command, version);
-        self.asked.insert(ticket, (who.to_owned(), verb, version));
+        self.in_flight.insert(ticket, (alias.to_owned(), verb, version));
         self.show(done);
         if self.node.is_open(ticket) {
-            self.out.push(format!("{who} waits"));
+            self.out.push(format!("{alias} waits"));
         }
     }
 
     fn show(&mut self, done: Vec<(Ticket, Response)>) {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for (ticket, response) in done {
-            let (who, verb, version) = self.asked.remove(&ticket).unwrap();
+            let (alias, verb, version) = self.in_flight.remove(&ticket).unwrap();
             let response = response.for_version(version);
             if let Response::JoinGroup(r) = &response
                 && (r.error_code == 0 || r.error_code == ErrorCode::MemberIdRequired.code())
             {
-                let known = self.known.entry(who.clone()).or_default();
+                let known = self.known.entry(alias.clone()).or_default();
                 known.id = r.member_id.to_string();
                 if r.error_code == 0 {
                     known.generation = r.generation_id;
@@ -398,12 +399,12 @@ impl Story {
                     known.protocol = r.protocol_name.clone().unwrap_or_default().to_string();
                 }
             }
-            answers.push((who, verb, response));
+            responses.push((alias, verb, response));
         }
-        for (who, verb, response) in answers {
+        for (alias, verb, response) in responses {
             let text = self.render(&response);
-            let who = if who == "-" { String::new() } else { format!("{who} ") };
-            self.out.push(format!("{who}{verb}: {text}"));
+            let alias = if alias == "-" { String::new() } else { format!("{alias} ") };
+            self.out.push(format!("{alias}{verb}: {text}"));
         }
     }
 

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_are_spread_stay_and_have_copies_elsewhere() {
+    fn tasks_are_balanced_and_sticky_with_standbys_on_other_processes() {
         let tasks = BTreeMap::from([("0".into(), 4), ("1".into(), 3)]);
         let stateful = BTreeSet::from(["1".into()]);
         let processes: Vec<ByteString> = vec!["p".into(), "q".into(), "q".into()];

@@ -11,14 +11,14 @@ use ottla_protocol::messages::txn_offset_commit_request::{
 };
 use ottla_protocol::messages::{OffsetCommitRequest, TxnOffsetCommitRequest};
 
-use super::{Group, beat, join};
+use super::{Group, heartbeat, join};
 use crate::streams;
 
 /// A consumer group and a streams group, each with member `a`.
 fn both_types() -> [Group; 2] {
     let mut groups = [(); 2].map(|()| Group::new(&[(1, 2)], 0));
-    groups[0].beat(join("a", "t1"));
-    groups[1].ask(Command::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1);
+    groups[0].heartbeat(join("a", "t1"));
+    groups[1].send(Command::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1);
     groups
 }
 
@@ -40,7 +40,7 @@ fn txn_commit(group: &mut Group, epoch: i32, member: &str, version: i16) -> Vec<
         }],
         ..Default::default()
     };
-    let response = group.ask(Command::TxnOffsetCommit(request), version);
+    let response = group.send(Command::TxnOffsetCommit(request), version);
     let Some(Response::TxnOffsetCommit(response)) = response else { panic!() };
     response.topics[0].partitions.iter().map(|partition| partition.error_code).collect()
 }
@@ -66,8 +66,8 @@ fn a_transaction_may_commit_without_naming_a_member() {
 #[test]
 fn one_lost_partition_fails_the_whole_commit_of_an_old_epoch() {
     let [mut group, _] = both_types();
-    group.beat(join("b", "t1"));
-    assert_eq!(group.beat(beat("a", 2, Some(&[0]))), "3 [1-0]");
+    group.heartbeat(join("b", "t1"));
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0]))), "3 [1-0]");
     group.records();
     let partition =
         |partition_index| OffsetCommitRequestPartition { partition_index, ..Default::default() };
@@ -80,7 +80,7 @@ fn one_lost_partition_fails_the_whole_commit_of_an_old_epoch() {
         topics: vec![OffsetCommitRequestTopic { name, topic_id, partitions, ..Default::default() }],
         ..Default::default()
     };
-    let response = group.ask(Command::OffsetCommit(request), 9);
+    let response = group.send(Command::OffsetCommit(request), 9);
     let Some(Response::OffsetCommit(response)) = response else { panic!() };
     let errors: Vec<i16> = response.topics[0].partitions.iter().map(|p| p.error_code).collect();
     assert_eq!(errors, [113, 113]);

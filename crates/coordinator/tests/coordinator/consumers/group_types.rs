@@ -2,7 +2,7 @@
 
 use ottla_coordinator::Command;
 
-use super::{Classic, Group, beat, join};
+use super::{Classic, Group, heartbeat, join};
 use crate::streams;
 
 /// A group of the given type with either a member or an offset.
@@ -10,8 +10,8 @@ fn group_of(kind: &str, has_member: bool) -> Group {
     let mut group = Group::new(&[(1, 4)], 0);
     match kind {
         "classic" => drop(group.start_classic("i")),
-        "consumer" => drop(group.beat(join("a", "t1"))),
-        _ => drop(group.ask(Command::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1)),
+        "consumer" => drop(group.heartbeat(join("a", "t1"))),
+        _ => drop(group.send(Command::StreamsGroupHeartbeat(Box::new(streams::join("a"))), 1)),
     }
     if !has_member {
         group.node.advance(60_000);
@@ -57,7 +57,7 @@ fn a_log_with_two_types_loads_as_one_group_and_is_repaired() {
             assert_eq!(group.node.shard.committed().count(), 1);
         }
         if first.1 {
-            assert_eq!(group.beat(beat("a", 2, None)), "2 null");
+            assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null");
         }
     }
 }

@@ -11,7 +11,7 @@ use ottla_protocol::messages::{
 };
 use ottla_testkit::Rng;
 
-use super::{Classic, Group, beat, blob, join};
+use super::{Classic, Group, blob, heartbeat, join};
 use crate::node::Entry;
 
 const PARTITIONS: i32 = 6;
@@ -58,7 +58,7 @@ impl Client {
             Next::ConsumerHeartbeat => {
                 let mut request = Box::new(match generation {
                     0 => join(id, "t1"),
-                    _ => beat(id, *generation, Some(&self.owned)),
+                    _ => heartbeat(id, *generation, Some(&self.owned)),
                 });
                 request.instance_id.clone_from(instance);
                 (Command::ConsumerGroupHeartbeat { request, filter: TopicFilter::default() }, 1)
@@ -196,9 +196,9 @@ impl World {
     fn restart(&mut self, index: usize, rng: &mut Rng) {
         let old = std::mem::take(&mut self.clients[index]);
         if matches!(old.next, Next::ConsumerHeartbeat) && old.member.instance.is_some() {
-            let mut request = beat(&old.member.id, -2, None);
+            let mut request = heartbeat(&old.member.id, -2, None);
             request.instance_id = old.member.instance;
-            while self.group.beat(request.clone()) == "error 15" {}
+            while self.group.heartbeat(request.clone()) == "error 15" {}
         }
         let client = &mut self.clients[index];
         client.member.instance = (index < 2).then(|| format!("i{index}").into());

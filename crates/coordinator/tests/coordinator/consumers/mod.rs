@@ -66,7 +66,7 @@ fn join(member: &str, topics: &str) -> ConsumerGroupHeartbeatRequest {
 }
 
 /// Builds a regular heartbeat, which optionally reports the owned partitions of topic 1.
-fn beat(member: &str, epoch: i32, owned: Option<&[i32]>) -> ConsumerGroupHeartbeatRequest {
+fn heartbeat(member: &str, epoch: i32, owned: Option<&[i32]>) -> ConsumerGroupHeartbeatRequest {
     let owned = owned.map(|partitions| {
         let (topic_id, partitions) = (Uuid::from_u128(1), partitions.to_vec());
         vec![TopicPartitions { topic_id, partitions, ..Default::default() }]
@@ -90,20 +90,22 @@ impl Group {
         group
     }
 
-    fn ask(&mut self, command: Command, version: i16) -> Option<Response> {
+    fn send(&mut self, command: Command, version: i16) -> Option<Response> {
         let (ticket, done) = self.node.handle(command, version);
         done.into_iter().find(|(one, _)| *one == ticket).map(|(_, response)| response)
     }
 
     /// Sends a heartbeat, and formats the response as its epoch and assignment, or its error code.
-    fn beat(&mut self, request: ConsumerGroupHeartbeatRequest) -> String {
+    fn heartbeat(&mut self, request: ConsumerGroupHeartbeatRequest) -> String {
         let filter = TopicFilter::default();
         let command = Command::ConsumerGroupHeartbeat { request: Box::new(request), filter };
-        let Some(Response::ConsumerGroupHeartbeat(answer)) = self.ask(command, 1) else { panic!() };
-        if answer.error_code != 0 {
-            return format!("error {}", answer.error_code);
+        let Some(Response::ConsumerGroupHeartbeat(response)) = self.send(command, 1) else {
+            panic!()
+        };
+        if response.error_code != 0 {
+            return format!("error {}", response.error_code);
         }
-        let partitions = answer.assignment.map(|assignment| {
+        let partitions = response.assignment.map(|assignment| {
             let topics = assignment.topic_partitions.into_iter();
             let all = topics.flat_map(|topic| {
                 let id = u128::from_be_bytes(topic.topic_id.0);
@@ -113,15 +115,15 @@ impl Group {
         });
         format!(
             "{} {}",
-            answer.member_epoch,
+            response.member_epoch,
             partitions.map_or("null".into(), |p| format!("[{p}]"))
         )
     }
 
     fn describe(&mut self) -> DescribedGroup {
         let command = Command::DescribeConsumerGroups(vec!["g".into()]);
-        let answer = self.node.look(command);
-        let Response::DescribeConsumerGroups(mut groups) = answer else { panic!() };
+        let response = self.node.look(command);
+        let Response::DescribeConsumerGroups(mut groups) = response else { panic!() };
         groups.remove(0)
     }
 
@@ -156,46 +158,46 @@ impl Group {
             topics: vec![topic],
             ..Default::default()
         };
-        let Some(Response::OffsetCommit(answer)) = self.ask(Command::OffsetCommit(request), 9)
+        let Some(Response::OffsetCommit(response)) = self.send(Command::OffsetCommit(request), 9)
         else {
             panic!()
         };
-        answer.topics[0].partitions[0].error_code
+        response.topics[0].partitions[0].error_code
     }
 }
 
 #[test]
 fn two_members_share_a_topic_step_by_step() {
     let mut group = Group::new(&[(1, 4)], 0);
-    assert_eq!(group.beat(join("a", "t1")), "2 [1-0 1-1 1-2 1-3]");
+    assert_eq!(group.heartbeat(join("a", "t1")), "2 [1-0 1-1 1-2 1-3]");
     assert_eq!(group.records(), "5 3 7 6 8");
-    assert_eq!(group.beat(beat("a", 2, Some(&[0, 1, 2, 3]))), "2 null");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0, 1, 2, 3]))), "2 null");
     assert_eq!(group.records(), "", "nothing changed");
-    assert_eq!(group.beat(join("b", "t1")), "3 []");
+    assert_eq!(group.heartbeat(join("b", "t1")), "3 []");
     assert_eq!(group.records(), "5 3 7 7 6 8");
     assert_eq!(group.state(), "Reconciling 3/3");
-    assert_eq!(group.beat(beat("a", 2, None)), "2 [1-0 1-1]");
-    assert_eq!(group.beat(beat("b", 3, None)), "3 null");
-    assert_eq!(group.beat(beat("a", 2, None)), "2 null", "null proves nothing");
-    assert_eq!(group.beat(beat("a", 2, Some(&[0, 1, 2, 3]))), "2 null");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 [1-0 1-1]");
+    assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "3 null");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null", "null proves nothing");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0, 1, 2, 3]))), "2 null");
     assert_eq!(group.commit("a", 2, 3), 0, "it still has it");
-    assert_eq!(group.beat(beat("a", 2, Some(&[0, 1]))), "3 null");
-    assert_eq!(group.beat(beat("b", 3, None)), "3 [1-2 1-3]");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0, 1]))), "3 null");
+    assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "3 [1-2 1-3]");
     assert_eq!(group.state(), "Stable 3/3");
     assert_eq!(group.commit("a", 2, 1), 0, "assigned since epoch 2");
     assert_eq!(group.commit("a", 2, 3), 113, "not its own any more");
     assert_eq!(group.commit("b", 2, 3), 113, "before its time");
     group.records();
-    assert_eq!(group.beat(beat("a", -1, None)), "-1 null");
+    assert_eq!(group.heartbeat(heartbeat("a", -1, None)), "-1 null");
     assert_eq!(group.records(), "8T 7T 5T 3");
     assert_eq!(group.state(), "Assigning 4/3");
-    assert_eq!(group.beat(beat("b", 3, None)), "4 [1-0 1-1 1-2 1-3]");
+    assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "4 [1-0 1-1 1-2 1-3]");
     assert_eq!(group.state(), "Stable 4/4");
     group.records();
-    assert_eq!(group.beat(beat("b", -1, None)), "-1 null");
+    assert_eq!(group.heartbeat(heartbeat("b", -1, None)), "-1 null");
     assert_eq!(group.records(), "8T 7T 5T 3 6");
     assert_eq!(group.state(), "Empty 5/5");
-    let Some(Response::DeleteGroups(done)) = group.ask(Command::DeleteGroups(vec!["g".into()]), 3)
+    let Some(Response::DeleteGroups(done)) = group.send(Command::DeleteGroups(vec!["g".into()]), 3)
     else {
         panic!()
     };
@@ -203,46 +205,50 @@ fn two_members_share_a_topic_step_by_step() {
 }
 
 #[test]
-fn epochs_say_what_a_member_has_missed() {
+fn only_the_current_or_previous_member_epoch_is_accepted() {
     let mut group = Group::new(&[(1, 2)], 0);
-    group.beat(join("a", "t1"));
-    assert_eq!(group.beat(beat("a", 3, None)), "error 110", "it never had that epoch");
-    assert_eq!(group.beat(beat("b", 2, None)), "error 25");
-    group.beat(join("b", "t1"));
-    group.beat(beat("a", 2, None));
-    assert_eq!(group.beat(beat("a", 2, Some(&[0]))), "3 null");
-    assert_eq!(group.beat(beat("a", 2, Some(&[0]))), "3 null", "the answer was lost");
-    assert_eq!(group.beat(beat("a", 2, None)), "error 110");
-    assert_eq!(group.beat(join("a", "t1")), "3 [1-0]", "it joins again and keeps what it has");
+    group.heartbeat(join("a", "t1"));
+    assert_eq!(group.heartbeat(heartbeat("a", 3, None)), "error 110", "it never had that epoch");
+    assert_eq!(group.heartbeat(heartbeat("b", 2, None)), "error 25");
+    group.heartbeat(join("b", "t1"));
+    group.heartbeat(heartbeat("a", 2, None));
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0]))), "3 null");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0]))), "3 null", "the answer was lost");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 110");
+    assert_eq!(group.heartbeat(join("a", "t1")), "3 [1-0]", "it joins again and keeps what it has");
     assert_eq!(group.state(), "Reconciling 3/3");
 }
 
 #[test]
 fn joining_soon_after_another_waits_for_the_next_assignment() {
     let mut group = Group::new(&[(1, 2)], 1000);
-    assert_eq!(group.beat(join("a", "t1")), "2 [1-0 1-1]");
+    assert_eq!(group.heartbeat(join("a", "t1")), "2 [1-0 1-1]");
     group.records();
-    assert_eq!(group.beat(join("b", "t1")), "2 []");
+    assert_eq!(group.heartbeat(join("b", "t1")), "2 []");
     assert_eq!((group.records(), group.state()), ("5 3 8".into(), "Assigning 3/2".into()));
     group.node.advance(1000);
-    assert_eq!(group.beat(beat("b", 2, None)), "3 null");
-    assert_eq!(group.beat(beat("a", 2, None)), "2 [1-0]");
+    assert_eq!(group.heartbeat(heartbeat("b", 2, None)), "3 null");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 [1-0]");
 }
 
 #[test]
-fn silent_members_and_those_that_keep_partitions_are_put_out() {
+fn members_are_fenced_after_their_session_or_rebalance_timeout() {
     let mut group = Group::new(&[(1, 2)], 0);
-    group.beat(join("a", "t1"));
-    group.beat(join("b", "t1"));
-    assert_eq!(group.beat(beat("a", 2, None)), "2 [1-0]");
+    group.heartbeat(join("a", "t1"));
+    group.heartbeat(join("b", "t1"));
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 [1-0]");
     for _ in 0..6 {
         group.node.advance(9_999);
-        assert_eq!(group.beat(beat("b", 3, None)), "3 null");
-        assert_eq!(group.beat(beat("a", 2, None)), "2 null", "alive, but it gives nothing back");
+        assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "3 null");
+        assert_eq!(
+            group.heartbeat(heartbeat("a", 2, None)),
+            "2 null",
+            "alive, but it gives nothing back"
+        );
     }
     group.node.advance(10);
-    assert_eq!(group.beat(beat("a", 2, None)), "error 25");
-    assert_eq!(group.beat(beat("b", 3, None)), "4 [1-0 1-1]");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 25");
+    assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "4 [1-0 1-1]");
     group.node.advance(44_999);
     assert_eq!(group.state(), "Stable 4/4");
     // The append of the member's removal fails, and is retried after 5 s.
@@ -254,63 +260,63 @@ fn silent_members_and_those_that_keep_partitions_are_put_out() {
 }
 
 #[test]
-fn a_static_member_comes_back_to_its_partitions() {
+fn a_restarted_static_member_keeps_its_partitions() {
     let mut group = Group::new(&[(1, 2)], 0);
     let named = |mut request: ConsumerGroupHeartbeatRequest| {
         request.instance_id = Some("i".into());
         request
     };
-    group.beat(named(join("a", "t1")));
-    group.beat(join("b", "t1"));
-    group.beat(named(beat("a", 2, None)));
-    assert_eq!(group.beat(named(beat("a", 2, Some(&[0])))), "3 null");
-    assert_eq!(group.beat(named(join("c", "t1"))), "error 111");
-    assert_eq!(group.beat(named(beat("a", -2, None))), "-2 null");
+    group.heartbeat(named(join("a", "t1")));
+    group.heartbeat(join("b", "t1"));
+    group.heartbeat(named(heartbeat("a", 2, None)));
+    assert_eq!(group.heartbeat(named(heartbeat("a", 2, Some(&[0])))), "3 null");
+    assert_eq!(group.heartbeat(named(join("c", "t1"))), "error 111");
+    assert_eq!(group.heartbeat(named(heartbeat("a", -2, None))), "-2 null");
     group.records();
-    assert_eq!(group.beat(named(join("c", "t1"))), "3 [1-0]");
+    assert_eq!(group.heartbeat(named(join("c", "t1"))), "3 [1-0]");
     assert_eq!(group.records(), "8T 7T 5T 5 7 8");
-    assert_eq!(group.beat(named(beat("a", 3, None))), "error 82");
+    assert_eq!(group.heartbeat(named(heartbeat("a", 3, None))), "error 82");
     assert_eq!(group.state(), "Reconciling 3/3");
-    assert_eq!(group.beat(beat("b", 3, None)), "3 [1-1]");
+    assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "3 [1-1]");
     assert_eq!(group.state(), "Stable 3/3");
 }
 
 #[test]
-fn topics_come_and_go() {
+fn a_regex_subscription_follows_created_and_deleted_topics() {
     let mut group = Group::new(&[(1, 2)], 0);
     let mut by_pattern = join("a", "");
     by_pattern.subscribed_topic_regex = Some("t[12]".into());
-    assert_eq!(group.beat(by_pattern), "2 [1-0 1-1]");
+    assert_eq!(group.heartbeat(by_pattern), "2 [1-0 1-1]");
     assert_eq!(group.records(), "5 16 3 7 6 8");
     group.node.delete_topics(image(&[(1, 3), (2, 1), (12, 1)]));
     group.node.advance(1000);
-    assert_eq!(group.beat(beat("a", 2, None)), "3 [1-0 1-1 1-2 2-0]");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "3 [1-0 1-1 1-2 2-0]");
     assert_eq!(group.records(), "16 3 7 6 8");
     group.node.delete_topics(image(&[(2, 1)]));
     group.node.advance(1000);
     // The member reports that it no longer owns the deleted topic, so it reconciles in one step.
-    assert_eq!(group.beat(beat("a", 3, Some(&[]))), "4 [2-0]");
+    assert_eq!(group.heartbeat(heartbeat("a", 3, Some(&[]))), "4 [2-0]");
     let mut invalid = join("b", "");
     invalid.subscribed_topic_regex = Some("t[".into());
-    assert_eq!(group.beat(invalid), "error 128");
-    let mut other = beat("a", 4, Some(&[]));
+    assert_eq!(group.heartbeat(invalid), "error 128");
+    let mut other = heartbeat("a", 4, Some(&[]));
     (other.subscribed_topic_names, other.subscribed_topic_regex) = (Some(vec![]), Some("".into()));
     group.records();
-    assert_eq!(group.beat(other), "5 []");
+    assert_eq!(group.heartbeat(other), "5 []");
     assert_eq!(group.records(), "5 16T 3 7 6 8");
 }
 
 #[test]
-fn a_group_survives_its_coordinator() {
+fn a_group_survives_a_coordinator_reload() {
     let mut group = Group::new(&[(1, 4)], 0);
-    group.beat(join("a", "t1"));
-    group.beat(join("b", "t1"));
-    group.beat(beat("a", 2, None));
+    group.heartbeat(join("a", "t1"));
+    group.heartbeat(join("b", "t1"));
+    group.heartbeat(heartbeat("a", 2, None));
     let before = group.describe();
     group.node.reload(false);
     assert_eq!(group.describe(), before);
-    assert_eq!(group.beat(beat("a", 2, Some(&[0, 1]))), "3 null");
-    assert_eq!(group.beat(beat("b", 3, None)), "3 [1-2 1-3]");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0, 1]))), "3 null");
+    assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "3 [1-2 1-3]");
 }
 
 /// A classic-protocol consumer with the cooperative assignor, which reports its owned partitions.
@@ -380,11 +386,11 @@ impl Group {
     }
 
     fn classic_join(&mut self, member: &mut Classic, owned: &[i32]) -> Option<JoinGroupResponse> {
-        let answer = self.ask(Command::JoinGroup(member.join(owned)), 9);
-        let Some(Response::JoinGroup(answer)) = answer else { return None };
-        member.id = answer.member_id.clone();
-        member.generation = answer.generation_id;
-        Some(answer)
+        let response = self.send(Command::JoinGroup(member.join(owned)), 9);
+        let Some(Response::JoinGroup(response)) = response else { return None };
+        member.id = response.member_id.clone();
+        member.generation = response.generation_id;
+        Some(response)
     }
 
     fn classic_sync(&mut self, member: &Classic, given: &[i32]) -> String {
@@ -406,29 +412,29 @@ impl Group {
             assignments: vec![assignment],
             ..Default::default()
         };
-        let Some(Response::SyncGroup(answer)) = self.ask(Command::SyncGroup(request), 5) else {
+        let Some(Response::SyncGroup(response)) = self.send(Command::SyncGroup(request), 5) else {
             panic!()
         };
-        if answer.error_code != 0 {
-            return format!("error {}", answer.error_code);
+        if response.error_code != 0 {
+            return format!("error {}", response.error_code);
         }
-        let body = answer.assignment.slice(2..);
+        let body = response.assignment.slice(2..);
         let assignment: ConsumerProtocolAssignment = codec::decode_prefix(body, 1).unwrap();
         let partitions = assignment.assigned_partitions.into_iter().flat_map(|t| t.partitions);
         format!("{:?}", partitions.collect::<Vec<_>>())
     }
 
-    fn classic_beat(&mut self, member: &Classic) -> i16 {
+    fn classic_heartbeat(&mut self, member: &Classic) -> i16 {
         let request = HeartbeatRequest {
             group_id: "g".into(),
             generation_id: member.generation,
             member_id: member.id.clone(),
             ..Default::default()
         };
-        let Some(Response::Heartbeat(answer)) = self.ask(Command::Heartbeat(request), 4) else {
+        let Some(Response::Heartbeat(response)) = self.send(Command::Heartbeat(request), 4) else {
             panic!()
         };
-        answer.error_code
+        response.error_code
     }
 }
 
@@ -436,12 +442,12 @@ impl Group {
 fn classic_group() -> (Group, Classic) {
     let mut group = Group::new(&[(1, 4)], 0);
     let mut x = Classic::default();
-    let answer = group.classic_join(&mut x, &[]);
-    assert_eq!(answer.map(|answer| answer.error_code), Some(79));
+    let response = group.classic_join(&mut x, &[]);
+    assert_eq!(response.map(|response| response.error_code), Some(79));
     assert!(group.classic_join(&mut x, &[]).is_none(), "the group waits for more members");
     let done = group.node.advance(0);
-    let Some((_, Response::JoinGroup(answer))) = done.into_iter().next() else { panic!() };
-    x.generation = answer.generation_id;
+    let Some((_, Response::JoinGroup(response))) = done.into_iter().next() else { panic!() };
+    x.generation = response.generation_id;
     assert_eq!(group.classic_sync(&x, &[0, 1, 2, 3]), "[0, 1, 2, 3]");
     (group, x)
 }
@@ -450,73 +456,73 @@ fn classic_group() -> (Group, Classic) {
 fn a_live_group_changes_its_protocol_and_back() {
     let (mut group, mut x) = classic_group();
     group.records();
-    assert_eq!(group.beat(join("y", "t1")), "2 []");
+    assert_eq!(group.heartbeat(join("y", "t1")), "2 []");
     assert_eq!(group.records(), "2T 5 3 7 6 8 5 3 7 7 6 8");
     let types: BTreeMap<ByteString, i8> =
         group.describe().members.into_iter().map(|m| (m.member_id, m.member_type)).collect();
     assert_eq!(types, BTreeMap::from([(x.id.clone(), 0), ("y".into(), 1)]));
-    assert_eq!(group.classic_beat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), 27);
     let joined = group.classic_join(&mut x, &[0, 1, 2, 3]).unwrap();
     assert_eq!((joined.error_code, joined.generation_id, &*joined.leader), (0, 1, ""));
     assert_eq!(group.classic_sync(&x, &[]), "[0, 1]");
-    assert_eq!(group.classic_beat(&x), 27, "it has to give partitions back");
+    assert_eq!(group.classic_heartbeat(&x), 27, "it has to give partitions back");
     assert_eq!(group.classic_join(&mut x, &[0, 1]).unwrap().generation_id, 2);
     assert_eq!(group.classic_sync(&x, &[]), "[0, 1]");
-    assert_eq!((group.classic_beat(&x), group.commit(&x.id, 2, 0)), (0, 0));
+    assert_eq!((group.classic_heartbeat(&x), group.commit(&x.id, 2, 0)), (0, 0));
     assert_eq!(group.commit(&x.id, 1, 3), 22);
-    assert_eq!(group.beat(beat("y", 2, None)), "2 [1-2 1-3]");
+    assert_eq!(group.heartbeat(heartbeat("y", 2, None)), "2 [1-2 1-3]");
     group.node.reload(false);
-    assert_eq!((group.classic_beat(&x), group.state()), (0, "Stable 2/2".into()));
+    assert_eq!((group.classic_heartbeat(&x), group.state()), (0, "Stable 2/2".into()));
     group.records();
-    assert_eq!(group.beat(beat("y", -1, None)), "-1 null");
+    assert_eq!(group.heartbeat(heartbeat("y", -1, None)), "-1 null");
     assert_eq!(group.records(), "8T 7T 5T 8T 7T 5T 6T 3T 2");
     assert_eq!(group.describe().error_code, 69);
     group.node.advance(0);
-    assert_eq!(group.classic_beat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), 27);
     let joined = group.classic_join(&mut x, &[0, 1]).unwrap();
     assert_eq!((joined.generation_id, &joined.leader), (3, &x.id));
     assert_eq!(group.classic_sync(&x, &[0, 1, 2, 3]), "[0, 1, 2, 3]");
-    assert_eq!((group.classic_beat(&x), group.commit(&x.id, 3, 3)), (0, 0));
+    assert_eq!((group.classic_heartbeat(&x), group.commit(&x.id, 3, 3)), (0, 0));
 }
 
 #[test]
-fn a_guest_has_to_follow_and_may_leave() {
+fn a_classic_member_must_rejoin_in_time_and_may_leave() {
     let (mut group, x) = classic_group();
-    group.beat(join("y", "t1"));
-    assert_eq!(group.classic_beat(&x), 27);
+    group.heartbeat(join("y", "t1"));
+    assert_eq!(group.classic_heartbeat(&x), 27);
     for _ in 0..4 {
         group.node.advance(4_999);
-        assert_eq!(group.classic_beat(&x), 27, "alive, but it does not join again");
+        assert_eq!(group.classic_heartbeat(&x), 27, "alive, but it does not join again");
     }
     group.node.advance(10);
-    assert_eq!(group.classic_beat(&x), 25);
-    assert_eq!(group.beat(beat("y", 2, None)), "3 [1-0 1-1 1-2 1-3]");
+    assert_eq!(group.classic_heartbeat(&x), 25);
+    assert_eq!(group.heartbeat(heartbeat("y", 2, None)), "3 [1-0 1-1 1-2 1-3]");
     let mut z = Classic::default();
     assert_eq!(group.classic_join(&mut z, &[]).unwrap().error_code, 79);
     assert_eq!(group.classic_join(&mut z, &[]).unwrap().error_code, 0);
     assert_eq!(group.classic_sync(&z, &[]), "[]");
-    let who = MemberIdentity { member_id: z.id.clone(), ..Default::default() };
+    let identity = MemberIdentity { member_id: z.id.clone(), ..Default::default() };
     let request =
-        LeaveGroupRequest { group_id: "g".into(), members: vec![who], ..Default::default() };
-    let Some(Response::LeaveGroup(answer)) = group.ask(Command::LeaveGroup(request), 5) else {
+        LeaveGroupRequest { group_id: "g".into(), members: vec![identity], ..Default::default() };
+    let Some(Response::LeaveGroup(response)) = group.send(Command::LeaveGroup(request), 5) else {
         panic!()
     };
-    assert_eq!((answer.error_code, answer.members[0].error_code), (0, 0));
+    assert_eq!((response.error_code, response.members[0].error_code), (0, 0));
     assert_eq!(group.describe().members.len(), 1);
 }
 
 #[test]
-fn a_group_without_members_is_of_whom_comes_next() {
+fn an_empty_group_takes_the_type_of_its_next_member() {
     let mut group = Group::new(&[(1, 4)], 0);
-    group.beat(join("a", "t1"));
+    group.heartbeat(join("a", "t1"));
     assert_eq!(group.commit("a", 2, 0), 0);
-    group.beat(beat("a", -1, None));
+    group.heartbeat(heartbeat("a", -1, None));
     group.records();
     let mut x = Classic::default();
     assert_eq!(group.classic_join(&mut x, &[]).unwrap().error_code, 79);
     assert_eq!(group.records(), "6T 3T 2");
     group.node.reload(false);
-    assert_eq!(group.beat(join("a", "t1")), "2 [1-0 1-1 1-2 1-3]");
+    assert_eq!(group.heartbeat(join("a", "t1")), "2 [1-0 1-1 1-2 1-3]");
     assert_eq!(group.records(), "2T 5 3 7 6 8");
     assert!(group.node.shard.committed().next().is_some(), "offsets stay");
 }

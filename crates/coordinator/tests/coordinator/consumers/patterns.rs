@@ -2,7 +2,7 @@
 
 use ottla_protocol::messages::ConsumerGroupHeartbeatRequest;
 
-use super::{Group, beat, image, join};
+use super::{Group, heartbeat, image, join};
 use crate::node::Entry;
 
 fn subscribe(member: &str, pattern: &str) -> ConsumerGroupHeartbeatRequest {
@@ -21,7 +21,7 @@ fn subscriptions_match_the_same_topics_as_re2j() {
         let (pattern, expected) = line.split_once(" => ").unwrap();
         let mut group = Group::new(&[], 0);
         group.node.delete_topics(crate::streams::image(&topics));
-        let found = if group.beat(subscribe("a", pattern)) == "error 128" {
+        let found = if group.heartbeat(subscribe("a", pattern)) == "error 128" {
             "invalid".to_owned()
         } else {
             let assigned = group.describe().members.remove(0).assignment.topic_partitions;
@@ -35,8 +35,8 @@ fn subscriptions_match_the_same_topics_as_re2j() {
 #[test]
 fn a_stored_pattern_that_re2j_rejects_keeps_working_in_its_group() {
     let mut group = Group::new(&[(1, 1)], 0);
-    assert_eq!(group.beat(subscribe("a", r"(?x)t\d")), "error 128");
-    assert_eq!(group.beat(subscribe("a", r"(?i)t\d")), "2 [1-0]");
+    assert_eq!(group.heartbeat(subscribe("a", r"(?x)t\d")), "error 128");
+    assert_eq!(group.heartbeat(subscribe("a", r"(?i)t\d")), "2 [1-0]");
     for entry in &mut group.node.log {
         let Entry::Record(_, record) = entry else { continue };
         for bytes in record.value.iter_mut().chain([&mut record.key]) {
@@ -48,15 +48,15 @@ fn a_stored_pattern_that_re2j_rejects_keeps_working_in_its_group() {
     group.node.reload(false);
     group.node.delete_topics(image(&[(1, 1), (2, 1)]));
     group.node.advance(1000);
-    assert_eq!(group.beat(beat("a", 2, None)), "3 [1-0 2-0]");
-    assert_eq!(group.beat(subscribe("b", r"(?x)t\d")), "4 []");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "3 [1-0 2-0]");
+    assert_eq!(group.heartbeat(subscribe("b", r"(?x)t\d")), "4 []");
 }
 
 #[test]
 fn a_pattern_that_takes_too_long_to_case_fold_is_rejected() {
     let result = |flags: &str, class: &str, count: usize| {
         let pattern = format!("{flags}t1|{}", class.repeat(count));
-        Group::new(&[(1, 1)], 0).beat(subscribe("a", &pattern))
+        Group::new(&[(1, 1)], 0).heartbeat(subscribe("a", &pattern))
     };
     for class in [r"\p{Any}", r"[\Da]", r"[\PNa]", "[[:^digit:]a]", r"[\x00-\x{10ffff}]"] {
         assert_eq!(result("(?i)", class, 17), "error 128", "{class}");

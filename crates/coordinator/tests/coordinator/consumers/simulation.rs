@@ -12,7 +12,7 @@ use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use ottla_testkit::Rng;
 
-use super::{Group, Uuid, beat, image, join};
+use super::{Group, Uuid, heartbeat, image, join};
 
 const SEEDS: u64 = 500;
 const STEPS: usize = 300;
@@ -23,9 +23,9 @@ type Owned = BTreeSet<(u128, i32)>;
 
 /// An injected bug that the simulation's checks must detect.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Planted {
+enum InjectedBug {
     /// Members report partitions as revoked, but keep consuming them.
-    Liars,
+    FalseRevocation,
     /// A coordinator restart loses the newer half of the log.
     LogLost,
 }
@@ -40,9 +40,9 @@ struct Client {
     reads: Owned,
     topics: &'static str,
     /// Whether the next heartbeat must report the owned partitions.
-    tells: bool,
+    must_report_owned: bool,
     /// Whether the last request got no successful response, so that the next one sets all fields.
-    repeats: bool,
+    sends_full_request: bool,
     /// The client's last request, which the network may duplicate.
     sent: Option<ConsumerGroupHeartbeatRequest>,
     instance: Option<String>,
@@ -54,8 +54,8 @@ struct World {
     group: Group,
     clients: Vec<Client>,
     counts: Vec<(u128, i32)>,
-    lives: usize,
-    planted: Option<Planted>,
+    started_clients: usize,
+    injected: Option<InjectedBug>,
 }
 
 #[test]
@@ -66,25 +66,28 @@ fn members_never_share_a_partition_and_settle() {
 }
 
 #[test]
-fn every_planted_defect_of_consumer_groups_is_found() {
-    for (planted, words) in [(Planted::Liars, "two own"), (Planted::LogLost, "two own")] {
+fn every_injected_consumer_group_bug_is_detected() {
+    for (injected, words) in
+        [(InjectedBug::FalseRevocation, "two own"), (InjectedBug::LogLost, "two own")]
+    {
         let found = (0..SEEDS).any(|seed| {
-            let mut world = World::new(seed, Some(planted));
+            let mut world = World::new(seed, Some(injected));
             let panic = catch_unwind(AssertUnwindSafe(|| world.run())).err();
-            let said = panic.as_ref().and_then(|panic| panic.downcast_ref::<String>());
-            said.is_some_and(|said| said.contains(words))
+            let message = panic.as_ref().and_then(|panic| panic.downcast_ref::<String>());
+            message.is_some_and(|message| message.contains(words))
         });
-        assert!(found, "{planted:?} passes");
+        assert!(found, "{injected:?} passes");
     }
 }
 
 impl World {
-    fn new(seed: u64, planted: Option<Planted>) -> Self {
+    fn new(seed: u64, injected: Option<InjectedBug>) -> Self {
         let mut rng = Rng::new(seed);
         let counts = vec![(1, 1 + rng.below(8) as i32), (2, rng.below(4) as i32)];
         let mut group = Group::new(&counts, *rng.pick(&[0, 1000]));
         group.node.lags = rng.chance(1, 2);
-        let mut world = Self { seed, rng, group, clients: Vec::new(), counts, lives: 0, planted };
+        let mut world =
+            Self { seed, rng, group, clients: Vec::new(), counts, started_clients: 0, injected };
         for index in 0..2 + world.rng.below(4) {
             let client = world.client(index % 2 == 1);
             world.clients.push(client);
@@ -93,11 +96,11 @@ impl World {
     }
 
     fn client(&mut self, is_static: bool) -> Client {
-        self.lives += 1;
+        self.started_clients += 1;
         Client {
-            id: format!("m{}", self.lives),
+            id: format!("m{}", self.started_clients),
             topics: ["t1", "t1,t2", "t1,t2", "t2"][self.rng.below(4) as usize],
-            instance: is_static.then(|| format!("i{}", self.lives)),
+            instance: is_static.then(|| format!("i{}", self.started_clients)),
             ..Client::default()
         }
     }
@@ -119,7 +122,7 @@ impl World {
                     self.group.node.delete_topics(image(&self.counts));
                 }
                 4 => self.leave(index),
-                5 if self.planted == Some(Planted::LogLost) => {
+                5 if self.injected == Some(InjectedBug::LogLost) => {
                     self.group.node.lose_half();
                     self.group.node.reload(true);
                 }
@@ -147,7 +150,7 @@ impl World {
 
     fn leave(&mut self, index: usize) {
         let client = &mut self.clients[index];
-        let mut request = beat(&client.id, -1, None);
+        let mut request = heartbeat(&client.id, -1, None);
         request.instance_id = client.instance.clone().map(Into::into);
         self.send(request);
         let is_static = self.clients[index].instance.is_some();
@@ -156,7 +159,7 @@ impl World {
 
     fn restart_static(&mut self, index: usize) {
         let instance = self.clients[index].instance.take();
-        let mut request = beat(&self.clients[index].id, -2, None);
+        let mut request = heartbeat(&self.clients[index].id, -2, None);
         request.instance_id = instance.clone().map(Into::into);
         self.send(request);
         self.clients[index] = Client { instance, ..self.client(false) };
@@ -167,13 +170,13 @@ impl World {
         let mut request = if client.epoch == 0 {
             join(&client.id, client.topics)
         } else {
-            beat(&client.id, client.epoch, None)
+            heartbeat(&client.id, client.epoch, None)
         };
-        if client.epoch != 0 && client.repeats {
+        if client.epoch != 0 && client.sends_full_request {
             let names = join(&client.id, client.topics).subscribed_topic_names;
             (request.subscribed_topic_names, request.rebalance_timeout_ms) = (names, 60_000);
         }
-        if client.epoch != 0 && (client.tells || client.repeats) {
+        if client.epoch != 0 && (client.must_report_owned || client.sends_full_request) {
             let mut topics: BTreeMap<u128, Vec<i32>> = BTreeMap::new();
             for (topic, partition) in &client.owned {
                 topics.entry(*topic).or_default().push(*partition);
@@ -194,23 +197,23 @@ impl World {
         // and ownership reports are excluded, because the protocol cannot tell their duplicates
         // from new requests.
         let client = &mut self.clients[index];
-        let sent = client.sent.take().filter(|_| client.repeats);
+        let sent = client.sent.take().filter(|_| client.sends_full_request);
         let sent = sent.filter(|sent| sent.member_epoch > 0 && sent.topic_partitions.is_none());
         if let Some(request) = sent.filter(|_| is_faulty && self.rng.chance(1, 20)) {
             self.send(request);
         }
         let request = self.request(index);
         self.clients[index].sent = Some(request.clone());
-        self.clients[index].repeats = true;
+        self.clients[index].sends_full_request = true;
         if is_faulty && self.rng.chance(1, 10) {
             return;
         }
-        let answer = self.send(request);
+        let response = self.send(request);
         if is_faulty && self.rng.chance(1, 10) {
             return;
         }
-        if let Some(answer) = answer {
-            self.hear(index, &answer);
+        if let Some(response) = response {
+            self.receive(index, &response);
         }
     }
 
@@ -231,14 +234,14 @@ impl World {
         })
     }
 
-    fn hear(&mut self, index: usize, answer: &ConsumerGroupHeartbeatResponse) {
-        let keeps = self.planted == Some(Planted::Liars) && self.rng.chance(1, 2);
+    fn receive(&mut self, index: usize, response: &ConsumerGroupHeartbeatResponse) {
+        let keeps = self.injected == Some(InjectedBug::FalseRevocation) && self.rng.chance(1, 2);
         let client = &mut self.clients[index];
-        match ErrorCode::from_code(answer.error_code) {
+        match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {
-                client.epoch = answer.member_epoch;
-                (client.tells, client.repeats) = (false, false);
-                if let Some(assignment) = &answer.assignment {
+                client.epoch = response.member_epoch;
+                (client.must_report_owned, client.sends_full_request) = (false, false);
+                if let Some(assignment) = &response.assignment {
                     let topics = assignment.topic_partitions.iter();
                     let owned: Owned = topics
                         .flat_map(|topic| {
@@ -251,7 +254,7 @@ impl World {
                     }
                     client.reads.extend(&owned);
                     client.owned = owned;
-                    client.tells = true;
+                    client.must_report_owned = true;
                 }
             }
             // A fenced or unknown member drops its partitions and rejoins.

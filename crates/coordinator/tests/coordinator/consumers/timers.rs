@@ -1,38 +1,38 @@
 //! Session and rebalance timeouts across revocations, conversions and failed appends.
 
-use super::{Classic, Group, beat, classic_group, join};
+use super::{Classic, Group, classic_group, heartbeat, join};
 
 /// Member `a` has 10 s to revoke partitions 3 to 5.
 fn revoking() -> Group {
     let mut group = Group::new(&[(1, 6)], 0);
     let mut first = join("a", "t1");
     first.rebalance_timeout_ms = 10_000;
-    group.beat(first);
-    group.beat(join("b", "t1"));
-    assert_eq!(group.beat(beat("a", 2, None)), "2 [1-0 1-1 1-2]");
+    group.heartbeat(first);
+    group.heartbeat(join("b", "t1"));
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 [1-0 1-1 1-2]");
     group
 }
 
 #[test]
 fn each_revocation_has_its_own_rebalance_timeout() {
     let mut group = revoking();
-    group.beat(join("c", "t1"));
+    group.heartbeat(join("c", "t1"));
     group.node.advance(6_000);
-    assert_eq!(group.beat(beat("a", 2, Some(&[0, 1, 2]))), "2 [1-0 1-1]");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&[0, 1, 2]))), "2 [1-0 1-1]");
     group.node.advance(9_999);
-    assert_eq!(group.beat(beat("a", 2, None)), "2 null");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null");
     group.node.advance(1);
-    assert_eq!(group.beat(beat("a", 2, None)), "error 25");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 25");
 }
 
 #[test]
 fn a_failed_append_does_not_cancel_the_rebalance_timeout() {
-    for request in [beat("a", 2, Some(&[0, 1, 2])), beat("a", -1, None)] {
+    for request in [heartbeat("a", 2, Some(&[0, 1, 2])), heartbeat("a", -1, None)] {
         let mut group = revoking();
         group.node.fail_next_append();
-        assert_eq!(group.beat(request), "error 15");
+        assert_eq!(group.heartbeat(request), "error 15");
         group.node.advance(10_000);
-        assert_eq!(group.beat(beat("a", 2, None)), "error 25");
+        assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 25");
     }
 }
 
@@ -41,9 +41,9 @@ fn heartbeats_do_not_postpone_the_retry_of_a_failed_removal() {
     let mut group = revoking();
     group.node.fail_next_append();
     group.node.advance(10_000);
-    assert_eq!(group.beat(beat("a", 2, None)), "2 null");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null");
     group.node.advance(5_000);
-    assert_eq!(group.beat(beat("a", 2, None)), "error 25");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "error 25");
 }
 
 #[test]
@@ -58,9 +58,9 @@ fn members_that_waited_in_join_group_expire_after_an_upgrade() {
     assert!(group.classic_join(&mut x, &[]).is_none());
     for _ in 0..3 {
         group.node.advance(5_000);
-        assert_eq!(group.classic_beat(&slow), 27);
+        assert_eq!(group.classic_heartbeat(&slow), 27);
     }
-    group.beat(join("a", "t1"));
+    group.heartbeat(join("a", "t1"));
     group.node.advance(9_999);
     assert_eq!(group.describe().members.len(), 4);
     group.node.advance(1);
@@ -70,29 +70,29 @@ fn members_that_waited_in_join_group_expire_after_an_upgrade() {
 #[test]
 fn a_rebalance_timeout_ends_with_the_downgrade() {
     let (mut group, mut x) = classic_group();
-    group.beat(join("a", "t1"));
-    assert_eq!(group.classic_beat(&x), 27);
-    group.beat(beat("a", -1, None));
+    group.heartbeat(join("a", "t1"));
+    assert_eq!(group.classic_heartbeat(&x), 27);
+    group.heartbeat(heartbeat("a", -1, None));
     group.node.advance(0);
     group.classic_join(&mut x, &[]);
     group.classic_sync(&x, &[0, 1, 2, 3]);
     for _ in 0..3 {
         group.node.advance(6_000);
-        assert_eq!(group.classic_beat(&x), 0);
+        assert_eq!(group.classic_heartbeat(&x), 0);
     }
-    group.beat(join("b", "t1"));
+    group.heartbeat(join("b", "t1"));
     group.node.advance(3_000);
-    assert_eq!(group.classic_beat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), 27);
 }
 
 #[test]
 fn the_rebalance_after_a_downgrade_survives_a_reload() {
     let mut group = Group::new(&[(1, 4)], 0);
-    group.beat(join("a", "t1"));
+    group.heartbeat(join("a", "t1"));
     let mut x = Classic::of_instance("i");
     group.classic_join(&mut x, &[]);
     assert_eq!(group.classic_sync(&x, &[]), "[]");
-    group.beat(beat("a", -1, None));
+    group.heartbeat(heartbeat("a", -1, None));
     group.node.reload(true);
-    assert_eq!(group.classic_beat(&x), 27);
+    assert_eq!(group.classic_heartbeat(&x), 27);
 }

@@ -19,9 +19,9 @@ use ottla_testkit::Rng;
 pub(super) const PARTITIONS: i32 = 12;
 
 /// The client's request timeout, after which it retries.
-const PATIENCE_MS: u64 = 8_000;
+const REQUEST_TIMEOUT_MS: u64 = 8_000;
 /// The request timeout for JoinGroup, which can block for the whole rebalance timeout.
-const JOIN_PATIENCE_MS: u64 = REBALANCE_MS as u64 + 5_000;
+const JOIN_TIMEOUT_MS: u64 = REBALANCE_MS as u64 + 5_000;
 const REBALANCE_MS: i32 = 15_000;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -42,7 +42,7 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) struct Client {
     /// The first call number since the client started, which identifies this incarnation.
-    pub(super) born: u64,
+    pub(super) first_call: u64,
     pub(super) instance: Option<ByteString>,
     /// The API version of the client's JoinGroup requests.
     version: i16,
@@ -51,42 +51,43 @@ pub(super) struct Client {
     protocol: ByteString,
     pub(super) phase: Phase,
     /// The call number and send time of the request in flight.
-    waits: Option<(u64, u64)>,
+    in_flight: Option<(u64, u64)>,
 }
 
 impl Client {
     pub(super) fn new(index: usize, rng: &mut Rng) -> Self {
         Self {
-            born: 0,
+            first_call: 0,
             instance: index.is_multiple_of(3).then(|| format!("instance-{index}").into()),
             version: *rng.pick(&[9, 9, 9, 3, 5]),
             id: ByteString::new(),
             generation: -1,
             protocol: ByteString::new(),
             phase: Phase::Out,
-            waits: None,
+            in_flight: None,
         }
     }
 
     pub(super) fn waits_for(&self, call: u64) -> bool {
-        self.waits.is_some_and(|(waits, _)| waits == call)
+        self.in_flight.is_some_and(|(in_flight, _)| in_flight == call)
     }
 
     /// Whether the client can send a request. Abandons the request in flight if it has timed out,
-    /// or if `hasty` is set.
-    pub(super) fn is_free(&mut self, now: u64, hasty: bool) -> bool {
-        let Some((_, since)) = self.waits else { return true };
-        let patience = if self.phase == Phase::Joining { JOIN_PATIENCE_MS } else { PATIENCE_MS };
-        if now - since < patience && !hasty {
+    /// or if `times_out_early` is set.
+    pub(super) fn is_free(&mut self, now: u64, times_out_early: bool) -> bool {
+        let Some((_, since)) = self.in_flight else { return true };
+        let timeout =
+            if self.phase == Phase::Joining { JOIN_TIMEOUT_MS } else { REQUEST_TIMEOUT_MS };
+        if now - since < timeout && !times_out_early {
             return false;
         }
-        self.waits = None;
-        self.again();
+        self.in_flight = None;
+        self.retry();
         true
     }
 
     /// Returns to the phase that sends the last request again.
-    fn again(&mut self) {
+    fn retry(&mut self) {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Out) {
             Phase::Joining => Phase::Out,
             Phase::Syncing(members) => Phase::Joined(members),
@@ -102,7 +103,7 @@ impl Client {
         rng: &mut Rng,
         offset: i64,
     ) -> Option<(Command, i16)> {
-        let asked = match self.phase.clone() {
+        let request = match self.phase.clone() {
             Phase::Out => (self.join(rng), self.version),
             Phase::Joined(members) => (self.sync(members), 5),
             Phase::Member(owned) => match owned.iter().next().filter(|_| rng.chance(1, 2)) {
@@ -111,8 +112,8 @@ impl Client {
             },
             Phase::Joining | Phase::Syncing(_) | Phase::Dead => return None,
         };
-        self.waits = Some((call, now));
-        Some(asked)
+        self.in_flight = Some((call, now));
+        Some(request)
     }
 
     fn join(&mut self, rng: &mut Rng) -> Command {
@@ -199,7 +200,7 @@ impl Client {
             ..Default::default()
         };
         self.phase = Phase::Out;
-        self.waits = None;
+        self.in_flight = None;
         Command::LeaveGroup(LeaveGroupRequest {
             group_id: "g".into(),
             members: vec![member],
@@ -209,7 +210,7 @@ impl Client {
 
     /// Handles the response to the request in flight.
     pub(super) fn receive(&mut self, response: Response) {
-        self.waits = None;
+        self.in_flight = None;
         match response {
             Response::JoinGroup(r) if r.error_code == 0 => {
                 let leads = r.leader == r.member_id && !r.skip_assignment;
@@ -257,7 +258,7 @@ impl Client {
             | ErrorCode::RebalanceInProgress
             | ErrorCode::IllegalGeneration => self.phase = Phase::Out,
             // These errors are retriable.
-            ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator => self.again(),
+            ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator => self.retry(),
             other => panic!("a well-behaved client got {other}: {self:?}"),
         }
     }

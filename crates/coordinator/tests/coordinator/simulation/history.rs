@@ -7,9 +7,9 @@ use ottla_protocol::ByteString;
 
 /// The fields of a request that are needed to check its response.
 #[derive(Debug)]
-enum Asked {
+enum InFlight {
     Join { checked: bool },
-    Sync { generation: i32, who: ByteString },
+    Sync { generation: i32, member: ByteString },
     Commit { partition: i32, commit: Commit },
     Other,
 }
@@ -29,8 +29,8 @@ struct Commit {
 pub(super) struct History {
     seed: u64,
     /// The number of times that the coordinator was reloaded.
-    pub(super) life: usize,
-    asked: BTreeMap<Ticket, Asked>,
+    pub(super) reloads: usize,
+    in_flight: BTreeMap<Ticket, InFlight>,
     /// The protocol in JoinGroup responses, by reload count and generation.
     protocols: BTreeMap<(usize, i32), ByteString>,
     /// The owner's instance id or member id, by generation and partition.
@@ -49,15 +49,15 @@ impl History {
     }
 
     /// Records a request that reached the coordinator.
-    pub(super) fn asked(&mut self, ticket: Ticket, command: &Command, version: i16) {
-        let asked = match command {
+    pub(super) fn on_request(&mut self, ticket: Ticket, command: &Command, version: i16) {
+        let in_flight = match command {
             // Skip static members: after a reload, their protocol may differ from the generation's.
             Command::JoinGroup(r) => {
-                Asked::Join { checked: version >= 9 && r.group_instance_id.is_none() }
+                InFlight::Join { checked: version >= 9 && r.group_instance_id.is_none() }
             }
-            Command::SyncGroup(r) => Asked::Sync {
+            Command::SyncGroup(r) => InFlight::Sync {
                 generation: r.generation_id,
-                who: r.group_instance_id.clone().unwrap_or_else(|| r.member_id.clone()),
+                member: r.group_instance_id.clone().unwrap_or_else(|| r.member_id.clone()),
             },
             Command::OffsetCommit(r) => {
                 let partition = &r.topics[0].partitions[0];
@@ -65,34 +65,34 @@ impl History {
                 self.orders.insert(partition.committed_offset, order);
                 let generation = r.generation_id_or_member_epoch;
                 let commit = Commit { order, generation, newest: self.newest };
-                Asked::Commit { partition: partition.partition_index, commit }
+                InFlight::Commit { partition: partition.partition_index, commit }
             }
-            _ => Asked::Other,
+            _ => InFlight::Other,
         };
-        self.asked.insert(ticket, asked);
+        self.in_flight.insert(ticket, in_flight);
     }
 
     /// Drops the requests in flight, to which a crashed coordinator never responds.
     pub(super) fn crashed(&mut self) {
-        self.asked.clear();
+        self.in_flight.clear();
     }
 
     /// Checks a response against the invariants, and records it.
-    pub(super) fn answered(&mut self, ticket: Ticket, response: &Response) {
+    pub(super) fn on_response(&mut self, ticket: Ticket, response: &Response) {
         let seed = self.seed;
-        match (self.asked.remove(&ticket), response) {
-            (Some(Asked::Join { checked: true }), Response::JoinGroup(r))
+        match (self.in_flight.remove(&ticket), response) {
+            (Some(InFlight::Join { checked: true }), Response::JoinGroup(r))
                 if r.error_code == 0 && !r.skip_assignment =>
             {
-                let told = r.protocol_name.clone().unwrap();
-                let key = (self.life, r.generation_id);
-                let first = self.protocols.entry(key).or_insert_with(|| told.clone());
+                let protocol = r.protocol_name.clone().unwrap();
+                let key = (self.reloads, r.generation_id);
+                let first = self.protocols.entry(key).or_insert_with(|| protocol.clone());
                 assert_eq!(
-                    *first, told,
+                    *first, protocol,
                     "seed {seed}: two protocols of (life, generation) {key:?}"
                 );
             }
-            (Some(Asked::Sync { generation, who }), Response::SyncGroup(r))
+            (Some(InFlight::Sync { generation, member }), Response::SyncGroup(r))
                 if r.error_code == 0 =>
             {
                 assert!(
@@ -103,11 +103,14 @@ impl History {
                 self.newest = generation;
                 for partition in r.assignment.iter().map(|p| i32::from(*p)) {
                     let key = (generation, partition);
-                    let owner = self.owners.entry(key).or_insert_with(|| who.clone());
-                    assert_eq!(*owner, who, "seed {seed}: two own (generation, partition) {key:?}");
+                    let owner = self.owners.entry(key).or_insert_with(|| member.clone());
+                    assert_eq!(
+                        *owner, member,
+                        "seed {seed}: two own (generation, partition) {key:?}"
+                    );
                 }
             }
-            (Some(Asked::Commit { partition, commit }), Response::OffsetCommit(r))
+            (Some(InFlight::Commit { partition, commit }), Response::OffsetCommit(r))
                 if r.topics[0].partitions[0].error_code == 0 =>
             {
                 assert!(

@@ -26,7 +26,7 @@ const CLIENTS_MAX: u64 = 8;
 const SEEDS: u64 = 1000;
 const STEPS: usize = 400;
 /// The number of seeds within which each injected bug must be detected.
-const PLANTED_SEEDS: u64 = 300;
+const INJECTED_BUG_SEEDS: u64 = 300;
 
 /// An injected coordinator bug that the simulation's checks must detect.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -58,8 +58,8 @@ struct World {
     turn: usize,
     faults: bool,
     /// The average number of steps between two faults of the same kind.
-    trouble: u64,
-    planted: Option<Anomaly>,
+    fault_interval: u64,
+    injected: Option<Anomaly>,
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn every_history_is_safe_and_ends_in_one_stable_generation() {
 }
 
 #[test]
-fn every_planted_anomaly_is_found() {
+fn every_injected_bug_is_detected() {
     use Anomaly::{CommitLost, LogLost, NoDeadlines, TwoOwners, ZombieCommit};
     for (anomaly, words) in [
         (CommitLost, "is lost"),
@@ -80,18 +80,18 @@ fn every_planted_anomaly_is_found() {
         (ZombieCommit, "is accepted after"),
         (NoDeadlines, "does not get in"),
     ] {
-        let found = (0..PLANTED_SEEDS).any(|seed| {
+        let found = (0..INJECTED_BUG_SEEDS).any(|seed| {
             let mut world = World::new(seed, Some(anomaly));
             let panic = catch_unwind(AssertUnwindSafe(|| world.run())).err();
-            let said = panic.as_ref().and_then(|panic| panic.downcast_ref::<String>());
-            said.is_some_and(|said| said.contains(words))
+            let message = panic.as_ref().and_then(|panic| panic.downcast_ref::<String>());
+            message.is_some_and(|message| message.contains(words))
         });
         assert!(found, "{anomaly:?} passes: no seed says {words:?}");
     }
 }
 
 impl World {
-    fn new(seed: u64, planted: Option<Anomaly>) -> Self {
+    fn new(seed: u64, injected: Option<Anomaly>) -> Self {
         let mut rng = Rng::new(seed);
         let config = GroupConfig {
             initial_rebalance_delay_ms: *rng.pick(&[0, 3000]),
@@ -101,7 +101,7 @@ impl World {
         let mut node = GroupNode::new(config);
         node.lags = true;
         let network = Network::new(&mut rng);
-        let trouble = rng.pick(&[60, 150, 400]);
+        let fault_interval = rng.pick(&[60, 150, 400]);
         let count = 2 + rng.below(CLIENTS_MAX - 1) as usize;
         let mut clients: Vec<Client> =
             (0..count).map(|index| Client::new(index, &mut rng)).collect();
@@ -115,7 +115,7 @@ impl World {
             rng,
             node,
             network,
-            trouble: *trouble,
+            fault_interval: *fault_interval,
             clients,
             calls: BTreeMap::new(),
             history: History::new(seed),
@@ -124,7 +124,7 @@ impl World {
             next_offset: 0,
             turn: 0,
             faults: true,
-            planted,
+            injected,
         }
     }
 
@@ -137,7 +137,7 @@ impl World {
         self.node.lags = false;
         self.node.failures.clear();
         let done = self.node.commit();
-        self.answered(done);
+        self.on_responses(done);
         for _ in 0..STEPS {
             self.step();
         }
@@ -163,7 +163,7 @@ impl World {
         self.pass_until(target);
         if self.rng.chance(1, 3) {
             let done = self.node.commit();
-            self.answered(done);
+            self.on_responses(done);
         }
         if self.faults {
             self.fault();
@@ -182,28 +182,28 @@ impl World {
     fn pass_until(&mut self, at: u64) {
         let millis = at.saturating_sub(self.millis);
         self.millis += millis;
-        if self.planted == Some(Anomaly::NoDeadlines) {
+        if self.injected == Some(Anomaly::NoDeadlines) {
             return self.node.sleep(millis);
         }
         let done = self.node.advance(millis);
-        self.answered(done);
+        self.on_responses(done);
     }
 
     fn fault(&mut self) {
         let index = self.rng.below(self.clients.len() as u64) as usize;
-        match self.rng.below(self.trouble) {
+        match self.rng.below(self.fault_interval) {
             0 => self.node.failures.push(ErrorCode::NotEnoughReplicas),
             1 => self.crash(),
             2 => {
                 let done = self.node.reload(false);
-                self.answered(done);
-                self.history.life += 1;
+                self.on_responses(done);
+                self.history.reloads += 1;
             }
             3 => {
                 // A client restarts, and keeps only its instance id.
                 let instance = self.clients[index].instance.take();
                 self.clients[index] = Client::new(index, &mut self.rng);
-                (self.clients[index].instance, self.clients[index].born) =
+                (self.clients[index].instance, self.clients[index].first_call) =
                     (instance, self.next_call);
             }
             4 => {
@@ -215,21 +215,21 @@ impl World {
     }
 
     fn crash(&mut self) {
-        if self.planted == Some(Anomaly::LogLost) {
+        if self.injected == Some(Anomaly::LogLost) {
             self.node.lose_half();
         }
         self.history.crashed();
-        self.history.life += 1;
+        self.history.reloads += 1;
         self.calls.clear();
-        self.network.hang_up();
+        self.network.disconnect();
         let done = self.node.reload(true);
-        self.answered(done);
+        self.on_responses(done);
     }
 
     fn act(&mut self, index: usize) {
-        let hasty = self.faults && self.rng.chance(1, 8);
+        let times_out_early = self.faults && self.rng.chance(1, 8);
         let client = &mut self.clients[index];
-        if !client.is_free(self.millis, hasty) {
+        if !client.is_free(self.millis, times_out_early) {
             return;
         }
         self.next_offset += 1;
@@ -240,7 +240,7 @@ impl World {
     }
 
     fn send(&mut self, index: usize, command: Command, version: i16) {
-        let from = (index, self.clients[index].born);
+        let from = (index, self.clients[index].first_call);
         let message = Message::Request { from, call: self.next_call, command, version };
         self.next_call += 1;
         self.network.send(self.millis, &mut self.rng, message);
@@ -252,8 +252,8 @@ impl World {
             Message::Request { call, command, version, .. } => self.handle(call, command, version),
             Message::Response { call, response } => {
                 // The client may have timed out or restarted since it sent the request.
-                let asked = self.clients.iter_mut().find(|client| client.waits_for(call));
-                if let Some(client) = asked {
+                let sender = self.clients.iter_mut().find(|client| client.waits_for(call));
+                if let Some(client) = sender {
                     client.receive(response);
                 }
             }
@@ -263,12 +263,12 @@ impl World {
     fn handle(&mut self, call: u64, mut command: Command, version: i16) {
         let ticket = self.node.next_ticket();
         self.calls.insert(ticket, call);
-        self.history.asked(ticket, &command, version);
+        self.history.on_request(ticket, &command, version);
         if let Command::OffsetCommit(request) = &mut command {
-            match self.planted {
+            match self.injected {
                 Some(Anomaly::CommitLost) if self.rng.chance(1, 10) => {
                     let response = command.refuse(ErrorCode::None);
-                    return self.answered(vec![(ticket, response)]);
+                    return self.on_responses(vec![(ticket, response)]);
                 }
                 Some(Anomaly::ZombieCommit) => {
                     request.generation_id_or_member_epoch = self.history.newest();
@@ -277,18 +277,18 @@ impl World {
             }
         }
         let (_, done) = self.node.handle(command, version);
-        self.answered(done);
+        self.on_responses(done);
     }
 
-    fn answered(&mut self, done: Vec<(Ticket, Response)>) {
+    fn on_responses(&mut self, done: Vec<(Ticket, Response)>) {
         for (ticket, mut response) in done {
             if let (Some(Anomaly::TwoOwners), Response::SyncGroup(r)) =
-                (self.planted, &mut response)
+                (self.injected, &mut response)
                 && r.error_code == 0
             {
                 r.assignment = [&[0], &*r.assignment].concat().into();
             }
-            self.history.answered(ticket, &response);
+            self.history.on_response(ticket, &response);
             if let Some(call) = self.calls.remove(&ticket) {
                 let message = Message::Response { call, response };
                 self.network.send(self.millis, &mut self.rng, message);
@@ -305,9 +305,9 @@ impl World {
         done.extend(self.node.commit());
         let position = done.iter().position(|(t, _)| *t == ticket).unwrap();
         let (_, response) = done.remove(position);
-        self.answered(done);
-        let Response::OffsetFetch(answer) = response else { panic!("{response:?}") };
-        let stored = answer.topics.iter().flat_map(|t| &t.partitions);
+        self.on_responses(done);
+        let Response::OffsetFetch(response) = response else { panic!("{response:?}") };
+        let stored = response.topics.iter().flat_map(|t| &t.partitions);
         let offsets = stored.map(|p| (p.partition_index, p.committed_offset)).collect();
         self.history.found(&acknowledged, &offsets);
     }

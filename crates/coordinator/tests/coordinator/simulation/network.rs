@@ -59,7 +59,7 @@ impl Network {
 
     /// Drops the requests in flight when the coordinator crashes. They must not reach its
     /// successor, which may reuse a generation number.
-    pub(super) fn hang_up(&mut self) {
+    pub(super) fn disconnect(&mut self) {
         self.queue.retain(|_, message| matches!(message, Message::Response { .. }));
     }
 

@@ -10,7 +10,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::{
 };
 use ottla_testkit::Rng;
 
-use super::{Group, beat, join};
+use super::{Group, heartbeat, join};
 
 /// A subtopology and a partition. Subtopologies with odd numbers are stateful.
 type Task = (usize, i32);
@@ -77,7 +77,7 @@ impl Application {
             ..Default::default()
         });
         request.task_offsets = Some(offsets.collect());
-        assert_eq!(self.group.ask(request).error_code, 0);
+        assert_eq!(self.group.send(request).error_code, 0);
     }
 
     fn add(&mut self, process: u64) {
@@ -91,9 +91,9 @@ impl Application {
             panic!()
         };
         let member = &groups[0].members[0];
-        let mut request = beat(&member.member_id, member.member_epoch, None);
+        let mut request = heartbeat(&member.member_id, member.member_epoch, None);
         request.rack_id = Some(self.rng.next_u64().to_string().into());
-        assert_eq!(self.group.ask(request).error_code, 0);
+        assert_eq!(self.group.send(request).error_code, 0);
     }
 
     fn targets(&mut self) -> BTreeMap<String, Target> {
@@ -163,7 +163,7 @@ fn assignments_stay_balanced_and_sticky_while_members_come_and_go() {
             let before = app.targets();
             let leaves = before.len() > 1 && app.rng.chance(1, 3);
             if leaves {
-                app.group.ask(beat(before.keys().next().unwrap(), -1, None));
+                app.group.send(heartbeat(before.keys().next().unwrap(), -1, None));
                 app.reassign();
             } else {
                 let process = app.rng.below(processes);
@@ -218,7 +218,7 @@ fn a_restarted_process_gets_its_stateful_tasks_back() {
         (0..4).for_each(|process| app.add(process));
         app.group.node.advance(3_000);
         let (id, stored) = app.targets().pop_first().unwrap();
-        app.group.ask(beat(&id, -1, None));
+        app.group.send(heartbeat(&id, -1, None));
         app.reassign();
         app.join(&stored, 10);
         let new = app.targets().into_values().find(|t| t.process == stored.process).unwrap();

@@ -8,7 +8,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::{
 use ottla_protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupTopologyKey};
 use ottla_testkit::Rng;
 
-use super::{Group, beat, join};
+use super::{Group, heartbeat, join};
 use crate::node::Entry;
 
 /// Parses `inputs>outputs`. Inputs are co-partitioned (`+`) or merged (`,`). Names that start with
@@ -73,7 +73,7 @@ fn partition_counts_do_not_depend_on_the_order_of_subtopologies() {
         for _ in 0..40 {
             parts.sort_by_cached_key(|_| rng.next_u64());
             let mut group = Group::new(&topics, 0);
-            let status = group.ask(join_with(&parts)).status.unwrap();
+            let status = group.send(join_with(&parts)).status.unwrap();
             let created =
                 group.to_create.iter().map(|t| format!("{}={}", t.name, t.num_partitions));
             let mismatch =
@@ -89,14 +89,14 @@ fn partition_counts_do_not_depend_on_the_order_of_subtopologies() {
 fn a_group_that_was_running_on_a_wrong_partition_count_loses_its_tasks() {
     let topics = [("one", 1), ("two", 2), ("r1", 2)];
     let (mut group, mut joined) = (Group::new(&topics, 0), Group::new(&topics, 0));
-    group.ask(join_with(&["one,r1", "two>r1"]));
+    group.send(join_with(&["one,r1", "two>r1"]));
     group.node.advance(3_000);
-    assert_eq!(group.beat(beat("a", 1, None)), "2 [0_0 0_1 1_0 1_1] ()");
-    joined.ask(join_with(&["one+r1", "two>r1"]));
+    assert_eq!(group.heartbeat(heartbeat("a", 1, None)), "2 [0_0 0_1 1_0 1_1] ()");
+    joined.send(join_with(&["one+r1", "two>r1"]));
     group.node.log.extend(joined.node.log.into_iter().filter(|entry| {
         matches!(entry, Entry::Record(_, r) if key_type(&r.key).unwrap() == StreamsGroupTopologyKey::TYPE)
     }));
     group.node.reload(false);
-    assert_eq!(group.beat(beat("a", 2, None)), "2 [] (2)");
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 [] (2)");
     assert_eq!(group.state(), "NotReady 3/3");
 }

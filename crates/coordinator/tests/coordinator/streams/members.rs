@@ -3,13 +3,13 @@
 use ottla_coordinator::Machine;
 use ottla_protocol::messages::StreamsGroupHeartbeatRequest;
 
-use super::{Group, beat, join};
+use super::{Group, heartbeat, join};
 
 fn with_instance(request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatRequest {
     StreamsGroupHeartbeatRequest { instance_id: Some("i".into()), ..request }
 }
 
-/// The tasks in a response that [`Group::beat`] has formatted.
+/// The tasks in a response that [`Group::heartbeat`] has formatted.
 fn tasks(response: &str) -> &str {
     response.split(['[', ']']).nth(1).unwrap_or_default()
 }
@@ -17,48 +17,48 @@ fn tasks(response: &str) -> &str {
 /// Static member `a` has 10 s to revoke three of its six tasks. Also returns those that it keeps.
 fn revoking() -> (Group, String) {
     let mut group = Group::new(&[("in", 3), ("a-repartition", 3), ("a-changelog", 3)], 0);
-    group.beat(StreamsGroupHeartbeatRequest {
+    group.heartbeat(StreamsGroupHeartbeatRequest {
         rebalance_timeout_ms: 10_000,
         ..with_instance(join("a"))
     });
     group.node.advance(3_000);
-    group.beat(beat("a", 1, None));
-    group.beat(join("b"));
-    let kept = tasks(&group.beat(beat("a", 2, None))).to_owned();
+    group.heartbeat(heartbeat("a", 1, None));
+    group.heartbeat(join("b"));
+    let kept = tasks(&group.heartbeat(heartbeat("a", 2, None))).to_owned();
     (group, kept)
 }
 
 #[test]
 fn a_static_member_that_closes_during_a_revocation_releases_those_tasks() {
     let (mut group, kept) = revoking();
-    group.beat(with_instance(beat("a", -2, None)));
-    assert_eq!(tasks(&group.beat(beat("b", 3, None))).split(' ').count(), 3);
+    group.heartbeat(with_instance(heartbeat("a", -2, None)));
+    assert_eq!(tasks(&group.heartbeat(heartbeat("b", 3, None))).split(' ').count(), 3);
     group.node.reload(false);
     group.node.advance(20_000);
     let successor = StreamsGroupHeartbeatRequest { member_id: "c".into(), ..join("a") };
-    assert_eq!(group.beat(with_instance(successor)), format!("3 [{kept}] ()"));
+    assert_eq!(group.heartbeat(with_instance(successor)), format!("3 [{kept}] ()"));
 }
 
 #[test]
 fn an_unknown_instance_id_is_rejected() {
     let (mut group, _) = revoking();
     for epoch in [3, -2] {
-        let mut request = beat("b", epoch, None);
+        let mut request = heartbeat("b", epoch, None);
         request.instance_id = Some("unknown".into());
-        assert_eq!(group.beat(request), "error 25");
+        assert_eq!(group.heartbeat(request), "error 25");
     }
 }
 
 #[test]
 fn each_revocation_has_its_own_rebalance_timeout() {
     let (mut group, kept) = revoking();
-    group.beat(join("c"));
+    group.heartbeat(join("c"));
     group.node.advance(6_000);
-    group.beat(beat("a", 2, Some(&kept)));
+    group.heartbeat(heartbeat("a", 2, Some(&kept)));
     group.node.advance(9_999);
-    assert_eq!(group.beat(beat("a", 3, None)), "3 null ()");
+    assert_eq!(group.heartbeat(heartbeat("a", 3, None)), "3 null ()");
     group.node.advance(1);
-    assert_eq!(group.beat(beat("a", 3, None)), "error 25");
+    assert_eq!(group.heartbeat(heartbeat("a", 3, None)), "error 25");
 }
 
 #[test]
@@ -67,9 +67,11 @@ fn a_new_standby_count_survives_a_failed_append() {
     group.node.config.streams.standbys.default = 1;
     group.node.shard.set_config(group.node.config.clone());
     group.node.fail_next_append();
-    assert_eq!(group.beat(beat("b", 3, None)), "error 15");
-    assert!(group.ask(beat("b", 3, None)).standby_tasks.is_some_and(|tasks| !tasks.is_empty()));
-    group.beat(beat("b", 4, None));
+    assert_eq!(group.heartbeat(heartbeat("b", 3, None)), "error 15");
+    assert!(
+        group.send(heartbeat("b", 3, None)).standby_tasks.is_some_and(|tasks| !tasks.is_empty())
+    );
+    group.heartbeat(heartbeat("b", 4, None));
     assert_eq!(group.state(), "Reconciling 4/4");
 }
 
@@ -81,13 +83,13 @@ fn the_endpoint_of_a_departed_member_is_withdrawn_although_no_task_moves() {
     for member in ["b", "a"] {
         let user_endpoint = Some(Endpoint { host: member.into(), ..Default::default() });
         known = group
-            .ask(StreamsGroupHeartbeatRequest { user_endpoint, ..join(member) })
+            .send(StreamsGroupHeartbeatRequest { user_endpoint, ..join(member) })
             .endpoint_information_epoch;
     }
-    group.ask(beat("b", -1, None));
-    let response = group.ask(StreamsGroupHeartbeatRequest {
+    group.send(heartbeat("b", -1, None));
+    let response = group.send(StreamsGroupHeartbeatRequest {
         endpoint_information_epoch: known,
-        ..beat("a", 1, None)
+        ..heartbeat("a", 1, None)
     });
     assert_eq!(response.error_code, 0);
     let hosts: Vec<_> = response

@@ -70,7 +70,11 @@ pub(crate) fn join(member: &str) -> StreamsGroupHeartbeatRequest {
 }
 
 /// Builds a regular heartbeat. `owned` lists active tasks in the form `0_1`.
-pub(crate) fn beat(member: &str, epoch: i32, owned: Option<&str>) -> StreamsGroupHeartbeatRequest {
+pub(crate) fn heartbeat(
+    member: &str,
+    epoch: i32,
+    owned: Option<&str>,
+) -> StreamsGroupHeartbeatRequest {
     let active = owned.map(|owned| {
         let tasks = owned.split_whitespace().map(|task| {
             let (id, partition) = task.split_once('_').unwrap();
@@ -104,22 +108,24 @@ impl Group {
         self.node.advance(0);
     }
 
-    fn ask(&mut self, request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
+    fn send(&mut self, request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse {
         let command = Command::StreamsGroupHeartbeat(Box::new(request));
         let (_, mut done) = self.node.handle(command, 1);
-        let Response::StreamsGroupHeartbeat(answer, to_create) = done.remove(0).1 else { panic!() };
+        let Response::StreamsGroupHeartbeat(response, to_create) = done.remove(0).1 else {
+            panic!()
+        };
         self.to_create = to_create;
-        answer
+        response
     }
 
     /// Sends a heartbeat, and formats the response as its epoch, active tasks and status, or its
     /// error.
-    fn beat(&mut self, request: StreamsGroupHeartbeatRequest) -> String {
-        let answer = self.ask(request);
-        if answer.error_code != 0 {
-            return format!("error {}", answer.error_code);
+    fn heartbeat(&mut self, request: StreamsGroupHeartbeatRequest) -> String {
+        let response = self.send(request);
+        if response.error_code != 0 {
+            return format!("error {}", response.error_code);
         }
-        let tasks = answer.active_tasks.map(|tasks| {
+        let tasks = response.active_tasks.map(|tasks| {
             let all = tasks.into_iter().flat_map(|task| {
                 let id = task.subtopology_id;
                 task.partitions.into_iter().map(move |partition| format!("{id}_{partition}"))
@@ -127,9 +133,9 @@ impl Group {
             format!("[{}]", all.collect::<Vec<_>>().join(" "))
         });
         let status: Vec<String> =
-            answer.status.unwrap().iter().map(|status| status.status_code.to_string()).collect();
+            response.status.unwrap().iter().map(|status| status.status_code.to_string()).collect();
         let tasks = tasks.unwrap_or_else(|| "null".to_owned());
-        format!("{} {tasks} ({})", answer.member_epoch, status.join(" "))
+        format!("{} {tasks} ({})", response.member_epoch, status.join(" "))
     }
 
     fn state(&mut self) -> String {
@@ -143,48 +149,48 @@ impl Group {
 #[test]
 fn two_instances_share_the_tasks_of_an_application() {
     let mut group = Group::new(&[("in", 2)], 0);
-    assert_eq!(group.beat(join("a")), "1 [] (5 3)");
+    assert_eq!(group.heartbeat(join("a")), "1 [] (5 3)");
     let created: Vec<(&str, i32)> =
         group.to_create.iter().map(|topic| (&*topic.name, topic.num_partitions)).collect();
     assert_eq!(created, [("a-repartition", 2), ("a-changelog", 2)]);
     assert_eq!(group.state(), "NotReady 2/1");
     group.topics(&[("in", 2), ("a-repartition", 2), ("a-changelog", 2)]);
-    assert_eq!(group.beat(beat("a", 1, Some(""))), "1 null (5)");
+    assert_eq!(group.heartbeat(heartbeat("a", 1, Some(""))), "1 null (5)");
     group.node.advance(3_000);
     let all = "0_0 0_1 1_0 1_1";
-    assert_eq!(group.beat(beat("a", 1, None)), format!("3 [{all}] ()"));
-    assert_eq!(group.beat(beat("a", 3, Some(all))), "3 null ()");
-    assert_eq!(group.beat(join("b")), "4 [] ()");
-    assert_eq!(group.beat(beat("a", 3, None)), "3 [0_0 1_0] ()");
-    assert_eq!(group.beat(beat("b", 4, None)), "4 null ()");
-    assert_eq!(group.beat(beat("a", 3, Some("0_0 1_0"))), "4 null ()");
-    assert_eq!(group.beat(beat("b", 4, None)), "4 [0_1 1_1] ()");
+    assert_eq!(group.heartbeat(heartbeat("a", 1, None)), format!("3 [{all}] ()"));
+    assert_eq!(group.heartbeat(heartbeat("a", 3, Some(all))), "3 null ()");
+    assert_eq!(group.heartbeat(join("b")), "4 [] ()");
+    assert_eq!(group.heartbeat(heartbeat("a", 3, None)), "3 [0_0 1_0] ()");
+    assert_eq!(group.heartbeat(heartbeat("b", 4, None)), "4 null ()");
+    assert_eq!(group.heartbeat(heartbeat("a", 3, Some("0_0 1_0"))), "4 null ()");
+    assert_eq!(group.heartbeat(heartbeat("b", 4, None)), "4 [0_1 1_1] ()");
     assert_eq!(group.state(), "Stable 4/4");
     group.node.reload(false);
     assert_eq!(group.state(), "Stable 4/4");
-    assert_eq!(group.beat(beat("b", -1, None)), "-1 null ()");
-    assert_eq!(group.beat(beat("a", 4, None)), format!("5 [{all}] ()"));
-    assert_eq!(group.beat(beat("a", -1, None)), "-1 null ()");
+    assert_eq!(group.heartbeat(heartbeat("b", -1, None)), "-1 null ()");
+    assert_eq!(group.heartbeat(heartbeat("a", 4, None)), format!("5 [{all}] ()"));
+    assert_eq!(group.heartbeat(heartbeat("a", -1, None)), "-1 null ()");
     assert_eq!(group.state(), "Empty 6/6");
 }
 
 #[test]
-fn what_does_not_fit_is_said() {
+fn invalid_heartbeats_and_mismatched_topics_are_reported() {
     let mut group = Group::new(&[("other", 2)], 0);
-    assert_eq!(group.beat(join("a")), "1 [] (5 1)");
-    assert_eq!(group.beat(beat("a", 7, None)), "error 110");
-    assert_eq!(group.beat(beat("b", 1, None)), "error 25");
+    assert_eq!(group.heartbeat(join("a")), "1 [] (5 1)");
+    assert_eq!(group.heartbeat(heartbeat("a", 7, None)), "error 110");
+    assert_eq!(group.heartbeat(heartbeat("b", 1, None)), "error 25");
     let mut changed = join("b");
     changed.topology.as_mut().unwrap().subtopologies.remove(1);
-    assert_eq!(group.beat(changed), "error 42");
-    assert_eq!(group.beat(beat("a", 1, Some("9_0"))), "error 42");
+    assert_eq!(group.heartbeat(changed), "error 42");
+    assert_eq!(group.heartbeat(heartbeat("a", 1, Some("9_0"))), "error 42");
     group.topics(&[("in", 2), ("a-repartition", 3), ("a-changelog", 2)]);
-    let answer = group.ask(beat("a", 1, None));
-    let status = &answer.status.unwrap()[1];
-    let sentence = "Existing internal topic a-repartition has 3 partitions instead of 2.";
-    assert_eq!((status.status_code, &*status.status_detail), (2, sentence));
-    let mut ends = beat("a", 1, None);
+    let response = group.send(heartbeat("a", 1, None));
+    let status = &response.status.unwrap()[1];
+    let detail = "Existing internal topic a-repartition has 3 partitions instead of 2.";
+    assert_eq!((status.status_code, &*status.status_detail), (2, detail));
+    let mut ends = heartbeat("a", 1, None);
     ends.shutdown_application = true;
-    assert_eq!(group.beat(ends), "1 null (4 5 2)");
-    assert_eq!(group.beat(beat("a", 1, None)), "1 null (4 5 2)");
+    assert_eq!(group.heartbeat(ends), "1 null (4 5 2)");
+    assert_eq!(group.heartbeat(heartbeat("a", 1, None)), "1 null (4 5 2)");
 }
