@@ -14,6 +14,7 @@ use crate::classic::{ClassicGroup, GroupState};
 use crate::command::Output;
 use crate::consumer::{self, ConsumerGroup};
 use crate::machine::LogRecord;
+use crate::membership::Membership;
 use crate::offsets::{Committed, GroupOffsets};
 use crate::records;
 use crate::shard::GroupShard;

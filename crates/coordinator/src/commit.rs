@@ -19,6 +19,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 use crate::classic::{ClassicGroup, GroupState};
 use crate::command::Output;
 use crate::machine::{CommandContext, LogRecord};
+use crate::membership::Membership;
 use crate::offsets::{CommitMetadata, Committed, OffsetKey, commit_response, txn_commit_response};
 use crate::records;
 use crate::shard::GroupShard;
@@ -266,19 +267,9 @@ impl GroupShard {
             return Ok(());
         }
         let member = request.member_id.as_deref().unwrap_or_default();
-        let current = self.consumers.get(id).map(|group| group.member_epoch(member));
-        match current.or_else(|| self.streams.get(id).map(|group| group.member_epoch(member))) {
-            Some(None) => Err(ErrorCode::UnknownMemberId),
-            Some(Some(current)) if current != epoch => {
-                let is_classic =
-                    self.consumers.get(id).is_some_and(|group| group.is_classic(member));
-                Err(if is_classic {
-                    ErrorCode::IllegalGeneration
-                } else {
-                    ErrorCode::StaleMemberEpoch
-                })
-            }
-            _ => Ok(()),
+        match self.consumers.get(id) {
+            Some(group) => group.check_fetch(member, epoch),
+            None => self.streams.get(id).map_or(Ok(()), |group| group.check_fetch(member, epoch)),
         }
     }
 
@@ -286,7 +277,7 @@ impl GroupShard {
     fn check_commit<'a>(
         &self,
         committer: &Committer<'_>,
-        mut partitions: impl Iterator<Item = (&'a ByteString, Uuid, i32)>,
+        partitions: impl Iterator<Item = (&'a ByteString, Uuid, i32)>,
     ) -> Result<(), ErrorCode> {
         // OffsetCommit accepts an empty group id for compatibility; TxnOffsetCommit does not.
         if committer.transactional && committer.group.is_empty() {
@@ -296,14 +287,14 @@ impl GroupShard {
             return Err(ErrorCode::GroupIdNotFound);
         }
         if let Some(group) = self.consumers.get(committer.group) {
-            group.check_commit(committer)?;
-            return partitions
-                .try_for_each(|(_, id, index)| group.may_commit(committer, id, index));
+            let epochs = partitions
+                .map(|(_, id, index)| group.assigned_since(committer.member_id, id, index));
+            return group.check_commit(committer, epochs);
         }
         if let Some(group) = self.streams.get(committer.group) {
-            group.check_commit(committer)?;
-            return partitions
-                .try_for_each(|(name, _, index)| group.may_commit(committer, name, index));
+            let epochs = partitions
+                .map(|(name, _, index)| group.assigned_since(committer.member_id, name, index));
+            return group.check_commit(committer, epochs);
         }
         match self.groups.get(committer.group) {
             Some(group) => check_committer(group, committer),

@@ -27,6 +27,7 @@ use crate::machine::{
     CommandContext, LogPosition, LogRecord, Machine, Ticket, coordinator_error, detach,
     detach_bytes,
 };
+use crate::membership::Membership;
 use crate::offsets::{Committed, OffsetKey, Offsets};
 use crate::records::{self, Entry, ReplayError};
 use crate::share::{ShareGroup, ShareGroupChange};
@@ -72,7 +73,7 @@ pub struct GroupShard {
     waiting: usize,
     is_loaded: bool,
     /// The time of the current command or tick, for timers that are scheduled during replay.
-    now: Monotonic,
+    now: Now,
 }
 
 impl Machine for GroupShard {
@@ -99,7 +100,7 @@ impl Machine for GroupShard {
             changed: Uncommitted::default(),
             waiting: 0,
             is_loaded: false,
-            now: Monotonic(0),
+            now: Now { monotonic: Monotonic(0), wall: Timestamp::NONE },
         }
     }
 
@@ -144,7 +145,7 @@ impl Machine for GroupShard {
     }
 
     fn handle(&mut self, ticket: Ticket, command: Command, ctx: &CommandContext) -> Output {
-        self.now = ctx.now.monotonic;
+        self.now = ctx.now;
         self.downgraded_protocols.clear();
         let mut out = Output::default();
         let response = match command {
@@ -218,7 +219,7 @@ impl Machine for GroupShard {
     }
 
     fn tick(&mut self, now: Now) -> Output {
-        self.now = now.monotonic;
+        self.now = now;
         self.downgraded_protocols.clear();
         let mut out = Output::default();
         while out.records.is_empty()
@@ -227,19 +228,13 @@ impl Machine for GroupShard {
         {
             match timer {
                 Timer::Session { group, member } => {
-                    if !self.fence_consumer_member(&group, &member, now, &mut out)
-                        && !self.fence_share_member(&group, &member, now, &mut out)
-                        && !self.fence_streams_member(&group, &member, now, &mut out)
-                    {
-                        self.with_group(&group, now, &mut out, |g, step| {
-                            g.on_session_deadline(step, &member);
-                        });
-                    }
+                    self.fence_member(&group, &member, now, &mut out);
+                    self.with_group(&group, now, &mut out, |g, step| {
+                        g.on_session_deadline(step, &member);
+                    });
                 }
                 Timer::Revocation { group, member } => {
-                    if !self.fence_consumer_member(&group, &member, now, &mut out) {
-                        self.fence_streams_member(&group, &member, now, &mut out);
-                    }
+                    self.fence_member(&group, &member, now, &mut out);
                     if !out.records.is_empty() {
                         // Retry in case the append fails. Replaying the member's removal cancels
                         // this timer, and heartbeats do not postpone it.
@@ -438,6 +433,25 @@ impl GroupShard {
         Some(result)
     }
 
+    /// Removes a consumer, share or streams group member whose session or rebalance timeout expired.
+    fn fence_member(&mut self, id: &ByteString, member: &ByteString, now: Now, out: &mut Output) {
+        if self.consumers.get(id).is_some_and(|g| g.members().contains_key(member)) {
+            self.remove_consumer_members(id, &[member], now, &mut out.records);
+        } else if let Some(group) = self.shares.get(id)
+            && group.members().contains_key(member)
+        {
+            group.remove(id, member, &self.topics.image(), &mut out.records);
+        } else if let Some(group) = self.streams.get(id)
+            && group.members().contains_key(member)
+        {
+            group.remove(id, member, &mut out.records);
+        } else {
+            return;
+        }
+        // Retry in case the append fails. After a successful removal the timer finds no member.
+        self.timers.renew_session(id, member, RETRY_MS, now);
+    }
+
     fn join(&mut self, ticket: Ticket, request: &JoinGroupRequest, ctx: &CommandContext) -> Output {
         let timeouts = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
         if self.is_live_consumer_group(&request.group_id)
@@ -609,7 +623,7 @@ impl GroupShard {
                     group.update(&member, |member| member.protocols = protocols);
                 }
                 if self.is_loaded && group.needs_rebalance() {
-                    self.timers.set(Timer::Rebalance(group.id.clone()), self.now);
+                    self.timers.set(Timer::Rebalance(group.id.clone()), self.now.monotonic);
                 }
                 self.groups.insert(group.id.clone(), group);
             }
@@ -628,12 +642,16 @@ impl GroupShard {
             {
                 self.downgraded_protocols.entry(member.clone()).or_insert(protocols);
             }
-            if self.is_loaded
-                && let Some((member, timeout_ms)) = group.revocation(&change)
-            {
-                self.timers.reset_revocation(&id, member, timeout_ms, self.now);
-            }
+            let reassigned = match &change {
+                // A classic member's rebalance timeout starts and stops with its requests instead.
+                Change::Current(member, Some(_)) if group.is_classic(member) => None,
+                Change::Current(member, _) => Some(member.clone()),
+                _ => None,
+            };
             group.apply(change);
+            if let Some(member) = reassigned.filter(|_| self.is_loaded) {
+                group.reset_rebalance_timeout(&id, &member, &mut self.timers, self.now);
+            }
         } else if change.has_value() {
             self.remove_classic(&id);
             self.consumers.entry(id).or_default().apply(change);
@@ -653,12 +671,14 @@ impl GroupShard {
                 self.ensure_group(&id);
             }
         } else if let Some(group) = self.streams.get_mut(&id) {
-            if self.is_loaded
-                && let Some((member, timeout_ms)) = group.revocation(&change)
-            {
-                self.timers.reset_revocation(&id, member, timeout_ms, self.now);
-            }
+            let reassigned = match &change {
+                streams::Change::Current(member, _) => Some(member.clone()),
+                _ => None,
+            };
             group.apply(change);
+            if let Some(member) = reassigned.filter(|_| self.is_loaded) {
+                group.reset_rebalance_timeout(&id, &member, &mut self.timers, self.now);
+            }
         } else if change.has_value() {
             self.remove_classic(&id);
             self.streams.entry(id).or_default().apply(change);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytestring::ByteString;
 use ottla_protocol::ids::Timestamp;
 
+use crate::membership::Membership;
 use crate::shard::GroupShard;
 
 /// A group's type, state, size and epoch.
@@ -50,11 +51,12 @@ impl GroupShard {
             of(&group.id, "classic", group.state.name(), counts)
         });
         let consumers = self.consumers.iter();
-        let consumers = consumers.map(move |(id, g)| of(id, "consumer", g.state(), g.size()));
+        let consumers =
+            consumers.map(move |(id, g)| of(id, "consumer", g.state(), size_and_epoch(g)));
         let shares = self.shares.iter();
-        let shares = shares.map(move |(id, g)| of(id, "share", g.state(), g.size()));
+        let shares = shares.map(move |(id, g)| of(id, "share", g.state(), size_and_epoch(g)));
         let streams = self.streams.iter();
-        let streams = streams.map(move |(id, g)| of(id, "streams", g.state(), g.size()));
+        let streams = streams.map(move |(id, g)| of(id, "streams", g.state(), size_and_epoch(g)));
         classic.chain(consumers).chain(shares).chain(streams)
     }
 
@@ -88,4 +90,8 @@ impl GroupShard {
         });
         each.collect()
     }
+}
+
+fn size_and_epoch(group: &impl Membership) -> (usize, i32) {
+    (group.members().len(), group.epochs().group)
 }

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
-use ottla_protocol::ids::Monotonic;
+use ottla_protocol::ids::{Monotonic, Now};
+
+use crate::machine::detach;
 
 /// Identifies a timer of a group shard. Each value has at most one deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,26 +123,18 @@ impl<T: Clone + Ord> Timers<T> {
 pub(crate) const RETRY_MS: i64 = 5_000;
 
 impl Timers<Timer> {
-    /// Restarts a member's rebalance timeout, or cancels it if `timeout_ms` is `None`.
-    pub(crate) fn reset_revocation(
+    /// Makes a member's session expire in `millis` milliseconds.
+    pub(crate) fn renew_session(
         &mut self,
         group: &ByteString,
-        id: &ByteString,
-        timeout_ms: Option<i32>,
-        now: Monotonic,
+        member: &ByteString,
+        millis: i64,
+        now: Now,
     ) {
-        let timer = Timer::Revocation { group: group.clone(), member: id.clone() };
-        match timeout_ms {
-            Some(millis) => self.set(timer, now.plus_millis(millis.into())),
-            None => self.cancel(timer),
+        let at = now.monotonic.plus_millis(millis);
+        if !self.postpone(&Timer::Session { group: group.clone(), member: member.clone() }, at) {
+            self.set(Timer::Session { group: detach(group), member: detach(member) }, at);
         }
-    }
-
-    /// Expires a member's session again later, in case the log rejects its removal. If the removal
-    /// is stored, the timer finds no member.
-    pub(crate) fn retry_removal(&mut self, group: &ByteString, id: &ByteString, now: Monotonic) {
-        let timer = Timer::Session { group: group.clone(), member: id.clone() };
-        self.set(timer, now.plus_millis(RETRY_MS));
     }
 }
 

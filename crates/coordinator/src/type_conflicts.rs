@@ -6,6 +6,7 @@
 use bytestring::ByteString;
 
 use crate::machine::{LogRecord, detach};
+use crate::membership::Membership;
 use crate::records;
 use crate::shard::GroupShard;
 
@@ -59,9 +60,9 @@ impl GroupShard {
     fn types_of(&self, id: &str) -> impl Iterator<Item = (GroupType, usize)> {
         let types = [
             self.groups.get(id).map(|group| (GroupType::Classic, group.members.len())),
-            self.consumers.get(id).map(|group| (GroupType::Consumer, group.size().0)),
-            self.streams.get(id).map(|group| (GroupType::Streams, group.size().0)),
-            self.shares.get(id).map(|group| (GroupType::Share, group.size().0)),
+            self.consumers.get(id).map(|group| (GroupType::Consumer, group.members().len())),
+            self.streams.get(id).map(|group| (GroupType::Streams, group.members().len())),
+            self.shares.get(id).map(|group| (GroupType::Share, group.members().len())),
         ];
         types.into_iter().flatten()
     }

@@ -58,8 +58,8 @@ impl ConsumerGroup {
         DescribedGroup {
             group_id: id.clone(),
             group_state: ByteString::from_static(self.state()),
-            group_epoch: self.epoch,
-            assignment_epoch: self.assignment_epoch,
+            group_epoch: self.epochs.group,
+            assignment_epoch: self.epochs.assignment,
             assignor_name: self.preferred_assignor().cloned().unwrap_or_else(|| default.into()),
             members: members.collect(),
             ..Default::default()

@@ -20,7 +20,7 @@ use crate::timers::{RETRY_MS, Timer};
 
 impl GroupShard {
     /// Removes members, and downgrades the group if all remaining members use the classic protocol.
-    pub(super) fn remove_consumer_members(
+    pub(crate) fn remove_consumer_members(
         &self,
         group_id: &ByteString,
         removed: &[&ByteString],
@@ -111,12 +111,12 @@ impl ConsumerGroup {
     /// have any epoch.
     fn is_reconciled(&self, replaced: &ByteString, image: &Image) -> bool {
         let names = subscription::names(self.members.values(), &self.regexes);
-        self.epoch == self.assignment_epoch
+        self.epochs.group == self.epochs.assignment
             && self.metadata_hash == subscription::metadata_hash(image, &names)
             && self.current.iter().all(|(id, current)| {
                 let target = self.targets.get(id).into_iter().flatten();
                 let target = target.flat_map(|(topic, all)| all.iter().map(move |p| (topic, p)));
-                (id == replaced || current.epoch == self.epoch)
+                (id == replaced || current.epoch == self.epochs.group)
                     && partitions(&current.assigned).eq(target)
             })
     }
@@ -151,7 +151,7 @@ impl ConsumerGroup {
             };
             group.add(member_id.clone(), member, &CONSUMER);
         }
-        group.generation = self.epoch;
+        group.generation = self.epochs.group;
         group.state = GroupState::Stable;
         Some(group)
     }

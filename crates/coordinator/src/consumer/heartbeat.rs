@@ -19,15 +19,12 @@ use ottla_protocol::{ErrorCode, Uuid};
 use super::assignor::{Assignor, MemberSpec};
 use super::reconcile::{self, Reconciliation};
 use super::subscription::{self, TopicFilter, TopicLists};
-use super::{
-    Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, ResolvedRegexes,
-    STATIC_LEAVE_EPOCH, records,
-};
+use super::{Assigned, ConsumerGroup, MemberAssignment, Partitions, ResolvedRegexes, records};
 use crate::classic::GroupState;
 use crate::command::Output;
 use crate::config::{ConsumerConfig, GroupTimings};
-use crate::heartbeat::{JOIN_EPOCH, Rejection};
-use crate::machine::{CommandContext, LogRecord, detach};
+use crate::machine::{CommandContext, LogRecord};
+use crate::membership::{JOIN_EPOCH, Membership, Rejection, STATIC_LEAVE_EPOCH, Sender};
 use crate::pattern::{Alphabet, COMPILED_BYTES_MAX, PATTERN_BYTES_MAX, whole_match};
 use crate::shard::{GroupShard, fail_parked_requests};
 use crate::timers::Timer;
@@ -130,14 +127,8 @@ impl GroupShard {
         outcome: &Outcome,
         now: Now,
     ) {
-        let member = &outcome.member_id;
         if let Some(millis) = outcome.session_ms {
-            let session = Timer::Session { group: group.clone(), member: member.clone() };
-            let until = now.monotonic.plus_millis(millis.into());
-            if !self.timers.postpone(&session, until) {
-                let session = Timer::Session { group: detach(group), member: detach(member) };
-                self.timers.set(session, until);
-            }
+            self.timers.renew_session(group, &outcome.member_id, millis.into(), now);
         }
         if let Some(known) = self.consumers.get_mut(group) {
             if outcome.is_refreshed {
@@ -171,8 +162,11 @@ impl GroupShard {
         } else {
             &request.member_id
         };
+        let sender =
+            Sender { member_id, is_classic: heartbeat.classic.is_some(), ..sender(request) };
+        let size_max = self.config.consumer.size_max;
         let stored_id =
-            group.resolve_member_id(heartbeat, member_id, self.config.consumer.size_max)?;
+            group.resolve_member(sender, size_max, || group.owns_only_assigned(request))?;
         let before = stored_id.and_then(|id| group.members.get(id));
         let member = updated_member(heartbeat, before);
         if let Some(text) = subscription::regex(&member)
@@ -209,45 +203,24 @@ impl GroupShard {
     }
 
     fn check_heartbeat(&self, request: &Request, version: i16) -> Result<(), Rejection> {
-        let is_empty =
-            |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
+        let joins = request.member_epoch == JOIN_EPOCH;
+        sender(request)
+            .validate(request.rack_id.as_deref(), version >= MEMBER_ID_FROM || !joins)?;
         let invalid = |message: &str| Err(Rejection::invalid(message));
-        if request.group_id.is_empty() {
-            return invalid("GroupId can't be empty.");
-        }
-        if request.member_id.is_empty()
-            && (version >= MEMBER_ID_FROM || request.member_epoch != JOIN_EPOCH)
-        {
-            return invalid("MemberId can't be empty.");
-        }
-        if is_empty(&request.instance_id) {
-            return invalid("InstanceId can't be empty.");
-        }
-        if is_empty(&request.rack_id) {
-            return invalid("RackId can't be empty.");
-        }
-        match request.member_epoch {
-            JOIN_EPOCH => {
-                if request.rebalance_timeout_ms == -1 {
-                    return invalid("RebalanceTimeoutMs must be provided in first request.");
-                }
-                if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) {
-                    return invalid("TopicPartitions must be empty when (re-)joining.");
-                }
-                if request.subscribed_topic_names.is_none()
-                    && request.subscribed_topic_regex.is_none()
-                {
-                    return invalid(
-                        "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when \
-                         (re-)joining.",
-                    );
-                }
+        if joins {
+            if request.rebalance_timeout_ms == -1 {
+                return invalid("RebalanceTimeoutMs must be provided in first request.");
             }
-            STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
-                return invalid("InstanceId can't be null.");
+            if request.topic_partitions.as_ref().is_none_or(|owned| !owned.is_empty()) {
+                return invalid("TopicPartitions must be empty when (re-)joining.");
             }
-            epoch if epoch < STATIC_LEAVE_EPOCH => return invalid("MemberEpoch is invalid."),
-            _ => {}
+            if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none()
+            {
+                return invalid(
+                    "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when \
+                     (re-)joining.",
+                );
+            }
         }
         let assignors = &self.config.consumer.assignors;
         match &request.server_assignor {
@@ -304,21 +277,20 @@ impl GroupShard {
         let group =
             self.consumers.get(group_id).ok_or_else(|| Rejection::group_not_found(group_id))?;
         let member_id = &request.member_id;
-        group.check_instance(request, member_id)?;
-        let current =
-            group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
-        let current = current.ok_or_else(|| Rejection::unknown_member(group_id, member_id))?;
-        if request.member_epoch == STATIC_LEAVE_EPOCH {
+        group.check_member(sender(request))?;
+        if request.member_epoch == STATIC_LEAVE_EPOCH
+            && let Some(current) = group.current.get(member_id)
+        {
             // The member has stopped consuming, which completes any revocation.
             let (previous, mut assigned) = (current.previous, current.assigned.clone());
             assigned.values_mut().flat_map(BTreeMap::values_mut).for_each(|epoch| *epoch = 0);
-            let away = MemberAssignment {
+            let left = MemberAssignment {
                 epoch: STATIC_LEAVE_EPOCH,
                 previous,
                 assigned,
                 ..Default::default()
             };
-            records.push(records::current(group_id, member_id, &away));
+            records.push(records::current(group_id, member_id, &left));
         } else {
             self.remove_consumer_members(group_id, &[member_id], now, records);
         }
@@ -330,23 +302,6 @@ impl GroupShard {
         Ok(Outcome { response, member_id: member_id.clone(), ..Outcome::default() })
     }
 
-    /// A member was silent too long, or did not give partitions back in time. Returns whether there
-    /// is such a group.
-    pub(crate) fn fence_consumer_member(
-        &mut self,
-        group: &ByteString,
-        member: &ByteString,
-        now: Now,
-        out: &mut Output,
-    ) -> bool {
-        let Some(known) = self.consumers.get(group) else { return false };
-        if known.members.contains_key(member) {
-            self.remove_consumer_members(group, &[member], now, &mut out.records);
-            self.timers.retry_removal(group, member, now.monotonic);
-        }
-        true
-    }
-
     /// After loading, gives each consumer group member a full session timeout, and schedules
     /// rebalance timeouts and pending downgrades.
     pub(crate) fn schedule_consumer_timers(&mut self, now: Now) {
@@ -355,115 +310,22 @@ impl GroupShard {
             if self.needs_downgrade(group) {
                 self.timers.set(Timer::Downgrade(id.clone()), now.monotonic);
             }
-            let times = self.config.consumer.of(&image, id);
-            for (member_id, member) in &group.members {
-                let current = group.current.get(member_id);
-                if current.is_some_and(|current| current.state == MemberState::Unrevoked) {
-                    let timer = Timer::Revocation { group: id.clone(), member: member_id.clone() };
-                    let millis = member.rebalance_timeout_ms.into();
-                    self.timers.set(timer, now.monotonic.plus_millis(millis));
-                }
-                let timer = Timer::Session { group: id.clone(), member: member_id.clone() };
-                let millis = session_timeout_ms(member, times).into();
-                self.timers.set(timer, now.monotonic.plus_millis(millis));
-            }
+            let session_ms = self.config.consumer.of(&image, id).session_ms;
+            group.schedule_timeouts(id, session_ms, &mut self.timers, now);
         }
     }
 }
 
 impl ConsumerGroup {
-    /// The id under which the group knows the requesting member; `None` for a new member. For a
-    /// static member that rejoins, it differs from the id in the request.
-    fn resolve_member_id<'a>(
-        &'a self,
-        heartbeat: &Heartbeat<'_>,
-        member_id: &ByteString,
-        size_max: usize,
-    ) -> Result<Option<&'a ByteString>, Rejection> {
-        let request = heartbeat.request;
-        let joins = request.member_epoch == JOIN_EPOCH;
-        let instance = request.instance_id.as_ref().and_then(|id| self.instances.get(id));
-        if joins && let Some(known) = instance {
-            let epoch = self.current.get(known).map_or(STATIC_LEAVE_EPOCH, |current| current.epoch);
-            // The classic protocol has no request that releases an instance id.
-            let needs_release = heartbeat.classic.is_none() && !self.is_classic(known);
-            if known != member_id && epoch != STATIC_LEAVE_EPOCH && needs_release {
-                let message = format!(
-                    "Static member {member_id} with instance id {} cannot join the group because the \
-                     instance id is owned by member {known}.",
-                    request.instance_id.as_deref().unwrap_or_default()
-                );
-                return Err(Rejection(ErrorCode::UnreleasedInstanceId, message));
-            }
-            return Ok(Some(known));
-        }
-        if !self.has_capacity_for(member_id, request.instance_id.as_ref(), size_max) {
-            return Err(Rejection::group_full(size_max));
-        }
-        self.check_instance(request, member_id)?;
-        match self.members.get_key_value(member_id) {
-            Some((known, _)) if joins => Ok(Some(known)),
-            Some((known, _)) => self.check_epoch(request, known).map(|()| Some(known)),
-            None if !joins => Err(Rejection::unknown_member(&request.group_id, member_id)),
-            None => Ok(None),
-        }
-    }
-
-    /// Whether the group is below its size limit, or already has the member or its instance id.
-    pub(super) fn has_capacity_for(
-        &self,
-        member_id: &str,
-        instance: Option<&ByteString>,
-        size_max: usize,
-    ) -> bool {
-        self.members.len() < size_max
-            || self.members.contains_key(member_id)
-            || instance.is_some_and(|id| self.instances.contains_key(id))
-    }
-
-    /// Whether the instance id, if there is one, is the member's.
-    fn check_instance(&self, request: &Request, member_id: &ByteString) -> Result<(), Rejection> {
-        let Some(instance) = &request.instance_id else { return Ok(()) };
-        match self.instances.get(instance) {
-            Some(known) if known == member_id => Ok(()),
-            Some(known) => {
-                let message = format!(
-                    "Static member {member_id} with instance id {instance} was fenced by member {known}."
-                );
-                Err(Rejection(ErrorCode::FencedInstanceId, message))
-            }
-            None if request.member_epoch == JOIN_EPOCH => Ok(()),
-            None => {
-                let message = format!("Instance id {instance} is unknown.");
-                Err(Rejection(ErrorCode::UnknownMemberId, message))
-            }
-        }
-    }
-
-    fn check_epoch(&self, request: &Request, member_id: &ByteString) -> Result<(), Rejection> {
-        let none = MemberAssignment::default();
-        let current = self.current.get(member_id).unwrap_or(&none);
-        // The answer with the new epoch may have been lost.
-        let owns_only_assigned = || {
-            request.topic_partitions.as_ref().is_some_and(|owned| {
-                owned.iter().all(|topic| {
-                    let has = current.assigned.get(&topic.topic_id);
-                    topic.partitions.iter().all(|p| has.is_some_and(|has| has.contains_key(p)))
-                })
+    /// Whether the heartbeat reports its owned partitions, and all are in the member's assignment.
+    fn owns_only_assigned(&self, request: &Request) -> bool {
+        let Some(current) = self.current.get(&request.member_id) else { return false };
+        request.topic_partitions.as_ref().is_some_and(|owned| {
+            owned.iter().all(|topic| {
+                let assigned = current.assigned.get(&topic.topic_id);
+                topic.partitions.iter().all(|p| assigned.is_some_and(|all| all.contains_key(p)))
             })
-        };
-        let epoch = request.member_epoch;
-        if epoch == current.epoch
-            || (epoch < current.epoch && epoch == current.previous && owns_only_assigned())
-        {
-            return Ok(());
-        }
-        let message = format!(
-            "The member epoch {epoch} does not match the current epoch {}. The member must \
-             abandon its partitions and rejoin.",
-            current.epoch
-        );
-        Err(Rejection(ErrorCode::FencedMemberEpoch, message))
+        })
     }
 
     /// Adds the records that remove members and their unused regexes, and bump the group epoch.
@@ -485,16 +347,26 @@ impl ConsumerGroup {
             is_used
         });
         let hash = subscription::metadata_hash(image, &subscription::names(others(), &regexes));
-        to.push(records::group(group_id, self.epoch.saturating_add(1), hash));
+        to.push(records::group(group_id, self.epochs.bumped(), hash));
         if others().next().is_none() {
             // Reset the assignment timestamp, so that the next member is assigned without delay.
-            to.push(records::assignment(group_id, self.epoch.saturating_add(1), 0));
+            to.push(records::assignment(group_id, self.epochs.bumped(), 0));
         }
     }
 
     /// The server-side assignor that the most members request.
     pub(super) fn preferred_assignor(&self) -> Option<&ByteString> {
         preferred(self.members.values())
+    }
+}
+
+fn sender(request: &Request) -> Sender<'_> {
+    Sender {
+        group_id: &request.group_id,
+        member_id: &request.member_id,
+        instance_id: request.instance_id.as_ref(),
+        epoch: request.member_epoch,
+        is_classic: false,
     }
 }
 
@@ -591,7 +463,7 @@ impl Plan<'_> {
             member_id: self.member_id.clone(),
             session_ms: Some(session_timeout_ms(self.member, times)),
             // The append of a new group epoch may fail, so the next heartbeat must check again.
-            is_refreshed: is_refreshed && epoch == self.group.epoch,
+            is_refreshed: is_refreshed && epoch == self.group.epochs.group,
             is_resolved: is_refreshed && !self.is_refreshed,
         }
     }
@@ -611,16 +483,15 @@ impl Plan<'_> {
                 && subscription::regex(before) == subscription::regex(self.member)
         });
         let mut update = GroupUpdate {
-            epoch: self.group.epoch,
-            assignment_epoch: self.group.assignment_epoch,
+            epoch: self.group.epochs.group,
+            assignment_epoch: self.group.epochs.assignment,
             new_target: None,
             regexes: None,
             is_refreshed: true,
         };
-        let (now, last) = (self.now.wall.0, self.group.assigned_at);
-        let is_due = now < last || now - last >= i64::from(times.assignment_ms);
-        let is_assigning = update.epoch > update.assignment_epoch && is_due;
-        if is_same && self.is_refreshed && before == Some(self.member) && !is_assigning {
+        let is_due =
+            |epoch| self.group.epochs.is_assignment_due(epoch, self.now, times.assignment_ms);
+        if is_same && self.is_refreshed && before == Some(self.member) && !is_due(update.epoch) {
             return update;
         }
         let members = self.members();
@@ -639,15 +510,15 @@ impl Plan<'_> {
             || hash != self.group.metadata_hash
             || assignor != config.assignor(self.group.preferred_assignor())
         {
-            update.epoch = update.epoch.saturating_add(1);
+            update.epoch = self.group.epochs.bumped();
         }
-        if self.is_new || update.epoch != self.group.epoch {
+        if self.is_new || update.epoch != self.group.epochs.group {
             records.push(records::group(self.group_id, update.epoch, hash));
         }
-        if update.epoch > update.assignment_epoch && is_due {
+        if is_due(update.epoch) {
             update.new_target = Some(self.assign(assignor, &members, &resolved, records));
             update.assignment_epoch = update.epoch;
-            records.push(records::assignment(self.group_id, update.epoch, now));
+            records.push(records::assignment(self.group_id, update.epoch, self.now.wall.0));
         }
         GroupUpdate { regexes: Some(resolved), is_refreshed, ..update }
     }

@@ -34,6 +34,7 @@ use crate::classic::{
 };
 use crate::command::{Output, Response};
 use crate::machine::{CommandContext, LogRecord, Ticket, detach};
+use crate::membership::{GroupEpochs, Membership};
 use crate::records::{PROTOCOL_VERSION_MAX, subscription_of};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
@@ -100,12 +101,19 @@ impl GroupShard {
             return Err(ErrorCode::MemberIdRequired);
         }
         if !is_new {
-            group.check_classic_instance(id, request.group_instance_id.as_ref())?;
+            group
+                .check_instance(id, request.group_instance_id.as_ref())
+                .map_err(|rejection| rejection.0)?;
         }
         let subscription = subscription_of(&first.metadata).ok_or(inconsistent)?;
         if let Some(response) = self.downgrade_on_join(request, id, ctx, records) {
             self.downgraded_protocols.insert(detach(id), copy_protocols(&request.protocols));
-            self.renew_classic_session(&request.group_id, id, request.session_timeout_ms, ctx.now);
+            self.timers.renew_session(
+                &request.group_id,
+                id,
+                request.session_timeout_ms.into(),
+                ctx.now,
+            );
             return Ok(response);
         }
         let image = self.topics.image();
@@ -129,12 +137,12 @@ impl GroupShard {
         let filter = TopicFilter::default();
         let heartbeat =
             Heartbeat { request: &heartbeat, filter: &filter, ctx, classic: Some(classic) };
-        let step = self.join_or_update(&heartbeat, records).map_err(|rejection| rejection.0)?;
-        self.after_consumer_heartbeat(&request.group_id, &step, ctx.now);
+        let outcome = self.join_or_update(&heartbeat, records).map_err(|rejection| rejection.0)?;
+        self.after_consumer_heartbeat(&request.group_id, &outcome, ctx.now);
         let sync_by = ctx.now.monotonic.plus_millis(heartbeat.request.rebalance_timeout_ms.into());
         self.timers.set(revocation(&request.group_id, id), sync_by);
         Ok(JoinGroupResponse {
-            generation_id: step.response.member_epoch,
+            generation_id: outcome.response.member_epoch,
             protocol_type: Some(CONSUMER),
             protocol_name: Some(first.name.clone()),
             member_id: id.clone(),
@@ -160,7 +168,8 @@ impl GroupShard {
                 {
                     return Err(ErrorCode::InconsistentGroupProtocol);
                 }
-                if member.epoch < group.assignment_epoch && member.state != MemberState::Unrevoked {
+                if member.epoch < group.epochs.assignment && member.state != MemberState::Unrevoked
+                {
                     return Err(ErrorCode::RebalanceInProgress);
                 }
                 let assignment =
@@ -170,7 +179,12 @@ impl GroupShard {
         match result {
             Err(error) => SyncGroupResponse { error_code: error.code(), ..Default::default() },
             Ok((assignment, protocol_name, session_ms)) => {
-                self.renew_classic_session(&request.group_id, &request.member_id, session_ms, now);
+                self.timers.renew_session(
+                    &request.group_id,
+                    &request.member_id,
+                    session_ms.into(),
+                    now,
+                );
                 self.timers.cancel(revocation(&request.group_id, &request.member_id));
                 let protocol_type = Some(CONSUMER);
                 SyncGroupResponse { protocol_type, protocol_name, assignment, ..Default::default() }
@@ -191,7 +205,7 @@ impl GroupShard {
         let (session_ms, rebalance_ms, must_rejoin) = match found {
             Err(error) => return error,
             Ok((group, member, classic)) => {
-                let must_rejoin = member.epoch < group.assignment_epoch
+                let must_rejoin = member.epoch < group.epochs.assignment
                     || match member.state {
                         MemberState::Stable => false,
                         MemberState::Unrevoked => true,
@@ -201,7 +215,7 @@ impl GroupShard {
                 (classic.session_timeout_ms, rebalance_ms, must_rejoin)
             }
         };
-        self.renew_classic_session(group_id, id, session_ms, now);
+        self.timers.renew_session(group_id, id, session_ms.into(), now);
         if !must_rejoin {
             return ErrorCode::None;
         }
@@ -256,7 +270,8 @@ impl GroupShard {
             return None;
         }
         let (image, id, epoch) = (self.topics.image(), &classic.id, classic.generation);
-        let mut group = ConsumerGroup { epoch, assignment_epoch: epoch, ..Default::default() };
+        let epochs = GroupEpochs { group: epoch, assignment: epoch, assigned_at: 0 };
+        let mut group = ConsumerGroup { epochs, ..Default::default() };
         let mut currents = Vec::new();
         for (member_id, member) in &classic.members {
             let value = upgraded_member(member, classic.protocol.as_ref())?;
@@ -297,17 +312,6 @@ impl GroupShard {
         Some(group)
     }
 
-    fn renew_classic_session(
-        &mut self,
-        group: &ByteString,
-        id: &ByteString,
-        session_ms: i32,
-        now: Now,
-    ) {
-        let timer = Timer::Session { group: detach(group), member: detach(id) };
-        self.timers.set(timer, now.monotonic.plus_millis(session_ms.into()));
-    }
-
     /// Finds a classic-protocol member of a consumer group, and validates its generation.
     fn classic_member(
         &self,
@@ -317,7 +321,7 @@ impl GroupShard {
         generation: i32,
     ) -> Result<(&ConsumerGroup, &MemberAssignment, &ClassicMemberMetadata), ErrorCode> {
         let group = self.consumers.get(group_id).ok_or(ErrorCode::UnknownMemberId)?;
-        group.check_classic_instance(id, instance)?;
+        group.check_instance(id, instance).map_err(|rejection| rejection.0)?;
         let classic = group.members.get(id).and_then(|m| m.classic_member_metadata.as_ref());
         let (Some(classic), Some(current)) = (classic, group.current.get(id)) else {
             return Err(ErrorCode::UnknownMemberId);
@@ -330,19 +334,6 @@ impl GroupShard {
 }
 
 impl ConsumerGroup {
-    /// Checks that the instance id of a classic request, if any, belongs to the member.
-    fn check_classic_instance(
-        &self,
-        id: &ByteString,
-        instance: Option<&ByteString>,
-    ) -> Result<(), ErrorCode> {
-        match instance.map(|instance| self.instances.get(instance)) {
-            Some(None) => Err(ErrorCode::UnknownMemberId),
-            Some(Some(known)) if known != id => Err(ErrorCode::FencedInstanceId),
-            _ => Ok(()),
-        }
-    }
-
     /// Whether the request has a protocol that all classic members of the group support.
     fn shares_protocol(&self, request: &JoinGroupRequest) -> bool {
         let others: Vec<&ClassicMemberMetadata> = self

@@ -16,9 +16,9 @@ mod subscription;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::ConsumerGroupMemberMetadataValue;
-use ottla_protocol::{ErrorCode, Uuid};
 
 pub use assignor::Assignor;
 pub(crate) use assignor::MemberSpec;
@@ -28,9 +28,8 @@ pub use subscription::TopicFilter;
 pub(crate) use subscription::metadata_hash;
 
 use crate::classic::Protocols;
-use crate::commit::Committer;
-use crate::heartbeat::{INITIAL_GROUP_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::machine::LogRecord;
+use crate::membership::{GroupEpochs, MemberState, Membership, Progress};
 
 /// Partition indexes by topic id.
 pub(crate) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
@@ -40,16 +39,11 @@ pub(crate) type Assigned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 pub(crate) type ResolvedRegexes = BTreeMap<ByteString, Vec<ByteString>>;
 
 /// A group of the consumer protocol.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
-    /// Grows with each change that calls for new targets.
-    epoch: i32,
-    /// Of the topics that it reads.
+    epochs: GroupEpochs,
+    /// The hash of the subscribed topics' metadata at the current group epoch.
     metadata_hash: i64,
-    /// The epoch for which the targets were computed.
-    assignment_epoch: i32,
-    /// When that was, in milliseconds since 1970; 0: the next targets need not wait.
-    assigned_at: i64,
     members: BTreeMap<ByteString, ConsumerGroupMemberMetadataValue>,
     targets: BTreeMap<ByteString, Partitions>,
     current: BTreeMap<ByteString, MemberAssignment>,
@@ -58,31 +52,10 @@ pub(crate) struct ConsumerGroup {
     owners: BTreeMap<(Uuid, i32), ByteString>,
     /// Member ids by instance id.
     instances: BTreeMap<ByteString, ByteString>,
-    /// Which metadata the group was last compared with; not stored.
+    /// The version of the metadata image that the group was last checked against. Not persisted.
     refreshed_image: u64,
     /// When the group's regexes were last resolved. Not persisted.
     resolved: Monotonic,
-}
-
-/// A member's progress in reconciling with its target assignment (KIP-848).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum MemberState {
-    #[default]
-    Stable = 0,
-    /// It has to give partitions back.
-    Unrevoked = 1,
-    /// Others have yet to give back partitions that it is to have.
-    Unreleased = 2,
-}
-
-impl MemberState {
-    fn from_number(number: i8) -> Self {
-        match number {
-            1 => Self::Unrevoked,
-            2 => Self::Unreleased,
-            _ => Self::Stable,
-        }
-    }
 }
 
 /// A member's current assignment, with its epochs and reconciliation state.
@@ -98,57 +71,47 @@ pub(crate) struct MemberAssignment {
     revoking: Assigned,
 }
 
-impl Default for ConsumerGroup {
-    fn default() -> Self {
-        Self {
-            epoch: INITIAL_GROUP_EPOCH,
-            metadata_hash: 0,
-            assignment_epoch: INITIAL_GROUP_EPOCH,
-            assigned_at: 0,
-            members: BTreeMap::new(),
-            targets: BTreeMap::new(),
-            current: BTreeMap::new(),
-            regexes: BTreeMap::new(),
-            owners: BTreeMap::new(),
-            instances: BTreeMap::new(),
-            refreshed_image: 0,
-            resolved: Monotonic(0),
-        }
+impl Membership for ConsumerGroup {
+    type Member = ConsumerGroupMemberMetadataValue;
+    const FENCED_ADVICE: &str = "abandon its partitions and rejoin";
+
+    fn members(&self) -> &BTreeMap<ByteString, Self::Member> {
+        &self.members
+    }
+
+    fn epochs(&self) -> GroupEpochs {
+        self.epochs
+    }
+
+    fn progress(&self, member_id: &str) -> Option<Progress> {
+        let MemberAssignment { epoch, previous, state, .. } = *self.current.get(member_id)?;
+        Some(Progress { epoch, previous, state })
+    }
+
+    fn rebalance_timeout_ms(&self, member_id: &str) -> Option<i32> {
+        Some(self.members.get(member_id)?.rebalance_timeout_ms)
+    }
+
+    fn static_member(&self, instance_id: &str) -> Option<&ByteString> {
+        self.instances.get(instance_id)
+    }
+
+    fn classic_session_ms(&self, member_id: &str) -> Option<i32> {
+        Some(self.members.get(member_id)?.classic_member_metadata.as_ref()?.session_timeout_ms)
     }
 }
 
 impl ConsumerGroup {
-    /// How many are in it, and its epoch.
-    pub(crate) fn size(&self) -> (usize, i32) {
-        (self.members.len(), self.epoch)
-    }
-
-    /// The member whose rebalance timeout a record restarts (with the milliseconds) or stops.
-    /// A classic member's timeout starts and stops with its requests instead.
-    pub(crate) fn revocation<'a>(
-        &self,
-        change: &'a Change,
-    ) -> Option<(&'a ByteString, Option<i32>)> {
-        match change {
-            Change::Current(id, None) => Some((id, None)),
-            Change::Current(id, Some(current)) if !self.is_classic(id) => {
-                let timeout_ms = self.members.get(id)?.rebalance_timeout_ms;
-                Some((id, (current.state == MemberState::Unrevoked).then_some(timeout_ms)))
-            }
-            _ => None,
-        }
-    }
-
     /// Replays one of the group's records.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
             Change::Group(Some(value)) => {
-                self.epoch = value.epoch;
+                self.epochs.group = value.epoch;
                 self.metadata_hash = value.metadata_hash;
             }
             Change::Assignment(Some(value)) => {
-                self.assignment_epoch = value.assignment_epoch;
-                self.assigned_at = value.assignment_timestamp;
+                self.epochs.assignment = value.assignment_epoch;
+                self.epochs.assigned_at = value.assignment_timestamp;
             }
             Change::Group(None) | Change::Assignment(None) => {}
             Change::Member(id, value) => self.apply_member(id, value.map(|value| *value)),
@@ -203,26 +166,9 @@ impl ConsumerGroup {
         members.chain(regexes).chain(group_tombstones(id)).collect()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
     /// The group's state, as ListGroups and ConsumerGroupDescribe report it (KIP-848).
     pub(crate) fn state(&self) -> &'static str {
-        let is_stable = |id: &ByteString| {
-            self.current.get(id).is_some_and(|current| {
-                current.state == MemberState::Stable && current.epoch == self.assignment_epoch
-            })
-        };
-        if self.members.is_empty() {
-            "Empty"
-        } else if self.epoch > self.assignment_epoch {
-            "Assigning"
-        } else if self.members.keys().all(is_stable) {
-            "Stable"
-        } else {
-            "Reconciling"
-        }
+        self.reconciliation_state()
     }
 
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
@@ -230,42 +176,16 @@ impl ConsumerGroup {
         names.chain(self.regexes.values().flatten()).any(|name| *name == topic)
     }
 
-    /// Whether a commit may go on; [`ConsumerGroup::may_commit`] has the last word on each
-    /// partition.
-    pub(crate) fn check_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
-        if (committer.generation < 0 && self.members.is_empty())
-            || committer.is_anonymous_producer()
-        {
-            return Ok(());
-        }
-        let current = self.current.get(committer.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        if !self.is_classic(committer.member_id) {
-            committer.check_epoch_version()?;
-        }
-        if committer.generation > current.epoch { Err(self.stale(committer)) } else { Ok(()) }
-    }
-
-    /// A member that has not heard of its new epoch commits what it has had since then.
-    pub(crate) fn may_commit(
+    /// The epoch in which a member got a partition; `None` if the member does not own it.
+    pub(crate) fn assigned_since(
         &self,
-        committer: &Committer<'_>,
+        member_id: &str,
         topic: Uuid,
         partition: i32,
-    ) -> Result<(), ErrorCode> {
-        let Some(current) = self.current.get(committer.member_id) else { return Ok(()) };
+    ) -> Option<i32> {
+        let current = self.current.get(member_id)?;
         let epoch = |assigned: &Assigned| assigned.get(&topic)?.get(&partition).copied();
-        let since = epoch(&current.assigned).or_else(|| epoch(&current.revoking));
-        if committer.generation == current.epoch
-            || since.is_some_and(|since| committer.generation >= since)
-        {
-            Ok(())
-        } else {
-            Err(self.stale(committer))
-        }
-    }
-
-    pub(crate) fn member_epoch(&self, member: &str) -> Option<i32> {
-        self.current.get(member).map(|current| current.epoch)
+        epoch(&current.assigned).or_else(|| epoch(&current.revoking))
     }
 
     /// The protocols of a classic member. If it repeated a name, the first entry counts.
@@ -274,18 +194,5 @@ impl ConsumerGroup {
         let mut seen = BTreeSet::new();
         let distinct = classic.supported_protocols.iter().filter(|p| seen.insert(&p.name));
         Some(distinct.map(|p| (p.name.clone(), p.metadata.clone())).collect())
-    }
-
-    /// Whether a member speaks the classic protocol.
-    pub(crate) fn is_classic(&self, member: &str) -> bool {
-        self.members.get(member).is_some_and(|member| member.classic_member_metadata.is_some())
-    }
-
-    fn stale(&self, committer: &Committer<'_>) -> ErrorCode {
-        if self.is_classic(committer.member_id) {
-            ErrorCode::IllegalGeneration
-        } else {
-            committer.stale_epoch()
-        }
     }
 }

@@ -60,8 +60,8 @@ impl StreamsGroup {
         r::DescribedGroup {
             group_id: id.clone(),
             group_state: ByteString::from_static(self.state()),
-            group_epoch: self.epoch,
-            assignment_epoch: self.assignment_epoch,
+            group_epoch: self.epochs.group,
+            assignment_epoch: self.epochs.assignment,
             topology: self.topology.as_ref().map(|topology| described(topology, image)),
             members: members.collect(),
             assignor_name: Some(ASSIGNOR),

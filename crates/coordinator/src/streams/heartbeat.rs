@@ -23,17 +23,14 @@ use ottla_protocol::messages::{
 use super::assignor::{MemberSpec, assign};
 use super::reconcile::collect;
 use super::topology::{self, ConfiguredTopology};
-use super::validation::{check, check_inputs, check_tasks};
-use super::{
-    Assignment, Change, MemberAssignment, MemberState, STATIC_LEAVE_EPOCH, StreamsGroup,
-    TaskOffsets, Tasks, records,
-};
+use super::validation::{check, check_inputs, check_tasks, sender};
+use super::{Assignment, Change, MemberAssignment, StreamsGroup, TaskOffsets, Tasks, records};
 use crate::classic::GroupState;
 use crate::command::Output;
 use crate::config::StreamsSettings;
 use crate::consumer::metadata_hash;
-use crate::heartbeat::{JOIN_EPOCH, Rejection};
 use crate::machine::{CommandContext, LogRecord, detach};
+use crate::membership::{JOIN_EPOCH, Membership, Rejection, STATIC_LEAVE_EPOCH};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
@@ -90,13 +87,12 @@ impl GroupShard {
 
     fn after_streams_heartbeat(&mut self, request: &Request, outcome: &Outcome, now: Now) {
         let (group, member) = (detach(&request.group_id), detach(&request.member_id));
-        let at = |millis: i32| now.monotonic.plus_millis(millis.into());
         if let Some(millis) = outcome.session_ms {
-            let session = Timer::Session { group: group.clone(), member: member.clone() };
-            self.timers.set(session, at(millis));
+            self.timers.renew_session(&group, &member, millis.into(), now);
         }
         if let Some(millis) = outcome.delay_ms {
-            self.timers.set_if_absent(Timer::InitialRebalanceDelay(group.clone()), at(millis));
+            let at = now.monotonic.plus_millis(millis.into());
+            self.timers.set_if_absent(Timer::InitialRebalanceDelay(group.clone()), at);
         }
         let reported = (request.task_offsets.as_deref(), request.task_end_offsets.as_deref());
         self.joining_offsets = (request.member_epoch >= JOIN_EPOCH && reported != (None, None))
@@ -144,7 +140,7 @@ impl GroupShard {
                 &fresh
             }
         };
-        let stored_id = group.resolve_member_id(request, self.config.streams.size_max)?;
+        let stored_id = group.resolve_sender(request, self.config.streams.size_max)?;
         let before = stored_id.and_then(|id| group.members.get(id));
         let given = request.topology.as_ref().map(topology::stored);
         if let (Some(given), Some(known)) = (&given, &group.topology)
@@ -219,20 +215,19 @@ impl GroupShard {
         let (group_id, member_id) = (&request.group_id, &request.member_id);
         let group =
             self.streams.get(group_id).ok_or_else(|| Rejection::group_not_found(group_id))?;
-        group.check_instance(request)?;
-        let current =
-            group.current.get(member_id).filter(|_| group.members.contains_key(member_id));
-        let current = current.ok_or_else(|| Rejection::unknown_member(group_id, member_id))?;
-        if request.member_epoch == STATIC_LEAVE_EPOCH {
+        group.check_member(sender(request))?;
+        if request.member_epoch == STATIC_LEAVE_EPOCH
+            && let Some(current) = group.current.get(member_id)
+        {
             // The member has closed its tasks, which completes any revocation.
             let (previous, assigned) = (current.previous, current.assigned.clone());
-            let away = MemberAssignment {
+            let left = MemberAssignment {
                 epoch: STATIC_LEAVE_EPOCH,
                 previous,
                 assigned,
                 ..Default::default()
             };
-            records.push(records::current(group_id, member_id, &away));
+            records.push(records::current(group_id, member_id, &left));
         } else {
             group.remove(group_id, member_id, records);
         }
@@ -252,7 +247,7 @@ impl GroupShard {
         let image = self.topics.image();
         let configured = topology::configure(&image, topology);
         let settings = self.config.streams.of(&image, id);
-        if group.epoch > group.assignment_epoch && !group.members.is_empty() {
+        if group.epochs.is_assigning() && !group.members.is_empty() {
             let members = group.members.iter().collect();
             let targets =
                 group.targets_of(&members, topology, &configured, settings.standbys, None);
@@ -261,7 +256,7 @@ impl GroupShard {
                     out.records.push(records::target(id, member, target));
                 }
             }
-            out.records.push(records::targets(id, group.epoch, now.wall.0));
+            out.records.push(records::targets(id, group.epochs.group, now.wall.0));
         }
     }
 
@@ -275,41 +270,14 @@ impl GroupShard {
         }
     }
 
-    /// A member was silent too long, or did not give tasks back in time. Returns whether there is
-    /// such a group.
-    pub(crate) fn fence_streams_member(
-        &mut self,
-        group: &ByteString,
-        member: &ByteString,
-        now: Now,
-        out: &mut Output,
-    ) -> bool {
-        let Some(known) = self.streams.get(group) else { return false };
-        if known.members.contains_key(member) {
-            known.remove(group, member, &mut out.records);
-            self.timers.retry_removal(group, member, now.monotonic);
-        }
-        true
-    }
-
     /// After loading, gives each streams group member a full session timeout, and schedules
     /// rebalance timeouts and pending target assignments.
     pub(crate) fn schedule_streams_timers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.streams {
             let settings = self.config.streams.of(&image, id);
-            for (member_id, member) in &group.members {
-                let (group_id, id) = (id.clone(), member_id.clone());
-                let current = group.current.get(member_id);
-                if current.is_some_and(|current| current.state == MemberState::Unrevoked) {
-                    let timer = Timer::Revocation { group: group_id.clone(), member: id.clone() };
-                    let millis = member.rebalance_timeout_ms.into();
-                    self.timers.set(timer, now.monotonic.plus_millis(millis));
-                }
-                let timer = Timer::Session { group: group_id, member: id };
-                self.timers.set(timer, now.monotonic.plus_millis(settings.times.session_ms.into()));
-            }
-            if group.epoch > group.assignment_epoch && !group.members.is_empty() {
+            group.schedule_timeouts(id, settings.times.session_ms, &mut self.timers, now);
+            if group.epochs.is_assigning() && !group.members.is_empty() {
                 self.timers.set(Timer::InitialRebalanceDelay(id.clone()), now.monotonic);
             }
         }
@@ -357,77 +325,29 @@ fn updated_member(request: &Request, before: Option<&Member>, ctx: &CommandConte
 }
 
 impl StreamsGroup {
-    fn known_instance(&self, request: &Request) -> Option<&ByteString> {
-        let instance = request.instance_id.as_ref()?;
-        let mut members = self.members.iter();
-        members.find(|(_, member)| member.instance_id.as_ref() == Some(instance)).map(|(id, _)| id)
-    }
-
-    /// Whether the instance id, if there is one, is the member's.
-    fn check_instance(&self, request: &Request) -> Result<(), Rejection> {
-        match self.known_instance(request) {
-            Some(known) if *known != request.member_id => {
-                let message = format!("The static member was fenced by member {known}.");
-                Err(Rejection(ErrorCode::FencedInstanceId, message))
-            }
-            None if request.instance_id.is_some() && request.member_epoch != JOIN_EPOCH => {
-                let instance = request.instance_id.as_deref().unwrap_or_default();
-                Err(Rejection(
-                    ErrorCode::UnknownMemberId,
-                    format!("Instance id {instance} is unknown."),
-                ))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// The id under which the group knows the requesting member; `None` for a new member.
-    fn resolve_member_id(
+    /// Validates the sender of a heartbeat; see [`Membership::resolve_member`].
+    fn resolve_sender(
         &self,
         request: &Request,
         size_max: usize,
     ) -> Result<Option<&ByteString>, Rejection> {
-        let joins = request.member_epoch == JOIN_EPOCH;
-        if joins && let Some(known) = self.known_instance(request) {
-            let epoch = self.current.get(known).map_or(STATIC_LEAVE_EPOCH, |current| current.epoch);
-            if *known != request.member_id && epoch != STATIC_LEAVE_EPOCH {
-                let message = format!("The instance id is owned by member {known}.");
-                return Err(Rejection(ErrorCode::UnreleasedInstanceId, message));
-            }
-            return Ok(Some(known));
-        }
-        self.check_instance(request)?;
-        let Some((known, _)) = self.members.get_key_value(&request.member_id) else {
-            if !joins {
-                return Err(Rejection::unknown_member(&request.group_id, &request.member_id));
-            } else if self.members.len() >= size_max {
-                return Err(Rejection::group_full(size_max));
-            }
-            return Ok(None);
-        };
-        let current = self.current.get(known).cloned().unwrap_or_default();
-        let epoch = request.member_epoch;
-        // The answer with the new epoch may have been lost.
-        let owns_only_assigned =
-            || owned(request).is_some_and(|owned| current.assigned.includes(&owned));
-        if joins
-            || epoch == current.epoch
-            || (epoch < current.epoch && epoch == current.previous && owns_only_assigned())
-        {
-            return Ok(Some(known));
-        }
-        let message = format!(
-            "The member epoch {epoch} does not match the current epoch {}. The member must \
-             abandon its tasks and rejoin.",
-            current.epoch
-        );
-        Err(Rejection(ErrorCode::FencedMemberEpoch, message))
+        // As in Kafka, only a joining member is checked against a streams group's size limit.
+        let size_max = if request.member_epoch == JOIN_EPOCH { size_max } else { usize::MAX };
+        self.resolve_member(sender(request), size_max, || {
+            let both = self.current.get(&request.member_id).zip(owned(request));
+            both.is_some_and(|(current, owned)| current.assigned.includes(&owned))
+        })
     }
 
     /// Adds the records that remove a member and bump the group epoch.
-    fn remove(&self, group_id: &ByteString, member_id: &ByteString, to: &mut Vec<LogRecord>) {
+    pub(crate) fn remove(
+        &self,
+        group_id: &ByteString,
+        member_id: &ByteString,
+        to: &mut Vec<LogRecord>,
+    ) {
         to.extend(records::member_tombstones(group_id, member_id));
-        let epoch = self.epoch.saturating_add(1);
+        let epoch = self.epochs.bumped();
         to.push(records::group(
             group_id,
             epoch,
@@ -515,23 +435,22 @@ impl Heartbeat<'_> {
             }
         });
         let standbys_changed = group.standbys != Some(settings.standbys);
-        let mut epoch = group.epoch;
+        let mut epoch = group.epochs.group;
         let is_outdated =
             !self.is_refreshed && (hash, validated) != (group.metadata_hash, group.validated);
         if is_changed || standbys_changed || is_outdated {
-            epoch = epoch.saturating_add(1);
+            epoch = group.epochs.bumped();
             to.push(records::group(group_id, epoch, (hash, validated), Some(settings.standbys)));
         }
         let is_first = group.members.is_empty() && settings.initial_delay_ms > 0;
-        let (now, last) = (self.now.wall.0, group.assigned_at);
-        let is_due = now < last || now - last >= i64::from(settings.times.assignment_ms);
+        let is_due = group.epochs.is_assignment_due(epoch, self.now, settings.times.assignment_ms);
         let is_delayed = is_first || self.is_delayed;
-        let mut assignment_epoch = group.assignment_epoch;
+        let mut assignment_epoch = group.epochs.assignment;
         let mut own = None;
-        if epoch > assignment_epoch && is_due && !is_delayed {
+        if is_due && !is_delayed {
             assignment_epoch = epoch;
             own = self.assign(&configured, to);
-            to.push(records::targets(group_id, epoch, now));
+            to.push(records::targets(group_id, epoch, self.now.wall.0));
         }
         let none = Assignment::default();
         let target_before = self.stored_id.and_then(|id| group.targets.get(id));
@@ -565,7 +484,7 @@ impl Heartbeat<'_> {
             to_create: configured.to_create,
             session_ms: Some(settings.times.session_ms),
             delay_ms: is_first.then_some(settings.initial_delay_ms),
-            is_refreshed: epoch == group.epoch,
+            is_refreshed: epoch == group.epochs.group,
             endpoints_changed,
         }
     }

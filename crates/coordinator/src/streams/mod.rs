@@ -16,16 +16,14 @@ mod validation;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
-use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{StreamsGroupMemberMetadataValue, StreamsGroupTopologyValue};
 
 pub(crate) use describe::describe_error;
 pub(crate) use heartbeat::heartbeat_error;
 pub(crate) use records::{Change, change, group_tombstones};
 
-use crate::commit::Committer;
-use crate::heartbeat::{INITIAL_GROUP_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::machine::LogRecord;
+use crate::membership::{GroupEpochs, MemberState, Membership, Progress};
 
 /// A set of tasks: partition indexes by subtopology id.
 pub(crate) type Tasks = BTreeMap<ByteString, BTreeSet<i32>>;
@@ -50,27 +48,6 @@ impl Assignment {
     fn has(&self, subtopology: &str, partition: i32) -> bool {
         self.runs(subtopology, partition)
             || self.standby.get(subtopology).is_some_and(|p| p.contains(&partition))
-    }
-}
-
-/// A member's progress in reconciling with its target assignment (KIP-1071).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum MemberState {
-    #[default]
-    Stable = 1,
-    /// It has to give tasks back.
-    Unrevoked = 2,
-    /// Others have yet to give back tasks that it is to have.
-    Unreleased = 3,
-}
-
-impl MemberState {
-    fn from_number(number: i8) -> Self {
-        match number {
-            2 => Self::Unrevoked,
-            3 => Self::Unreleased,
-            _ => Self::Stable,
-        }
     }
 }
 
@@ -99,7 +76,8 @@ impl MemberAssignment {
 /// A streams group's topology, members and task assignments.
 #[derive(Debug)]
 pub(crate) struct StreamsGroup {
-    epoch: i32,
+    epochs: GroupEpochs,
+    /// The hash of the subscribed topics' metadata at the current group epoch.
     metadata_hash: i64,
     /// The topology epoch that was validated against the cluster's topics; -1 if they are not
     /// ready.
@@ -107,9 +85,6 @@ pub(crate) struct StreamsGroup {
     /// The value of `streams.num.standby.replicas` at the current group epoch, if it was stored.
     standbys: Option<usize>,
     topology: Option<StreamsGroupTopologyValue>,
-    assignment_epoch: i32,
-    /// When the targets were computed, in milliseconds since 1970; 0: the next ones need not wait.
-    assigned_at: i64,
     members: BTreeMap<ByteString, StreamsGroupMemberMetadataValue>,
     targets: BTreeMap<ByteString, Assignment>,
     current: BTreeMap<ByteString, MemberAssignment>,
@@ -120,7 +95,7 @@ pub(crate) struct StreamsGroup {
 /// Group state that is not stored in the log, and is lost when the coordinator moves.
 #[derive(Debug, Default)]
 struct TransientState {
-    /// Which metadata the group was last compared with.
+    /// The version of the metadata image that the group was last checked against. Not persisted.
     refreshed_image: u64,
     /// The endpoint information epoch, which increases when an endpoint or its tasks change.
     endpoint_epoch: i32,
@@ -139,13 +114,11 @@ pub(crate) struct TaskOffsets {
 impl Default for StreamsGroup {
     fn default() -> Self {
         Self {
-            epoch: INITIAL_GROUP_EPOCH,
+            epochs: GroupEpochs::default(),
             metadata_hash: 0,
             validated: -1,
             standbys: None,
             topology: None,
-            assignment_epoch: INITIAL_GROUP_EPOCH,
-            assigned_at: 0,
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
             current: BTreeMap::new(),
@@ -154,39 +127,46 @@ impl Default for StreamsGroup {
     }
 }
 
+impl Membership for StreamsGroup {
+    type Member = StreamsGroupMemberMetadataValue;
+    const FENCED_ADVICE: &str = "abandon its tasks and rejoin";
+
+    fn members(&self) -> &BTreeMap<ByteString, Self::Member> {
+        &self.members
+    }
+
+    fn epochs(&self) -> GroupEpochs {
+        self.epochs
+    }
+
+    fn progress(&self, member_id: &str) -> Option<Progress> {
+        let MemberAssignment { epoch, previous, state, .. } = *self.current.get(member_id)?;
+        Some(Progress { epoch, previous, state })
+    }
+
+    fn rebalance_timeout_ms(&self, member_id: &str) -> Option<i32> {
+        Some(self.members.get(member_id)?.rebalance_timeout_ms)
+    }
+
+    fn static_member(&self, instance_id: &str) -> Option<&ByteString> {
+        let mut members = self.members.iter();
+        Some(members.find(|(_, member)| member.instance_id.as_deref() == Some(instance_id))?.0)
+    }
+}
+
 impl StreamsGroup {
-    /// How many are in it, and its epoch.
-    pub(crate) fn size(&self) -> (usize, i32) {
-        (self.members.len(), self.epoch)
-    }
-
-    /// The member whose rebalance timeout a record restarts (with the milliseconds) or stops.
-    pub(crate) fn revocation<'a>(
-        &self,
-        change: &'a Change,
-    ) -> Option<(&'a ByteString, Option<i32>)> {
-        match change {
-            Change::Current(id, None) => Some((id, None)),
-            Change::Current(id, Some(current)) => {
-                let timeout_ms = self.members.get(id)?.rebalance_timeout_ms;
-                Some((id, (current.state == MemberState::Unrevoked).then_some(timeout_ms)))
-            }
-            _ => None,
-        }
-    }
-
     /// Replays one of the group's records.
     pub(crate) fn apply(&mut self, change: Change) {
         match change {
             Change::Group(Some(value)) => {
-                (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash);
+                (self.epochs.group, self.metadata_hash) = (value.epoch, value.metadata_hash);
                 self.validated = value.validated_topology_epoch;
                 self.standbys = records::standbys(&value);
             }
             Change::Topology(Some(value)) => self.topology = Some(value),
             Change::Targets(Some(value)) => {
-                self.assignment_epoch = value.assignment_epoch;
-                self.assigned_at = value.assignment_timestamp;
+                self.epochs.assignment = value.assignment_epoch;
+                self.epochs.assigned_at = value.assignment_timestamp;
             }
             Change::Group(None) | Change::Topology(None) | Change::Targets(None) => {}
             Change::Member(id, Some(value)) => drop(self.members.insert(id, value)),
@@ -210,27 +190,12 @@ impl StreamsGroup {
         members.chain(group_tombstones(id)).collect()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
     /// The group's state, as ListGroups and StreamsGroupDescribe report it (KIP-1071).
     pub(crate) fn state(&self) -> &'static str {
-        let is_stable = |id: &ByteString| {
-            self.current.get(id).is_some_and(|current| {
-                current.state == MemberState::Stable && current.epoch == self.assignment_epoch
-            })
-        };
-        if self.members.is_empty() {
-            "Empty"
-        } else if self.validated < 0 {
+        if self.validated < 0 && !self.is_empty() {
             "NotReady"
-        } else if self.epoch > self.assignment_epoch {
-            "Assigning"
-        } else if self.members.keys().all(is_stable) {
-            "Stable"
         } else {
-            "Reconciling"
+            self.reconciliation_state()
         }
     }
 
@@ -241,47 +206,17 @@ impl StreamsGroup {
         })
     }
 
-    /// Whether a member may commit; [`StreamsGroup::may_commit`] has the last word on each
-    /// partition.
-    pub(crate) fn check_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
-        if (committer.generation < 0 && self.members.is_empty())
-            || committer.is_anonymous_producer()
-        {
-            return Ok(());
-        }
-        let current = self.current.get(committer.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-        committer.check_epoch_version()?;
-        if committer.generation > current.epoch {
-            return Err(committer.stale_epoch());
-        }
-        Ok(())
-    }
-
-    /// A member that has not heard of its new epoch commits for the tasks that it has had since its
-    /// own.
-    pub(crate) fn may_commit(
+    /// The epoch in which a member got the active task that reads a partition, if it has that task.
+    pub(crate) fn assigned_since(
         &self,
-        committer: &Committer<'_>,
+        member_id: &str,
         topic: &str,
         partition: i32,
-    ) -> Result<(), ErrorCode> {
-        let Some(current) = self.current.get(committer.member_id) else { return Ok(()) };
-        let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
-        let mut readers =
+    ) -> Option<i32> {
+        let current = self.current.get(member_id)?;
+        let subtopologies = self.topology.as_ref()?.subtopologies.iter();
+        let readers =
             subtopologies.filter(|sub| topology::inputs(sub).any(|name| **name == *topic));
-        let was_assigned = readers.any(|sub| {
-            current
-                .active_since(&sub.subtopology_id, partition)
-                .is_some_and(|since| since <= committer.generation)
-        });
-        if committer.generation == current.epoch || was_assigned {
-            Ok(())
-        } else {
-            Err(committer.stale_epoch())
-        }
-    }
-
-    pub(crate) fn member_epoch(&self, member: &str) -> Option<i32> {
-        self.current.get(member).map(|current| current.epoch)
+        readers.filter_map(|sub| current.active_since(&sub.subtopology_id, partition)).min()
     }
 }

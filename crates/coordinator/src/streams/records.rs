@@ -19,6 +19,8 @@ use crate::machine::{LogRecord, detach_bytes};
 use crate::records::{read_value, record, tombstone};
 
 const VERSION: i16 = 0;
+/// Streams records number the member states from 1, whereas consumer records start at 0.
+const FIRST_STATE: i8 = 1;
 /// The key of the standby count among a group's assignment settings.
 const STANDBYS: &str = "num.standby.replicas";
 
@@ -186,7 +188,7 @@ pub(crate) fn current(
     let value = StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous,
-        state: current.state as i8,
+        state: current.state as i8 + FIRST_STATE,
         active_tasks: active(&current.assigned.active),
         standby_tasks: tasks(&current.assigned.standby),
         active_tasks_pending_revocation: active(&current.revoking.active),
@@ -241,7 +243,7 @@ fn to_current(value: StreamsGroupCurrentMemberAssignmentValue) -> MemberAssignme
         since: since.collect(),
         epoch: value.member_epoch,
         previous: value.previous_member_epoch,
-        state: MemberState::from_number(value.state),
+        state: MemberState::from_number(value.state.saturating_sub(FIRST_STATE)),
         assigned: Assignment {
             active: tasks(value.active_tasks),
             standby: tasks(value.standby_tasks),

@@ -1,6 +1,5 @@
 //! Validates a StreamsGroupHeartbeat and its topology, as Kafka's `GroupCoordinatorService` does.
 
-use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::streams_group_heartbeat_request::{TaskIds as OwnedTasks, Topology};
 use ottla_protocol::messages::{
@@ -8,21 +7,22 @@ use ottla_protocol::messages::{
 };
 
 use super::topology::{self, ConfiguredTopology};
-use crate::heartbeat::{JOIN_EPOCH, Rejection, STATIC_LEAVE_EPOCH};
+use crate::membership::{JOIN_EPOCH, Rejection, Sender};
+
+pub(super) fn sender(request: &Request) -> Sender<'_> {
+    Sender {
+        group_id: &request.group_id,
+        member_id: &request.member_id,
+        instance_id: request.instance_id.as_ref(),
+        epoch: request.member_epoch,
+        is_classic: false,
+    }
+}
 
 /// Validates the request fields that do not depend on the group's state.
 pub(super) fn check(request: &Request) -> Result<(), Rejection> {
     let invalid = |message| Err(Rejection::invalid(message));
-    let is_empty = |text: &Option<ByteString>| text.as_ref().is_some_and(|text| text.is_empty());
-    if request.group_id.is_empty() {
-        return invalid("GroupId can't be empty.");
-    } else if request.member_id.is_empty() {
-        return invalid("MemberId can't be empty.");
-    } else if is_empty(&request.instance_id) {
-        return invalid("InstanceId can't be empty.");
-    } else if is_empty(&request.rack_id) {
-        return invalid("RackId can't be empty.");
-    }
+    sender(request).validate(request.rack_id.as_deref(), true)?;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     match request.member_epoch {
         JOIN_EPOCH => {
@@ -43,10 +43,6 @@ pub(super) fn check(request: &Request) -> Result<(), Rejection> {
             }
             check_changelogs(topology)?;
         }
-        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => {
-            return invalid("InstanceId can't be null.");
-        }
-        epoch if epoch < STATIC_LEAVE_EPOCH => return invalid("MemberEpoch is invalid."),
         _ if request.topology.is_some() => {
             return invalid("Topology can only be provided when (re-)joining.");
         }

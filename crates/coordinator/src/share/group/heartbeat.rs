@@ -1,0 +1,359 @@
+//! ShareGroupHeartbeat (KIP-932): updates the member, the group epoch and the assignment. Kafka's
+//! counterpart is `GroupMetadataManager.shareGroupHeartbeat`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytestring::ByteString;
+use ottla_metadata::Image;
+use ottla_protocol::ids::Now;
+use ottla_protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
+use ottla_protocol::messages::{
+    ShareGroupHeartbeatRequest as Request, ShareGroupHeartbeatResponse,
+};
+use ottla_protocol::{ErrorCode, Uuid};
+
+use super::records::Records;
+use super::{Member, ShareGroup};
+use crate::command::Output;
+use crate::consumer::{MemberSpec, Partitions, metadata_hash};
+use crate::machine::{CommandContext, LogRecord, detach};
+use crate::membership::{JOIN_EPOCH, LEAVE_EPOCH, Membership, Progress, Rejection, Sender};
+use crate::shard::GroupShard;
+use crate::share::assignor;
+use crate::timers::Timer;
+
+impl GroupShard {
+    pub(crate) fn share_heartbeat(
+        &mut self,
+        request: &Request,
+        ctx: &CommandContext,
+        out: &mut Output,
+    ) -> ShareGroupHeartbeatResponse {
+        self.try_share_heartbeat(request, ctx, out).unwrap_or_else(|Rejection(error, message)| {
+            out.records.clear();
+            ShareGroupHeartbeatResponse {
+                error_code: error.code(),
+                error_message: (!message.is_empty()).then(|| message.into()),
+                ..Default::default()
+            }
+        })
+    }
+
+    fn try_share_heartbeat(
+        &mut self,
+        request: &Request,
+        ctx: &CommandContext,
+        out: &mut Output,
+    ) -> Result<ShareGroupHeartbeatResponse, Rejection> {
+        check(request)?;
+        let (group_id, member_id) = (&request.group_id, &request.member_id);
+        let joins = request.member_epoch == JOIN_EPOCH;
+        let fresh = ShareGroup::default();
+        let group_not_found = || {
+            let message = format!("Group {group_id} not found, or it is not a share group.");
+            Rejection(ErrorCode::GroupIdNotFound, message)
+        };
+        let group = match self.shares.get(group_id) {
+            Some(group) => group,
+            None if !joins || self.has_non_share_group(group_id) => return Err(group_not_found()),
+            None if self.groups_count() >= self.config.groups_max => {
+                return Err(Rejection::group_limit());
+            }
+            None => &fresh,
+        };
+        let image = self.topics.image();
+        if request.member_epoch == LEAVE_EPOCH {
+            group.check_member(sender(request))?;
+            let response = ShareGroupHeartbeatResponse {
+                member_id: Some(member_id.clone()),
+                member_epoch: LEAVE_EPOCH,
+                ..Default::default()
+            };
+            group.remove(group_id, member_id, &image, &mut out.records);
+            return Ok(response);
+        }
+        group.resolve_member(sender(request), self.config.share.size_max, || true)?;
+        let times = self.config.share.of(&image, group_id);
+        let changes = self.topics.changes();
+        let plan = Plan {
+            group,
+            image: &image,
+            now: ctx.now,
+            is_refreshed: group.refreshed_image == changes,
+        };
+        let mut records = Records { group: group_id, to: &mut out.records };
+        let outcome = plan.execute(&mut records, request, ctx, times.assignment_ms);
+        let response = ShareGroupHeartbeatResponse {
+            member_id: Some(member_id.clone()),
+            member_epoch: outcome.epoch,
+            heartbeat_interval_ms: times.heartbeat_ms,
+            assignment: outcome.assignment,
+            ..Default::default()
+        };
+        if outcome.initializes {
+            self.timers
+                .set_if_absent(Timer::InitializeShareState(detach(group_id)), ctx.now.monotonic);
+        }
+        // Mark the metadata as refreshed only if nothing was written, because an append may fail.
+        if out.records.is_empty()
+            && let Some(known) = self.shares.get_mut(group_id)
+        {
+            known.refreshed_image = changes;
+        }
+        self.timers.renew_session(group_id, member_id, times.session_ms.into(), ctx.now);
+        Ok(response)
+    }
+
+    /// Whether a classic, consumer or streams group has this id.
+    pub(super) fn has_non_share_group(&self, id: &str) -> bool {
+        self.groups.contains_key(id)
+            || self.consumers.contains_key(id)
+            || self.streams.contains_key(id)
+    }
+
+    /// After loading, gives each share group member a full session timeout, and resumes unfinished
+    /// initializations.
+    pub(crate) fn schedule_share_timers(&mut self, now: Now) {
+        let image = self.topics.image();
+        for (id, group) in &self.shares {
+            let session = self.config.share.of(&image, id).session_ms;
+            group.schedule_timeouts(id, session, &mut self.timers, now);
+            if !group.initializing.is_empty() {
+                self.timers.set(Timer::InitializeShareState(id.clone()), now.monotonic);
+            }
+        }
+    }
+}
+
+impl ShareGroup {
+    /// Adds the records that remove a member and bump the group epoch.
+    pub(crate) fn remove(
+        &self,
+        group: &ByteString,
+        member: &ByteString,
+        image: &Image,
+        to: &mut Vec<LogRecord>,
+    ) {
+        let mut records = Records { group, to };
+        records.member_tombstones(member);
+        let others = self.members.iter().filter(|(id, _)| *id != member);
+        let names: BTreeSet<&ByteString> =
+            others.flat_map(|(_, member)| &member.subscribed_topic_names).collect();
+        records.group(self.epochs.bumped(), metadata_hash(image, &names));
+        if self.members.len() == 1 {
+            records.assignment(self.epochs.bumped(), 0);
+        }
+    }
+}
+
+/// The inputs for computing the records of a heartbeat that joins or stays in the group.
+struct Plan<'a> {
+    group: &'a ShareGroup,
+    image: &'a Image,
+    now: Now,
+    /// Whether the group has already been checked against the current metadata image.
+    is_refreshed: bool,
+}
+
+struct Outcome {
+    epoch: i32,
+    assignment: Option<Assignment>,
+    /// Whether share partitions are waiting to be initialized.
+    initializes: bool,
+}
+
+impl Plan<'_> {
+    fn execute(
+        &self,
+        records: &mut Records<'_>,
+        request: &Request,
+        ctx: &CommandContext,
+        assignment_ms: i32,
+    ) -> Outcome {
+        let Self { group, image, .. } = self;
+        let id = &request.member_id;
+        let before = group.members.get(id);
+        let mut member =
+            before.cloned().unwrap_or_else(|| Member { rack_id: None, ..Default::default() });
+        (member.client_id, member.client_host) = (ctx.client_id.clone(), ctx.client_host.clone());
+        member.rack_id = request.rack_id.clone().or(member.rack_id);
+        if let Some(names) = &request.subscribed_topic_names {
+            member.subscribed_topic_names.clone_from(names);
+            member.subscribed_topic_names.sort_unstable();
+            member.subscribed_topic_names.dedup();
+        }
+        if before != Some(&member) {
+            records.member(id, Some(&member));
+        }
+        let members = || {
+            let mut members: BTreeMap<&ByteString, &Member> = group.members.iter().collect();
+            members.insert(id, &member);
+            members
+        };
+        let mut epoch = group.epochs.group;
+        let is_changed = before
+            .is_none_or(|before| before.subscribed_topic_names != member.subscribed_topic_names);
+        let mut initializes = false;
+        if is_changed || !self.is_refreshed {
+            let members = members();
+            let names: BTreeSet<&ByteString> =
+                members.values().flat_map(|member| &member.subscribed_topic_names).collect();
+            let hash = metadata_hash(image, &names);
+            if is_changed || hash != group.metadata_hash || self.has_unassigned(&names) {
+                epoch = group.epochs.bumped();
+                records.group(epoch, hash);
+            }
+            initializes = self.mark_initializing(records, &names);
+        }
+        let mut assignment_epoch = group.epochs.assignment;
+        let mut own = None;
+        if group.epochs.is_assignment_due(epoch, self.now, assignment_ms) {
+            assignment_epoch = epoch;
+            own = self.assign(records, &members(), id);
+            records.assignment(epoch, self.now.wall.0);
+        }
+        let target = &self.subscribed(own.as_ref().or_else(|| group.targets.get(id)), &member);
+        let current = group.current.get(id);
+        let progress = current.map_or(Progress::default(), |current| current.progress);
+        // Another member's heartbeat may have changed the target.
+        let is_new = current.is_none_or(|current| current.assigned != *target);
+        if progress.epoch != assignment_epoch || before.is_none() {
+            let progress = Progress {
+                epoch: assignment_epoch,
+                previous: progress.epoch,
+                ..Progress::default()
+            };
+            records.current(id, Some((progress, target)));
+        } else if is_new {
+            records.current(id, Some((progress, target)));
+        }
+        let sends_assignment = request.member_epoch == JOIN_EPOCH
+            || request.subscribed_topic_names.is_some()
+            || is_new;
+        Outcome {
+            epoch: assignment_epoch,
+            assignment: sends_assignment.then(|| assignment(target)),
+            initializes,
+        }
+    }
+
+    /// A target without the topics that were deleted or unsubscribed since it was computed.
+    fn subscribed(&self, target: Option<&Partitions>, member: &Member) -> Partitions {
+        let topics = member.subscribed_topic_names.iter().filter_map(|name| self.image.topic(name));
+        topics.filter_map(|topic| Some((topic.id, target?.get(&topic.id)?.clone()))).collect()
+    }
+
+    /// Whether the current target assignment lacks an initialized partition of these topics.
+    fn has_unassigned(&self, names: &BTreeSet<&ByteString>) -> bool {
+        let group = self.group;
+        let mut topics = names.iter().filter_map(|name| self.image.topic(name));
+        !group.epochs.is_assigning()
+            && topics.any(|topic| {
+                let assigned: BTreeSet<&i32> = group
+                    .targets
+                    .values()
+                    .filter_map(|target| target.get(&topic.id))
+                    .flatten()
+                    .collect();
+                group
+                    .initialized
+                    .get(&topic.id)
+                    .into_iter()
+                    .flatten()
+                    .any(|p| !assigned.contains(p))
+            })
+    }
+
+    /// Marks newly subscribed partitions as initializing. Returns whether any partition is
+    /// initializing.
+    fn mark_initializing(&self, records: &mut Records<'_>, names: &BTreeSet<&ByteString>) -> bool {
+        let group = self.group;
+        let mut initializing = group.initializing.clone();
+        let mut initialized = group.initialized.clone();
+        // Drop deleted topics: their share state is deleted with them.
+        initializing.retain(|topic, _| self.image.topic_by_id(*topic).is_some());
+        initialized.retain(|topic, _| self.image.topic_by_id(*topic).is_some());
+        for topic in names.iter().filter_map(|name| self.image.topic(name)) {
+            let has = initialized.get(&topic.id);
+            let missing = topic.partitions().map(|(index, _)| index.0);
+            let missing = missing.filter(|index| has.is_none_or(|has| !has.contains(index)));
+            let missing: Vec<i32> = missing.collect();
+            if !missing.is_empty() {
+                initializing.entry(topic.id).or_default().extend(missing);
+            }
+        }
+        if initializing != group.initializing || initialized != group.initialized {
+            records.state_partitions(self.image, &initializing, &initialized);
+        }
+        !initializing.is_empty()
+    }
+
+    /// Computes the group's target assignment and adds its records. Returns the target of member
+    /// `own`.
+    fn assign(
+        &self,
+        records: &mut Records<'_>,
+        members: &BTreeMap<&ByteString, &Member>,
+        own: &ByteString,
+    ) -> Option<Partitions> {
+        let group = self.group;
+        let ready = |topic: &Uuid| group.initialized.contains_key(topic);
+        let specs: Vec<MemberSpec<'_>> = members
+            .iter()
+            .map(|(id, member)| {
+                let names = member.subscribed_topic_names.iter();
+                let topics: BTreeSet<Uuid> = names
+                    .filter_map(|name| Some(self.image.topic(name)?.id))
+                    .filter(ready)
+                    .collect();
+                let topics: Rc<[Uuid]> = topics.into_iter().collect();
+                MemberSpec { id, instance: None, topics, target: group.targets.get(*id) }
+            })
+            .collect();
+        let targets = assignor::assign(&specs, &group.initialized);
+        let mut found = None;
+        for (spec, target) in specs.iter().zip(targets) {
+            if spec.target != Some(&target) {
+                records.target(spec.id, Some(&target));
+            }
+            if spec.id == own {
+                found = Some(target);
+            }
+        }
+        found
+    }
+}
+
+fn sender(request: &Request) -> Sender<'_> {
+    Sender {
+        group_id: &request.group_id,
+        member_id: &request.member_id,
+        instance_id: None,
+        epoch: request.member_epoch,
+        is_classic: false,
+    }
+}
+
+fn check(request: &Request) -> Result<(), Rejection> {
+    let invalid = |message: &str| Err(Rejection::invalid(message));
+    let joins = request.member_epoch == JOIN_EPOCH;
+    if request.member_id.is_empty() && !request.group_id.is_empty() {
+        invalid("")
+    } else if request.member_epoch < LEAVE_EPOCH {
+        invalid("MemberEpoch is invalid.")
+    } else if joins && request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) {
+        invalid("SubscribedTopicNames must be set in first request.")
+    } else {
+        sender(request).validate(request.rack_id.as_deref(), true)
+    }
+}
+
+fn assignment(target: &Partitions) -> Assignment {
+    let topics = target.iter().map(|(topic, partitions)| TopicPartitions {
+        topic_id: *topic,
+        partitions: partitions.iter().copied().collect(),
+        ..Default::default()
+    });
+    Assignment { topic_partitions: topics.collect(), ..Default::default() }
+}

@@ -1,0 +1,132 @@
+//! Share groups in the group coordinator (KIP-932), like Kafka's `ShareGroup`.
+//!
+//! Persistent state changes only in [`ShareGroup::apply`]. Several members can consume one
+//! partition, so a member gets its target assignment at once, without revocation.
+
+mod describe;
+mod heartbeat;
+mod partitions;
+mod records;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytestring::ByteString;
+use ottla_protocol::messages::ShareGroupMemberMetadataValue as Member;
+use ottla_protocol::messages::share_group_state_partition_metadata_value::TopicPartitionsInfo;
+
+pub(crate) use describe::describe_error;
+pub(crate) use records::{ShareGroupChange, share_group_change};
+
+use super::state::ShareKey;
+use crate::consumer::Partitions;
+use crate::membership::{GroupEpochs, Membership, Progress};
+
+/// A share group's members, assignments and share partitions.
+#[derive(Debug, Default)]
+pub(crate) struct ShareGroup {
+    epochs: GroupEpochs,
+    /// The hash of the subscribed topics' metadata at the current group epoch.
+    metadata_hash: i64,
+    members: BTreeMap<ByteString, Member>,
+    targets: BTreeMap<ByteString, Partitions>,
+    current: BTreeMap<ByteString, MemberAssignment>,
+    /// The partitions whose state the share coordinator has initialized. Only these are assigned.
+    initialized: Partitions,
+    /// The partitions whose state is being initialized.
+    initializing: Partitions,
+    /// The partitions in `initializing` that the share coordinator has confirmed. Not persisted.
+    confirmed: Partitions,
+    /// The version of the metadata image that the group was last checked against. Not persisted.
+    refreshed_image: u64,
+}
+
+/// The share group metadata that is needed to describe, alter or delete its offsets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShareGroupState {
+    /// The group epoch.
+    pub epoch: i32,
+    /// Whether the group has no members.
+    pub is_empty: bool,
+    /// The group's share partitions, whether initialized or initializing.
+    pub partitions: Vec<ShareKey>,
+}
+
+/// A share group member's epochs and current assignment.
+#[derive(Debug, Clone, Default)]
+struct MemberAssignment {
+    progress: Progress,
+    /// The partitions in the member's last heartbeat response with an assignment.
+    assigned: Partitions,
+}
+
+impl Membership for ShareGroup {
+    type Member = Member;
+    const FENCED_ADVICE: &str = "rejoin";
+
+    fn members(&self) -> &BTreeMap<ByteString, Self::Member> {
+        &self.members
+    }
+
+    fn epochs(&self) -> GroupEpochs {
+        self.epochs
+    }
+
+    fn progress(&self, member_id: &str) -> Option<Progress> {
+        Some(self.current.get(member_id)?.progress)
+    }
+}
+
+impl ShareGroup {
+    /// Replays one of the group's records.
+    pub(crate) fn apply(&mut self, change: ShareGroupChange) {
+        use ShareGroupChange as Change;
+        match change {
+            Change::Group(Some(value)) => {
+                (self.epochs.group, self.metadata_hash) = (value.epoch, value.metadata_hash);
+            }
+            Change::Assignment(Some(value)) => {
+                self.epochs.assignment = value.assignment_epoch;
+                self.epochs.assigned_at = value.assignment_timestamp;
+            }
+            Change::StatePartitions(Some(value)) => {
+                let sets = |topics: Vec<TopicPartitionsInfo>| -> Partitions {
+                    let set =
+                        |t: TopicPartitionsInfo| (t.topic_id, BTreeSet::from_iter(t.partitions));
+                    topics.into_iter().map(set).collect()
+                };
+                self.initialized = sets(value.initialized_topics);
+                self.initializing = sets(value.initializing_topics);
+                // Force a metadata refresh, so that the next heartbeat assigns newly initialized
+                // partitions.
+                self.refreshed_image = 0;
+            }
+            Change::Group(None) | Change::Assignment(None) | Change::StatePartitions(None) => {}
+            Change::Member(id, Some(value)) => drop(self.members.insert(id, value)),
+            Change::Member(id, None) => drop(self.members.remove(&id)),
+            Change::Target(id, Some(value)) => {
+                let topics = value.topic_partitions.into_iter();
+                let target =
+                    topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
+                self.targets.insert(id, target.collect());
+            }
+            Change::Target(id, None) => drop(self.targets.remove(&id)),
+            Change::Current(id, Some(value)) => {
+                let progress = Progress {
+                    epoch: value.member_epoch,
+                    previous: value.previous_member_epoch,
+                    ..Progress::default()
+                };
+                let topics = value.assigned_partitions.into_iter();
+                let assigned =
+                    topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
+                self.current
+                    .insert(id, MemberAssignment { progress, assigned: assigned.collect() });
+            }
+            Change::Current(id, None) => drop(self.current.remove(&id)),
+        }
+    }
+
+    pub(crate) fn state(&self) -> &'static str {
+        if self.members.is_empty() { "Empty" } else { "Stable" }
+    }
+}

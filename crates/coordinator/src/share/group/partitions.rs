@@ -1,0 +1,196 @@
+//! Tracks which of a share group's partitions have state in the share coordinator, like Kafka's
+//! `ShareGroupStatePartitionMetadataInfo`. A partition is assigned only after it is initialized.
+
+use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::Now;
+
+use super::records::Records;
+use super::{ShareGroup, ShareGroupState};
+use crate::command::{GroupAction, Output};
+use crate::machine::detach;
+use crate::membership::Membership;
+use crate::shard::GroupShard;
+use crate::share::ShareKey;
+use crate::timers::{RETRY_MS, Timer};
+
+/// The interval between attempts to initialize share partition state.
+const INITIALIZE_RETRY_MS: i64 = 500;
+
+/// The amount added to the group epoch after FENCED_STATE_EPOCH, to exceed the state epoch that a
+/// deleted group with the same id left behind.
+const EPOCH_JUMP: i32 = 1_000;
+
+impl GroupShard {
+    /// Requests the initialization of a group's pending share partitions, and schedules a retry.
+    pub(crate) fn initialize_share_partitions(
+        &mut self,
+        id: &ByteString,
+        now: Now,
+        out: &mut Output,
+    ) {
+        let Some(group) = self.shares.get(id) else { return };
+        out.actions.extend(group.initialize_actions(id));
+        if !group.initializing.is_empty() {
+            let again = now.monotonic.plus_millis(INITIALIZE_RETRY_MS);
+            self.timers.set(Timer::InitializeShareState(id.clone()), again);
+        }
+    }
+
+    /// Handles the successful initialization of a share partition. A topic's partitions become
+    /// assignable together; otherwise a retried partition would be mistaken for one that was added
+    /// to the topic later, and start at offset 0.
+    pub(crate) fn on_share_partition_initialized(&mut self, key: &ShareKey, out: &mut Output) {
+        let Some(group) = self.shares.get_mut(&key.group) else { return };
+        let mut initializing = group.initializing.clone();
+        let Some(partitions) = initializing.remove(&key.topic_id) else { return };
+        group.confirmed.entry(key.topic_id).or_default().insert(key.partition);
+        if !group
+            .confirmed
+            .get(&key.topic_id)
+            .is_some_and(|confirmed| partitions.is_subset(confirmed))
+        {
+            return;
+        }
+        group.confirmed.remove(&key.topic_id);
+        let mut initialized = group.initialized.clone();
+        initialized.entry(key.topic_id).or_default().extend(partitions);
+        let mut records = Records { group: &key.group, to: &mut out.records };
+        records.state_partitions(&self.topics.image(), &initializing, &initialized);
+        if !group.epochs.is_assigning() {
+            // Reset the metadata hash: a coordinator of an earlier release computes a new
+            // assignment only if the hash differs.
+            records.group(group.epochs.group, 0);
+        }
+    }
+
+    /// Handles FENCED_STATE_EPOCH for an initialization: raises the group epoch, so that a retry
+    /// replaces the state that an earlier group with this id left behind.
+    ///
+    /// Deleting that state would be unsafe. A deposed coordinator gets the same error for the state
+    /// that its successor initialized, but it cannot commit this record.
+    pub fn share_state_fenced(&self, key: &ShareKey) -> crate::Output<Self> {
+        let mut out = Output::default();
+        if let Some(group) = self.shares.get(&key.group)
+            && group.initializing.get(&key.topic_id).is_some_and(|all| all.contains(&key.partition))
+        {
+            let mut records = Records { group: &key.group, to: &mut out.records };
+            records.group(group.epochs.group.saturating_add(EPOCH_JUMP), group.metadata_hash);
+        }
+        out
+    }
+
+    /// Implements [`crate::Command::UninitializeShareGroup`].
+    pub(crate) fn uninitialize_share_group(
+        &mut self,
+        id: &ByteString,
+        now: Now,
+        out: &mut Output,
+    ) -> Result<ShareGroupState, ErrorCode> {
+        let state = self.share_group_state(id)?;
+        if !state.is_empty || state.partitions.is_empty() {
+            return Ok(state);
+        }
+        let group = self.shares.get_mut(id).ok_or(ErrorCode::GroupIdNotFound)?;
+        group.confirmed.clear();
+        let mut initializing = group.initializing.clone();
+        for (topic, partitions) in &group.initialized {
+            initializing.entry(*topic).or_default().extend(partitions);
+        }
+        let mut records = Records { group: id, to: &mut out.records };
+        records.group(group.epochs.bumped(), group.metadata_hash);
+        records.state_partitions(&self.topics.image(), &initializing, &<_>::default());
+        let retry_at = now.monotonic.plus_millis(RETRY_MS);
+        self.timers.set(Timer::InitializeShareState(detach(id)), retry_at);
+        Ok(state)
+    }
+
+    /// Deletes an empty share group. The broker has already deleted the state of its partitions, so
+    /// only partitions that were initialized since then need a deletion request.
+    pub(crate) fn delete_share_group(&self, id: &ByteString, out: &mut Output) {
+        let Some(group) = self.shares.get(id) else { return };
+        Records { group: id, to: &mut out.records }.group_tombstones();
+        let keys = group.keys(id).into_iter();
+        let initialized = keys.filter(|key| group.initialized.contains_key(&key.topic_id));
+        out.actions.extend(initialized.map(GroupAction::EndShare));
+    }
+
+    /// Returns a share group's epoch, whether it is empty, and its share partitions.
+    pub(crate) fn share_group_state(&self, id: &ByteString) -> Result<ShareGroupState, ErrorCode> {
+        let group = self.shares.get(id).ok_or(ErrorCode::GroupIdNotFound)?;
+        let (epoch, is_empty) = (group.epochs.group, group.is_empty());
+        Ok(ShareGroupState { epoch, is_empty, partitions: group.keys(id) })
+    }
+
+    /// Records the partitions of an empty share group whose state was initialized or deleted by an
+    /// administrator, and bumps the group epoch.
+    pub(crate) fn change_share_group(
+        &self,
+        id: &ByteString,
+        added: &[ShareKey],
+        deleted: &[ShareKey],
+        out: &mut Output,
+    ) -> Result<(), ErrorCode> {
+        let fresh = ShareGroup::default();
+        let group = match self.shares.get(id) {
+            Some(group) if !group.is_empty() => return Err(ErrorCode::NonEmptyGroup),
+            Some(group) => group,
+            None if self.has_non_share_group(id) => return Err(ErrorCode::GroupIdNotFound),
+            None if added.is_empty() => return Ok(()),
+            None => &fresh,
+        };
+        let (mut initializing, mut initialized) =
+            (group.initializing.clone(), group.initialized.clone());
+        for key in added.iter().chain(deleted) {
+            for partitions in [&mut initializing, &mut initialized] {
+                if let Some(of_topic) = partitions.get_mut(&key.topic_id) {
+                    of_topic.remove(&key.partition);
+                }
+            }
+        }
+        for key in added {
+            initialized.entry(key.topic_id).or_default().insert(key.partition);
+        }
+        initializing.retain(|_, partitions| !partitions.is_empty());
+        initialized.retain(|_, partitions| !partitions.is_empty());
+        let mut records = Records { group: id, to: &mut out.records };
+        records.group(group.epochs.bumped(), group.metadata_hash);
+        records.state_partitions(&self.topics.image(), &initializing, &initialized);
+        Ok(())
+    }
+}
+
+impl ShareGroup {
+    /// The initialization requests that the share coordinator has yet to confirm. A partition that
+    /// was added to an initialized topic starts at offset 0; others follow
+    /// `share.auto.offset.reset`.
+    fn initialize_actions(&self, group: &ByteString) -> Vec<GroupAction> {
+        let partitions = self.initializing.iter().flat_map(|(topic, partitions)| {
+            let start_offset = if self.initialized.contains_key(topic) { 0 } else { -1 };
+            let confirmed = self.confirmed.get(topic);
+            let left = partitions
+                .iter()
+                .filter(move |p| confirmed.is_none_or(|confirmed| !confirmed.contains(p)));
+            left.map(move |partition| (*topic, *partition, start_offset))
+        });
+        let action = |(topic_id, partition, start_offset)| GroupAction::BeginShare {
+            key: ShareKey { group: group.clone(), topic_id, partition },
+            state_epoch: self.epochs.group,
+            start_offset,
+        };
+        partitions.map(action).collect()
+    }
+
+    /// The keys of all initialized and initializing share partitions.
+    fn keys(&self, group: &ByteString) -> Vec<ShareKey> {
+        let topics = self.initialized.iter().chain(&self.initializing);
+        let keys = topics.flat_map(|(topic_id, partitions)| {
+            partitions.iter().map(|partition| ShareKey {
+                group: group.clone(),
+                topic_id: *topic_id,
+                partition: *partition,
+            })
+        });
+        keys.collect()
+    }
+}
