@@ -37,7 +37,8 @@ const REGEX_REFRESH_INTERVAL_MS: i64 = 1_000;
 /// A ConsumerGroupHeartbeat with its context. A classic member's JoinGroup is converted to one.
 pub(super) struct Heartbeat<'a> {
     pub(super) request: &'a Request,
-    pub(super) filter: &'a TopicFilter,
+    /// The topics that the client may describe. A JoinGroup has no filter, so it resolves no regex.
+    pub(super) filter: Option<&'a TopicFilter>,
     pub(super) ctx: &'a CommandContext,
     /// The session timeout and protocols of a member that uses the classic protocol.
     pub(super) classic: Option<ClassicMemberMetadata>,
@@ -99,7 +100,8 @@ impl GroupShard {
             if request.member_epoch < JOIN_EPOCH {
                 return self.leave_consumer_group(request, ctx.now, &mut records);
             }
-            self.join_or_update(&Heartbeat { request, filter, ctx, classic: None }, &mut records)
+            let heartbeat = Heartbeat { request, filter: Some(filter), ctx, classic: None };
+            self.join_or_update(&heartbeat, &mut records)
         });
         match outcome {
             Ok(outcome) => {
@@ -541,7 +543,7 @@ impl Plan<'_> {
     fn resolve(
         &self,
         members: &[(&ByteString, &Member)],
-        filter: &TopicFilter,
+        filter: Option<&TopicFilter>,
         to: &mut Vec<LogRecord>,
     ) -> (ResolvedRegexes, bool) {
         let known = &self.group.regexes;
@@ -557,9 +559,10 @@ impl Plan<'_> {
         let is_new = regexes.keys().any(|text| !known.contains_key(text));
         let since = self.group.resolved.plus_millis(REGEX_REFRESH_INTERVAL_MS);
         let is_due = self.now.monotonic >= since;
-        if regexes.is_empty() || !(is_new || (!self.is_refreshed && is_due)) {
+        let needs_refresh = !regexes.is_empty() && (is_new || (!self.is_refreshed && is_due));
+        let Some(filter) = filter.filter(|_| needs_refresh) else {
             return (regexes, self.is_refreshed || known.is_empty());
-        }
+        };
         let version = self.image.provenance().offset;
         for (text, topics) in &mut regexes {
             let matching = subscription::matching(self.image, text, filter);

@@ -25,9 +25,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::heartbeat::{Heartbeat, partitions};
-use super::{
-    Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, TopicFilter, records,
-};
+use super::{Assigned, ConsumerGroup, MemberAssignment, MemberState, Partitions, records};
 use crate::classic::{
     ClassicGroup, GroupState, MEMBER_ID_REQUIRED_FROM, Member, copy_protocols, join_error,
     leave_result,
@@ -134,9 +132,8 @@ impl GroupShard {
             ..Default::default()
         };
         let classic = classic_metadata(request);
-        let filter = TopicFilter::default();
         let heartbeat =
-            Heartbeat { request: &heartbeat, filter: &filter, ctx, classic: Some(classic) };
+            Heartbeat { request: &heartbeat, filter: None, ctx, classic: Some(classic) };
         let outcome = self.join_or_update(&heartbeat, records).map_err(|rejection| rejection.0)?;
         self.after_consumer_heartbeat(&request.group_id, &outcome, ctx.now);
         let sync_by = ctx.now.monotonic.plus_millis(heartbeat.request.rebalance_timeout_ms.into());

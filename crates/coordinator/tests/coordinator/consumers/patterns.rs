@@ -1,8 +1,9 @@
 //! Subscriptions by regular expression have the syntax and the meaning that RE2/J gives them.
 
+use ottla_coordinator::{Command, TopicFilter};
 use ottla_protocol::messages::ConsumerGroupHeartbeatRequest;
 
-use super::{Group, heartbeat, image, join};
+use super::{Classic, Group, heartbeat, image, join};
 use crate::node::Entry;
 
 fn subscribe(member: &str, pattern: &str) -> ConsumerGroupHeartbeatRequest {
@@ -64,4 +65,21 @@ fn a_pattern_that_takes_too_long_to_case_fold_is_rejected() {
         assert_eq!(result("", class, 17), "2 [1-0]", "{class}");
     }
     assert_eq!(result("(?i)", r"\S[^.][\w.-].\pL", 40), "2 [1-0]");
+}
+
+#[test]
+fn a_classic_join_does_not_add_unauthorized_topics_to_a_regex_subscription() {
+    let send = |group: &mut Group, request| {
+        let filter = TopicFilter::new(|topic| topic != "t3");
+        group.send(Command::ConsumerGroupHeartbeat { request: Box::new(request), filter }, 1);
+    };
+    let mut group = Group::new(&[(1, 1), (2, 1), (3, 1)], 0);
+    send(&mut group, subscribe("a", "t[234]"));
+    group.node.delete_topics(image(&[(1, 1), (2, 1), (3, 1), (4, 1)]));
+    group.node.advance(1000);
+    group.classic_join(&mut Classic::of_instance("i"), &[]);
+    send(&mut group, heartbeat("a", 2, None));
+    let member = group.describe().members.into_iter().find(|m| m.member_id == "a").unwrap();
+    let topics = member.assignment.topic_partitions.into_iter().map(|topic| topic.topic_name);
+    assert_eq!(topics.collect::<Vec<_>>(), ["t2", "t4"]);
 }
