@@ -249,14 +249,6 @@ impl Machine for GroupShard {
                     self.initialize_share_partitions(&group, now, &mut out)
                 }
                 Timer::Downgrade(group) => self.downgrade_loaded(group, now, &mut out.records),
-                Timer::Rebalance(group) => {
-                    self.with_group(&group, now, &mut out, |group, step| {
-                        group.members.keys().for_each(|id| group.renew_session(step, id));
-                        if group.needs_rebalance() {
-                            group.prepare_rebalance(step);
-                        }
-                    });
-                }
                 Timer::Join(group) => {
                     self.with_group(&group, now, &mut out, ClassicGroup::on_join_deadline);
                 }
@@ -622,10 +614,15 @@ impl GroupShard {
                 for (member, protocols) in std::mem::take(&mut self.downgraded_protocols) {
                     group.update(&member, |member| member.protocols = protocols);
                 }
-                if self.is_loaded && group.needs_rebalance() {
-                    self.timers.set(Timer::Rebalance(group.id.clone()), self.now.monotonic);
-                }
+                let is_downgrade = self.is_loaded && group.needs_rebalance();
                 self.groups.insert(group.id.clone(), group);
+                if is_downgrade {
+                    // No member has a parked request yet, so starting the rebalance has no output.
+                    self.with_group(id, self.now, &mut Output::default(), |group, step| {
+                        group.members.keys().for_each(|id| group.renew_session(step, id));
+                        group.prepare_rebalance(step);
+                    });
+                }
             }
         }
     }

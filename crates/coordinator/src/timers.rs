@@ -20,8 +20,6 @@ pub(crate) enum Timer {
     InitialRebalanceDelay(ByteString),
     /// The next attempt to initialize the state of a share group's partitions.
     InitializeShareState(ByteString),
-    /// Starts the first rebalance of a group that was downgraded to the classic protocol.
-    Rebalance(ByteString),
     /// Downgrades a consumer group that was loaded with only classic members.
     Downgrade(ByteString),
     /// The end of a classic group's join phase, or of one round of its initial rebalance delay.

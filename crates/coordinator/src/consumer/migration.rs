@@ -283,7 +283,6 @@ impl GroupShard {
         let assigned: BTreeSet<_> =
             currents.iter().flat_map(|(_, current)| partitions(&current.assigned)).collect();
         let is_complete = classic.is(GroupState::Stable)
-            && !classic.needs_rebalance()
             && names.iter().filter_map(|name| image.topic(name)).all(|topic| {
                 topic.partitions().all(|(index, _)| assigned.contains(&(&topic.id, &index.0)))
             });

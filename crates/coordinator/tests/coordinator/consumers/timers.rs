@@ -96,3 +96,11 @@ fn the_rebalance_after_a_downgrade_survives_a_reload() {
     group.node.reload(true);
     assert_eq!(group.classic_heartbeat(&x), 27);
 }
+
+#[test]
+fn a_downgraded_group_rebalances_without_waiting_for_a_tick() {
+    let (mut group, _) = classic_group();
+    group.heartbeat(join("a", "t1"));
+    group.heartbeat(heartbeat("a", -1, None));
+    assert_eq!(group.node.shard.summaries().next().unwrap().state, "PreparingRebalance");
+}
