@@ -480,10 +480,7 @@ impl Plan<'_> {
         records: &mut Vec<LogRecord>,
     ) -> GroupUpdate {
         let before = self.stored_id.and_then(|id| self.group.members.get(id));
-        let is_same = before.is_some_and(|before| {
-            before.subscribed_topic_names == self.member.subscribed_topic_names
-                && subscription::regex(before) == subscription::regex(self.member)
-        });
+        let is_same = self.keeps_subscription();
         let mut update = GroupUpdate {
             epoch: self.group.epochs.group,
             assignment_epoch: self.group.epochs.assignment,
@@ -523,6 +520,14 @@ impl Plan<'_> {
             records.push(records::assignment(self.group_id, update.epoch, self.now.wall.0));
         }
         GroupUpdate { regexes: Some(resolved), is_refreshed, ..update }
+    }
+
+    /// Whether the member is already in the group with the same topic names and regex.
+    fn keeps_subscription(&self) -> bool {
+        self.stored_id.and_then(|id| self.group.members.get(id)).is_some_and(|before| {
+            before.subscribed_topic_names == self.member.subscribed_topic_names
+                && subscription::regex(before) == subscription::regex(self.member)
+        })
     }
 
     /// The group's members with this heartbeat applied, sorted by member id.
@@ -632,8 +637,7 @@ impl Plan<'_> {
         };
         let matched = subscription::regex(self.member).and_then(|text| regexes.get(text));
         let is_subscribed = |topic: Uuid| {
-            // A deleted topic is revoked with the next target assignment.
-            self.image.topic_by_id(topic).is_none_or(|topic| {
+            self.image.topic_by_id(topic).is_some_and(|topic| {
                 let is_in = |names: &[ByteString]| {
                     names.binary_search_by(|name| (**name).cmp(&*topic.name)).is_ok()
                 };
@@ -649,6 +653,7 @@ impl Plan<'_> {
             epoch,
             target,
             owned,
+            has_subscription_changed: !self.keeps_subscription(),
             is_subscribed: &is_subscribed,
             is_free: &is_free,
         };

@@ -13,7 +13,9 @@ pub(crate) struct Reconciliation<'a> {
     pub(crate) target: &'a Partitions,
     /// The partitions that the heartbeat reports as owned; `None` if it omits them.
     pub(crate) owned: Option<&'a [TopicPartitions]>,
-    /// Whether the member subscribes to a topic.
+    /// Whether the heartbeat changes the member's subscription.
+    pub(crate) has_subscription_changed: bool,
+    /// Whether a topic exists and the member subscribes to it.
     pub(crate) is_subscribed: &'a dyn Fn(Uuid) -> bool,
     /// Whether no other member owns a partition.
     pub(crate) is_free: &'a dyn Fn(Uuid, i32) -> bool,
@@ -50,13 +52,15 @@ impl Reconciliation<'_> {
     }
 }
 
-/// Revokes the partitions of unsubscribed topics without waiting for a new target assignment.
-/// Returns `None` if there are none.
+/// After a subscription change, revokes the partitions of unsubscribed and deleted topics without
+/// waiting for a new target assignment. Returns `None` if there are none.
 fn revoke_unsubscribed(
     current: &MemberAssignment,
     input: &Reconciliation<'_>,
 ) -> Option<MemberAssignment> {
-    if current.assigned.keys().all(|topic| (input.is_subscribed)(*topic)) {
+    if !input.has_subscription_changed
+        || current.assigned.keys().all(|topic| (input.is_subscribed)(*topic))
+    {
         return None;
     }
     let mut current = current.clone();

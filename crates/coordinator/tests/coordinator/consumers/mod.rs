@@ -526,3 +526,16 @@ fn an_empty_group_takes_the_type_of_its_next_member() {
     assert_eq!(group.records(), "2T 5 3 7 6 8");
     assert!(group.node.shard.committed().next().is_some(), "offsets stay");
 }
+
+#[test]
+fn a_subscription_change_revokes_a_deleted_topic_during_another_revocation() {
+    let mut group = Group::new(&[(1, 2), (2, 1)], 0);
+    group.heartbeat(join("a", "t1,t2"));
+    group.heartbeat(join("b", "t1"));
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 [1-0 2-0]");
+    group.node.delete_topics(image(&[(1, 2)]));
+    let mut request = heartbeat("a", 2, None);
+    assert_eq!(group.heartbeat(request.clone()), "2 null");
+    request.subscribed_topic_names = Some(vec!["t1".into()]);
+    assert_eq!(group.heartbeat(request), "2 [1-0]");
+}
