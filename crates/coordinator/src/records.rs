@@ -200,6 +200,14 @@ pub(crate) fn subscription_of(metadata: &Bytes) -> Option<ConsumerProtocolSubscr
     decode_prefix(metadata.slice(2..), version).ok()
 }
 
+/// Decodes only the topics of a subscription. Like Kafka, this reads the prefix that all versions
+/// share, so it accepts clients that omit later fields of the version that they declare.
+pub(crate) fn subscribed_topics(metadata: &Bytes) -> Option<Vec<ByteString>> {
+    let body = metadata.slice_ref(metadata.get(2..)?);
+    let subscription: ConsumerProtocolSubscription = decode_prefix(body, 0).ok()?;
+    Some(subscription.topics)
+}
+
 /// Encodes a record of a consumer, share or streams group in version 0. A `value` of `None` gives a
 /// tombstone.
 pub(crate) fn record<K: codec::LogRecord, V: codec::LogRecord>(

@@ -396,7 +396,7 @@ impl ClassicGroup {
                 let mut topics = BTreeSet::new();
                 for member in self.members.values() {
                     let metadata = member.metadata(protocol);
-                    topics.extend(crate::records::subscription_of(&metadata)?.topics);
+                    topics.extend(crate::records::subscribed_topics(&metadata)?);
                 }
                 Some(topics)
             })

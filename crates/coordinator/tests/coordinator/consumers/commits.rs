@@ -5,13 +5,14 @@ use ottla_protocol::Uuid;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use ottla_protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ottla_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
-use ottla_protocol::messages::{OffsetCommitRequest, TxnOffsetCommitRequest};
+use ottla_protocol::messages::{OffsetCommitRequest, OffsetDeleteRequest, TxnOffsetCommitRequest};
 
-use super::{Group, heartbeat, join};
+use super::{Classic, Group, heartbeat, join};
 use crate::streams;
 
 /// A consumer group and a streams group, each with member `a`.
@@ -101,5 +102,25 @@ fn offset_fetch_validates_any_member_id_or_epoch() {
             let Response::OffsetFetch(response) = response else { panic!() };
             assert_eq!(response.error_code, error, "{member:?} {member_epoch}");
         }
+    }
+}
+
+#[test]
+fn a_subscription_without_the_fields_of_its_version_protects_only_its_topics() {
+    let mut group = Group::new(&[(1, 1), (2, 1)], 0);
+    let mut request = Classic::of_instance("i").join(&[]);
+    // Version 1 with the topic `t1` and null user data, but no owned partitions.
+    request.protocols[0].metadata = b"\0\x01\0\0\0\x01\0\x02t1\xff\xff\xff\xff".to_vec().into();
+    group.send(Command::JoinGroup(request), 9);
+    group.node.advance(0);
+    for (name, error) in [("t1", 86), ("t2", 0)] {
+        let topic =
+            OffsetDeleteRequestTopic { name: name.into(), partitions: vec![Default::default()] };
+        let request = OffsetDeleteRequest { group_id: "g".into(), topics: vec![topic] };
+        let Response::OffsetDelete(response) = group.node.look(Command::OffsetDelete(request))
+        else {
+            panic!()
+        };
+        assert_eq!(response.topics[0].partitions[0].error_code, error, "{name}");
     }
 }
