@@ -11,7 +11,7 @@ use ottla_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 
 use crate::classic::{ClassicGroup, GroupState};
-use crate::command::Output;
+use crate::command::{GroupUndo, Output, Undo};
 use crate::consumer::{self, ConsumerGroup};
 use crate::machine::LogRecord;
 use crate::membership::Membership;
@@ -127,25 +127,21 @@ impl GroupShard {
         classic.into_iter().chain(consumers).chain(streams).min().cloned()
     }
 
-    /// Returns tombstones for expired offsets, and for empty groups without offsets (KIP-211). If
-    /// they exceed one batch, the next tick continues.
-    pub(crate) fn sweep(&mut self, now: Now) -> Vec<LogRecord> {
-        let mut tombstones = Vec::new();
+    /// Writes tombstones for expired offsets, and for empty groups without offsets (KIP-211). If they
+    /// exceed one batch, the next tick continues with the same group.
+    pub(crate) fn sweep(&mut self, now: Now, out: &mut Output) {
+        let mut pause = self.config.retention_check_interval_ms;
         let mut from = self.sweep_from.take();
         while let Some(id) = self.group_after(from.as_ref()) {
-            self.sweep_group(&id, now, &mut tombstones);
-            if tombstones.len() >= SWEEP_RECORDS_MAX {
-                self.sweep_from = Some(id);
+            self.sweep_group(&id, now, &mut out.records);
+            if out.records.len() >= SWEEP_RECORDS_MAX {
+                (self.sweep_from, pause) = (from, 0);
+                out.undo = Some(GroupUndo(Undo::Expiration(id)));
                 break;
             }
             from = Some(id);
         }
-        let pause = match self.sweep_from {
-            Some(_) => 0,
-            None => self.config.retention_check_interval_ms,
-        };
         self.timers.set(Timer::Cleanup, now.monotonic.plus_millis(pause));
-        tombstones
     }
 
     /// Whether a classic, consumer or streams group subscribes to `topic`.
@@ -162,6 +158,9 @@ impl GroupShard {
             for (topic, partitions) in &offsets.committed {
                 let subscribed = self.is_subscribed_to(id, topic);
                 for (partition, committed) in partitions {
+                    if records.len() >= SWEEP_RECORDS_MAX {
+                        return;
+                    }
                     // A transaction may have committed an offset after its topic was deleted.
                     let is_removable = self.topics.is_deleted(committed.topic_id)
                         || (!subscribed && self.is_expired(classic, committed, now));

@@ -170,6 +170,8 @@ pub(crate) enum Undo {
     },
     /// The cleanup of deleted topics' offsets advanced from this key, and must retry from it.
     DeletedTopics(Option<OffsetKey>),
+    /// Offset expiration paused in this group. It must skip the group rather than retry at once.
+    Expiration(ByteString),
 }
 
 impl Command {

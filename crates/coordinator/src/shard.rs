@@ -66,7 +66,7 @@ pub struct GroupShard {
     pub(crate) downgraded_protocols: BTreeMap<ByteString, Protocols>,
     pub(crate) topics: Topics,
     pub(crate) timers: Timers<Timer>,
-    /// The last group that an unfinished offset expiration pass visited; the pass resumes after it.
+    /// The last group that an unfinished offset expiration pass completed; the pass resumes after it.
     pub(crate) sweep_from: Option<ByteString>,
     /// Groups with metadata records above the high watermark.
     changed: Uncommitted<ByteString>,
@@ -256,7 +256,7 @@ impl Machine for GroupShard {
                     self.with_group(&group, now, &mut out, ClassicGroup::on_sync_deadline);
                 }
                 Timer::Cleanup => {
-                    out.records = self.sweep(now);
+                    self.sweep(now, &mut out);
                     break;
                 }
                 Timer::DeletedTopics => {
@@ -349,6 +349,7 @@ impl Machine for GroupShard {
         let code = coordinator_error(error);
         match output.undo.map(|GroupUndo(undo)| undo) {
             None => {}
+            Some(Undo::Expiration(id)) => self.sweep_from = Some(id),
             Some(Undo::NewGroup(id)) => {
                 self.with_group(&id, now, &mut out, |group, step| {
                     fail_parked_requests(group, step, code)

@@ -1,7 +1,6 @@
 //! The validation of members in OffsetCommit, TxnOffsetCommit and OffsetFetch.
 
-use ottla_coordinator::{Command, Response};
-use ottla_protocol::Uuid;
+use ottla_coordinator::{Command, Machine, Response};
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -11,6 +10,7 @@ use ottla_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use ottla_protocol::messages::{OffsetCommitRequest, OffsetDeleteRequest, TxnOffsetCommitRequest};
+use ottla_protocol::{ErrorCode, Uuid};
 
 use super::{Classic, Group, heartbeat, join};
 use crate::streams;
@@ -123,4 +123,19 @@ fn a_subscription_without_the_fields_of_its_version_protects_only_its_topics() {
         };
         assert_eq!(response.topics[0].partitions[0].error_code, error, "{name}");
     }
+}
+
+#[test]
+fn the_offsets_of_a_large_group_expire_in_several_batches() {
+    let mut group = Group::new(&[(1, 1)], 0);
+    (0..1_200).for_each(|partition| assert_eq!(group.commit("", -1, partition), 0));
+    let node = &mut group.node;
+    node.sleep(node.config.offsets_retention_ms as u64);
+    let output = node.shard.tick(node.now);
+    assert_eq!(output.records.len(), 500);
+    drop(node.shard.append_failed(output, ErrorCode::NotEnoughReplicas, node.now));
+    node.advance(0);
+    assert_eq!(node.shard.committed().count(), 1_200, "a failed append waits for the next check");
+    node.advance(node.config.retention_check_interval_ms as u64);
+    assert_eq!((node.shard.committed().count(), node.shard.summaries().count()), (0, 0));
 }
