@@ -78,6 +78,14 @@ impl GroupShard {
                 (outcome.response, outcome.to_create)
             }
             Err(Rejection(error, message)) => {
+                // A member that hit a fatal error may have been fenced before it could leave.
+                if error == ErrorCode::UnknownMemberId
+                    && request.member_epoch < JOIN_EPOCH
+                    && let Some(group) = self.streams.get_mut(&request.group_id)
+                    && !group.is_empty()
+                {
+                    group.transient.shutdown_requested |= request.shutdown_application;
+                }
                 let mut response = heartbeat_error(error.code());
                 response.error_message = Some(message.into());
                 (response, Vec::new())

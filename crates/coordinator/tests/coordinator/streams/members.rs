@@ -100,3 +100,19 @@ fn the_endpoint_of_a_departed_member_is_withdrawn_although_no_task_moves() {
         .collect();
     assert_eq!(hosts, ["a"]);
 }
+
+#[test]
+fn an_expired_member_can_shut_down_only_a_running_application() {
+    let mut group = Group::new(&[], 0);
+    let leave =
+        StreamsGroupHeartbeatRequest { shutdown_application: true, ..heartbeat("a", -1, None) };
+    let shuts_down = |group: &mut Group| {
+        group.send(join("b")).status.unwrap().iter().any(|status| status.status_code == 4)
+    };
+    group.send(join("a"));
+    group.node.advance(45_000);
+    for is_running in [false, true] {
+        assert_eq!(group.heartbeat(leave.clone()), "error 25");
+        assert_eq!(shuts_down(&mut group), is_running);
+    }
+}
