@@ -45,6 +45,10 @@ impl GroupShard {
             filter.is_empty()
                 || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
         };
+        // Kafka's state filter spells `NotReady` with an underscore.
+        let has_state = |state: &str| {
+            listed(states, state) || (state == "NotReady" && listed(states, "not_ready"))
+        };
         let classic = self.groups.values().map(|group| ListedGroup {
             group_id: group.id.clone(),
             protocol_type: group.protocol_type.clone().unwrap_or_default(),
@@ -63,7 +67,7 @@ impl GroupShard {
             .chain(self.consumers.iter().map(|(id, group)| other(id, CONSUMER, group.state())))
             .chain(self.shares.iter().map(|(id, group)| other(id, SHARE, group.state())))
             .chain(self.streams.iter().map(|(id, group)| other(id, STREAMS, group.state())))
-            .filter(|g| listed(types, &g.group_type) && listed(states, &g.group_state))
+            .filter(|g| listed(types, &g.group_type) && has_state(&g.group_state))
             .collect()
     }
 

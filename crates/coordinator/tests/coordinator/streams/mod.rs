@@ -194,3 +194,14 @@ fn invalid_heartbeats_and_mismatched_topics_are_reported() {
     assert_eq!(group.heartbeat(ends), "1 null (4 5 2)");
     assert_eq!(group.heartbeat(heartbeat("a", 1, None)), "1 null (4 5 2)");
 }
+
+#[test]
+fn the_state_filter_accepts_both_spellings_of_not_ready() {
+    let mut group = Group::new(&[], 0);
+    group.send(join("a"));
+    for (state, count) in [("NotReady", 1), ("not_ready", 1), ("NOT_READY", 1), ("stable", 0)] {
+        let command = Command::ListGroups { states: vec![state.into()], types: Vec::new() };
+        let Response::ListGroups(response) = group.node.look(command) else { panic!() };
+        assert_eq!(response.groups.len(), count, "{state}");
+    }
+}
