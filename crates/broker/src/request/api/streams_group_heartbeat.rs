@@ -30,17 +30,18 @@ impl Handler for StreamsGroupHeartbeat {
         request: StreamsGroupHeartbeatRequest,
     ) -> Reply<StreamsGroupHeartbeatResponse> {
         if is_disabled(ctx) {
-            return reject(ErrorCode::UnsupportedVersion);
+            return reject(ErrorCode::UnsupportedVersion, None);
         }
         if let Err(error) = ctx.check(Operation::Read, Resource::Group(&request.group_id)) {
-            return reject(error);
+            return reject(error, None);
         }
         for name in request.topology.iter().flat_map(names) {
             if validate_topic_name(name).is_err() || is_internal_topic(name) {
-                return reject(ErrorCode::StreamsInvalidTopology);
+                let message = format!("Topic {name:.300} has an invalid name or is internal.");
+                return reject(ErrorCode::StreamsInvalidTopology, Some(message.into()));
             }
             if let Err(error) = ctx.check(Operation::Describe, Resource::Topic(name)) {
-                return reject(error);
+                return reject(error, None);
             }
         }
         let group_id = request.group_id.clone();
@@ -115,9 +116,10 @@ fn create(
     }
 }
 
-fn reject(error: ErrorCode) -> Reply<StreamsGroupHeartbeatResponse> {
+fn reject(error: ErrorCode, message: Option<ByteString>) -> Reply<StreamsGroupHeartbeatResponse> {
     Reply::Now(StreamsGroupHeartbeatResponse {
         error_code: error.code(),
+        error_message: message,
         status: Some(Vec::new()),
         ..Default::default()
     })
