@@ -131,8 +131,8 @@ impl GroupShard {
         classic.into_iter().chain(consumers).chain(streams).min().cloned()
     }
 
-    /// Writes tombstones for expired offsets, and for empty groups without offsets (KIP-211). If they
-    /// exceed one batch, the next tick continues with the same group.
+    /// Writes tombstones for expired offsets, and for empty groups without offsets (KIP-211). If
+    /// they exceed one batch, the next tick continues with the same group.
     pub(crate) fn sweep(&mut self, now: Now, out: &mut Output) {
         let mut pause = self.config.retention_check_interval_ms;
         let mut from = self.sweep_from.take();

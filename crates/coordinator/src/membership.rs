@@ -29,7 +29,8 @@ pub(crate) struct GroupEpochs {
     pub(crate) group: i32,
     /// The group epoch for which the target assignment was computed.
     pub(crate) assignment: i32,
-    /// When the target assignment was computed, in Unix milliseconds; 0 allows the next one at once.
+    /// When the target assignment was computed, in Unix milliseconds; 0 allows the next one at
+    /// once.
     pub(crate) assigned_at: i64,
 }
 
@@ -58,7 +59,8 @@ impl GroupEpochs {
     }
 }
 
-/// A member's state in reconciling with its target assignment, numbered as in consumer group records.
+/// A member's state in reconciling with its target assignment, numbered as in consumer group
+/// records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum MemberState {
     #[default]
@@ -238,8 +240,8 @@ pub(crate) trait Membership {
         Ok(())
     }
 
-    /// Validates a heartbeat that joins or stays. Returns the member's id in the stored group: `None`
-    /// for a new member, and the old id if the sender replaces a static member.
+    /// Validates a heartbeat that joins or stays. Returns the member's id in the stored group:
+    /// `None` for a new member, and the old id if the sender replaces a static member.
     ///
     /// The previous member epoch is accepted, because a response may have been lost, provided that
     /// `owns_only_assigned` confirms that the member reports nothing beyond its assignment.
@@ -257,7 +259,8 @@ pub(crate) trait Membership {
             self.check_member(sender)?;
             let Progress { epoch: current, previous, .. } =
                 self.progress(member_id).unwrap_or_default();
-            if epoch != current && !(epoch < current && epoch == previous && owns_only_assigned()) {
+            let missed_response = epoch < current && epoch == previous && owns_only_assigned();
+            if epoch != current && !missed_response {
                 let message = format!(
                     "The member epoch {epoch} does not match the current epoch {current}. The \
                      member must {}.",
@@ -282,8 +285,9 @@ pub(crate) trait Membership {
         Ok(self.members().get_key_value(member_id).map(|(id, _)| id))
     }
 
-    /// Validates an offset commit. `assignment_epochs` yields, for each committed partition, the epoch
-    /// in which the member got it. An old member epoch is valid if it is not below any of them.
+    /// Validates an offset commit. `assignment_epochs` yields, for each committed partition, the
+    /// epoch in which the member got it. An old member epoch is valid if it is not below any of
+    /// them.
     fn check_commit(
         &self,
         committer: &Committer<'_>,

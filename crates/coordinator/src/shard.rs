@@ -66,7 +66,8 @@ pub struct GroupShard {
     pub(crate) downgraded_protocols: BTreeMap<ByteString, Protocols>,
     pub(crate) topics: Topics,
     pub(crate) timers: Timers<Timer>,
-    /// The last group that an unfinished offset expiration pass completed; the pass resumes after it.
+    /// The last group that an unfinished offset expiration pass completed; the pass resumes after
+    /// it.
     pub(crate) sweep_from: Option<ByteString>,
     /// Groups with metadata records above the high watermark.
     changed: Uncommitted<ByteString>,
@@ -426,7 +427,8 @@ impl GroupShard {
         Some(result)
     }
 
-    /// Removes a consumer, share or streams group member whose session or rebalance timeout expired.
+    /// Removes a consumer, share or streams group member whose session or rebalance timeout
+    /// expired.
     fn fence_member(&mut self, id: &ByteString, member: &ByteString, now: Now, out: &mut Output) {
         if self.consumers.get(id).is_some_and(|g| g.members().contains_key(member)) {
             self.remove_consumer_members(id, &[member], now, &mut out.records);

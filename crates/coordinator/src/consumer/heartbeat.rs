@@ -616,7 +616,7 @@ impl Plan<'_> {
         own
     }
 
-    /// Moves the member one outcome towards its target assignment. Returns its current assignment, and
+    /// Moves the member one step towards its target assignment. Returns its current assignment, and
     /// whether the assigned partitions changed.
     fn reconcile(
         &self,
