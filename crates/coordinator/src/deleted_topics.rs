@@ -35,7 +35,7 @@ pub(crate) struct Topics {
     /// The latest metadata image. Until one is set, no topic is considered deleted.
     image: Option<Arc<Image>>,
     /// The number of metadata images received.
-    changes: u64,
+    image_version: u64,
     /// The key at which the scan for offsets of deleted topics resumes.
     next: Option<OffsetKey>,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Topics {
 impl Topics {
     pub(crate) fn replace(&mut self, image: &Arc<Image>) {
         self.image = Some(Arc::clone(image));
-        self.changes += 1;
+        self.image_version += 1;
     }
 
     /// Returns the latest metadata image, or an empty one if none has been set.
@@ -52,8 +52,8 @@ impl Topics {
     }
 
     /// Returns a counter that increases with each metadata image; 0 until the first.
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes
+    pub(crate) fn image_version(&self) -> u64 {
+        self.image_version
     }
 
     /// Whether the metadata image lacks this topic id; `false` until an image is set.
@@ -63,7 +63,7 @@ impl Topics {
 
     /// Fills in the topic id of an offset that was stored without one, by looking up the topic
     /// name.
-    pub(crate) fn identify(&self, name: &str, committed: &mut Committed) {
+    pub(crate) fn fill_topic_id(&self, name: &str, committed: &mut Committed) {
         if committed.topic_id.is_zero()
             && let Some(topic) = self.image.as_ref().and_then(|image| image.topic(name))
         {
@@ -88,7 +88,7 @@ impl GroupShard {
     }
 
     /// Schedules a full scan for offsets of deleted topics.
-    pub(crate) fn look_for_deleted_topics(&mut self, now: Now) {
+    pub(crate) fn start_deleted_topics_cleanup(&mut self, now: Now) {
         if self.topics.image.is_some() {
             self.topics.next = None;
             self.timers.set(Timer::DeletedTopics, now.monotonic);
@@ -96,7 +96,7 @@ impl GroupShard {
     }
 
     /// Schedules the scan to resume at `from` after its tombstones failed to append.
-    pub(crate) fn delete_again_later(&mut self, from: Option<OffsetKey>, now: Now) {
+    pub(crate) fn retry_deleted_topics_cleanup(&mut self, from: Option<OffsetKey>, now: Now) {
         self.topics.next = from;
         self.timers.set(Timer::DeletedTopics, now.monotonic.plus_millis(RETRY_MS));
     }

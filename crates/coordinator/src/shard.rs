@@ -114,7 +114,7 @@ impl Machine for GroupShard {
     }
 
     fn topics_deleted(&mut self, now: Now) {
-        self.look_for_deleted_topics(now);
+        self.start_deleted_topics_cleanup(now);
     }
 
     fn set_position(&mut self, position: LogPosition) {
@@ -340,7 +340,7 @@ impl Machine for GroupShard {
         self.timers.set(Timer::Cleanup, now.monotonic.plus_millis(pause));
         // Topics may have been deleted while the partition had no coordinator, or just before a
         // crash.
-        self.look_for_deleted_topics(now);
+        self.start_deleted_topics_cleanup(now);
         out
     }
 
@@ -368,7 +368,7 @@ impl Machine for GroupShard {
                     group.restore_static(step, &old_id, &new_id, *old);
                 });
             }
-            Some(Undo::DeletedTopics(from)) => self.delete_again_later(from, now),
+            Some(Undo::DeletedTopics(from)) => self.retry_deleted_topics_cleanup(from, now),
         }
         out
     }
@@ -591,7 +591,7 @@ impl GroupShard {
     }
 
     fn replay_offset(&mut self, key: &OffsetKey, mut committed: Committed, producer: ProducerId) {
-        self.topics.identify(&key.topic, &mut committed);
+        self.topics.fill_topic_id(&key.topic, &mut committed);
         // Fast path for loading: most offset records belong to a known group and topic, and need no
         // allocation.
         if !self.is_loaded

@@ -134,7 +134,7 @@ impl GroupShard {
         }
         if let Some(known) = self.consumers.get_mut(group) {
             if outcome.is_refreshed {
-                known.refreshed_image = self.topics.changes();
+                known.refreshed_image = self.topics.image_version();
             }
             if outcome.is_resolved {
                 known.resolved = now.monotonic;
@@ -197,7 +197,7 @@ impl GroupShard {
             stored_id,
             member: &member,
             image: &image,
-            is_refreshed: !is_new && group.refreshed_image == self.topics.changes(),
+            is_refreshed: !is_new && group.refreshed_image == self.topics.image_version(),
             is_new: is_new && group.is_empty(),
             now: ctx.now,
         };

@@ -115,7 +115,7 @@ impl GroupShard {
             });
         if let Some(known) = self.streams.get_mut(&group) {
             if outcome.is_refreshed {
-                known.transient.refreshed_image = self.topics.changes();
+                known.transient.refreshed_image = self.topics.image_version();
             }
             if outcome.endpoints_changed {
                 known.transient.endpoint_epoch = outcome.response.endpoint_information_epoch;
@@ -181,7 +181,7 @@ impl GroupShard {
             topology,
             image: &image,
             settings: self.config.streams.of(&image, group_id),
-            is_refreshed: group.transient.refreshed_image == self.topics.changes(),
+            is_refreshed: group.transient.refreshed_image == self.topics.image_version(),
             is_delayed: self.timers.is_set(&Timer::InitialRebalanceDelay(group_id.clone())),
             now: ctx.now,
         };

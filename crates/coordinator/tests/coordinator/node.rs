@@ -116,7 +116,7 @@ impl<M: Machine> Node<M> {
     }
 
     /// Runs a read-only command and returns its response, without waiting for the high watermark.
-    pub(crate) fn look(&mut self, command: M::Command) -> M::Response {
+    pub(crate) fn query(&mut self, command: M::Command) -> M::Response {
         let ctx = self.context(0);
         let mut out = self.shard.handle(Ticket(u64::MAX), command, &ctx);
         assert!(out.records.is_empty());
@@ -142,7 +142,7 @@ impl<M: Machine> Node<M> {
     }
 
     /// Makes the next crash lose the newer half of the committed log.
-    pub(crate) fn lose_half(&mut self) {
+    pub(crate) fn uncommit_half(&mut self) {
         self.committed /= 2;
     }
 

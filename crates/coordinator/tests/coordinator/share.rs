@@ -471,7 +471,7 @@ fn a_deleted_topic_is_dropped_from_the_group_after_a_failed_append() {
             ..Default::default()
         };
         node.handle(Command::ShareGroupHeartbeat(Box::new(request)), 1);
-        let response = node.look(Command::LookAtShareGroup(key.group.clone()));
+        let response = node.query(Command::LookAtShareGroup(key.group.clone()));
         let Response::ShareGroup(Ok(state)) = response else { panic!() };
         assert_eq!(state.partitions.contains(&key), is_listed);
     }

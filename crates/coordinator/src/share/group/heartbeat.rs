@@ -75,12 +75,12 @@ impl GroupShard {
         }
         group.resolve_member(sender(request), self.config.share.size_max, || true)?;
         let times = self.config.share.of(&image, group_id);
-        let changes = self.topics.changes();
+        let image_version = self.topics.image_version();
         let plan = Plan {
             group,
             image: &image,
             now: ctx.now,
-            is_refreshed: group.refreshed_image == changes,
+            is_refreshed: group.refreshed_image == image_version,
         };
         let mut records = Records { group: group_id, to: &mut out.records };
         let outcome = plan.execute(&mut records, request, ctx, times.assignment_ms);
@@ -99,7 +99,7 @@ impl GroupShard {
         if out.records.is_empty()
             && let Some(known) = self.shares.get_mut(group_id)
         {
-            known.refreshed_image = changes;
+            known.refreshed_image = image_version;
         }
         self.timers.renew_session(group_id, member_id, times.session_ms.into(), ctx.now);
         Ok(response)

@@ -98,7 +98,7 @@ fn offset_fetch_validates_any_member_id_or_epoch() {
             let (group_id, member_id) = ("g".into(), member.map(Into::into));
             let group =
                 OffsetFetchRequestGroup { group_id, member_id, member_epoch, ..Default::default() };
-            let response = node.look(Command::OffsetFetch { group, require_stable: false });
+            let response = node.query(Command::OffsetFetch { group, require_stable: false });
             let Response::OffsetFetch(response) = response else { panic!() };
             assert_eq!(response.error_code, error, "{member:?} {member_epoch}");
         }
@@ -117,7 +117,7 @@ fn a_subscription_without_the_fields_of_its_version_protects_only_its_topics() {
         let topic =
             OffsetDeleteRequestTopic { name: name.into(), partitions: vec![Default::default()] };
         let request = OffsetDeleteRequest { group_id: "g".into(), topics: vec![topic] };
-        let Response::OffsetDelete(response) = group.node.look(Command::OffsetDelete(request))
+        let Response::OffsetDelete(response) = group.node.query(Command::OffsetDelete(request))
         else {
             panic!()
         };

@@ -122,7 +122,7 @@ impl Group {
 
     fn describe(&mut self) -> DescribedGroup {
         let command = Command::DescribeConsumerGroups(vec!["g".into()]);
-        let response = self.node.look(command);
+        let response = self.node.query(command);
         let Response::DescribeConsumerGroups(mut groups) = response else { panic!() };
         groups.remove(0)
     }
@@ -371,7 +371,7 @@ impl Group {
     /// The type of each group that ListGroups returns.
     fn types(&mut self) -> Vec<String> {
         let command = Command::ListGroups { states: Vec::new(), types: Vec::new() };
-        let Response::ListGroups(response) = self.node.look(command) else { panic!() };
+        let Response::ListGroups(response) = self.node.query(command) else { panic!() };
         response.groups.iter().map(|group| group.group_type.to_string()).collect()
     }
 

@@ -123,7 +123,7 @@ impl World {
                 }
                 4 => self.leave(index),
                 5 if self.injected == Some(InjectedBug::LogLost) => {
-                    self.group.node.lose_half();
+                    self.group.node.uncommit_half();
                     self.group.node.reload(true);
                 }
                 6 if self.clients[index].instance.is_some() => self.restart_static(index),

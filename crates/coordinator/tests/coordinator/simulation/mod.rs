@@ -216,7 +216,7 @@ impl World {
 
     fn crash(&mut self) {
         if self.injected == Some(Anomaly::LogLost) {
-            self.node.lose_half();
+            self.node.uncommit_half();
         }
         self.history.crashed();
         self.history.reloads += 1;

@@ -87,7 +87,7 @@ impl Application {
     /// Makes the coordinator compute the assignment again.
     fn reassign(&mut self) {
         let command = Command::DescribeStreamsGroups(vec!["g".into()]);
-        let Response::DescribeStreamsGroups(groups) = self.group.node.look(command) else {
+        let Response::DescribeStreamsGroups(groups) = self.group.node.query(command) else {
             panic!()
         };
         let member = &groups[0].members[0];
@@ -98,7 +98,7 @@ impl Application {
 
     fn targets(&mut self) -> BTreeMap<String, Target> {
         let command = Command::DescribeStreamsGroups(vec!["g".into()]);
-        let Response::DescribeStreamsGroups(groups) = self.group.node.look(command) else {
+        let Response::DescribeStreamsGroups(groups) = self.group.node.query(command) else {
             panic!()
         };
         let tasks = |ids: &[TaskIds]| {

@@ -140,7 +140,7 @@ impl Group {
 
     fn state(&mut self) -> String {
         let command = Command::DescribeStreamsGroups(vec!["g".into()]);
-        let Response::DescribeStreamsGroups(groups) = self.node.look(command) else { panic!() };
+        let Response::DescribeStreamsGroups(groups) = self.node.query(command) else { panic!() };
         let group = &groups[0];
         format!("{} {}/{}", group.group_state, group.group_epoch, group.assignment_epoch)
     }
@@ -201,7 +201,7 @@ fn the_state_filter_accepts_both_spellings_of_not_ready() {
     group.send(join("a"));
     for (state, count) in [("NotReady", 1), ("not_ready", 1), ("NOT_READY", 1), ("stable", 0)] {
         let command = Command::ListGroups { states: vec![state.into()], types: Vec::new() };
-        let Response::ListGroups(response) = group.node.look(command) else { panic!() };
+        let Response::ListGroups(response) = group.node.query(command) else { panic!() };
         assert_eq!(response.groups.len(), count, "{state}");
     }
 }
