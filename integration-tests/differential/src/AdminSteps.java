@@ -34,7 +34,8 @@ final class AdminSteps {
             case 4 -> world.send("LeaveGroup", draw.between(3, 5), "admin", to, object("groupId", group,
                 "members", draw.list(0, 2, () -> object("groupInstanceId", "i" + draw.below(3)))));
             default -> world.admin("ListGroups", to,
-                "statesFilter", draw.list(0, 2, () -> draw.of("Stable", "empty", " EMPTY ", "PreparingRebalance", "NotReady", "x")),
+                "statesFilter", draw.list(0, 2,
+                    () -> draw.of("Stable", "empty", " EMPTY ", "PreparingRebalance", "NotReady", "not_ready", "x")),
                 "typesFilter", draw.list(0, 2, () -> draw.of("classic", "Consumer", "SHARE", "streams", "x")));
         }
     }

@@ -89,6 +89,7 @@ final class ClassicSteps {
             subscriptions.put(client, world.topics());
         }
         JsonNode subscription = object("encode", "subscription", "version", payloadVersion, "topics", subscriptions.get(client),
+            "declaredVersion", world.usually(payloadVersion, 3),
             "partitions", isCooperative ? "$" + client + ".owned" : array(), "rack", world.usually(null, "r1"),
             "generation", isCooperative ? "$" + client + ".memberEpoch" : -1, "userData", world.usually(null, "", "data"));
         List<String> protocols = world.usually(draw.percent(80) ? List.of("range") : List.of("sticky", "range"), List.of(), List.of("x"));

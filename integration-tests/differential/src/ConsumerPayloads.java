@@ -20,7 +20,10 @@ record ConsumerPayloads(String prefix) {
         List<String> topics = stream(given.get("topics")).map(topic -> topic.asText().replace("~", prefix)).toList();
         Subscription subscription = new Subscription(topics, userData(given), partitions(given), given.path("generation").asInt(-1),
             Optional.ofNullable(given.path("rack").textValue()));
-        return Batches.bytes(ConsumerProtocol.serializeSubscription(subscription, given.get("version").shortValue()));
+        short version = given.get("version").shortValue();
+        // A higher declared version makes a subscription that lacks the later fields.
+        short declared = (short) given.path("declaredVersion").asInt(version);
+        return Batches.bytes(ConsumerProtocol.serializeSubscription(subscription, version).putShort(0, declared));
     }
 
     byte[] assignment(JsonNode given) {

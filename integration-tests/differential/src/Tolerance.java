@@ -120,10 +120,6 @@ enum Tolerance {
             && (group.equals(d.step().group()) || d.in("[" + group + "]")))),
     STATIC_REJOIN("Static member that rejoins with its own member id", true, (d, run) -> d.are("UNRELEASED_INSTANCE_ID", ".*")
         && d.sibling("errorMessage").asText().matches("Static member (\\S+) .* \\1 .*")),
-    DELETED_REVOCATION("Partitions of a deleted topic, when their owner changes its subscription", true, (d, run) ->
-        d.step().is("ConsumerGroupHeartbeat") && d.in("assignment") && d.ottla().isNull()
-            && d.step().body().hasNonNull("subscribedTopicNames") && !d.step().body().hasNonNull("topicPartitions")
-            && run.steps.stream().anyMatch(step -> step.is("DeleteTopics"))),
     REMOVED_SYNC("Waiting SyncGroup of a member that LeaveGroup removes", true, (d, run) ->
         d.step().is("SyncGroup") && d.in(Execution.PARKED) && run.current().is("LeaveGroup")
             && d.ottlaSibling("errorCode").asText().equals("UNKNOWN_MEMBER_ID")),
