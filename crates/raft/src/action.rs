@@ -1,26 +1,30 @@
-//! What goes into and comes out of a step.
+//! The inputs, actions and errors of [`crate::Quorum::step`].
 
 use std::fmt;
 
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 
 use crate::control::ControlRecord;
-use crate::message::{Answer, Claim, EndOfEpoch, Order, Refusal, VoteAnswer, VoteRequest};
+use crate::message::{
+    Answer, Claim, EndOfEpoch, OutboundRequest, Rejection, VoteRequest, VoteResult,
+};
 use crate::quorum_state::QuorumState;
 use crate::voters::VoterSet;
 
 /// The node's durable state when it starts.
 #[derive(Debug, Clone)]
 pub struct Start {
-    /// From the file `quorum-state`, through [`QuorumState::recover`].
+    /// The epoch, leader and vote from `quorum-state`, as chosen by [`QuorumState::recover`].
     pub quorum_state: QuorumState,
-    /// One past the last record, snapshot included. All below is durable.
+    /// The log end offset, or the snapshot's end offset if the log is empty. All earlier records
+    /// must be durable.
     pub log_end: Offset,
     /// The leader epoch of the last record or snapshot; 0 for an empty log.
     pub last_epoch: LeaderEpoch,
-    /// Who votes, and where that is written.
+    /// The latest voter set and its source.
     pub voters: VoterSource,
-    /// Where the log's last change of the voters is, and who voted before: it may not be committed.
+    /// The offset of the log's last VotersRecord and the voter set before that record, which
+    /// applies again if the record is truncated.
     pub before: Option<(Offset, VoterSource)>,
 }
 
@@ -37,7 +41,7 @@ pub enum VoterSource {
 }
 
 impl VoterSource {
-    /// The voters.
+    /// Returns the voter set, regardless of its source.
     #[must_use]
     pub fn voters(&self) -> &VoterSet {
         let (Self::Static(voters) | Self::Bootstrap(voters) | Self::Log(voters)) = self;
@@ -51,116 +55,120 @@ impl VoterSource {
     }
 }
 
-/// Records that the controller wrote as a whole, in one batch or several.
+/// The size of one append by the controller, which may span several batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Append {
-    /// How many; at least one.
+    /// The number of records; at least one.
     pub records: u32,
-    /// Their encoded size, for deciding when a snapshot is due and for the bound on unflushed bytes.
+    /// The encoded size of the records. Counts towards the next snapshot and towards the limit on
+    /// unflushed bytes.
     pub bytes: u64,
 }
 
-/// A control batch that this node has to write as the leader: the first of an epoch, or other voters.
+/// A control batch that the leader must append, to start its epoch or to change the voter set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ControlBatch {
-    /// The offset of its first record: the log end.
+    /// The base offset of the batch, which equals the log end offset.
     pub base: Offset,
-    /// Its partition leader epoch.
+    /// The partition leader epoch of the batch.
     pub epoch: LeaderEpoch,
-    /// Its records.
+    /// The control records, in log order.
     pub records: Vec<ControlRecord>,
 }
 
-/// Something that happened.
+/// An event that the driver passes to [`crate::Quorum::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// Take part: the first input.
+    /// Starts the state machine. Must be the first input.
     Start,
-    /// The controller wrote records at the log end.
+    /// The controller appended records to the leader's log.
     Append(Append),
     /// An fsync finished that covers every offset below `end`.
     Flushed {
-        /// The log end when the fsync was submitted.
+        /// The log end offset at the time the fsync was submitted.
         end: Offset,
     },
-    /// A write to the log or an fsync failed. The node must not lead with it.
+    /// A log write or fsync failed permanently. The node stops leading, voting and fetching.
     LogFailed,
-    /// A snapshot of everything below `end` is durable.
+    /// A snapshot of all records below `end` is durable.
     SnapshotTaken {
         /// The snapshot's end offset, exclusive.
         end: Offset,
-        /// The epoch of its last contained record.
+        /// The epoch of the last record in the snapshot.
         epoch: LeaderEpoch,
     },
-    /// The snapshot that [`Action::TakeSnapshot`] asked for could not be written.
+    /// The snapshot requested by [`Action::TakeSnapshot`] could not be written.
     SnapshotFailed,
-    /// The batch of [`crate::Quorum::to_write`] is in the log.
+    /// The driver appended the control batch from [`crate::Quorum::to_write`].
     Written,
-    /// That batch could not be written, and nothing of it is in the log.
+    /// The driver failed to append the pending control batch, and the log is unchanged.
     NotWritten,
-    /// A node wants to lead. Answered by [`Action::Vote`].
+    /// A Vote request arrived. The step returns the response as [`Action::Vote`].
     Vote(VoteRequest),
-    /// A node says that it leads. Answered by [`Action::Checked`].
+    /// A BeginQuorumEpoch request arrived. The step returns the result as [`Action::Checked`].
     Claim(Claim),
-    /// A leader says that it stops. Answered by [`Action::Checked`].
+    /// An EndQuorumEpoch request arrived. The step returns the result as [`Action::Checked`].
     EndOfEpoch(EndOfEpoch),
-    /// What became of an [`Action::Ask`].
+    /// An [`OutboundRequest`] received a response or failed.
     Answered(Answer),
-    /// Time passed.
+    /// Checks the election, check-quorum and snapshot timers.
     Tick,
-    /// Stop in good order: a leader tells the others, and nothing is led or voted for any more.
+    /// Begins a graceful shutdown: a leader sends EndQuorumEpoch, and the node stops voting and
+    /// fetching.
     Shutdown,
 }
 
-/// Something for the driver to do, in order; see the crate's documentation.
+/// A side effect of a step. The driver executes actions in order, as the crate documentation
+/// describes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Write `quorum-state`; durable before anything that follows.
+    /// Write and fsync `quorum-state` before executing any later action.
     PersistQuorumState(QuorumState),
-    /// Submit an fsync of everything below `through`.
+    /// Submit an fsync of all records below `through`.
     Flush {
-        /// The log end.
+        /// The log end offset that the fsync must cover.
         through: Offset,
     },
-    /// Everything below is committed.
+    /// The high watermark advanced: all records below this offset are committed.
     HighWatermark(Offset),
-    /// This node won the election; its log still has uncommitted records of earlier epochs.
+    /// This node won the election. Its log may still hold uncommitted records of earlier epochs.
     BecameLeader {
         /// The new epoch.
         epoch: LeaderEpoch,
     },
-    /// The start of the epoch is committed: the controller may write.
+    /// The first batch of the leader's epoch is committed, so the controller may become active.
     Activate {
-        /// The epoch in which it writes.
+        /// The leader epoch in which the controller writes.
         epoch: LeaderEpoch,
     },
     /// Write a snapshot of the committed image.
     TakeSnapshot {
-        /// Everything below is to be contained: the high watermark.
+        /// The exclusive end offset of the snapshot: the current high watermark.
         end: Offset,
     },
-    /// A snapshot covers everything below; older segments and snapshots may go.
+    /// A new snapshot is durable, so older segments and snapshots may be deleted.
     LogStart {
-        /// The new start of the log.
+        /// The snapshot's end offset, up to which the log start offset may advance.
         start: Offset,
     },
-    /// This node leads no longer. What it appended may still be committed by its successor.
+    /// This node is no longer the leader. The next leader may still commit its uncommitted records.
     Resigned {
-        /// The epoch that it led.
+        /// The epoch in which this node was the leader.
         epoch: LeaderEpoch,
-        /// Why.
+        /// The reason for the resignation.
         reason: ResignReason,
     },
-    /// Send a request to another voter; its answer or failure comes back as [`Input::Answered`].
-    Ask(Order),
-    /// The answer to [`Input::Vote`].
-    Vote(VoteAnswer),
-    /// The answer to [`Input::Claim`] or [`Input::EndOfEpoch`].
-    Checked(Result<(), Refusal>),
+    /// Send a request to another voter, and report the response or failure as [`Input::Answered`].
+    Ask(OutboundRequest),
+    /// Respond to the Vote request that caused this step.
+    Vote(VoteResult),
+    /// Respond to the BeginQuorumEpoch or EndQuorumEpoch request that caused this step.
+    Checked(Result<(), Rejection>),
 }
 
 impl Action {
-    /// Whether another node hears of it: not before `quorum-state` is durable.
+    /// Whether this action sends a request or response to another node. Such actions must wait
+    /// until `quorum-state` is durable.
     #[must_use]
     pub const fn is_said(&self) -> bool {
         matches!(self, Self::Ask(_) | Self::Vote(_) | Self::Checked(_))
@@ -170,31 +178,32 @@ impl Action {
 /// Why a leader stopped leading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResignReason {
-    /// [`Input::Shutdown`].
+    /// The node is shutting down gracefully ([`Input::Shutdown`]).
     Shutdown,
-    /// [`Input::LogFailed`]; the directory stays offline until a restart has recovered it. Also
-    /// [`crate::Quorum::cannot_write`], after which the node continues as a follower.
+    /// The log cannot be written. After [`Input::LogFailed`], the directory stays offline until a
+    /// restart; after [`crate::Quorum::cannot_write`], the node continues as a follower.
     LogFailed,
-    /// Another node knows a larger epoch.
+    /// A request or response carried a higher epoch.
     NewEpoch,
-    /// A majority of the voters has not fetched for too long: another leader may be at work.
+    /// Check quorum failed: no majority of voters fetched recently, so another leader may exist.
     NoMajority,
-    /// It is no voter any more.
+    /// The leader's removal from the voter set was committed.
     Removed,
 }
 
-/// An input that is refused; the state is unchanged.
+/// The reason why the state machine rejected an input. Its state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RaftError {
     /// The node is not the active leader.
     #[error("node {node} is not the leader of epoch {epoch}")]
     NotLeader {
-        /// This node.
+        /// The local node id.
         node: BrokerId,
-        /// The epoch it knows.
+        /// The local node's current epoch.
         epoch: LeaderEpoch,
     },
-    /// Too much is written and not yet durable: the disk does not keep up. Try again later.
+    /// The append would exceed the limit on unflushed bytes. A retry may succeed after the next
+    /// fsync.
     #[error(
         "{unflushed} bytes of metadata are waiting to be flushed, and the limit is {limit}; the \
          disk is too slow"
@@ -202,48 +211,49 @@ pub enum RaftError {
     Backlog {
         /// Bytes appended since the last flush.
         unflushed: u64,
-        /// The bound.
+        /// The maximum number of unflushed bytes.
         limit: u64,
     },
     /// An append without records.
     #[error("an append requires at least one record")]
     EmptyAppend,
-    /// A flush or snapshot past the log end: the driver and this state disagree.
+    /// The driver reported a flush or snapshot beyond the log end offset that the state machine
+    /// knows.
     #[error("offset {got} was reported, but the log end offset is {log_end}")]
     PastLogEnd {
-        /// The offset of the input.
+        /// The offset that the driver reported.
         got: Offset,
-        /// The log end.
+        /// The log end offset that the state machine knows.
         log_end: Offset,
     },
-    /// A controller that the fixed set of voters does not name.
+    /// This node is a controller, but is missing from the static voter set.
     #[error(
         "node {node} is a controller, but the voters are {voters}: add it to \
          controller.quorum.voters"
     )]
     NotVoter {
-        /// This node.
+        /// The local node id.
         node: BrokerId,
         /// The ids of the voters.
         voters: Ids,
     },
-    /// The log is older than what quorum-state promises, or newer.
+    /// The epoch in `quorum-state` is lower than the epoch of the log's last record.
     #[error(
         "quorum-state has epoch {state}, but the log has records of epoch {log}; one of them does \
          not belong to this node"
     )]
     EpochBehindLog {
-        /// From the file.
+        /// The epoch in `quorum-state`.
         state: LeaderEpoch,
-        /// Of the last record.
+        /// The epoch of the log's last record.
         log: LeaderEpoch,
     },
-    /// [`Input::Start`] twice.
+    /// The driver passed [`Input::Start`] a second time.
     #[error("the quorum is already started")]
     Started,
 }
 
-/// Node ids for a message.
+/// Node ids that display as a comma-separated list in error messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ids(pub Vec<BrokerId>);
 

@@ -1,4 +1,5 @@
-//! The control records of the metadata log and its snapshots.
+//! Encodes and decodes the control records of the metadata log and its snapshots, byte for byte as
+//! Kafka's `ControlRecordUtils` and `MemoryRecordsBuilder` do.
 
 use bytestring::ByteString;
 use ottla_protocol::codec::{EncodeError, Message, encode_to_bytes};
@@ -22,46 +23,46 @@ pub enum ControlRecord {
     LeaderChange {
         /// The new leader.
         leader: BrokerId,
-        /// Everybody who could vote.
+        /// The voter set at the time of the election.
         voters: Vec<ReplicaKey>,
-        /// Who voted for the leader.
+        /// The voters that granted their vote to the leader.
         granting: Vec<ReplicaKey>,
     },
     /// The first record of a snapshot (SnapshotHeaderRecord).
     SnapshotHeader {
-        /// The timestamp of the last batch that the snapshot covers; 0 for the bootstrap snapshot
-        /// written by `storage format`, as in Kafka the time of the format.
+        /// The timestamp of the last batch that the snapshot covers. The bootstrap snapshot covers
+        /// no batch, and holds 0 or the time of formatting.
         last_timestamp: Timestamp,
     },
     /// The last record of a snapshot (SnapshotFooterRecord).
     SnapshotFooter,
     /// The finalized kraft.version (KRaftVersionRecord).
     KRaftVersion(i16),
-    /// The voter set from here on (VotersRecord).
+    /// The voter set that applies from this record's offset on (VotersRecord).
     Voters(VoterSet),
 }
 
-/// Where a control batch goes.
+/// The header fields that position a control batch in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ControlPlace {
-    /// The offset of its first record.
+    /// The base offset of the batch.
     pub base: Offset,
-    /// Its partition leader epoch.
+    /// The partition leader epoch of the batch.
     pub epoch: LeaderEpoch,
-    /// The timestamp of its records.
+    /// The timestamp of every record in the batch.
     pub timestamp: Timestamp,
 }
 
-/// Control records that cannot be written.
+/// An error in encoding or decoding a control batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
-    /// A host name that is too long, or the like.
+    /// A record cannot be encoded, for example because a host name is too long.
     #[error(transparent)]
     Record(#[from] EncodeError),
-    /// Too large.
+    /// The batch exceeds the size limit of the record format.
     #[error(transparent)]
     Batch(#[from] BuildError),
-    /// Bytes that are no control batch known here.
+    /// The batch at this offset is corrupt or has an unsupported format.
     #[error("the control batch at offset {0} is corrupt or was written by a later release")]
     Unreadable(Offset),
 }
@@ -105,7 +106,7 @@ impl ControlRecord {
 /// Encodes one control batch.
 ///
 /// # Errors
-/// A name that is too long for the format.
+/// A host or listener name is too long for the record format.
 pub fn encode_control(
     records: &[ControlRecord],
     place: ControlPlace,
@@ -126,27 +127,26 @@ pub fn encode_control(
     Ok(batch.build()?)
 }
 
-/// Reads the control records of a batch; transaction markers and unknown types are left out, as
-/// Kafka does.
+/// Decodes the control records of a batch, skipping transaction markers and unknown types.
 ///
 /// # Errors
-/// Records that cannot be read.
+/// A record is malformed.
 pub fn decode_control(batch: &BatchView<'_>) -> Result<Vec<ControlRecord>, ControlError> {
     let base = batch.header().base_offset;
-    let damaged = || ControlError::Unreadable(base);
+    let corrupt = || ControlError::Unreadable(base);
     let limits = WalkLimits { inflated_bytes_max: 64 * 1024 * 1024 };
     let mut found = Vec::new();
-    for record in records(batch, &limits).map_err(|_| damaged())? {
-        let record = record.map_err(|_| damaged())?;
-        let (Some(key), Some(value)) = (&record.key, &record.value) else { return Err(damaged()) };
-        found.extend(decode_one(key, value).map_err(|_| damaged())?);
+    for record in records(batch, &limits).map_err(|_| corrupt())? {
+        let record = record.map_err(|_| corrupt())?;
+        let (Some(key), Some(value)) = (&record.key, &record.value) else { return Err(corrupt()) };
+        found.extend(decode_one(key, value).map_err(|_| corrupt())?);
     }
     Ok(found)
 }
 
-/// A snapshot is: this batch at offset 0, the data batches from offset `records.len()` on, and
-/// [`encode_control`] of a footer. With kraft.version 0 the header stands alone,
-/// and a node that does not know the voters yet names none.
+/// Returns the control records of a snapshot's first batch, which the data batches and a footer
+/// batch follow. With kraft.version 0, the batch has only the header record. An empty voter set is
+/// omitted.
 #[must_use]
 pub fn snapshot_header(
     last_timestamp: Timestamp,
@@ -163,7 +163,7 @@ pub fn snapshot_header(
     records
 }
 
-/// All messages here have a field `Version`, too, which stays 0: the bytes are those of version 0.
+/// Encodes a control message at version 0, matching the default of the message's `Version` field.
 fn body<M: Message>(message: &M) -> Result<bytes::Bytes, EncodeError> {
     encode_to_bytes(message, 0)
 }
@@ -197,7 +197,7 @@ fn decode_one(
     let value = bytes::Bytes::copy_from_slice(value);
     Ok(Some(match ControlType::from_key(key) {
         Some(ControlType::LeaderChange) => {
-            // The directory ids of version 1 are not needed: the voters are in their own record.
+            // Decode as version 0. Version 1 adds directory ids, which the VotersRecord also has.
             let message: LeaderChangeMessage = decode_prefix(value, 0)?;
             let key = |voter: &change::Voter| ReplicaKey {
                 id: BrokerId(voter.voter_id),
@@ -250,12 +250,13 @@ mod tests {
     use super::*;
     use ottla_protocol::records::batches;
 
-    /// Written by Kafka 4.4.0: a standalone node's format, and the log of its first minute.
+    /// A bootstrap snapshot and the first minute of a metadata log, from a standalone Kafka 4.4.0
+    /// node.
     const FORMAT: &[u8] = include_bytes!("../../metadata/testdata/format-4.4.0.checkpoint");
     const LOG: &[u8] = include_bytes!("../../metadata/testdata/single-node-4.4.0.log");
 
     #[test]
-    fn control_batches_are_kafkas_byte_for_byte() {
+    fn control_batches_match_kafka_byte_for_byte() {
         let mut seen = Vec::new();
         for batch in batches(FORMAT).chain(batches(LOG)).map(Result::unwrap) {
             if !batch.header().is_control() {

@@ -1,11 +1,11 @@
-//! A voter whose disk is full or hung leaves the leadership to the other voters.
+//! Keeps a voter whose disk is full or hung from leading. Kafka has no counterpart.
 
 use std::time::Duration;
 
 use ottla_protocol::ids::Now;
 
 use crate::action::{Action, ResignReason};
-use crate::message::Ask;
+use crate::message::RaftRequest;
 use crate::node::{Quorum, Role};
 
 impl Quorum {
@@ -15,15 +15,15 @@ impl Quorum {
         self.config.timing.fetch_timeout * 2
     }
 
-    /// A write failed for lack of space, or an fsync hangs. This node does not stand for election for a
-    /// while. As the leader it resigns, provided that the other voters can elect a successor without its
-    /// vote, which it could not store.
+    /// Reports a full disk or a hung fsync. This node starts no election for
+    /// [`Quorum::sync_timeout`]. A leader also resigns, provided that the other voters can elect a
+    /// successor without its vote, which it could not persist.
     ///
-    /// Nothing has to be persisted for the actions, so this may be called while another input waits for the
-    /// disk.
+    /// The returned actions persist nothing, so the driver may call this while another step waits
+    /// for the disk.
     pub fn cannot_write(&mut self, now: Now) -> Vec<Action> {
         let mut out = Vec::new();
-        self.stands_from = now.monotonic.plus(self.sync_timeout());
+        self.no_election_before = now.monotonic.plus(self.sync_timeout());
         let Role::Leader(leader) = &self.role else { return out };
         let successors = self.successors();
         let alive = successors.iter().filter(|key| {
@@ -33,9 +33,9 @@ impl Quorum {
         if alive.count() >= self.voter_set().majority() {
             let epoch = self.state.epoch;
             self.step_down(ResignReason::LogFailed, &mut out);
-            self.link.forget_leader();
-            self.timeout = self.stands_from;
-            self.ask_voters(&mut out, |_, _| Ask::End(epoch, successors.clone()));
+            self.fetch.forget_leader();
+            self.election_deadline = self.no_election_before;
+            self.send_to_voters(&mut out, |_, _| RaftRequest::End(epoch, successors.clone()));
         }
         out
     }

@@ -1,5 +1,9 @@
-//! Votes and elections (KIP-595, KIP-853, KIP-996): a voter that misses the leader first asks whether it
-//! would be elected, and only then begins an epoch.
+//! Leader election (KIP-595, KIP-853, KIP-996). Corresponds to Kafka's `ProspectiveState`,
+//! `CandidateState` and the Vote, BeginQuorumEpoch and EndQuorumEpoch handlers of
+//! `KafkaRaftClient`.
+//!
+//! A voter increments its epoch only after a majority has granted its pre-vote. It votes for at
+//! most one candidate per epoch, whose log must be at least as up to date as its own.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,100 +11,104 @@ use std::time::Duration;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now};
 
 use crate::action::{Action, ResignReason};
-use crate::message::{Answer, Ask, Claim, EndOfEpoch, Refusal, Said, VoteAnswer, VoteRequest};
+use crate::message::{
+    Answer, Claim, EndOfEpoch, RaftRequest, Rejection, Said, VoteRequest, VoteResult,
+};
 use crate::node::{Quorum, Role};
 use crate::quorum_state::QuorumState;
 use crate::voters::ReplicaKey;
 
-/// The largest epoch that is adopted from another node. Epochs are 32 bits wide and never go back: who
-/// sends the largest one would otherwise end a cluster that can count no further.
+/// The highest epoch accepted in an election message. Epochs are 32-bit and never decrease, so a
+/// request with `i32::MAX` would otherwise prevent all future elections.
 pub const EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX / 2);
 
-/// How long a voter that lost the leader waits before it stands, and how much longer for each voter
-/// that goes first: two that stand at once split the votes.
-const FIRST_STANDS_AFTER: Duration = Duration::from_millis(20);
-const NEXT_STANDS_AFTER: Duration = Duration::from_millis(60);
+/// The delay between losing the leader and starting an election, and the extra delay per voter with
+/// a lower id. Staggering the voters avoids split votes.
+const ELECTION_DELAY: Duration = Duration::from_millis(20);
+const ELECTION_STAGGER: Duration = Duration::from_millis(60);
 
-/// Long enough for several election rounds.
-const EMPTY_VOTER_ABSTAINS: Duration = Duration::from_secs(5);
+/// How long a voter with an empty log withholds its vote; long enough for several election rounds.
+const EMPTY_LOG_VOTE_DELAY: Duration = Duration::from_secs(5);
 
 /// How long a candidate with an empty log waits for voters that do not respond.
-const FOUNDER_WAITS: Duration = Duration::from_secs(3);
+const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 
-/// An election that this node stands for.
+/// The vote tally of this node's current election round, like Kafka's `EpochElection`.
 #[derive(Debug, Default)]
 pub(crate) struct Candidate {
-    /// It only asks whether it would be elected.
-    is_asking: bool,
-    /// The number of the last request before those of this election.
-    asked_after: u64,
-    /// Who gives it the vote.
+    /// Whether this round is a pre-vote (Kafka's Prospective state).
+    is_pre_vote: bool,
+    /// The number of the last request sent before this round. Responses up to that number are
+    /// stale.
+    last_stale_request: u64,
+    /// The voters that granted their vote in this round.
     pub(crate) granted: BTreeSet<BrokerId>,
-    refused: BTreeSet<BrokerId>,
-    /// A majority does; the epoch begins with its first batch.
+    rejected: BTreeSet<BrokerId>,
+    /// Whether a majority granted its vote. The node becomes the leader once the LeaderChange batch
+    /// is appended.
     pub(crate) is_elected: bool,
 }
 
 impl Quorum {
-    /// How often in a row this node stood for election in vain.
+    /// Returns the number of consecutive elections that this node has lost.
     #[must_use]
     pub const fn defeats(&self) -> u32 {
-        self.defeats
+        self.lost_elections
     }
 
-    /// Stands for election: with a question first, unless there is nobody to ask.
-    pub(crate) fn stand(&mut self, now: Now, out: &mut Vec<Action>) {
+    /// Starts an election with a pre-vote round. A sole voter skips the pre-vote.
+    pub(crate) fn become_prospective(&mut self, now: Now, out: &mut Vec<Action>) {
         if !self.may_vote() {
             return;
         }
         if self.is_alone() {
-            return self.campaign(now, out);
+            return self.become_candidate(now, out);
         }
-        if now.monotonic < self.stands_from {
-            self.timeout = self.stands_from;
+        if now.monotonic < self.no_election_before {
+            self.election_deadline = self.no_election_before;
             return;
         }
         if matches!(self.role, Role::Candidate(_)) {
             // The previous election timed out.
-            self.defeats = self.defeats.saturating_add(1).min(1000);
+            self.lost_elections = self.lost_elections.saturating_add(1).min(1000);
         }
         if self.log_end.0 == 0 {
-            self.unanimous_until.get_or_insert(now.monotonic.plus(FOUNDER_WAITS));
+            self.unanimous_until.get_or_insert(now.monotonic.plus(BOOTSTRAP_WAIT));
         }
         self.begin_candidacy(true, now);
-        self.ask_for_votes(true, out);
+        self.request_votes(true, out);
     }
 
-    /// Begins an epoch and asks for votes in it.
-    pub(crate) fn campaign(&mut self, now: Now, out: &mut Vec<Action>) {
+    /// Increments the epoch, votes for this node and sends Vote requests to the other voters.
+    pub(crate) fn become_candidate(&mut self, now: Now, out: &mut Vec<Action>) {
         let me = self.config.replica;
         let epoch = LeaderEpoch(self.state.epoch.0.saturating_add(1));
         self.state = QuorumState { epoch, leader: None, voted: Some(me) };
         self.begin_candidacy(false, now);
         if !self.is_alone() {
-            self.ask_for_votes(false, out);
+            self.request_votes(false, out);
         }
     }
 
-    fn begin_candidacy(&mut self, is_asking: bool, now: Now) {
+    fn begin_candidacy(&mut self, is_pre_vote: bool, now: Now) {
         let me = self.config.replica.id;
-        let mine = self.voter_set().get(me).map(|voter| voter.key.id);
-        let is_elected = !is_asking && self.is_alone();
-        self.link.stop();
+        let local = self.voter_set().get(me).map(|voter| voter.key.id);
+        let is_elected = !is_pre_vote && self.is_alone();
+        self.fetch.stop();
         self.role = Role::Candidate(Candidate {
-            is_asking,
-            asked_after: self.requests,
-            granted: mine.into_iter().collect(),
-            refused: BTreeSet::new(),
+            is_pre_vote,
+            last_stale_request: self.last_request,
+            granted: local.into_iter().collect(),
+            rejected: BTreeSet::new(),
             is_elected,
         });
         let wait = self.config.timing.election_timeout;
-        self.timeout = now.monotonic.plus(wait + self.part_of(wait));
+        self.election_deadline = now.monotonic.plus(wait + self.jitter(wait));
     }
 
-    fn ask_for_votes(&mut self, pre_vote: bool, out: &mut Vec<Action>) {
-        self.ask_voters(out, |this, voter| {
-            Ask::Vote(VoteRequest {
+    fn request_votes(&mut self, pre_vote: bool, out: &mut Vec<Action>) {
+        self.send_to_voters(out, |this, voter| {
+            RaftRequest::Vote(VoteRequest {
                 candidate: this.config.replica,
                 epoch: this.state.epoch,
                 last_epoch: this.last_epoch,
@@ -111,82 +119,86 @@ impl Quorum {
         });
     }
 
-    /// A random part of a duration.
-    pub(crate) fn part_of(&mut self, whole: Duration) -> Duration {
-        let micros = u64::try_from(whole.as_micros()).unwrap_or(u64::MAX);
+    /// Returns a random duration below `max`.
+    pub(crate) fn jitter(&mut self, max: Duration) -> Duration {
+        let micros = u64::try_from(max.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(self.random(micros))
     }
 
-    /// The leader is gone, or was never known: stands in a moment, each voter in another one.
-    pub(crate) fn stand_soon(&mut self, now: Now) {
+    /// Schedules an election shortly, because no live leader is known. The delay grows with the
+    /// voter's rank by id, to avoid split votes.
+    pub(crate) fn schedule_election(&mut self, now: Now) {
         let (me, leader) = (self.config.replica.id, self.state.leader);
         let others = self.voter_set().iter().map(|voter| voter.key.id);
         let before = others.filter(|id| *id < me && Some(*id) != leader).count();
         let rank = u32::try_from(before).unwrap_or(u32::MAX).min(8);
-        let mut wait = FIRST_STANDS_AFTER + NEXT_STANDS_AFTER * rank;
-        wait += self.part_of(FIRST_STANDS_AFTER);
-        if self.defeats > 0 {
-            // Again and again, and less and less often: the others may still start.
+        let mut wait = ELECTION_DELAY + ELECTION_STAGGER * rank;
+        wait += self.jitter(ELECTION_DELAY);
+        if self.lost_elections > 0 {
+            // Back off further after each lost election: the other voters may still be starting.
             let longest = self.config.timing.election_backoff_max;
-            wait += self.part_of((NEXT_STANDS_AFTER * self.defeats).min(longest));
+            wait += self.jitter((ELECTION_STAGGER * self.lost_elections).min(longest));
         }
-        self.timeout = self.timeout.min(now.monotonic.plus(wait));
+        self.election_deadline = self.election_deadline.min(now.monotonic.plus(wait));
     }
 
-    /// The election is lost, or nobody else can be asked: others may stand first.
+    /// Abandons the current election and schedules the next one after a backoff.
     pub(crate) fn back_off(&mut self, now: Now) {
         self.role = Role::Follower;
-        self.defeats = self.defeats.saturating_add(1).min(1000);
-        self.timeout = now.monotonic.plus(self.config.timing.fetch_timeout);
-        self.stand_soon(now);
+        self.lost_elections = self.lost_elections.saturating_add(1).min(1000);
+        self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
+        self.schedule_election(now);
     }
 
-    /// Takes in the answer of another voter.
-    pub(crate) fn answered(&mut self, answer: Answer, now: Now, out: &mut Vec<Action>) {
-        if matches!(self.role, Role::Gone) {
+    /// Handles the response to a request to another voter, or the failure of that request.
+    pub(crate) fn handle_response(&mut self, outcome: Answer, now: Now, out: &mut Vec<Action>) {
+        if matches!(self.role, Role::Stopped) {
             return;
         }
-        let Answer { number, from, said } = answer;
-        let Some(said) = said else { return self.count(number, from, false, now, out) };
-        // A voter in epoch 0 has no records, whatever made it reject the request.
-        if !said.granted && said.epoch.0 > 0 {
-            self.suspect_records_elsewhere(now);
+        let Answer { number, from, said: response } = outcome;
+        let Some(response) = response else {
+            return self.record_vote(number, from, false, now, out);
+        };
+        // A voter in epoch 0 has an empty log, so only a rejection from a later epoch suggests that
+        // records exist.
+        if !response.granted && response.epoch.0 > 0 {
+            self.require_unanimous_pre_vote(now);
         }
-        if said.epoch > self.state.epoch && said.epoch <= EPOCH_MAX {
-            self.adopt(said.epoch, now, out);
-            return self.hear_of(&said, now);
+        if response.epoch > self.state.epoch && response.epoch <= EPOCH_MAX {
+            self.become_unattached(response.epoch, now, out);
+            return self.follow_reported_leader(&response, now);
         }
-        if said.epoch < self.state.epoch && !said.granted {
-            return self.count(number, from, false, now, out);
+        if response.epoch < self.state.epoch && !response.granted {
+            return self.record_vote(number, from, false, now, out);
         }
-        let names_other = said.leader.is_some_and(|leader| leader != self.config.replica.id);
-        if matches!(self.role, Role::Candidate(_)) && names_other && !said.granted {
-            return self.hear_of(&said, now);
+        let names_other = response.leader.is_some_and(|leader| leader != self.config.replica.id);
+        if matches!(self.role, Role::Candidate(_)) && names_other && !response.granted {
+            return self.follow_reported_leader(&response, now);
         }
-        self.count(number, from, said.granted, now, out);
+        self.record_vote(number, from, response.granted, now, out);
     }
 
-    /// Wiped voters must not found the cluster again while another voter may still have its records. For a while,
-    /// a candidate with an empty log needs the pre-vote of every voter.
-    fn suspect_records_elsewhere(&mut self, now: Now) {
+    /// If the local log is empty, temporarily requires the pre-vote of every voter. Voters with
+    /// wiped disks must not bootstrap a new cluster while another voter may still have the records.
+    fn require_unanimous_pre_vote(&mut self, now: Now) {
         if self.log_end.0 == 0 {
             let round = self.config.timing.election_timeout * 2 + self.config.timing.fetch_timeout;
-            self.unanimous_until = Some(now.monotonic.plus(FOUNDER_WAITS + round));
+            self.unanimous_until = Some(now.monotonic.plus(BOOTSTRAP_WAIT + round));
         }
     }
 
-    /// Follows the leader that another node knows, if it knows one.
-    fn hear_of(&mut self, said: &Said, now: Now) {
-        match said.leader.filter(|leader| *leader != self.config.replica.id) {
+    /// Becomes a follower of the leader named in a response, if there is one.
+    fn follow_reported_leader(&mut self, response: &Said, now: Now) {
+        match response.leader.filter(|leader| *leader != self.config.replica.id) {
             Some(leader) if !self.is_leading() => {
-                self.defeats = self.defeats.saturating_add(1).min(1000);
-                self.follow(leader, said.address.clone(), now);
+                self.lost_elections = self.lost_elections.saturating_add(1).min(1000);
+                self.become_follower(leader, response.address.clone(), now);
             }
             _ => {}
         }
     }
 
-    fn count(
+    fn record_vote(
         &mut self,
         number: u64,
         from: BrokerId,
@@ -197,230 +209,242 @@ impl Quorum {
         let majority = self.voter_set().majority();
         let voters = self.voter_set().len();
         let Role::Candidate(candidate) = &mut self.role else { return };
-        if number <= candidate.asked_after || candidate.is_elected {
+        if number <= candidate.last_stale_request || candidate.is_elected {
             return;
         }
-        let needs_all = candidate.is_asking
+        let needs_all = candidate.is_pre_vote
             && self.log_end.0 == 0
             && self.unanimous_until.is_some_and(|until| now.monotonic < until);
         let needed = if needs_all { voters } else { majority };
         if granted {
             candidate.granted.insert(from);
         } else {
-            candidate.refused.insert(from);
+            candidate.rejected.insert(from);
         }
         if candidate.granted.len() >= needed {
-            match candidate.is_asking {
-                true => self.campaign(now, out),
+            match candidate.is_pre_vote {
+                true => self.become_candidate(now, out),
                 false => candidate.is_elected = true,
             }
-        } else if candidate.refused.len() > voters - needed {
+        } else if candidate.rejected.len() > voters - needed {
             self.back_off(now);
         }
     }
 
-    /// Takes over a larger epoch, in which nobody leads as far as known.
-    pub(crate) fn adopt(&mut self, epoch: LeaderEpoch, now: Now, out: &mut Vec<Action>) {
+    /// Moves to a higher epoch with no known leader and no vote, resigning first if this node
+    /// leads.
+    pub(crate) fn become_unattached(
+        &mut self,
+        epoch: LeaderEpoch,
+        now: Now,
+        out: &mut Vec<Action>,
+    ) {
         self.step_down(ResignReason::NewEpoch, out);
         self.state = QuorumState { epoch, leader: None, voted: None };
-        self.link.forget_leader();
+        self.fetch.forget_leader();
         if self.is_alone() {
-            // Nobody else will lead it.
-            self.timeout = now.monotonic;
+            // No other voter can become the leader, so start the election immediately.
+            self.election_deadline = now.monotonic;
             return;
         }
         let wait = self.config.timing.election_timeout;
-        self.timeout = now.monotonic.plus(wait + self.part_of(wait));
+        self.election_deadline = now.monotonic.plus(wait + self.jitter(wait));
     }
 
-    /// Decides about a vote.
-    pub(crate) fn vote(
+    /// Handles a Vote request, which may be a pre-vote.
+    pub(crate) fn handle_vote(
         &mut self,
         request: &VoteRequest,
         now: Now,
         out: &mut Vec<Action>,
-    ) -> VoteAnswer {
-        let impossible = match request.pre_vote {
+    ) -> VoteResult {
+        let has_invalid_epoch = match request.pre_vote {
             true => request.last_epoch > request.epoch,
             false => request.last_epoch >= request.epoch,
         };
-        let refusal = match self.check_sender(request.candidate.id, request.epoch) {
-            Err(Refusal::OldEpoch) => Some(Refusal::OldEpoch),
-            _ if impossible || request.epoch > EPOCH_MAX => Some(Refusal::Invalid),
+        let rejection = match self.check_sender(request.candidate.id, request.epoch) {
+            Err(Rejection::OldEpoch) => Some(Rejection::OldEpoch),
+            _ if has_invalid_epoch || request.epoch > EPOCH_MAX => Some(Rejection::Invalid),
             checked => checked.err(),
         };
-        if refusal.is_some() || matches!(self.role, Role::Gone | Role::New) {
-            return VoteAnswer { refused: refusal, ..self.no_vote() };
+        if rejection.is_some() || matches!(self.role, Role::Stopped | Role::New) {
+            return VoteResult { refused: rejection, ..self.denied_vote() };
         }
         let refused = self.check_key(request.voter).err();
-        let has_all = (request.last_epoch, request.log_end) >= (self.last_epoch, self.log_end);
+        let is_log_up_to_date =
+            (request.last_epoch, request.log_end) >= (self.last_epoch, self.log_end);
         if request.epoch > self.state.epoch {
             if self.is_alone() && self.is_leading() {
-                // In that epoch nobody leads and this node has not voted; it leads the next.
-                self.top(request.epoch, out);
+                // Respond as an unattached voter in the request's epoch, but keep leading in the
+                // epoch after it.
+                self.bump_epoch(request.epoch, out);
                 let (leader, epoch) = (None, request.epoch);
-                let granted = refused.is_none() && has_all;
-                return VoteAnswer { refused, leader, epoch, granted };
+                let granted = refused.is_none() && is_log_up_to_date;
+                return VoteResult { refused, leader, epoch, granted };
             }
             if self.is_leading() && !self.voter_set().contains(request.candidate) {
-                return VoteAnswer { refused, ..self.no_vote() };
+                return VoteResult { refused, ..self.denied_vote() };
             }
-            self.adopt(request.epoch, now, out);
+            self.become_unattached(request.epoch, now, out);
         }
-        let may_have_it = match request.pre_vote {
-            true => !self.hears_leader(now),
+        let can_grant = match request.pre_vote {
+            true => !self.has_live_leader(now),
             false => {
-                let is_free = self.state.voted.is_none_or(|voted| voted == request.candidate);
-                is_free && self.state.leader.is_none() && !self.is_leading()
+                let is_vote_available =
+                    self.state.voted.is_none_or(|voted| voted == request.candidate);
+                is_vote_available && self.state.leader.is_none() && !self.is_leading()
             }
         };
-        let granted = refused.is_none() && has_all && may_have_it && !self.abstains(request, now);
+        let granted =
+            refused.is_none() && is_log_up_to_date && can_grant && !self.abstains(request, now);
         if granted && !request.pre_vote {
             self.role = Role::Follower;
             self.state.voted = Some(request.candidate);
             let wait = self.config.timing.election_timeout;
-            self.timeout = now.monotonic.plus(wait + self.part_of(wait));
+            self.election_deadline = now.monotonic.plus(wait + self.jitter(wait));
         } else if granted && request.candidate.id < self.config.replica.id {
-            // The followers of a silent leader time out together. If all of them went on, they would split the
-            // vote and wait for the election timeout, so only the lowest id does.
-            if matches!(&self.role, Role::Candidate(own) if own.is_asking) {
+            // The followers of an unresponsive leader time out together. Yield to the lower id,
+            // because a split vote would cost a whole election timeout.
+            if matches!(&self.role, Role::Candidate(own) if own.is_pre_vote) {
                 self.role = Role::Follower;
             }
-        } else if !has_all && may_have_it && !request.pre_vote {
-            // Who lacks what this voter has can't win, and must not keep it from standing by trying again.
-            self.stand_soon(now);
+        } else if !is_log_up_to_date && can_grant && !request.pre_vote {
+            // The candidate's log is behind the local log. Start an election soon, so that the
+            // candidate's retries cannot keep resetting the election timer.
+            self.schedule_election(now);
         }
-        VoteAnswer { refused, granted, ..self.no_vote() }
+        VoteResult { refused, granted, ..self.denied_vote() }
     }
 
-    /// A voter with an empty log may have lost records that it acknowledged, and its vote could elect
-    /// a candidate without them. It gives the intact voters time to decide. It cannot abstain forever: it
-    /// may also be a new node whose vote is needed.
+    /// Whether this voter withholds its vote because its log is empty. A wiped voter may have lost
+    /// acknowledged records, and could elect a candidate that lacks them. The delay is limited,
+    /// because the voter may also be a new node whose vote is needed.
     fn abstains(&mut self, request: &VoteRequest, now: Now) -> bool {
-        // One record is only the leader change of a new cluster.
+        // A log with a single record holds only the LeaderChange of a new cluster.
         let may_be_wiped = self.log_end.0 == 0 && request.log_end.0 > 1;
         if may_be_wiped {
-            self.suspect_records_elsewhere(now);
+            self.require_unanimous_pre_vote(now);
         }
         may_be_wiped
             && now.monotonic
-                < *self.abstains_until.get_or_insert(now.monotonic.plus(EMPTY_VOTER_ABSTAINS))
+                < *self.abstains_until.get_or_insert(now.monotonic.plus(EMPTY_LOG_VOTE_DELAY))
     }
 
-    /// The only voter goes on in an epoch above the one that another node knows; it must be durable
-    /// before anything is written in it.
-    fn top(&mut self, seen: LeaderEpoch, out: &mut Vec<Action>) {
+    /// Moves a sole voter to an epoch above `seen` without resigning. The new epoch is persisted
+    /// before any record is appended in it.
+    fn bump_epoch(&mut self, seen: LeaderEpoch, out: &mut Vec<Action>) {
         let leader = Some(self.config.replica.id);
         let Role::Leader(leading) = &mut self.role else { return };
-        let above = seen.max(leading.above.unwrap_or(seen));
+        let above = seen.max(leading.next_epoch.unwrap_or(seen));
         let epoch = LeaderEpoch(above.0.saturating_add(1));
-        leading.above = Some(epoch);
+        leading.next_epoch = Some(epoch);
         out.push(Action::PersistQuorumState(QuorumState { epoch, leader, voted: None }));
     }
 
-    /// Whether a leader is at work, as far as this node can tell.
-    fn hears_leader(&self, now: Now) -> bool {
+    /// Whether this node is the leader, or has fetched from the leader within the fetch timeout.
+    fn has_live_leader(&self, now: Now) -> bool {
         match self.role {
             Role::Leader(_) => true,
             Role::Follower | Role::Candidate(_) => {
-                self.link.hears_leader(now, self.config.timing.fetch_timeout)
+                self.fetch.has_live_leader(now, self.config.timing.fetch_timeout)
             }
-            Role::New | Role::Gone => false,
+            Role::New | Role::Stopped => false,
         }
     }
 
-    /// A node says that it leads.
-    pub(crate) fn claimed(
+    /// Handles a BeginQuorumEpoch request: follows the sender if the request is valid.
+    pub(crate) fn handle_begin_epoch(
         &mut self,
-        claim: &Claim,
+        request: &Claim,
         now: Now,
         out: &mut Vec<Action>,
-    ) -> Result<(), Refusal> {
-        self.check_claim(claim.leader, claim.epoch, claim.meant)?;
-        if claim.leader == self.config.replica.id || matches!(self.role, Role::Gone) {
+    ) -> Result<(), Rejection> {
+        self.validate_epoch_request(request.leader, request.epoch, request.meant)?;
+        if request.leader == self.config.replica.id || matches!(self.role, Role::Stopped) {
             return Ok(());
         }
-        if claim.epoch > self.state.epoch {
-            self.adopt(claim.epoch, now, out);
+        if request.epoch > self.state.epoch {
+            self.become_unattached(request.epoch, now, out);
         }
-        if self.is_leading() || self.state.leader.is_some_and(|known| known != claim.leader) {
-            return Err(Refusal::Invalid);
+        if self.is_leading() || self.state.leader.is_some_and(|known| known != request.leader) {
+            return Err(Rejection::Invalid);
         }
-        self.follow(claim.leader, claim.address.clone(), now);
+        self.become_follower(request.leader, request.address.clone(), now);
         Ok(())
     }
 
-    /// A leader stops: who has most of its log stands first.
-    pub(crate) fn epoch_ended(&mut self, end: &EndOfEpoch, now: Now) -> Result<(), Refusal> {
-        self.check_claim(end.leader, end.epoch, None)?;
+    /// Handles an EndQuorumEpoch request. The first preferred successor starts an election
+    /// immediately, and the other voters after a delay.
+    pub(crate) fn handle_end_epoch(&mut self, end: &EndOfEpoch, now: Now) -> Result<(), Rejection> {
+        self.validate_epoch_request(end.leader, end.epoch, None)?;
         let is_followed = end.epoch == self.state.epoch
             && matches!(self.role, Role::Follower)
             && self.state.leader == Some(end.leader);
         if end.leader == self.config.replica.id || !is_followed {
             return Ok(());
         }
-        self.link.lose_leader();
+        self.fetch.lose_leader();
         let place = end.successors.iter().position(|id| *id == self.config.replica.id);
         match place {
-            Some(0) => self.timeout = now.monotonic,
-            _ => self.stand_soon(now),
+            Some(0) => self.election_deadline = now.monotonic,
+            _ => self.schedule_election(now),
         }
         Ok(())
     }
 
-    /// Whether `leader` may say that it leads `epoch`, or that it stops leading it, to the voter
-    /// `meant`.
-    fn check_claim(
+    /// Validates the leader, epoch and recipient of a BeginQuorumEpoch or EndQuorumEpoch request.
+    fn validate_epoch_request(
         &self,
         leader: BrokerId,
         epoch: LeaderEpoch,
-        meant: Option<ReplicaKey>,
-    ) -> Result<(), Refusal> {
+        recipient: Option<ReplicaKey>,
+    ) -> Result<(), Rejection> {
         self.check_sender(leader, epoch)?;
         if self.voter_set().get(leader).is_none() {
-            return Err(Refusal::NotVoter);
+            return Err(Rejection::NotVoter);
         }
         if epoch > EPOCH_MAX || (epoch > self.state.epoch && leader == self.config.replica.id) {
-            // This node was not elected.
-            return Err(Refusal::Invalid);
+            // The epoch is out of range, or names this node as the leader of an epoch that it never
+            // won.
+            return Err(Rejection::Invalid);
         }
-        self.check_key(meant)
+        self.check_key(recipient)
     }
 
-    /// Whether a request to the leader may be answered by this node in that epoch.
+    /// Validates a request that only the leader of `epoch` may serve.
     ///
     /// # Errors
-    /// It may not.
-    pub fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
+    /// `epoch` differs from the current epoch, or this node is not the leader.
+    pub fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), Rejection> {
         match epoch.cmp(&self.state.epoch) {
-            std::cmp::Ordering::Less => Err(Refusal::OldEpoch),
-            std::cmp::Ordering::Greater => Err(Refusal::NewEpoch),
+            std::cmp::Ordering::Less => Err(Rejection::OldEpoch),
+            std::cmp::Ordering::Greater => Err(Rejection::NewEpoch),
             std::cmp::Ordering::Equal if self.is_leading() => Ok(()),
-            std::cmp::Ordering::Equal => Err(Refusal::NotLeader),
+            std::cmp::Ordering::Equal => Err(Rejection::NotLeader),
         }
     }
 
-    fn no_vote(&self) -> VoteAnswer {
+    fn denied_vote(&self) -> VoteResult {
         let (leader, epoch) = self.leader();
-        VoteAnswer { refused: None, leader, epoch, granted: false }
+        VoteResult { refused: None, leader, epoch, granted: false }
     }
 
-    fn check_sender(&self, sender: BrokerId, epoch: LeaderEpoch) -> Result<(), Refusal> {
+    fn check_sender(&self, sender: BrokerId, epoch: LeaderEpoch) -> Result<(), Rejection> {
         if epoch < self.state.epoch {
-            Err(Refusal::OldEpoch)
+            Err(Rejection::OldEpoch)
         } else if sender.0 < 0 {
-            Err(Refusal::Invalid)
+            Err(Rejection::Invalid)
         } else {
             Ok(())
         }
     }
 
-    fn check_key(&self, meant: Option<ReplicaKey>) -> Result<(), Refusal> {
+    fn check_key(&self, recipient: Option<ReplicaKey>) -> Result<(), Rejection> {
         let me = self.config.replica;
         let is_me = |key: ReplicaKey| {
             let any = key.directory_id.is_zero() || me.directory_id.is_zero();
             key.id == me.id && (any || key.directory_id == me.directory_id)
         };
-        if meant.is_none_or(is_me) { Ok(()) } else { Err(Refusal::OtherVoter) }
+        if recipient.is_none_or(is_me) { Ok(()) } else { Err(Rejection::OtherVoter) }
     }
 }

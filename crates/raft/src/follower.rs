@@ -1,8 +1,9 @@
-//! Following the metadata log: whom a node asks, from where on, and what the answers mean (KIP-595,
-//! KIP-630).
+//! The follower's side of log replication (KIP-595, KIP-630). Corresponds to Kafka's
+//! `FollowerState` and the Fetch response handling of `KafkaRaftClient`.
 //!
-//! One fetch is on its way at a time. Whoever leads is found by asking any controller, whose answers name
-//! the leader and its address.
+//! At most one fetch is in flight, and a voter fetches only when its log is flushed. A node
+//! discovers the leader by fetching from any controller, whose response names the leader and its
+//! address.
 
 use std::time::Duration;
 
@@ -11,127 +12,132 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 
 use crate::action::{Action, VoterSource};
 use crate::membership::VoterHistory;
-use crate::message::{Address, Ask};
+use crate::message::{Address, RaftRequest};
 use crate::node::{Quorum, QuorumConfig, Role};
-use crate::progress::{FetchPlace, SnapshotKey};
-use crate::snapshots::SnapshotClock;
+use crate::progress::{FetchValidation, SnapshotKey};
+use crate::snapshots::SnapshotTrigger;
 use crate::voters::{KRAFT_VERSIONS, Voter, VoterSet};
 
-/// How often a controller has the leader correct what the log says of it.
+/// The minimum interval between a controller's requests to update, add or remove its own voter
+/// entry.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A fetch that is to be sent.
+/// A Fetch request for the driver to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FetchOrder {
-    /// Names the request; its answer comes back with it.
+pub struct OutboundFetch {
+    /// The sequence number that matches the response to this request.
     pub number: u64,
-    /// To whom.
+    /// The address of the leader, or of another controller if the leader is unknown.
     pub to: Address,
-    /// The epoch that this node knows.
+    /// This node's current leader epoch.
     pub epoch: LeaderEpoch,
-    /// Where its log ends.
+    /// The fetch offset: this node's log end offset.
     pub offset: Offset,
-    /// The epoch of its last record.
+    /// The epoch of the last record in this node's log.
     pub last_epoch: LeaderEpoch,
-    /// What it knows to be committed; [`Offset::NONE`] if nothing.
+    /// This node's high watermark; [`Offset::NONE`] if unknown.
     pub high_watermark: Offset,
 }
 
-/// What another node answered to a fetch.
+/// A Fetch response, without its records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
-    /// Of the metadata partition, or of the whole request.
+    /// The top-level error code, or else that of the metadata partition.
     pub error: ErrorCode,
-    /// Who leads as far as the other node knows.
+    /// The current leader, if the responder knows it.
     pub leader: Option<BrokerId>,
-    /// The epoch it is in.
+    /// The responder's current epoch.
     pub epoch: LeaderEpoch,
-    /// Where that leader is reached, if it said so.
+    /// The leader's address, if the response includes it.
     pub address: Option<Address>,
-    /// Everything below is committed.
+    /// The leader's high watermark; [`Offset::NONE`] if unknown.
     pub high_watermark: Offset,
-    /// Where the follower's log goes on.
-    pub place: FetchPlace,
+    /// Whether the follower can append, must truncate, or needs a snapshot.
+    pub place: FetchValidation,
 }
 
-/// What the driver does with an answer.
+/// The log operation that the driver must perform for a Fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Follow {
-    /// Nothing: it is late, or it only told who leads.
+pub enum FetchAction {
+    /// Leave the log unchanged: the response is stale or has an error.
     Ignore,
-    /// Append the records that came, if any; then [`Quorum::followed`].
+    /// Append the fetched records, if any, then call [`Quorum::followed`].
     Append,
-    /// Cut the log to the end of this epoch; then [`Quorum::truncated`].
+    /// Truncate the log to the end of this diverging epoch, then call [`Quorum::truncated`].
     Truncate(LeaderEpoch, Offset),
-    /// Load this snapshot from the leader; then [`Quorum::snapshot_loaded`].
+    /// Download this snapshot from the leader, then call [`Quorum::snapshot_loaded`].
     Load(SnapshotKey),
 }
 
-/// Why a fetch has no answer.
+/// The reason why a fetch failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FetchFailure {
-    /// The connection is refused or was cut: whoever was there is gone, or was started again.
+    /// The connection was refused or closed, which suggests that the peer exited or restarted.
     Disconnected,
-    /// Anything else.
+    /// Any other failure, such as a timeout or a local write error.
     Other,
 }
 
 /// The state of this node's fetches from the quorum leader.
 #[derive(Debug, Default)]
 pub(crate) struct FetchState {
-    /// Which of the controllers is asked next.
+    /// The round-robin index of the controller to fetch from while the leader is unknown.
     server: usize,
     leader: Option<(BrokerId, Option<Address>)>,
-    /// The request that is on its way, or whose answer is being worked on.
-    asked: Option<u64>,
+    /// The number of the fetch that is in flight, or whose response is still being applied.
+    in_flight: Option<u64>,
     /// The recipient of the last fetch.
-    asked_at: Option<Address>,
-    /// What was appended is synced before the next fetch, which says that it is here.
+    last_destination: Option<Address>,
+    /// Whether the next fetch waits for an fsync, because its offset acknowledges the appended
+    /// records.
     is_syncing: bool,
     next_at: Monotonic,
-    /// The last answer of this leader.
-    heard: Option<Monotonic>,
-    /// The leader whose connection was lost.
+    /// The time of the last successful response from the current leader.
+    last_response: Option<Monotonic>,
+    /// The leader that this node stopped following after a disconnect, timeout or resignation.
     lost: Option<BrokerId>,
     updated: Option<Monotonic>,
-    /// How long an observer avoids a leader that went silent.
+    /// How long an observer avoids fetching from an unresponsive leader.
     avoid_for: Duration,
-    /// The address of that leader, and until when it is avoided.
+    /// The address of the unresponsive leader, and the time until which it is avoided.
     avoided: Option<(Address, Monotonic)>,
 }
 
 impl Quorum {
-    /// Follows `leader`, which is reached at `address` or where the voters say.
-    pub(crate) fn follow(&mut self, leader: BrokerId, address: Option<Address>, now: Now) {
+    /// Becomes a follower of `leader` in the current epoch. Without an `address`, uses the leader's
+    /// endpoint from the voter set.
+    pub(crate) fn become_follower(&mut self, leader: BrokerId, address: Option<Address>, now: Now) {
         let address = address.or_else(|| self.voter_address(leader));
         self.role = Role::Follower;
         self.state.leader = Some(leader);
         self.state.voted = None;
-        self.link.follow(leader, address);
-        self.timeout = now.monotonic.plus(self.config.timing.fetch_timeout);
+        self.fetch.follow(leader, address);
+        self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
     }
 
-    /// Makes an observer whose leader went silent poll the other voters for one election timeout. Otherwise it
-    /// returns to the old leader while they still name it, and learns of the new one a fetch timeout late.
+    /// Makes an observer whose leader is unresponsive poll the other voters for one election
+    /// timeout. Otherwise their stale responses would redirect it to the old leader, and it would
+    /// find the new leader one fetch timeout late.
     pub fn avoid_silent_leaders(&mut self) {
-        self.link.avoid_for = self.config.timing.election_timeout;
+        self.fetch.avoid_for = self.config.timing.election_timeout;
     }
 
-    /// The next fetch, if none is on its way and it is time.
-    pub fn fetch_due(&mut self, now: Now) -> Option<FetchOrder> {
+    /// Returns the next fetch to send, unless one is in flight or the retry backoff has not
+    /// elapsed.
+    pub fn fetch_due(&mut self, now: Now) -> Option<OutboundFetch> {
         if now.monotonic < self.next_fetch() {
             return None;
         }
-        let Some(to) = self.link.leader_address().or_else(|| self.any_controller(now)) else {
-            // Nobody is known who could be asked: others will say that they lead.
-            self.link.back_off(now, self.config.timing.fetch_timeout);
+        let Some(to) = self.fetch.leader_address().or_else(|| self.any_controller(now)) else {
+            // No controller address is known, so wait for a leader's BeginQuorumEpoch.
+            self.fetch.back_off(now, self.config.timing.fetch_timeout);
             return None;
         };
-        self.requests += 1;
-        self.link.asked = Some(self.requests);
-        self.link.asked_at = Some(to.clone());
-        Some(FetchOrder {
-            number: self.requests,
+        self.last_request += 1;
+        self.fetch.in_flight = Some(self.last_request);
+        self.fetch.last_destination = Some(to.clone());
+        Some(OutboundFetch {
+            number: self.last_request,
             to,
             epoch: self.state.epoch,
             offset: self.log_end,
@@ -144,175 +150,196 @@ impl Quorum {
         let me = self.config.replica.id;
         let voters = self.voter_set().iter().filter(|voter| voter.key.id != me);
         let voters = voters.filter_map(|voter| voter.endpoints.first()).map(Address::from);
-        let mine: Vec<_> = self.config.endpoints.iter().map(Address::from).collect();
+        let local: Vec<_> = self.config.endpoints.iter().map(Address::from).collect();
         let all = self.config.servers.iter().cloned().chain(voters);
-        let mut all: Vec<_> = all.filter(|address| !mine.contains(address)).collect();
+        let mut all: Vec<_> = all.filter(|address| !local.contains(address)).collect();
         all.sort();
         all.dedup();
         if all.len() > 1 {
-            all.retain(|address| self.link.avoided(now) != Some(address));
+            all.retain(|address| self.fetch.avoided(now) != Some(address));
         }
-        all.get(self.link.server % all.len().max(1)).cloned()
+        all.get(self.fetch.server % all.len().max(1)).cloned()
     }
 
-    /// When [`Quorum::fetch_due`] is to be called again, if nothing else happens.
+    /// Returns the time at which the next fetch is due; [`Monotonic::NEVER`] while fetching is
+    /// blocked.
     pub(crate) fn next_fetch(&self) -> Monotonic {
         // The fetch offset of a voter acknowledges every record before it.
         let is_synced = !self.may_vote() || self.flushed >= self.log_end;
-        let is_ready = self.link.asked.is_none() && is_synced && !self.is_alone();
+        let is_ready = self.fetch.in_flight.is_none() && is_synced && !self.is_alone();
         match self.role {
-            Role::Follower if is_ready => self.link.next_at,
+            Role::Follower if is_ready => self.fetch.next_at,
             _ => Monotonic::NEVER,
         }
     }
 
-    /// The leader sent a part of the snapshot that fetch `number` led to. Returns whether the download is
-    /// still wanted.
+    /// Resets the fetch timeout after a snapshot chunk arrived. Returns false if the download,
+    /// which fetch `number` started, has been cancelled.
     pub fn snapshot_progressed(&mut self, number: u64, now: Now) -> bool {
         let is_awaited = self.is_awaited(number);
         if is_awaited {
-            self.link.heard = Some(now.monotonic);
-            self.timeout = now.monotonic.plus(self.config.timing.fetch_timeout);
+            self.fetch.last_response = Some(now.monotonic);
+            self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
         }
         is_awaited
     }
 
-    /// Whether the answer to this request is still wanted.
+    /// Whether fetch `number` is still the current fetch. Responses to other fetches are ignored.
     #[must_use]
     pub fn is_awaited(&self, number: u64) -> bool {
-        self.link.asked == Some(number)
+        self.fetch.in_flight == Some(number)
     }
 
-    /// The request could not be sent, or nobody answered.
+    /// Reports that fetch `number` got no response, or that its response could not be applied.
     pub fn fetch_failed(&mut self, number: u64, failure: FetchFailure, now: Now) {
         if !self.is_awaited(number) {
             return;
         }
         let timing = self.config.timing;
-        self.link.back_off(now, timing.retry_backoff);
-        let heard = self.link.heard.unwrap_or(Monotonic(0));
-        let is_gone = failure == FetchFailure::Disconnected && self.link.leader.is_some();
-        if is_gone || now.monotonic.since(heard) >= timing.fetch_timeout {
-            let is_silent = !is_gone && !self.may_vote() && self.voter_set().len() > 1;
-            if let Some(address) = self.link.leader_address().filter(|_| is_silent) {
-                self.link.avoided = Some((address, now.monotonic.plus(self.link.avoid_for)));
+        self.fetch.back_off(now, timing.retry_backoff);
+        let last_response = self.fetch.last_response.unwrap_or(Monotonic(0));
+        let is_disconnected = failure == FetchFailure::Disconnected && self.fetch.leader.is_some();
+        if is_disconnected || now.monotonic.since(last_response) >= timing.fetch_timeout {
+            let is_silent = !is_disconnected && !self.may_vote() && self.voter_set().len() > 1;
+            if let Some(address) = self.fetch.leader_address().filter(|_| is_silent) {
+                self.fetch.avoided = Some((address, now.monotonic.plus(self.fetch.avoid_for)));
             }
-            self.link.lose_leader();
+            self.fetch.lose_leader();
         }
-        if is_gone && self.may_vote() {
-            self.stand_soon(now);
+        if is_disconnected && self.may_vote() {
+            self.schedule_election(now);
         }
     }
 
-    /// Takes in an answer. What it asks for must be reported done, or failed with
-    /// [`Quorum::fetch_failed`], before the next fetch is due. The actions come first.
-    pub fn fetched(&mut self, number: u64, answer: &Fetched, now: Now) -> (Vec<Action>, Follow) {
+    /// Handles a Fetch response. The driver executes the actions first, then the [`FetchAction`].
+    /// No further fetch is due until the driver reports its completion or calls
+    /// [`Quorum::fetch_failed`].
+    pub fn fetched(
+        &mut self,
+        number: u64,
+        response: &Fetched,
+        now: Now,
+    ) -> (Vec<Action>, FetchAction) {
         let mut out = Vec::new();
         if !self.is_awaited(number) {
-            return (out, Follow::Ignore);
+            return (out, FetchAction::Ignore);
         }
         let before = self.state.clone();
-        let follow = self.judge(number, answer, now, &mut out);
+        let follow = self.handle_fetch_response(number, response, now, &mut out);
         self.persist_change(&before, &mut out);
         (out, follow)
     }
 
-    fn judge(&mut self, number: u64, answer: &Fetched, now: Now, out: &mut Vec<Action>) -> Follow {
-        if answer.epoch < self.state.epoch {
-            // Of a node that knows less than this one.
-            self.link.back_off(now, self.config.timing.retry_backoff);
-            self.link.ask_others();
-            return Follow::Ignore;
+    fn handle_fetch_response(
+        &mut self,
+        number: u64,
+        response: &Fetched,
+        now: Now,
+        out: &mut Vec<Action>,
+    ) -> FetchAction {
+        if response.epoch < self.state.epoch {
+            // The responder has a stale epoch, so try another controller.
+            self.fetch.back_off(now, self.config.timing.retry_backoff);
+            self.fetch.try_next_controller();
+            return FetchAction::Ignore;
         }
-        let known = (self.link.leader_address(), self.state.epoch);
-        self.learn(answer, now, out);
-        self.link.asked = Some(number);
-        if answer.error != ErrorCode::None {
-            let told = matches!(
-                answer.error,
+        let known = (self.fetch.leader_address(), self.state.epoch);
+        self.maybe_transition(response, now, out);
+        self.fetch.in_flight = Some(number);
+        if response.error != ErrorCode::None {
+            let names_leader = matches!(
+                response.error,
                 ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower
             );
-            self.link.back_off(now, self.config.timing.retry_backoff);
-            // Who was believed to lead may lead no longer, and know no other.
-            let leader = self.link.leader_address();
-            let is_news = leader.is_some() && (leader, self.state.epoch) != known;
-            if !(told && is_news) {
-                self.link.ask_others();
+            self.fetch.back_off(now, self.config.timing.retry_backoff);
+            // Unless the error redirects to a new leader, try another controller: the responder may
+            // have resigned without knowing its successor.
+            let leader = self.fetch.leader_address();
+            let has_changed = leader.is_some() && (leader, self.state.epoch) != known;
+            if !(names_leader && has_changed) {
+                self.fetch.try_next_controller();
             }
-            return Follow::Ignore;
+            return FetchAction::Ignore;
         }
-        self.link.heard = Some(now.monotonic);
-        self.link.lost = None;
-        self.defeats = 0;
-        self.timeout = now.monotonic.plus(self.config.timing.fetch_timeout);
-        self.correct_entry(now, out);
-        match answer.place {
-            FetchPlace::Here => Follow::Append,
-            FetchPlace::Diverging(epoch, end) => Follow::Truncate(epoch, end),
-            FetchPlace::Snapshot(snapshot) => Follow::Load(snapshot),
+        self.fetch.last_response = Some(now.monotonic);
+        self.fetch.lost = None;
+        self.lost_elections = 0;
+        self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
+        self.maybe_update_voter_entry(now, out);
+        match response.place {
+            FetchValidation::Here => FetchAction::Append,
+            FetchValidation::Diverging(epoch, end) => FetchAction::Truncate(epoch, end),
+            FetchValidation::Snapshot(snapshot) => FetchAction::Load(snapshot),
         }
     }
 
-    /// Takes over a newer epoch and who leads it.
-    fn learn(&mut self, answer: &Fetched, now: Now, out: &mut Vec<Action>) {
+    /// Adopts the epoch and the leader from a Fetch response, if they are new.
+    fn maybe_transition(&mut self, response: &Fetched, now: Now, out: &mut Vec<Action>) {
         // A candidate may die before another voter learns its epoch. An observer in that epoch would ignore
         // the leader forever, because it cannot start an election.
-        let is_election = answer.leader.is_none() && answer.error != ErrorCode::None;
-        if answer.epoch > self.state.epoch && (self.may_vote() || !is_election) {
-            self.adopt(answer.epoch, now, out);
+        let is_election = response.leader.is_none() && response.error != ErrorCode::None;
+        if response.epoch > self.state.epoch && (self.may_vote() || !is_election) {
+            self.become_unattached(response.epoch, now, out);
         }
-        let Some(leader) = answer.leader.filter(|leader| *leader != self.config.replica.id) else {
+        let Some(leader) = response.leader.filter(|leader| *leader != self.config.replica.id)
+        else {
             return;
         };
-        let is_told_by_others = answer.error != ErrorCode::None;
-        let awaits_election = self.may_vote() || self.link.avoided(now).is_some();
-        if is_told_by_others && awaits_election && self.link.lost == Some(leader) {
-            // They may not have missed it yet. If it lives, they refuse their votes and say so.
+        let is_redirect = response.error != ErrorCode::None;
+        let awaits_election = self.may_vote() || self.fetch.avoided(now).is_some();
+        if is_redirect && awaits_election && self.fetch.lost == Some(leader) {
+            // The responder may not have noticed the leader's failure yet. If the leader is alive,
+            // the rejected pre-votes will name it.
             return;
         }
-        let is_reached = self.link.leader.as_ref().is_some_and(|(id, at)| {
-            *id == leader && (answer.address.is_none() || *at == answer.address)
+        let is_fetch_target = self.fetch.leader.as_ref().is_some_and(|(id, at)| {
+            *id == leader && (response.address.is_none() || *at == response.address)
         });
-        // It may have led an epoch before, and be asked still.
-        if !is_reached || self.state.leader != Some(leader) {
-            let (before, timeout) = (self.state.leader, self.timeout);
-            self.follow(leader, answer.address.clone(), now);
-            if is_told_by_others && before == Some(leader) {
-                // That they still name it is no sign of life.
-                self.timeout = timeout;
+        // Check the quorum state too: the fetch target may be left over from the same leader's
+        // earlier epoch.
+        if !is_fetch_target || self.state.leader != Some(leader) {
+            let (before, timeout) = (self.state.leader, self.election_deadline);
+            self.become_follower(leader, response.address.clone(), now);
+            if is_redirect && before == Some(leader) {
+                // A redirect does not prove that the leader is alive, so keep the election
+                // deadline.
+                self.election_deadline = timeout;
             }
         }
-        if !is_told_by_others && self.link.leader_address().is_none() {
+        if !is_redirect && self.fetch.leader_address().is_none() {
             // A leader that removes itself is in no voter set, but only the leader responds without an error.
-            self.link.leader = Some((leader, self.link.asked_at.clone()));
+            self.fetch.leader = Some((leader, self.fetch.last_destination.clone()));
         }
     }
 
-    /// Has the leader correct this controller's entry among the voters.
-    fn correct_entry(&mut self, now: Now, out: &mut Vec<Action>) {
+    /// Sends UpdateRaftVoter if this controller's voter entry is outdated, or AddRaftVoter or
+    /// RemoveRaftVoter for auto-join.
+    fn maybe_update_voter_entry(&mut self, now: Now, out: &mut Vec<Action>) {
         let recently = |at: Monotonic| now.monotonic.since(at) < UPDATE_INTERVAL;
-        if self.link.updated.is_some_and(recently) {
+        if self.fetch.updated.is_some_and(recently) {
             return;
         }
-        let Some(correction) = self.correction() else { return };
+        let Some(voter_entry_request) = self.voter_entry_request() else { return };
         let leader = self.state.leader.and_then(|leader| self.voter_set().get(leader)).cloned();
         if let Some(leader) = leader {
-            self.link.updated = Some(now.monotonic);
-            self.ask(&leader, correction, out);
+            self.fetch.updated = Some(now.monotonic);
+            self.send(&leader, voter_entry_request, out);
         }
     }
 
-    fn correction(&self) -> Option<Ask> {
+    fn voter_entry_request(&self) -> Option<RaftRequest> {
         if self.may_vote() {
-            return self.moved_voter().map(|moved| Ask::Update(self.state.epoch, moved));
+            return self
+                .updated_local_voter()
+                .map(|updated| RaftRequest::Update(self.state.epoch, updated));
         }
         let QuorumConfig { replica, is_controller, auto_join, ref endpoints, .. } = self.config;
         if !(is_controller && auto_join) || matches!(self.voters(), VoterSource::Static(_)) {
             return None;
         }
         Some(match self.voter_set().get(replica.id) {
-            Some(before) => Ask::Remove(before.key),
-            None => Ask::Add(Voter {
+            Some(before) => RaftRequest::Remove(before.key),
+            None => RaftRequest::Add(Voter {
                 key: replica,
                 endpoints: endpoints.clone(),
                 kraft_versions: KRAFT_VERSIONS,
@@ -320,8 +347,9 @@ impl Quorum {
         })
     }
 
-    /// The records of an answer are in the log, which ends at `end` now; everything below
-    /// `high_watermark` is committed on the leader. Returns what is committed here, if more is.
+    /// Reports that the fetched records were appended and the log now ends at `end`. Advances the
+    /// local high watermark towards the leader's `high_watermark`, and returns the resulting
+    /// actions.
     pub fn followed(
         &mut self,
         (end, last_epoch, bytes): (Offset, LeaderEpoch, u64),
@@ -335,11 +363,11 @@ impl Quorum {
             self.snapshot.grow(bytes, now);
         }
         if self.may_vote() && self.flushed < self.log_end {
-            // The next fetch says that this voter has the records: a crash must not take them back.
-            self.link.is_syncing = true;
+            // The next fetch acknowledges these records, so they must be durable first.
+            self.fetch.is_syncing = true;
             out.push(Action::Flush { through: self.log_end });
         } else {
-            self.link.answered();
+            self.fetch.complete();
         }
         let committed = high_watermark.min(self.log_end);
         if committed < Offset::ZERO || self.high_watermark.is_some_and(|known| committed <= known) {
@@ -353,38 +381,40 @@ impl Quorum {
         out
     }
 
-    /// An fsync is done.
+    /// Unblocks the next fetch once an fsync covers the whole log.
     pub(crate) fn synced(&mut self) {
-        if self.link.is_syncing && self.flushed >= self.log_end {
-            self.link.is_syncing = false;
-            self.link.answered();
+        if self.fetch.is_syncing && self.flushed >= self.log_end {
+            self.fetch.is_syncing = false;
+            self.fetch.complete();
         }
     }
 
-    /// The log was cut and ends at `end`.
+    /// Reports that the driver truncated the log to `end`.
     pub fn truncated(&mut self, end: Offset, last_epoch: LeaderEpoch) {
         self.log_end = end;
         self.last_epoch = last_epoch;
         self.flushed = self.flushed.min(end);
         self.voters.truncated(end);
-        self.link.answered();
+        self.fetch.complete();
     }
 
-    /// The log begins with a snapshot of the leader's; `voters` are those that the snapshot names.
+    /// Reports that the driver replaced the log with the leader's snapshot. `voters` is the
+    /// snapshot's voter set, if it has one.
     pub fn snapshot_loaded(&mut self, at: SnapshotKey, voters: Option<VoterSet>, now: Now) {
         self.log_end = at.end;
         self.last_epoch = at.epoch;
         self.flushed = at.end;
         self.high_watermark = Some(at.end);
         self.last_commit = now.wall;
-        self.snapshot = SnapshotClock { end: at.end, ..SnapshotClock::default() };
+        self.snapshot = SnapshotTrigger { end: at.end, ..SnapshotTrigger::default() };
         if let Some(voters) = voters {
             self.voters = VoterHistory::new(VoterSource::Log(voters), None);
         }
-        self.link.answered();
+        self.fetch.complete();
     }
 
-    /// The log that is followed has other voters at `offset`.
+    /// Applies the VotersRecord at `offset` of a follower's log. The voter set takes effect before
+    /// it is committed.
     pub fn replace_voters(&mut self, offset: Offset, voters: VoterSet) {
         self.voters.replace(offset, VoterSource::Log(voters));
     }
@@ -394,13 +424,13 @@ impl FetchState {
     pub(crate) fn follow(&mut self, leader: BrokerId, address: Option<Address>) {
         let is_same = self.leader.as_ref().is_some_and(|(id, _)| *id == leader);
         self.leader = Some((leader, address));
-        if is_same && self.asked.is_some() && self.heard.is_some() {
+        if is_same && self.in_flight.is_some() && self.last_response.is_some() {
             // A repeated BeginQuorumEpoch must not cancel a fetch or a snapshot download.
             return;
         }
-        self.heard = None;
+        self.last_response = None;
         self.lost = None;
-        self.asked = None;
+        self.in_flight = None;
         self.is_syncing = false;
         self.next_at = Monotonic(0);
     }
@@ -416,46 +446,48 @@ impl FetchState {
             .map(|(address, _)| address)
     }
 
-    pub(crate) fn hears_leader(&self, now: Now, within: Duration) -> bool {
-        self.leader.is_some() && self.heard.is_some_and(|at| now.monotonic.since(at) < within)
+    pub(crate) fn has_live_leader(&self, now: Now, within: Duration) -> bool {
+        self.leader.is_some()
+            && self.last_response.is_some_and(|at| now.monotonic.since(at) < within)
     }
 
-    /// The leader is not there any more: others know its successor first.
+    /// Marks the leader as lost, so that the next fetch goes to another controller to discover the
+    /// successor.
     pub(crate) fn lose_leader(&mut self) {
         if let Some((leader, _)) = self.leader.take() {
             self.lost = Some(leader);
         }
-        self.heard = None;
+        self.last_response = None;
         self.server = self.server.wrapping_add(1);
     }
 
     pub(crate) fn forget_leader(&mut self) {
         self.leader = None;
         self.lost = None;
-        self.heard = None;
+        self.last_response = None;
         self.stop();
     }
 
-    /// Whatever is on its way is not wanted any more.
+    /// Cancels the fetch in flight, so that its response is ignored.
     pub(crate) fn stop(&mut self) {
-        self.asked = None;
+        self.in_flight = None;
         self.is_syncing = false;
     }
 
     fn back_off(&mut self, now: Now, wait: Duration) {
-        self.asked = None;
+        self.in_flight = None;
         self.is_syncing = false;
         self.next_at = now.monotonic.plus(wait);
     }
 
-    /// Whoever was asked does not know who leads.
-    fn ask_others(&mut self) {
+    /// Clears the leader and directs the next fetch to the next controller in round-robin order.
+    fn try_next_controller(&mut self) {
         self.leader = None;
         self.server = self.server.wrapping_add(1);
     }
 
-    fn answered(&mut self) {
-        self.asked = None;
+    fn complete(&mut self) {
+        self.in_flight = None;
         self.next_at = Monotonic(0);
     }
 }

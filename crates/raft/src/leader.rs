@@ -1,4 +1,7 @@
-//! Leading: appends, what the voters hold, and what is committed by that.
+//! The leader's appends, high watermark and check quorum, like Kafka's `LeaderState`.
+//!
+//! The high watermark covers only records that a majority of voters has flushed, and advances only
+//! once that includes a record of the current epoch.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,31 +9,32 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset};
 
 use crate::action::{Action, Append, ControlBatch, RaftError, ResignReason, VoterSource};
 use crate::control::ControlRecord;
-use crate::message::Ask;
+use crate::message::RaftRequest;
 use crate::node::{Quorum, Role};
 use crate::progress::Progress;
 use crate::quorum_state::QuorumState;
 use crate::voters::{KRAFT_VERSIONS, ReplicaKey, VoterSet};
 
-/// What a node knows as the leader.
+/// The state that a node keeps while it is the leader.
 #[derive(Debug)]
 pub(crate) struct Leader {
     /// The offset of the first record of the epoch.
     pub(crate) epoch_start: Offset,
-    /// That record is committed.
+    /// Whether the first record of the epoch is committed, which allows the controller to write.
     pub(crate) is_active: bool,
-    /// The other voters.
+    /// The replication progress of the other voters.
     pub(crate) followers: BTreeMap<BrokerId, Progress>,
     pub(crate) since: Monotonic,
-    /// When the voters are looked at again.
-    pub(crate) next_look: Monotonic,
-    /// An epoch that is durable here and not begun: the only voter goes on in it.
-    pub(crate) above: Option<LeaderEpoch>,
-    /// Other voters, which are not written yet.
+    /// The time of the next check that a majority of voters is still fetching.
+    pub(crate) next_quorum_check: Monotonic,
+    /// The higher epoch that a sole voter has persisted, but whose LeaderChange is not yet
+    /// appended.
+    pub(crate) next_epoch: Option<LeaderEpoch>,
+    /// A new voter set whose VotersRecord is not yet appended.
     pub(crate) change: Option<VoterSet>,
 }
 
-/// Log end and size of each batch that is not known to be durable.
+/// The end offset and size of each append that is not yet flushed.
 #[derive(Debug, Default)]
 pub(crate) struct Unflushed {
     batches: VecDeque<(Offset, u64)>,
@@ -57,7 +61,8 @@ impl Quorum {
         if append.records == 0 {
             return Err(RaftError::EmptyAppend);
         }
-        // One batch is always let in, however large it is: the bound is on what piles up behind it.
+        // Accept an append of any size when everything is flushed: the limit applies only to a
+        // backlog.
         let (limit, unflushed) = (self.config.unflushed_bytes_max, self.unflushed.bytes);
         if unflushed > 0 && unflushed.saturating_add(append.bytes) > limit {
             return Err(RaftError::Backlog { unflushed, limit });
@@ -90,12 +95,12 @@ impl Quorum {
             unflushed.bytes = unflushed.bytes.saturating_sub(bytes);
         }
         self.synced();
-        self.commit(now, out);
+        self.maybe_advance_high_watermark(now, out);
         Ok(())
     }
 
-    /// Another node fetched from `offset`: it holds everything below. Only voters count for what is
-    /// committed; consumers (id -1) are nobody.
+    /// Records that a replica fetched at `offset`, which acknowledges all earlier records. Only
+    /// voters advance the high watermark; consumers (id -1) are ignored.
     pub fn observe(&mut self, key: ReplicaKey, offset: Offset, now: Now) -> Vec<Action> {
         let mut out = Vec::new();
         if key.id.0 < 0 || key.id == self.config.replica.id {
@@ -108,14 +113,15 @@ impl Quorum {
                 let progress = leader.followers.entry(key.id).or_default();
                 progress.fetched(offset, leader_end, now);
                 progress.directory_id = key.directory_id;
-                self.commit(now, &mut out);
+                self.maybe_advance_high_watermark(now, &mut out);
             }
             _ => self.observers.fetched(key, offset, leader_end, now),
         }
         out
     }
 
-    /// A node fetched a part of a snapshot. That shows that it is alive, but acknowledges no record.
+    /// Records a voter's FetchSnapshot request, which counts for check quorum but acknowledges no
+    /// record.
     pub fn observe_snapshot_fetch(&mut self, key: ReplicaKey, now: Now) {
         let is_voter = key.id != self.config.replica.id && self.voter_set().contains(key);
         if let Role::Leader(leader) = &mut self.role
@@ -125,11 +131,12 @@ impl Quorum {
         }
     }
 
-    /// Commits what a majority of the voters holds.
-    fn commit(&mut self, now: Now, out: &mut Vec<Action>) {
+    /// Advances the high watermark to the offset that a majority of voters has replicated.
+    fn maybe_advance_high_watermark(&mut self, now: Now, out: &mut Vec<Action>) {
         let Role::Leader(leader) = &self.role else { return };
-        let end = self.held_by_majority(leader);
-        // Raft, section 5.4.2: records of earlier epochs are committed by one of this epoch.
+        let end = self.majority_end_offset(leader);
+        // Raft, section 5.4.2: records of earlier epochs commit only together with a record of the
+        // current epoch.
         if end <= leader.epoch_start || self.high_watermark.is_some_and(|known| end <= known) {
             return;
         }
@@ -145,47 +152,50 @@ impl Quorum {
         }
         self.snapshot_if_due(now, out);
         if !self.may_vote() {
-            // It led until the voters without it were committed.
+            // A leader that removed itself from the voter set resigns once the removal is
+            // committed.
             let successors = self.successors();
-            self.ask_voters(out, |_, _| Ask::End(epoch, successors.clone()));
+            self.send_to_voters(out, |_, _| RaftRequest::End(epoch, successors.clone()));
             self.step_down(ResignReason::Removed, out);
         }
     }
 
-    fn held_by_majority(&self, leader: &Leader) -> Offset {
+    fn majority_end_offset(&self, leader: &Leader) -> Offset {
         let me = self.config.replica.id;
-        let held = |id: BrokerId| match leader.followers.get(&id) {
+        let end_offset = |id: BrokerId| match leader.followers.get(&id) {
             _ if id == me => self.flushed,
             Some(progress) => progress.log_end,
             None => Offset::ZERO,
         };
-        let mut ends: Vec<_> = self.voter_set().iter().map(|voter| held(voter.key.id)).collect();
+        let mut ends: Vec<_> =
+            self.voter_set().iter().map(|voter| end_offset(voter.key.id)).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
         ends.get(self.voter_set().majority() - 1).copied().unwrap_or(Offset::ZERO)
     }
 
-    /// Tells voters of this epoch that do not fetch, and stops leading without a majority that does.
-    pub(crate) fn look_at_voters(&mut self, now: Now, out: &mut Vec<Action>) {
+    /// Resigns if no majority of voters has fetched for 1.5 fetch timeouts. Otherwise resends
+    /// BeginQuorumEpoch to the voters that are not fetching.
+    pub(crate) fn check_quorum(&mut self, now: Now, out: &mut Vec<Action>) {
         let (me, timeout) = (self.config.replica.id, self.config.timing.fetch_timeout);
         let at = now.monotonic;
         let majority = self.voter_set().majority();
         let Role::Leader(leader) = &mut self.role else { return };
-        if at < leader.next_look {
+        if at < leader.next_quorum_check {
             return;
         }
-        leader.next_look = at.plus(timeout / 4);
+        leader.next_quorum_check = at.plus(timeout / 4);
         let last = |id: BrokerId| match leader.followers.get(&id) {
             _ if id == me => at,
             Some(progress) => progress.fetched.max(leader.since),
             None => leader.since,
         };
         let voters = self.voters.current().voters();
-        let mut heard: Vec<_> = voters.iter().map(|voter| last(voter.key.id)).collect();
-        heard.sort_unstable_by(|a, b| b.cmp(a));
-        let heard = heard.get(majority - 1).copied().unwrap_or(at);
-        if at.since(heard) >= timeout + timeout / 2 {
+        let mut last_fetch: Vec<_> = voters.iter().map(|voter| last(voter.key.id)).collect();
+        last_fetch.sort_unstable_by(|a, b| b.cmp(a));
+        let last_fetch = last_fetch.get(majority - 1).copied().unwrap_or(at);
+        if at.since(last_fetch) >= timeout + timeout / 2 {
             self.step_down(ResignReason::NoMajority, out);
-            self.stand_soon(now);
+            self.schedule_election(now);
             return;
         }
         let is_silent = |id: &BrokerId| {
@@ -195,12 +205,12 @@ impl Quorum {
         let silent = voters.iter().filter(|voter| is_silent(&voter.key.id));
         let silent: Vec<_> = silent.cloned().collect();
         for voter in silent {
-            let begin = Ask::Begin(self.state.epoch, self.config.endpoints.clone());
-            self.ask(&voter, begin, out);
+            let begin = RaftRequest::Begin(self.state.epoch, self.config.endpoints.clone());
+            self.send(&voter, begin, out);
         }
     }
 
-    /// The other voters, those that have most of the log first.
+    /// Returns the preferred successors: the other voters, by descending log end offset.
     pub(crate) fn successors(&self) -> Vec<ReplicaKey> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let end = |id| leader.followers.get(&id).map_or(Offset::ZERO, |progress| progress.log_end);
@@ -210,12 +220,14 @@ impl Quorum {
         others
     }
 
-    fn writing(&self) -> Option<PendingControl> {
+    fn pending_control(&self) -> Option<PendingControl> {
         match &self.role {
             Role::Candidate(candidate) if candidate.is_elected => {
                 Some(PendingControl::Epoch(self.state.epoch))
             }
-            Role::Leader(Leader { above: Some(epoch), .. }) => Some(PendingControl::Epoch(*epoch)),
+            Role::Leader(Leader { next_epoch: Some(epoch), .. }) => {
+                Some(PendingControl::Epoch(*epoch))
+            }
             Role::Leader(Leader { change: Some(voters), .. }) => {
                 Some(PendingControl::Voters(voters.clone()))
             }
@@ -223,19 +235,20 @@ impl Quorum {
         }
     }
 
-    /// A control batch that has to be written now, at the log end. Then comes [`crate::Input::Written`],
-    /// or [`crate::Input::NotWritten`], which leaves the quorum as it was.
+    /// Returns the control batch that the driver must append now, if any. The driver reports the
+    /// result as [`crate::Input::Written`] or [`crate::Input::NotWritten`].
     #[must_use]
     pub fn to_write(&self) -> Option<ControlBatch> {
-        let (epoch, records) = match self.writing()? {
+        let (epoch, records) = match self.pending_control()? {
             PendingControl::Epoch(epoch) => (epoch, self.epoch_start().0),
-            PendingControl::Voters(voters) => (self.state.epoch, self.change(voters)),
+            PendingControl::Voters(voters) => (self.state.epoch, self.voter_change_records(voters)),
         };
         Some(ControlBatch { base: self.log_end, epoch, records })
     }
 
-    /// The records that say who votes from now on.
-    fn change(&self, voters: VoterSet) -> Vec<ControlRecord> {
+    /// Returns the control records of a voter change. The upgrade of a static quorum also needs a
+    /// KRaftVersionRecord.
+    fn voter_change_records(&self, voters: VoterSet) -> Vec<ControlRecord> {
         let mut records = vec![ControlRecord::Voters(voters)];
         if matches!(self.voters(), VoterSource::Static(_)) {
             records.insert(0, ControlRecord::KRaftVersion(KRAFT_VERSIONS.1));
@@ -245,10 +258,10 @@ impl Quorum {
 
     pub(crate) fn written(&mut self, now: Now, out: &mut Vec<Action>) {
         let base = self.log_end;
-        match self.writing() {
-            Some(PendingControl::Epoch(epoch)) => self.lead(epoch, now, out),
+        match self.pending_control() {
+            Some(PendingControl::Epoch(epoch)) => self.become_leader(epoch, now, out),
             Some(PendingControl::Voters(voters)) => {
-                let records = self.change(voters.clone()).len() as u64;
+                let records = self.voter_change_records(voters.clone()).len() as u64;
                 self.voters.replace(base, VoterSource::Log(voters));
                 self.grow(records, 0, now);
                 if let Role::Leader(leader) = &mut self.role {
@@ -260,19 +273,21 @@ impl Quorum {
         }
     }
 
-    /// Nothing of the batch is in the log: a full disk. A candidate lets others be elected.
+    /// Drops the pending control batch after a failed append. An elected candidate backs off, so
+    /// that another voter can win.
     pub(crate) fn not_written(&mut self, now: Now) {
         match &mut self.role {
-            Role::Leader(leader) => (leader.above, leader.change) = (None, None),
+            Role::Leader(leader) => (leader.next_epoch, leader.change) = (None, None),
             Role::Candidate(_) => self.back_off(now),
             _ => {}
         }
     }
 
-    /// The first batch of the epoch is in the log.
-    fn lead(&mut self, epoch: LeaderEpoch, now: Now, out: &mut Vec<Action>) {
+    /// Becomes the leader of `epoch`, once the driver has appended its LeaderChange batch.
+    fn become_leader(&mut self, epoch: LeaderEpoch, now: Now, out: &mut Vec<Action>) {
         let (records, voters) = self.epoch_start();
-        // The only voter may go on from one epoch to the next: its log is nobody else's.
+        // A sole voter stays active across an epoch bump, because no other leader can have written
+        // records.
         let is_active = self.active_epoch().is_some();
         let epoch_start = self.log_end;
         if voters != *self.voters() {
@@ -284,19 +299,21 @@ impl Quorum {
             is_active,
             followers: BTreeMap::new(),
             since: now.monotonic,
-            next_look: now.monotonic.plus(self.config.timing.fetch_timeout / 4),
-            above: None,
+            next_quorum_check: now.monotonic.plus(self.config.timing.fetch_timeout / 4),
+            next_epoch: None,
             change: None,
         });
-        self.defeats = 0;
+        self.lost_elections = 0;
         self.grow(records.len() as u64, 0, now);
         out.push(Action::BecameLeader { epoch });
         out.push(Action::Flush { through: self.log_end });
-        self.ask_voters(out, |this, _| Ask::Begin(epoch, this.config.endpoints.clone()));
+        self.send_to_voters(out, |this, _| {
+            RaftRequest::Begin(epoch, this.config.endpoints.clone())
+        });
     }
 
-    /// The leader's first batch, and the voters as of it. They are written when the log does not have
-    /// them yet, or when this node listens elsewhere than they say.
+    /// Returns the first batch of a new epoch and the resulting voter set. The batch includes a
+    /// VotersRecord if the log has none yet, or if the leader's endpoints have changed.
     fn epoch_start(&self) -> (Vec<ControlRecord>, VoterSource) {
         let me = self.config.replica;
         let key = self.voter_set().get(me.id).map_or(me, |voter| voter.key);
@@ -310,24 +327,25 @@ impl Quorum {
             voters: keys().collect(),
             granting: keys().filter(|key| granting.contains(&key.id)).collect(),
         }];
-        // The voters with this node's current endpoints, if the log has others.
-        let moved = self.moved_voter().map(|voter| self.voter_set().with(voter));
+        // Update this node's endpoints in the voter set if they are outdated.
+        let updated = self.updated_local_voter().map(|voter| self.voter_set().with(voter));
         if matches!(self.voters(), VoterSource::Bootstrap(_)) {
             records.push(ControlRecord::KRaftVersion(self.voters().kraft_version()));
-        } else if moved.is_none() {
+        } else if updated.is_none() {
             return (records, self.voters().clone());
         }
-        let voters = moved.unwrap_or_else(|| self.voter_set().clone());
+        let voters = updated.unwrap_or_else(|| self.voter_set().clone());
         records.push(ControlRecord::Voters(voters.clone()));
         (records, VoterSource::Log(voters))
     }
 
-    /// This node's entry among the voters as it should be, if the log says otherwise.
-    pub(crate) fn moved_voter(&self) -> Option<crate::voters::Voter> {
+    /// Returns this node's voter entry with its current endpoints, if a dynamic voter set has
+    /// outdated ones.
+    pub(crate) fn updated_local_voter(&self) -> Option<crate::voters::Voter> {
         let endpoints = &self.config.endpoints;
         let known = self.voter_set().get(self.config.replica.id)?;
-        let fixed = matches!(self.voters(), VoterSource::Static(_));
-        if fixed || endpoints.is_empty() || known.endpoints == *endpoints {
+        let is_static = matches!(self.voters(), VoterSource::Static(_));
+        if is_static || endpoints.is_empty() || known.endpoints == *endpoints {
             return None;
         }
         let mut voter = known.clone();

@@ -1,4 +1,8 @@
-//! Who votes, as the log says at each offset, and how that changes (KIP-853).
+//! Voter set changes and their history (KIP-853). Corresponds to Kafka's `VoterSetHistory`,
+//! `AddVoterHandler`, `RemoveVoterHandler` and `UpdateVoterHandler`.
+//!
+//! A voter set takes effect when it is appended, and a leader allows one uncommitted change at a
+//! time.
 
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::{ErrorCode, Uuid};
@@ -7,47 +11,48 @@ use crate::action::VoterSource;
 use crate::node::{Quorum, QuorumConfig, Role};
 use crate::voters::{KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
 
-/// A change of the voters.
+/// A requested change to the voter set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VoterChange {
-    /// One more, which has everything that is committed.
+    /// Adds a voter, which must have caught up to the high watermark.
     Add(Voter),
-    /// One less.
+    /// Removes the voter with this node id and directory id.
     Remove(ReplicaKey),
-    /// A voter listens elsewhere, or knows other versions.
+    /// Replaces a voter's endpoints and supported `kraft.version` range.
     Update(Voter),
-    /// The fixed voters go into the log, where they can change: `kraft.version` becomes 1.
+    /// Upgrades a static quorum to `kraft.version` 1 by writing its voter set to the log.
     Free,
 }
 
-/// Why the voters stay as they are.
+/// The reason why a voter change was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VoterChangeError {
-    /// The leader decides.
+    /// Only the active leader can change the voter set.
     #[error("this node is not the leader of the metadata quorum")]
     NotLeader,
-    /// `controller.quorum.voters` says who votes.
+    /// The quorum is static: `controller.quorum.voters` defines the voter set.
     #[error(
         "the quorum is static (controller.quorum.voters); upgrade the feature kraft.version to 1 \
          first"
     )]
     Fixed,
-    /// The log names the voters already.
+    /// The quorum is already at `kraft.version` 1, so there is nothing to upgrade.
     #[error("the quorum is already dynamic")]
     Free,
-    /// Its directory has to be known.
+    /// The upgrade needs this voter's directory id, which the leader learns from its first fetch.
     #[error("node {0} has not fetched the metadata log from this leader yet")]
     Unheard(BrokerId),
-    /// One at a time: two majorities must have a voter in common.
+    /// An earlier change is uncommitted. Changes apply one at a time, so that the old and new
+    /// majorities overlap.
     #[error("another voter change is not committed yet")]
     InFlight,
-    /// There is one with that id.
+    /// A voter with this node id already exists.
     #[error("node {0} is already a voter")]
     Duplicate(BrokerId),
-    /// There is none.
+    /// No voter has this node id and directory id.
     #[error("node {0} with that directory ID is not a voter")]
     Unknown(BrokerId),
-    /// Somebody has to lead.
+    /// The only voter cannot be removed.
     #[error("node {0} is the only voter")]
     Last(BrokerId),
 }
@@ -65,11 +70,11 @@ impl From<&VoterChangeError> for ErrorCode {
     }
 }
 
-/// The voters by the offset from which on they vote, as long as an earlier set may come back.
+/// The current voter set, and the earlier sets that a truncation could restore.
 #[derive(Debug)]
 pub(crate) struct VoterHistory {
     current: VoterSource,
-    /// Since which offset, while that is not committed; and who voted before.
+    /// The offset of each uncommitted change and the voter set that it replaced, oldest first.
     before: Vec<(Offset, VoterSource)>,
 }
 
@@ -82,24 +87,24 @@ impl VoterHistory {
         &self.current
     }
 
-    /// Those that are committed.
-    pub(crate) fn settled(&self) -> &VoterSource {
+    /// Returns the latest committed voter set.
+    pub(crate) fn last_committed(&self) -> &VoterSource {
         self.before.first().map_or(&self.current, |(_, before)| before)
     }
 
-    /// Other voters from `offset` on.
+    /// Makes `voters` the current set, as of the uncommitted record at `offset`.
     pub(crate) fn replace(&mut self, offset: Offset, voters: VoterSource) {
         let before = std::mem::replace(&mut self.current, voters);
         self.before.push((offset, before));
     }
 
-    /// Whether `key` votes, or did before a change that is not committed.
+    /// Whether `key` is in the current voter set, or in one that an uncommitted change replaced.
     pub(crate) fn any(&self, key: ReplicaKey) -> bool {
         let before = self.before.iter().map(|(_, voters)| voters);
         before.chain([&self.current]).any(|voters| voters.voters().contains(key))
     }
 
-    /// Whether a change may still be taken back.
+    /// Whether a voter change is still uncommitted.
     pub(crate) fn is_changing(&self) -> bool {
         !self.before.is_empty()
     }
@@ -116,20 +121,20 @@ impl VoterHistory {
 }
 
 impl Quorum {
-    /// Has the voters changed by [`Quorum::to_write`]. They decide from then on, also about whether
-    /// that is committed.
+    /// Validates a voter change and queues its batch for [`Quorum::to_write`]. Once appended, the
+    /// batch needs a majority of the new voter set to commit.
     ///
     /// # Errors
     /// See [`VoterChangeError`].
     pub fn change_voters(&mut self, change: VoterChange) -> Result<(), VoterChangeError> {
         let voters = self.voter_set();
-        let (is_fixed, is_changing) =
+        let (is_static, is_changing) =
             (matches!(self.voters(), VoterSource::Static(_)), self.voters.is_changing());
         let next = match change {
             _ if self.active_epoch().is_none() => return Err(VoterChangeError::NotLeader),
-            VoterChange::Free if is_fixed => self.freed_voters()?,
+            VoterChange::Free if is_static => self.upgraded_voters()?,
             VoterChange::Free => return Err(VoterChangeError::Free),
-            _ if is_fixed => return Err(VoterChangeError::Fixed),
+            _ if is_static => return Err(VoterChangeError::Fixed),
             VoterChange::Add(voter) if voters.get(voter.key.id).is_some() => {
                 return Err(VoterChangeError::Duplicate(voter.key.id));
             }
@@ -151,25 +156,27 @@ impl Quorum {
         Ok(())
     }
 
-    /// The fixed voters with their directories, as they are written into the log.
-    fn freed_voters(&self) -> Result<VoterSet, VoterChangeError> {
+    /// Returns the static voter set with each voter's directory id, for the upgrade to
+    /// `kraft.version` 1.
+    fn upgraded_voters(&self) -> Result<VoterSet, VoterChangeError> {
         let QuorumConfig { replica, endpoints, .. } = &self.config;
-        let freed = |voter: &Voter| {
+        let upgraded = |voter: &Voter| {
             let is_me = voter.key.id == replica.id;
             let directory_id =
                 if is_me { Some(replica.directory_id) } else { self.directory_of(voter.key.id) };
             let directory_id = directory_id.ok_or(VoterChangeError::Unheard(voter.key.id))?;
-            let listens = if is_me && !endpoints.is_empty() { endpoints } else { &voter.endpoints };
+            let advertised =
+                if is_me && !endpoints.is_empty() { endpoints } else { &voter.endpoints };
             Ok(Voter {
                 key: ReplicaKey { directory_id, ..voter.key },
-                endpoints: listens.clone(),
+                endpoints: advertised.clone(),
                 kraft_versions: KRAFT_VERSIONS,
             })
         };
-        Ok(VoterSet::new(self.voter_set().iter().map(freed).collect::<Result<Vec<_>, _>>()?))
+        Ok(VoterSet::new(self.voter_set().iter().map(upgraded).collect::<Result<Vec<_>, _>>()?))
     }
 
-    /// The metadata directory of a follower, as it says when it fetches.
+    /// Returns the directory id that a follower sent in its last fetch.
     fn directory_of(&self, id: BrokerId) -> Option<Uuid> {
         let Role::Leader(leader) = &self.role else { return None };
         leader.followers.get(&id).map(|progress| progress.directory_id).filter(|id| !id.is_zero())

@@ -1,11 +1,12 @@
-//! What voters say to each other, without its wire format (KIP-595, KIP-853, KIP-996).
+//! The requests and responses between voters, independent of their wire format (KIP-595, KIP-853,
+//! KIP-996). Corresponds to Kafka's `RaftRequest` and `RaftResponse`.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 
 use crate::voters::{Endpoint, ReplicaKey, Voter};
 
-/// Where a node is reached.
+/// The network address of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     /// Host name or address, without brackets.
@@ -20,146 +21,147 @@ impl From<&Endpoint> for Address {
     }
 }
 
-/// A candidate asks for a vote.
+/// A candidate's request for a vote or pre-vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VoteRequest {
-    /// Who asks.
+    /// The candidate's node id and directory id.
     pub candidate: ReplicaKey,
-    /// The epoch it wants to lead; in a pre-vote, the one it is in.
+    /// The epoch that the candidate wants to lead; in a pre-vote, the candidate's current epoch.
     pub epoch: LeaderEpoch,
     /// The epoch of the candidate's last record.
     pub last_epoch: LeaderEpoch,
-    /// The end of the candidate's log.
+    /// The candidate's log end offset.
     pub log_end: Offset,
-    /// Only whether it would be given the vote.
+    /// Whether this is a pre-vote (KIP-996), which does not bind the voter.
     pub pre_vote: bool,
-    /// Whom the candidate means, if it says.
+    /// The intended recipient; `None` if the request names no voter, as in version 0.
     pub voter: Option<ReplicaKey>,
 }
 
-/// The answer to a candidate.
+/// This node's response to a [`VoteRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct VoteAnswer {
-    /// Why the request makes no sense here.
-    pub refused: Option<Refusal>,
+pub struct VoteResult {
+    /// The error if the request failed validation. A valid request can still be denied the vote.
+    pub refused: Option<Rejection>,
     /// The leader of `epoch`, if there is one.
     pub leader: Option<BrokerId>,
-    /// The epoch of this node.
+    /// The responding voter's current epoch.
     pub epoch: LeaderEpoch,
-    /// Whether the candidate has this node's vote.
+    /// Whether the vote or pre-vote is granted.
     pub granted: bool,
 }
 
-/// A node says that it leads an epoch (BeginQuorumEpoch).
+/// A BeginQuorumEpoch request, with which a new leader announces its epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Who leads.
+    /// The id of the new leader.
     pub leader: BrokerId,
-    /// Which epoch.
+    /// The epoch that the leader won.
     pub epoch: LeaderEpoch,
-    /// Where it is reached, if it says so.
+    /// The leader's address, if the request includes it.
     pub address: Option<Address>,
-    /// Whom it means, if it says.
+    /// The intended recipient; `None` if the request names no voter, as in version 0.
     pub meant: Option<ReplicaKey>,
 }
 
-/// A leader stops in good order (EndQuorumEpoch).
+/// An EndQuorumEpoch request, with which a leader announces its resignation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndOfEpoch {
-    /// Who led.
+    /// The id of the resigning leader.
     pub leader: BrokerId,
-    /// Which epoch.
+    /// The epoch from which the leader resigns.
     pub epoch: LeaderEpoch,
-    /// Who has most of the log, first.
+    /// The preferred successors, by descending log end offset.
     pub successors: Vec<BrokerId>,
 }
 
-/// A request to another voter.
+/// A request for the driver to send to another voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Order {
-    /// Names the request; its answer comes back with it.
+pub struct OutboundRequest {
+    /// The sequence number that matches a [`Answer`] to this request.
     pub number: u64,
-    /// To whom.
+    /// The recipient's node id and directory id.
     pub to: ReplicaKey,
-    /// Where it is reached.
+    /// The recipient's address.
     pub address: Address,
-    /// What it is asked.
-    pub ask: Ask,
+    /// The type and content of the request.
+    pub ask: RaftRequest,
 }
 
-/// What another voter is asked.
+/// The type and content of an [`OutboundRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ask {
-    /// For its vote.
+pub enum RaftRequest {
+    /// Vote: requests the recipient's vote or pre-vote.
     Vote(VoteRequest),
-    /// To follow this node, which leads the epoch and is reached there.
+    /// BeginQuorumEpoch: announces this node as the leader of the epoch, with its endpoints.
     Begin(LeaderEpoch, Vec<Endpoint>),
-    /// To choose another leader after this epoch; who has most of the log stands first.
+    /// EndQuorumEpoch: resigns from the epoch, and lists the preferred successors in order.
     End(LeaderEpoch, Vec<ReplicaKey>),
-    /// To note what has changed about this voter.
+    /// UpdateRaftVoter: reports this voter's current endpoints to the leader.
     Update(LeaderEpoch, Voter),
-    /// To have this controller vote.
+    /// AddRaftVoter: requests that the leader add this controller to the voter set (auto-join).
     Add(Voter),
-    /// To forget the vote that this controller had with another disk.
+    /// RemoveRaftVoter: removes the voter entry with this controller's previous directory id
+    /// (auto-join).
     Remove(ReplicaKey),
 }
 
-/// What became of an [`Order`].
+/// The response to an [`OutboundRequest`], or its failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// The request.
+    /// The sequence number of the request.
     pub number: u64,
-    /// Who was asked.
+    /// The voter to which the request was sent.
     pub from: BrokerId,
-    /// `None` if there is no answer.
+    /// The response; `None` if the request failed or timed out.
     pub said: Option<Said>,
 }
 
-/// What another voter answered.
+/// The fields of another voter's response that affect elections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Said {
-    /// Who leads as far as it knows.
+    /// The current leader, if the responder knows it.
     pub leader: Option<BrokerId>,
-    /// Where that leader is reached, if it said so.
+    /// The leader's address, if the response includes it.
     pub address: Option<Address>,
-    /// The epoch it is in.
+    /// The responder's current epoch.
     pub epoch: LeaderEpoch,
-    /// Whether it does what it was asked for.
+    /// Whether the responder granted its vote; false for requests other than Vote.
     pub granted: bool,
 }
 
-/// Why a request of another node is refused.
+/// The reason why this node rejects a Raft request. Each maps to one Kafka error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// The sender is behind.
+pub enum Rejection {
+    /// The request's epoch is lower than this node's epoch.
     #[error("the request has a stale epoch")]
     OldEpoch,
-    /// The sender is ahead.
+    /// The request's epoch is higher than this node's epoch.
     #[error("the request has an unknown epoch")]
     NewEpoch,
-    /// This node leads no longer.
+    /// The request needs the leader, and this node is not the leader.
     #[error("this node is not the quorum leader")]
     NotLeader,
-    /// Numbers that cannot be.
+    /// The request has an invalid node id or epoch, or contradicts the known leader.
     #[error("the request is inconsistent")]
     Invalid,
-    /// Meant for another node, or for this one with another disk.
+    /// The request's voter key does not match this node's id or directory id.
     #[error("the request is for another voter")]
     OtherVoter,
-    /// The sender claims to lead and is no voter.
+    /// The sender acts as the leader, but is not in the voter set.
     #[error("the sender is not a voter")]
     NotVoter,
 }
 
-impl From<Refusal> for ErrorCode {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::OldEpoch => Self::FencedLeaderEpoch,
-            Refusal::NewEpoch => Self::UnknownLeaderEpoch,
-            Refusal::NotLeader => Self::NotLeaderOrFollower,
-            Refusal::Invalid => Self::InvalidRequest,
-            Refusal::OtherVoter => Self::InvalidVoterKey,
-            Refusal::NotVoter => Self::InconsistentVoterSet,
+impl From<Rejection> for ErrorCode {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::OldEpoch => Self::FencedLeaderEpoch,
+            Rejection::NewEpoch => Self::UnknownLeaderEpoch,
+            Rejection::NotLeader => Self::NotLeaderOrFollower,
+            Rejection::Invalid => Self::InvalidRequest,
+            Rejection::OtherVoter => Self::InvalidVoterKey,
+            Rejection::NotVoter => Self::InconsistentVoterSet,
         }
     }
 }

@@ -1,4 +1,7 @@
-//! A node's part in the metadata quorum: the state that it keeps, and the entrances to it.
+//! The Raft state of one node, and the dispatch of its inputs. Corresponds to Kafka's
+//! `KafkaRaftClient` and `QuorumState`.
+//!
+//! A step that changes the epoch, leader or vote persists that change before any other action.
 
 use std::time::Duration;
 
@@ -9,139 +12,144 @@ use crate::election::Candidate;
 use crate::follower::FetchState;
 use crate::leader::{Leader, Unflushed};
 use crate::membership::VoterHistory;
-use crate::message::{Address, Ask, Order};
+use crate::message::{Address, OutboundRequest, RaftRequest};
 use crate::progress::Observers;
 use crate::quorum_state::QuorumState;
-use crate::snapshots::SnapshotClock;
+use crate::snapshots::SnapshotTrigger;
 use crate::voters::{Endpoint, ReplicaKey, Voter, VoterSet};
 
-/// What does not change while the node runs.
+/// The quorum settings of a node, which are fixed while it runs.
 #[derive(Debug, Clone)]
 pub struct QuorumConfig {
-    /// This node and its metadata directory.
+    /// This node's id and the id of its metadata directory.
     pub replica: ReplicaKey,
-    /// Whether this node may vote. Others follow the log and never lead.
+    /// Whether this node has the controller role. A node without it is always an observer.
     pub is_controller: bool,
-    /// `controller.quorum.auto.join.enable`: whether a controller without a vote asks for one.
+    /// `controller.quorum.auto.join.enable`: whether an observing controller adds itself to the
+    /// voter set.
     pub auto_join: bool,
-    /// Where this node listens for other nodes. An entry of a dynamic voter set that says otherwise is
-    /// corrected; empty leaves it as it is.
+    /// This node's advertised controller endpoints. Unless empty, they replace outdated endpoints
+    /// in a dynamic voter set.
     pub endpoints: Vec<Endpoint>,
-    /// Controllers that are asked who leads, besides the voters.
+    /// The bootstrap servers, which are used along with the voters to discover the leader.
     pub servers: Vec<Address>,
-    /// How long to wait for what.
+    /// The election and fetch timeouts.
     pub timing: Timing,
-    /// `metadata.log.max.record.bytes.between.snapshots`.
+    /// `metadata.log.max.record.bytes.between.snapshots`: the log growth that triggers a snapshot.
     pub snapshot_bytes: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; zero: no snapshot because of time.
+    /// `metadata.log.max.snapshot.interval.ms`; zero disables time-based snapshots.
     pub snapshot_interval: Duration,
-    /// Most bytes that may be appended and not yet flushed; an append past it is refused.
+    /// The limit on appended but unflushed bytes, beyond which appends are rejected.
     pub unflushed_bytes_max: u64,
-    /// Another number for each start of each node: who stands when is drawn from it.
+    /// The seed for election jitter. Must differ between nodes and between restarts.
     pub seed: u64,
 }
 
-/// The settings `controller.quorum.*` that are times.
+/// The timeouts and backoffs among the `controller.quorum.*` settings.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     /// `election.timeout.ms`: how long a candidate waits for votes.
     pub election_timeout: Duration,
-    /// `election.backoff.max.ms`: how long a voter that was not elected waits at the most.
+    /// `election.backoff.max.ms`: the maximum random backoff after a lost election.
     pub election_backoff_max: Duration,
-    /// `fetch.timeout.ms`: how long a follower does without its leader, and the leader without a
-    /// majority of followers half as long again.
+    /// `fetch.timeout.ms`: how long a voter goes without a successful fetch before it starts an
+    /// election. A leader resigns after 1.5 times as long without fetches from a majority.
     pub fetch_timeout: Duration,
     /// `retry.backoff.ms`: how long to wait after a fetch that failed.
     pub retry_backoff: Duration,
 }
 
-/// The state of the quorum as this node knows it.
+/// The Raft state machine of one voter or observer.
 #[derive(Debug)]
 pub struct Quorum {
     pub(crate) config: QuorumConfig,
     pub(crate) voters: VoterHistory,
     pub(crate) state: QuorumState,
     pub(crate) role: Role,
-    /// When a voter that does not lead stands for election.
-    pub(crate) timeout: Monotonic,
-    /// It does not stand before this time, because its disk rejected a write.
-    pub(crate) stands_from: Monotonic,
-    /// Elections in a row that this node stood for and did not win.
-    pub(crate) defeats: u32,
+    /// The time at which a follower or candidate starts its next election.
+    pub(crate) election_deadline: Monotonic,
+    /// The earliest time at which this node may start an election after a failed or hung disk
+    /// write.
+    pub(crate) no_election_before: Monotonic,
+    /// The number of consecutive elections that this node has lost.
+    pub(crate) lost_elections: u32,
     pub(crate) log_end: Offset,
     pub(crate) last_epoch: LeaderEpoch,
-    /// Everything below is durable here.
+    /// The offset below which the local log is durable.
     pub(crate) flushed: Offset,
-    /// `None` until something is known to be committed.
+    /// The offset below which records are known to be committed; `None` until this process learns
+    /// it.
     pub(crate) high_watermark: Option<Offset>,
     pub(crate) unflushed: Unflushed,
-    pub(crate) snapshot: SnapshotClock,
+    pub(crate) snapshot: SnapshotTrigger,
     pub(crate) last_commit: Timestamp,
-    /// Until when a voter with an empty log withholds its vote.
+    /// The time until which a voter with an empty log withholds its vote.
     pub(crate) abstains_until: Option<Monotonic>,
-    /// Until when a candidate with an empty log needs the pre-vote of every voter.
+    /// The time until which a candidate with an empty log needs the pre-vote of every voter.
     pub(crate) unanimous_until: Option<Monotonic>,
-    pub(crate) link: FetchState,
+    pub(crate) fetch: FetchState,
     pub(crate) observers: Observers,
-    /// Requests so far: the number of the last one.
-    pub(crate) requests: u64,
+    /// The sequence number of the most recent outbound request or fetch.
+    pub(crate) last_request: u64,
     random: u64,
 }
 
-/// What a node does in its epoch.
+/// A node's role in the current epoch.
 #[derive(Debug)]
 pub(crate) enum Role {
     New,
-    /// Follows a leader or looks for one. A voter may give its vote.
+    /// Fetches from the leader or tries to discover it. Covers Kafka's Follower and Unattached
+    /// states.
     Follower,
-    /// Asks for votes.
+    /// Collects pre-votes or votes. Covers Kafka's Prospective and Candidate states.
     Candidate(Candidate),
     Leader(Leader),
-    /// Takes no part any more.
-    Gone,
+    /// Neither votes nor fetches, after a shutdown or a permanent log failure.
+    Stopped,
 }
 
-/// What DescribeQuorum tells about the metadata partition.
+/// The state of the metadata partition, as reported by DescribeQuorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
-    /// Who leads; `None` if nobody does as far as known.
+    /// This node's key if it is the leader; `None` on any other node.
     pub leader: Option<ReplicaKey>,
     /// The current epoch.
     pub epoch: LeaderEpoch,
-    /// [`Offset::NONE`] while unknown.
+    /// The high watermark; [`Offset::NONE`] if unknown.
     pub high_watermark: Offset,
-    /// All voters.
+    /// The replication state of each voter.
     pub voters: Vec<ReplicaDescription>,
-    /// Everybody else who fetches.
+    /// The non-voters that fetched recently; empty unless this node is the leader.
     pub observers: Vec<ReplicaDescription>,
 }
 
-/// One replica of the metadata log.
+/// The replication state of one voter or observer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaDescription {
-    /// Node and directory.
+    /// The replica's node id and directory id.
     pub key: ReplicaKey,
-    /// [`Offset::NONE`] if unknown.
+    /// The replica's log end offset; [`Offset::NONE`] if unknown.
     pub log_end: Offset,
-    /// When it last fetched; [`Timestamp::NONE`] if unknown or if it is not the leader who answers.
+    /// The time of the replica's last fetch; [`Timestamp::NONE`] if unknown, as on any node but the
+    /// leader.
     pub last_fetch: Timestamp,
-    /// When it was last known to have everything.
+    /// The last time at which the replica had reached the leader's log end offset.
     pub last_caught_up: Timestamp,
-    /// Where it listens, if it is a voter.
+    /// The endpoints of a voter; empty for an observer.
     pub endpoints: Vec<Endpoint>,
 }
 
 impl Quorum {
-    /// A node that has not started to take part. The driver's duties are in the crate's documentation.
+    /// Creates the state machine from the recovered state. It stays idle until [`Input::Start`].
     ///
     /// # Errors
-    /// [`RaftError::NotVoter`], or an epoch in `quorum-state` that is older than the log's.
+    /// [`RaftError::NotVoter`] or [`RaftError::EpochBehindLog`].
     pub fn new(config: QuorumConfig, start: Start) -> Result<Self, RaftError> {
         let mut state = start.quorum_state;
         if config.is_controller {
             let voters = start.voters.voters();
-            let is_fixed = matches!(start.voters, VoterSource::Static(_));
-            if is_fixed && !voters.contains(config.replica) {
+            let is_static = matches!(start.voters, VoterSource::Static(_));
+            if is_static && !voters.contains(config.replica) {
                 let ids = voters.iter().map(|voter| voter.key.id).collect();
                 return Err(RaftError::NotVoter { node: config.replica.id, voters: Ids(ids) });
             }
@@ -150,7 +158,8 @@ impl Quorum {
                 return Err(RaftError::EpochBehindLog { state, log });
             }
         } else {
-            // Without a vote there is nothing to be kept: what a crash took is fetched again.
+            // A broker-only node never votes, so it keeps only the epoch and discovers the leader
+            // again.
             let epoch = state.epoch.max(start.last_epoch);
             state = QuorumState { epoch, leader: None, voted: None };
         }
@@ -160,28 +169,28 @@ impl Quorum {
             voters: VoterHistory::new(start.voters, start.before),
             state,
             role: Role::New,
-            timeout: Monotonic::NEVER,
-            stands_from: Monotonic(0),
-            defeats: 0,
+            election_deadline: Monotonic::NEVER,
+            no_election_before: Monotonic(0),
+            lost_elections: 0,
             log_end: start.log_end,
             last_epoch: start.last_epoch,
             flushed: start.log_end,
             high_watermark: None,
             unflushed: Unflushed::default(),
-            snapshot: SnapshotClock::default(),
+            snapshot: SnapshotTrigger::default(),
             last_commit: Timestamp::NONE,
             abstains_until: None,
             unanimous_until: None,
-            link: FetchState::default(),
+            fetch: FetchState::default(),
             observers: Observers::default(),
-            requests: 0,
+            last_request: 0,
         })
     }
 
-    /// Takes one input and returns what the driver has to do, in order.
+    /// Applies one input and returns the actions that the driver must execute, in order.
     ///
     /// # Errors
-    /// An input that is not possible now; the state is unchanged then.
+    /// The input is invalid in the current state, which remains unchanged.
     pub fn step(&mut self, input: Input, now: Now) -> Result<Vec<Action>, RaftError> {
         let before = self.state.clone();
         let mut out = Vec::new();
@@ -189,7 +198,7 @@ impl Quorum {
             Input::Start => self.start(now)?,
             Input::Append(append) => self.append(append, now, &mut out)?,
             Input::Flushed { end } => self.flush_done(end, now, &mut out)?,
-            Input::LogFailed => self.end(ResignReason::LogFailed, &mut out),
+            Input::LogFailed => self.stop(ResignReason::LogFailed, &mut out),
             Input::SnapshotTaken { end, epoch } => {
                 self.snapshot_taken(end, epoch, now, &mut out)?;
             }
@@ -197,26 +206,27 @@ impl Quorum {
             Input::Written => self.written(now, &mut out),
             Input::NotWritten => self.not_written(now),
             Input::Vote(request) => {
-                let answer = self.vote(&request, now, &mut out);
-                out.push(Action::Vote(answer));
+                let response = self.handle_vote(&request, now, &mut out);
+                out.push(Action::Vote(response));
             }
-            Input::Claim(claim) => {
-                let checked = self.claimed(&claim, now, &mut out);
+            Input::Claim(request) => {
+                let checked = self.handle_begin_epoch(&request, now, &mut out);
                 out.push(Action::Checked(checked));
             }
             Input::EndOfEpoch(end) => {
-                let checked = self.epoch_ended(&end, now);
+                let checked = self.handle_end_epoch(&end, now);
                 out.push(Action::Checked(checked));
             }
-            Input::Answered(answer) => self.answered(answer, now, &mut out),
+            Input::Answered(response) => self.handle_response(response, now, &mut out),
             Input::Tick => self.tick(now, &mut out),
-            Input::Shutdown => self.end(ResignReason::Shutdown, &mut out),
+            Input::Shutdown => self.stop(ResignReason::Shutdown, &mut out),
         }
         self.persist_change(&before, &mut out);
         Ok(out)
     }
 
-    /// What was decided depends on epoch and vote: they are durable first.
+    /// Prepends a write of `quorum-state` if the epoch, leader or vote changed, because the other
+    /// actions depend on it.
     pub(crate) fn persist_change(&self, before: &QuorumState, out: &mut Vec<Action>) {
         if self.state != *before {
             out.insert(0, Action::PersistQuorumState(self.state.clone()));
@@ -230,57 +240,59 @@ impl Quorum {
         self.role = Role::Follower;
         let me = self.config.replica;
         if self.state.leader == Some(me.id) {
-            // It led this epoch, and nobody else was or will be elected in it.
+            // A restarted leader must neither resume its epoch nor vote for another candidate in
+            // it.
             self.state = QuorumState { leader: None, voted: Some(me), ..self.state.clone() };
         }
         if self.is_alone() {
-            // A new epoch each time, because what it led before may have been written in part.
-            self.campaign(now, &mut Vec::new());
+            // Always start a new epoch: a crash may have lost unflushed records of the previous
+            // one.
+            self.become_candidate(now, &mut Vec::new());
             return Ok(());
         }
         if let Some(leader) = self.state.leader {
-            self.link.follow(leader, self.voter_address(leader));
+            self.fetch.follow(leader, self.voter_address(leader));
         }
-        self.stand_soon(now);
+        self.schedule_election(now);
         Ok(())
     }
 
     fn tick(&mut self, now: Now, out: &mut Vec<Action>) {
         self.snapshot_if_due(now, out);
         match self.role {
-            Role::Leader(_) => self.look_at_voters(now, out),
-            Role::Follower | Role::Candidate(_) if now.monotonic >= self.timeout => {
-                self.stand(now, out);
+            Role::Leader(_) => self.check_quorum(now, out),
+            Role::Follower | Role::Candidate(_) if now.monotonic >= self.election_deadline => {
+                self.become_prospective(now, out);
             }
             _ => {}
         }
     }
 
-    /// When [`Input::Tick`] is due, or a fetch ([`Quorum::fetch_due`]); [`Monotonic::NEVER`] if nothing
-    /// waits for time.
+    /// Returns the time at which the next [`Input::Tick`] or [`Quorum::fetch_due`] call is due;
+    /// [`Monotonic::NEVER`] if no timer is running.
     #[must_use]
     pub fn next_deadline(&self) -> Monotonic {
         let election = match &self.role {
-            Role::Follower | Role::Candidate(_) if self.may_vote() => self.timeout,
-            Role::Leader(leader) if !self.is_alone() => leader.next_look,
+            Role::Follower | Role::Candidate(_) if self.may_vote() => self.election_deadline,
+            Role::Leader(leader) if !self.is_alone() => leader.next_quorum_check,
             _ => Monotonic::NEVER,
         };
         self.next_snapshot().min(self.next_fetch()).min(election)
     }
 
-    /// Takes no part any more.
-    fn end(&mut self, reason: ResignReason, out: &mut Vec<Action>) {
+    /// Stops voting and fetching permanently. A leader first resigns and sends EndQuorumEpoch.
+    fn stop(&mut self, reason: ResignReason, out: &mut Vec<Action>) {
         let successors = self.successors();
         if self.step_down(reason, out) {
             let epoch = self.state.epoch;
-            self.ask_voters(out, |_, _| Ask::End(epoch, successors.clone()));
+            self.send_to_voters(out, |_, _| RaftRequest::End(epoch, successors.clone()));
         }
-        self.role = Role::Gone;
-        self.link.stop();
-        self.timeout = Monotonic::NEVER;
+        self.role = Role::Stopped;
+        self.fetch.stop();
+        self.election_deadline = Monotonic::NEVER;
     }
 
-    /// Stops leading, if it does.
+    /// Changes the role to follower. Returns whether this node was the leader.
     pub(crate) fn step_down(&mut self, reason: ResignReason, out: &mut Vec<Action>) -> bool {
         let was_leading = self.is_leading();
         self.role = Role::Follower;
@@ -291,39 +303,48 @@ impl Quorum {
         was_leading
     }
 
-    /// One request to each other voter.
-    pub(crate) fn ask_voters(&mut self, out: &mut Vec<Action>, ask: impl Fn(&Self, &Voter) -> Ask) {
+    /// Sends the request that `build` returns to each of the other voters.
+    pub(crate) fn send_to_voters(
+        &mut self,
+        out: &mut Vec<Action>,
+        build: impl Fn(&Self, &Voter) -> RaftRequest,
+    ) {
         let me = self.config.replica.id;
         let others = self.voters().voters().iter().filter(|voter| voter.key.id != me);
         let others: Vec<_> = others.cloned().collect();
         for voter in others {
-            let asked = ask(self, &voter);
-            self.ask(&voter, asked, out);
+            let request = build(self, &voter);
+            self.send(&voter, request, out);
         }
     }
 
-    pub(crate) fn ask(&mut self, voter: &Voter, ask: Ask, out: &mut Vec<Action>) {
+    pub(crate) fn send(&mut self, voter: &Voter, request: RaftRequest, out: &mut Vec<Action>) {
         let Some(endpoint) = voter.endpoints.first() else { return };
-        self.requests += 1;
-        let order =
-            Order { number: self.requests, to: voter.key, address: Address::from(endpoint), ask };
-        out.push(Action::Ask(order));
+        self.last_request += 1;
+        let outbound = OutboundRequest {
+            number: self.last_request,
+            to: voter.key,
+            address: Address::from(endpoint),
+            ask: request,
+        };
+        out.push(Action::Ask(outbound));
     }
 
     pub(crate) fn voter_address(&self, id: BrokerId) -> Option<Address> {
         self.voters().voters().get(id)?.endpoints.first().map(Address::from)
     }
 
-    /// A number below `bound`, another one each time.
+    /// Returns the next pseudo-random number below `bound`.
     pub(crate) fn random(&mut self, bound: u64) -> u64 {
-        // splitmix64: good enough to keep two voters apart.
+        // SplitMix64, which is sufficient for election jitter.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed ^ (mixed >> 31)) % bound.max(1)
     }
 
-    /// The epoch in which this node leads and may write, if so.
+    /// Returns the current epoch if this node is the leader and may append the controller's
+    /// records.
     #[must_use]
     pub fn active_epoch(&self) -> Option<LeaderEpoch> {
         let is_active = matches!(&self.role, Role::Leader(leader) if leader.is_active);
@@ -334,26 +355,26 @@ impl Quorum {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Whether this node votes and stands for election: it is a voter, or its removal is not committed
-    /// yet and nobody else may have all of the log (Raft's thesis, section 4.2.2).
+    /// Whether this node acts as a voter. A removed voter does so until its removal is committed,
+    /// because it may be the only node with the complete log (Raft dissertation, section 4.2.2).
     #[must_use]
     pub fn may_vote(&self) -> bool {
         self.config.is_controller && self.voters.any(self.config.replica)
     }
 
-    /// Whether this node is the only voter: it leads always, and nobody else has to be asked.
+    /// Whether this node is the only voter, and can therefore elect itself and commit on its own.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.config.is_controller && self.voters().voters().is_only(self.config.replica)
     }
 
-    /// One past the last record.
+    /// Returns the log end offset: the offset after the last record.
     #[must_use]
     pub fn log_end(&self) -> Offset {
         self.log_end
     }
 
-    /// Records below are committed; `None` if unknown.
+    /// Returns the offset below which records are known to be committed; `None` if unknown.
     #[must_use]
     pub fn high_watermark(&self) -> Option<Offset> {
         self.high_watermark
@@ -365,23 +386,23 @@ impl Quorum {
         &self.state
     }
 
-    /// The voters and where they are written.
+    /// Returns the latest voter set, which may be uncommitted, and its source.
     #[must_use]
     pub fn voters(&self) -> &VoterSource {
         self.voters.current()
     }
 
-    /// The voters that no change can take back any more.
+    /// Returns the latest committed voter set.
     #[must_use]
     pub fn committed_voters(&self) -> &VoterSource {
-        self.voters.settled()
+        self.voters.last_committed()
     }
 
     pub(crate) fn voter_set(&self) -> &VoterSet {
         self.voters().voters()
     }
 
-    /// The leader and its epoch, as answers to other nodes tell them.
+    /// Returns the leader and epoch to report in responses. A resigned leader reports no leader.
     #[must_use]
     pub fn leader(&self) -> (Option<BrokerId>, LeaderEpoch) {
         let me = self.config.replica.id;
@@ -393,18 +414,18 @@ impl Quorum {
         (leader, self.state.epoch)
     }
 
-    /// Where the leader is reached, with its epoch; this node itself if it leads.
+    /// Returns the address and epoch of the leader, which may be this node.
     #[must_use]
     pub fn leader_address(&self) -> Option<(Address, LeaderEpoch)> {
         let address = if self.is_leading() {
             self.config.endpoints.first().map(Address::from)
         } else {
-            self.link.leader_address()
+            self.fetch.leader_address()
         };
         address.map(|address| (address, self.state.epoch))
     }
 
-    /// What DescribeQuorum answers at `now`.
+    /// Returns the state of the quorum for a DescribeQuorum response.
     #[must_use]
     pub fn describe(&self, now: Now) -> Description {
         let unknown = |voter: &Voter| ReplicaDescription {
@@ -441,12 +462,12 @@ impl Quorum {
             epoch: self.state.epoch,
             high_watermark: self.high_watermark.unwrap_or(Offset::NONE),
             voters: self.voter_set().iter().map(describe).collect(),
-            observers: if self.is_leading() { self.others(now) } else { Vec::new() },
+            observers: if self.is_leading() { self.describe_observers(now) } else { Vec::new() },
         }
     }
 
-    /// Who fetches and does not vote. A voter may have fetched before it was one.
-    fn others(&self, now: Now) -> Vec<ReplicaDescription> {
+    /// Describes the recent observers, except those that have since become voters.
+    fn describe_observers(&self, now: Now) -> Vec<ReplicaDescription> {
         let mut others = self.observers.describe(now);
         others.retain(|other| !self.voter_set().contains(other.key));
         others

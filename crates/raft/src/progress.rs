@@ -1,4 +1,5 @@
-//! Who fetches the metadata log, how much of it each node holds, and where a fetch goes on.
+//! Validates fetch offsets and tracks each replica's progress on the leader. Corresponds to Kafka's
+//! `ReplicatedLog.validateOffsetAndEpoch` and `LeaderState.ReplicaState`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,51 +10,52 @@ use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use crate::node::{Quorum, ReplicaDescription};
 use crate::voters::ReplicaKey;
 
-/// Most observers that are remembered; who fetched longest ago is forgotten first. A forgotten one is
-/// served all the same.
+/// The maximum number of tracked observers. The observer with the oldest fetch is evicted first,
+/// but can still fetch.
 pub const OBSERVERS_MAX: usize = 1000;
 
-/// How long after its last fetch an observer is described.
-const FORGOTTEN_AFTER: Duration = Duration::from_mins(5);
+/// How long DescribeQuorum lists an observer after its last fetch.
+const OBSERVER_SESSION_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Names a snapshot: everything below `end` is in it, `epoch` is that of its last record.
+/// A snapshot id: the end offset and epoch of the log prefix that the snapshot replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotKey {
-    /// Exclusive.
+    /// The offset after the last record in the snapshot.
     pub end: Offset,
-    /// Of the last contained record.
+    /// The epoch of the last record in the snapshot.
     pub epoch: LeaderEpoch,
 }
 
-/// What the leader's log says about a fetch.
+/// The properties of the leader's log that are needed to validate a fetch offset.
 #[derive(Debug, Clone, Copy)]
 pub struct LogFacts {
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: Offset,
-    /// The oldest snapshot, which the log starts with.
+    /// The oldest snapshot that ends at or after the log start offset.
     pub earliest: Option<SnapshotKey>,
     /// The newest snapshot.
     pub latest: Option<SnapshotKey>,
-    /// The largest epoch not above the one asked for, and where it ends.
+    /// The log's highest epoch that does not exceed the follower's last fetched epoch, and its end
+    /// offset.
     pub end_of_epoch: (LeaderEpoch, Offset),
 }
 
-/// Where a fetch goes on.
+/// The result of validating a fetch offset and epoch, like Kafka's `ValidOffsetAndEpoch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FetchPlace {
-    /// At the offset that was asked for.
+pub enum FetchValidation {
+    /// The follower's log matches the leader's, so replication continues at the fetch offset.
     Here,
-    /// The follower's log has what this one has not: cut it to the end of this epoch first.
+    /// The follower's log has diverged and must be truncated to this epoch and end offset.
     Diverging(LeaderEpoch, Offset),
-    /// The follower has to begin with this snapshot.
+    /// The follower must replace its log with this snapshot.
     Snapshot(SnapshotKey),
 }
 
-impl FetchPlace {
-    /// Decides where a follower goes on whose log ends at `offset` with a record of `last_epoch`.
+impl FetchValidation {
+    /// Validates the fetch of a follower whose log ends at `offset` with a record of `last_epoch`.
     #[must_use]
     pub fn of(offset: Offset, last_epoch: LeaderEpoch, log: &LogFacts) -> Self {
-        // The bootstrap snapshot 0-0 is no part of the log; every controller has its own.
+        // The bootstrap snapshot (offset 0) is never replicated: each controller has its own.
         let latest = log.latest.filter(|snapshot| snapshot.end > Offset::ZERO);
         if let Some(latest) = latest.filter(|_| offset == Offset::ZERO) {
             return Self::Snapshot(latest);
@@ -70,7 +72,8 @@ impl FetchPlace {
             }
         }
         let (epoch, end) = match log.earliest {
-            // The epoch's records are all in the snapshot that the log starts with.
+            // The follower's last epoch ends within the oldest snapshot, so compare with the
+            // snapshot's epoch.
             Some(first) if log.end_of_epoch == (last_epoch, first.end) => (first.epoch, first.end),
             _ => log.end_of_epoch,
         };
@@ -81,16 +84,16 @@ impl FetchPlace {
     }
 }
 
-/// What a node that fetches holds, and since when.
+/// The replication progress of one replica, as of its last fetch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Progress {
-    /// Where its log is; [`Uuid::ZERO`] if it did not say.
+    /// The directory id from the replica's last fetch; [`Uuid::ZERO`] if the request had none.
     pub(crate) directory_id: Uuid,
     pub(crate) log_end: Offset,
     pub(crate) fetched: Monotonic,
     last_fetch: Timestamp,
     last_caught_up: Timestamp,
-    /// The leader's log end at its last fetch.
+    /// The leader's log end offset at the time of the replica's last fetch.
     leader_end: Offset,
 }
 
@@ -131,7 +134,7 @@ impl Progress {
     }
 }
 
-/// Nodes that fetch without a vote, by node and directory; bounded by [`OBSERVERS_MAX`].
+/// The progress of each observer, for at most [`OBSERVERS_MAX`] observers.
 #[derive(Debug, Default)]
 pub(crate) struct Observers(BTreeMap<ReplicaKey, Progress>);
 
@@ -153,18 +156,20 @@ impl Observers {
     }
 
     pub(crate) fn describe(&self, now: Now) -> Vec<ReplicaDescription> {
-        let recent =
-            self.0.iter().filter(|(_, o)| now.monotonic.since(o.fetched) < FORGOTTEN_AFTER);
+        let recent = self
+            .0
+            .iter()
+            .filter(|(_, o)| now.monotonic.since(o.fetched) < OBSERVER_SESSION_TIMEOUT);
         recent.map(|(key, observer)| observer.describe(*key)).collect()
     }
 }
 
 impl Quorum {
-    /// Whether an observer fetched lately and holds everything that is committed.
+    /// Whether an observer has fetched recently and has reached the high watermark.
     #[must_use]
     pub fn is_caught_up(&self, key: ReplicaKey, now: Now) -> bool {
         let known = self.observers.0.get(&key);
-        let recent = known.filter(|o| now.monotonic.since(o.fetched) < FORGOTTEN_AFTER);
+        let recent = known.filter(|o| now.monotonic.since(o.fetched) < OBSERVER_SESSION_TIMEOUT);
         recent.is_some_and(|o| self.high_watermark.is_some_and(|end| o.log_end >= end))
     }
 }

@@ -1,4 +1,5 @@
-//! The file `quorum-state`: what a voter must never forget.
+//! The format of the `quorum-state` file, which keeps a restarted voter from voting twice in an
+//! epoch. Corresponds to Kafka's `ElectionState` and `FileQuorumStateStore`.
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
@@ -6,33 +7,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::voters::{ReplicaKey, VoterSet};
 
-/// How far a voter that lost its state advances beyond its log's epoch. It can have voted only in elections
-/// after which it appended nothing, and pre-votes keep those few.
+/// The number of epochs that a voter skips after losing `quorum-state`, to avoid voting twice. It
+/// may have voted in epochs beyond its log's last epoch, but pre-votes keep those few.
 const EPOCHS_SKIPPED: i32 = 100;
 
-/// Epoch, leader and vote of a node. The default is that of a node that never took part.
+/// The persistent election state of a node. The default is the state of a newly formatted node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumState {
     /// The highest epoch seen.
     pub epoch: LeaderEpoch,
-    /// The leader of that epoch, if known.
+    /// The leader of the current epoch, if known.
     pub leader: Option<BrokerId>,
-    /// Who got this node's vote in that epoch.
+    /// The candidate that this node voted for in the current epoch.
     pub voted: Option<ReplicaKey>,
 }
 
 /// A `quorum-state` file that cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidQuorumState {
-    /// Not the JSON object that Kafka writes.
+    /// The file is not valid JSON, or lacks a required field.
     #[error("failed to parse quorum-state: {0}; delete the file, and the node starts without it")]
     Json(String),
-    /// Written by a later Kafka.
+    /// The file has an unsupported `data_version`, probably from a later release.
     #[error(
         "quorum-state has data_version {0}, expected 0 or 1; a later release may have written it"
     )]
     Version(i16),
-    /// A directory id that is no id.
+    /// The `votedDirectoryId` field is not a valid UUID.
     #[error("quorum-state has the invalid voted directory ID {0:?}")]
     Directory(String),
 }
@@ -80,7 +81,7 @@ impl QuorumState {
         log_epoch: LeaderEpoch,
         voter: Option<ReplicaKey>,
     ) -> Self {
-        // Within an epoch, `stored` wins: Kafka updates only that file.
+        // If the epochs are equal, prefer `stored`, because Kafka does not update the backup.
         let newest = backup.into_iter().chain(stored).max_by_key(|state| state.epoch);
         match newest.unwrap_or_default() {
             state if state.epoch >= log_epoch => state,
@@ -92,10 +93,10 @@ impl QuorumState {
         }
     }
 
-    /// Reads the file's text.
+    /// Parses the content of a `quorum-state` file.
     ///
     /// # Errors
-    /// Text that is not Kafka's JSON, or a version that is not known.
+    /// The JSON is malformed, or its version is unsupported.
     pub fn parse(text: &str) -> Result<Self, InvalidQuorumState> {
         let file: File = serde_json::from_str(text)
             .map_err(|error| InvalidQuorumState::Json(error.to_string()))?;
@@ -114,8 +115,8 @@ impl QuorumState {
         })
     }
 
-    /// The file's text, as Kafka writes it: data_version 1 for a dynamic quorum (`kraft_version` 1),
-    /// else 0 with the static voters.
+    /// Serializes the state in Kafka's format: `data_version` 1 for a dynamic quorum, or 0, which
+    /// also lists the voters, for a static quorum.
     #[must_use]
     pub fn to_text(&self, kraft_version: i16, voters: &VoterSet) -> String {
         let dynamic = kraft_version > 0;
@@ -132,7 +133,7 @@ impl QuorumState {
             current_voters: (!dynamic).then(static_voters),
             data_version: i16::from(dynamic),
         };
-        // A struct of numbers and strings always has a JSON form.
+        // Serializing a struct of numbers and strings cannot fail.
         serde_json::to_string(&file).unwrap_or_default()
     }
 }
@@ -143,7 +144,7 @@ mod tests {
     use crate::voters::Voter;
 
     #[test]
-    fn the_file_is_kafkas() {
+    fn the_file_format_matches_kafka() {
         let directory_id = "BkTIgbM1R8Kca0FJ7O2L0Q".parse().unwrap();
         let key = ReplicaKey { id: BrokerId(1), directory_id };
         let voters = VoterSet::new([Voter { key, endpoints: vec![], kraft_versions: (0, 1) }]);
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_or_newer_file_is_refused() {
+    fn a_corrupt_or_newer_file_is_rejected() {
         assert!(matches!(QuorumState::parse(""), Err(InvalidQuorumState::Json(_))));
         assert!(matches!(
             QuorumState::parse(r#"{"leaderId":1}"#),

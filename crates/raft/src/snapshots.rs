@@ -1,4 +1,5 @@
-//! When a snapshot of the committed metadata is due.
+//! Triggers metadata snapshots by log growth and by age, like Kafka's `SnapshotGenerator`. At most
+//! one snapshot is requested at a time, and it covers only committed records.
 
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset};
 
@@ -6,16 +7,16 @@ use crate::action::{Action, RaftError};
 use crate::node::Quorum;
 
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotClock {
+pub(crate) struct SnapshotTrigger {
     pub(crate) bytes: u64,
-    /// Since when the log holds records that no snapshot has.
+    /// The time of the first append since the last snapshot.
     pub(crate) dirty_since: Option<Monotonic>,
     pub(crate) end: Offset,
-    pub(crate) asked: bool,
+    pub(crate) is_requested: bool,
 }
 
-impl SnapshotClock {
-    /// More is in the log than in the snapshot.
+impl SnapshotTrigger {
+    /// Counts appended bytes towards the next snapshot, and starts the snapshot interval if needed.
     pub(crate) fn grow(&mut self, bytes: u64, now: Now) {
         self.bytes = self.bytes.saturating_add(bytes);
         self.dirty_since.get_or_insert(now.monotonic);
@@ -24,8 +25,8 @@ impl SnapshotClock {
 
 impl Quorum {
     pub(crate) fn next_snapshot(&self) -> Monotonic {
-        let has_news = self.high_watermark.is_some_and(|end| end > self.snapshot.end);
-        let may_be_due = has_news && !self.snapshot.asked;
+        let has_new_commits = self.high_watermark.is_some_and(|end| end > self.snapshot.end);
+        let may_be_due = has_new_commits && !self.snapshot.is_requested;
         match self.snapshot.dirty_since {
             Some(since) if may_be_due && !self.config.snapshot_interval.is_zero() => {
                 since.plus(self.config.snapshot_interval)
@@ -38,8 +39,8 @@ impl Quorum {
         let Some(end) = self.high_watermark else { return };
         let large = self.snapshot.bytes >= self.config.snapshot_bytes;
         let old = now.monotonic >= self.next_snapshot();
-        if !self.snapshot.asked && (large || old) && end > self.snapshot.end {
-            self.snapshot.asked = true;
+        if !self.snapshot.is_requested && (large || old) && end > self.snapshot.end {
+            self.snapshot.is_requested = true;
             out.push(Action::TakeSnapshot { end });
         }
     }
@@ -55,19 +56,24 @@ impl Quorum {
             return Err(RaftError::PastLogEnd { got: end, log_end: self.log_end });
         }
         if end < self.snapshot.end {
-            // A newer one came from the leader meanwhile.
+            // A newer snapshot was installed from the leader while this one was being written.
             return Ok(());
         }
         let dirty_since = (end < self.log_end).then_some(now.monotonic);
-        self.snapshot = SnapshotClock { bytes: 0, dirty_since, end, asked: false };
+        self.snapshot = SnapshotTrigger { bytes: 0, dirty_since, end, is_requested: false };
         out.push(Action::LogStart { start: end });
         Ok(())
     }
 
-    /// Tries again when as much was written or as much time has passed as for a first snapshot.
+    /// Resets the size and age triggers, so that a failed snapshot is retried when either fires
+    /// again.
     pub(crate) fn snapshot_failed(&mut self, now: Now) {
         let end = self.snapshot.end;
-        self.snapshot =
-            SnapshotClock { bytes: 0, dirty_since: Some(now.monotonic), end, asked: false };
+        self.snapshot = SnapshotTrigger {
+            bytes: 0,
+            dirty_since: Some(now.monotonic),
+            end,
+            is_requested: false,
+        };
     }
 }

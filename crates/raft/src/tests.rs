@@ -1,4 +1,4 @@
-//! A quorum of one voter, step by step. Several are in `tests/quorum.rs`.
+//! Step-by-step tests of a single node. `tests/quorum.rs` simulates whole quorums.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ fn quorum(voters: VoterSource, epoch: i32, log_end: i64) -> Quorum {
     Quorum::new(config(), start(voters, epoch, log_end)).unwrap()
 }
 
-/// Starts, and writes the first batch of the epoch.
+/// Starts a sole voter and appends the first batch of its epoch, which is returned.
 fn elect(quorum: &mut Quorum) -> ControlBatch {
     quorum.step(Input::Start, at(0)).unwrap();
     let batch = quorum.to_write().expect("the first batch of the epoch");
@@ -153,7 +153,7 @@ fn unflushed_bytes_are_bounded_and_released_by_flushes() {
 }
 
 #[test]
-fn a_snapshot_is_asked_for_by_bytes_and_by_age() {
+fn log_growth_and_age_trigger_snapshots() {
     let mut quorum = leader();
     quorum.step(append(1, 1000), at(5)).unwrap();
     let actions = quorum.step(Input::Flushed { end: Offset(4) }, at(6)).unwrap();
@@ -161,7 +161,7 @@ fn a_snapshot_is_asked_for_by_bytes_and_by_age() {
         actions,
         [Action::HighWatermark(Offset(4)), Action::TakeSnapshot { end: Offset(4) }]
     );
-    assert_eq!(quorum.step(Input::Tick, at(9_999_999)), Ok(vec![]), "asked once");
+    assert_eq!(quorum.step(Input::Tick, at(9_999_999)), Ok(vec![]), "requested only once");
     let taken = Input::SnapshotTaken { end: Offset(4), epoch: LeaderEpoch(1) };
     assert_eq!(quorum.step(taken, at(7)), Ok(vec![Action::LogStart { start: Offset(4) }]));
     assert_eq!(quorum.next_deadline(), Monotonic::NEVER, "nothing new since");
@@ -191,7 +191,7 @@ fn a_leader_resigns_once() {
 }
 
 #[test]
-fn a_controller_votes_and_has_a_quorum_state_that_fits_its_log() {
+fn startup_rejects_a_static_non_voter_and_a_stale_quorum_state() {
     for ids in [&[][..], &[2], &[2, 3]] {
         let refused = Quorum::new(config(), start(VoterSource::Static(voters(ids)), 0, 0));
         assert!(matches!(refused, Err(RaftError::NotVoter { .. })), "voters {ids:?}");
@@ -211,12 +211,13 @@ fn the_description_names_the_leader_and_its_log_end() {
     assert_eq!((voter.log_end, voter.last_caught_up), (Offset(3), at(8).wall));
 }
 
-const STRANGER: ReplicaKey = ReplicaKey { id: BrokerId(70), directory_id: Uuid::from_u128(70_000) };
+const NON_VOTER: ReplicaKey =
+    ReplicaKey { id: BrokerId(70), directory_id: Uuid::from_u128(70_000) };
 
-/// A vote that is asked of this node, by a candidate that has more than anybody.
+/// A Vote request to this node from a non-voter with a very long log.
 fn vote(epoch: i32, last_epoch: i32) -> VoteRequest {
     VoteRequest {
-        candidate: STRANGER,
+        candidate: NON_VOTER,
         epoch: LeaderEpoch(epoch),
         last_epoch: LeaderEpoch(last_epoch),
         log_end: Offset(1_000_000),
@@ -225,61 +226,69 @@ fn vote(epoch: i32, last_epoch: i32) -> VoteRequest {
     }
 }
 
-/// The answer to a candidate, and what is to be made durable before it.
-fn ask(quorum: &mut Quorum, request: VoteRequest) -> (VoteAnswer, Option<QuorumState>) {
+/// Handles a Vote request. Returns the response and the quorum state persisted before it, if any.
+fn request_vote(quorum: &mut Quorum, request: VoteRequest) -> (VoteResult, Option<QuorumState>) {
     match quorum.step(Input::Vote(request), at(3)).unwrap().as_slice() {
-        [Action::Vote(answer)] => (*answer, None),
-        [Action::PersistQuorumState(state), Action::Vote(answer)] => (*answer, Some(state.clone())),
+        [Action::Vote(response)] => (*response, None),
+        [Action::PersistQuorumState(state), Action::Vote(response)] => {
+            (*response, Some(state.clone()))
+        }
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn candidates_are_answered_as_observed() {
-    let other = ReplicaKey { id: ME.id, directory_id: STRANGER.directory_id };
+fn vote_responses_of_a_sole_voter_match_kafka() {
+    let other = ReplicaKey { id: ME.id, directory_id: NON_VOTER.directory_id };
     let pre = |request| VoteRequest { pre_vote: true, ..request };
     let behind = |request| VoteRequest { log_end: Offset(1), ..request };
     let to = |voter, request| VoteRequest { voter: Some(voter), ..request };
-    let nobody =
-        |request| VoteRequest { candidate: ReplicaKey { id: BrokerId(-1), ..STRANGER }, ..request };
-    // What is asked, the refusal, the leader and the epoch of the answer, and whether it is granted.
-    for (request, refused, told, epoch, granted) in [
-        (vote(0, -1), Some(Refusal::OldEpoch), Some(1), 1, false),
-        (vote(0, 0), Some(Refusal::OldEpoch), Some(1), 1, false),
-        (vote(1, 1), Some(Refusal::Invalid), Some(1), 1, false),
+    let negative_id = |request| VoteRequest {
+        candidate: ReplicaKey { id: BrokerId(-1), ..NON_VOTER },
+        ..request
+    };
+    // Columns: request, then the expected error, leader, epoch and whether the vote is granted.
+    for (request, refused, leader_id, epoch, granted) in [
+        (vote(0, -1), Some(Rejection::OldEpoch), Some(1), 1, false),
+        (vote(0, 0), Some(Rejection::OldEpoch), Some(1), 1, false),
+        (vote(1, 1), Some(Rejection::Invalid), Some(1), 1, false),
         (vote(1, 0), None, Some(1), 1, false),
         (pre(vote(1, 1)), None, Some(1), 1, false),
         (pre(vote(2, 1)), None, None, 2, true),
         (behind(pre(vote(2, 1))), None, None, 2, false),
         (vote(2, 1), None, None, 2, true),
         (behind(vote(2, 1)), None, None, 2, false),
-        (to(STRANGER, vote(2, 1)), Some(Refusal::OtherVoter), None, 2, false),
-        (to(other, vote(2, 1)), Some(Refusal::OtherVoter), None, 2, false),
-        (nobody(vote(2, 1)), Some(Refusal::Invalid), Some(1), 1, false),
-        (vote(i32::MAX, 1), Some(Refusal::Invalid), Some(1), 1, false),
+        (to(NON_VOTER, vote(2, 1)), Some(Rejection::OtherVoter), None, 2, false),
+        (to(other, vote(2, 1)), Some(Rejection::OtherVoter), None, 2, false),
+        (negative_id(vote(2, 1)), Some(Rejection::Invalid), Some(1), 1, false),
+        (vote(i32::MAX, 1), Some(Rejection::Invalid), Some(1), 1, false),
     ] {
-        let want =
-            VoteAnswer { refused, leader: told.map(BrokerId), epoch: LeaderEpoch(epoch), granted };
-        let (answer, durable) = ask(&mut leader(), request);
-        assert_eq!(answer, want, "{request:?}");
+        let want = VoteResult {
+            refused,
+            leader: leader_id.map(BrokerId),
+            epoch: LeaderEpoch(epoch),
+            granted,
+        };
+        let (response, durable) = request_vote(&mut leader(), request);
+        assert_eq!(response, want, "{request:?}");
         let above = durable.map(|state| state.epoch);
         assert_eq!(above, (epoch > 1).then_some(LeaderEpoch(epoch + 1)), "{request:?}");
     }
 }
 
 #[test]
-fn a_larger_epoch_is_topped_and_what_waited_for_commit_is_committed() {
+fn a_sole_voter_bumps_its_epoch_and_commits_pending_records() {
     let mut quorum = leader();
     quorum.step(append(2, 10), at(2)).unwrap();
     let epoch = LeaderEpoch(6);
     let state = QuorumState { epoch, leader: Some(ME.id), voted: None };
-    assert_eq!(ask(&mut quorum, vote(5, 1)).1, Some(state));
-    // A full disk leaves everything as it is.
+    assert_eq!(request_vote(&mut quorum, vote(5, 1)).1, Some(state));
+    // A failed append of the LeaderChange batch leaves the leader in its old epoch.
     let batch = quorum.to_write().unwrap();
     assert_eq!((batch.base, batch.epoch, batch.records.len()), (Offset(5), epoch, 1));
     assert_eq!(quorum.step(Input::NotWritten, at(3)), Ok(vec![]));
     assert_eq!((quorum.to_write(), quorum.leader()), (None, (Some(ME.id), LeaderEpoch(1))));
-    ask(&mut quorum, vote(5, 1));
+    request_vote(&mut quorum, vote(5, 1));
     quorum.step(append(1, 10), at(3)).unwrap();
     assert_eq!(quorum.to_write().unwrap().base, Offset(6));
     let state = QuorumState { epoch, leader: Some(ME.id), voted: None };
@@ -290,22 +299,22 @@ fn a_larger_epoch_is_topped_and_what_waited_for_commit_is_committed() {
     ];
     assert_eq!(quorum.step(Input::Written, at(4)), Ok(next));
     assert_eq!(quorum.leader(), (Some(ME.id), epoch));
-    assert_eq!(quorum.active_epoch(), Some(epoch), "commands go on");
-    // Records of the old epoch are committed by the first of the new one.
+    assert_eq!(quorum.active_epoch(), Some(epoch), "the controller stays active");
+    // Records of the old epoch commit only together with the first record of the new epoch.
     assert_eq!(quorum.step(Input::Flushed { end: Offset(6) }, at(5)), Ok(vec![]));
     let all = Input::Flushed { end: Offset(7) };
     assert_eq!(quorum.step(all, at(6)), Ok(vec![Action::HighWatermark(Offset(7))]));
     assert_eq!(quorum.step(Input::Written, at(7)), Ok(vec![]), "once");
-    assert_eq!(ask(&mut quorum, vote(6, 1)).1, None, "an epoch that is led already");
+    assert_eq!(request_vote(&mut quorum, vote(6, 1)).1, None, "an epoch that is led already");
 }
 
 #[test]
-fn nobody_else_can_claim_to_lead() {
+fn a_sole_voter_rejects_begin_quorum_epoch_from_other_nodes() {
     let mut quorum = leader();
     let mut check = |leader, epoch, meant| {
         let (leader, epoch) = (BrokerId(leader), LeaderEpoch(epoch));
-        let claim = Input::Claim(Claim { leader, epoch, address: None, meant });
-        match quorum.step(claim, at(3)).unwrap().as_slice() {
+        let request = Input::Claim(Claim { leader, epoch, address: None, meant });
+        match quorum.step(request, at(3)).unwrap().as_slice() {
             [Action::Checked(checked)] => checked.err(),
             other => panic!("{other:?}"),
         }
@@ -313,78 +322,78 @@ fn nobody_else_can_claim_to_lead() {
     for (leader, epoch, meant, want) in [
         (1, 1, None, None),
         (1, 1, Some(ME), None),
-        (70, 0, None, Some(Refusal::OldEpoch)),
-        (70, 1, None, Some(Refusal::NotVoter)),
-        (70, 2, None, Some(Refusal::NotVoter)),
-        (1, 2, None, Some(Refusal::Invalid)),
-        (-1, 1, None, Some(Refusal::Invalid)),
-        (1, 1, Some(STRANGER), Some(Refusal::OtherVoter)),
+        (70, 0, None, Some(Rejection::OldEpoch)),
+        (70, 1, None, Some(Rejection::NotVoter)),
+        (70, 2, None, Some(Rejection::NotVoter)),
+        (1, 2, None, Some(Rejection::Invalid)),
+        (-1, 1, None, Some(Rejection::Invalid)),
+        (1, 1, Some(NON_VOTER), Some(Rejection::OtherVoter)),
     ] {
         assert_eq!(check(leader, epoch, meant), want, "{leader} claims epoch {epoch}");
     }
 }
 
 #[test]
-fn a_voter_that_listens_elsewhere_than_the_log_says_corrects_it() {
-    let elsewhere =
+fn a_new_leader_updates_its_outdated_endpoints() {
+    let new_endpoint =
         Endpoint { listener: "CONTROLLER".into(), host: "localhost".into(), port: 19093 };
     let start_at = |source: VoterSource, epoch| {
-        let config = QuorumConfig { endpoints: vec![elsewhere.clone()], ..config() };
+        let config = QuorumConfig { endpoints: vec![new_endpoint.clone()], ..config() };
         let mut quorum = Quorum::new(config, start(source, epoch, 0)).unwrap();
         let written = elect(&mut quorum).records;
         (written, quorum)
     };
-    let mut moved = voters(&[1]).get(ME.id).unwrap().clone();
-    moved.endpoints = vec![elsewhere.clone()];
-    let moved = VoterSet::new([moved]);
+    let mut updated = voters(&[1]).get(ME.id).unwrap().clone();
+    updated.endpoints = vec![new_endpoint.clone()];
+    let updated = VoterSet::new([updated]);
     for (source, records) in
         [(VoterSource::Bootstrap(voters(&[1])), 3), (VoterSource::Log(voters(&[1])), 2)]
     {
         let (written, quorum) = start_at(source, 1);
         assert_eq!(written.len(), records);
-        assert_eq!(written.last(), Some(&ControlRecord::Voters(moved.clone())));
-        assert_eq!(quorum.voters(), &VoterSource::Log(moved.clone()));
+        assert_eq!(written.last(), Some(&ControlRecord::Voters(updated.clone())));
+        assert_eq!(quorum.voters(), &VoterSource::Log(updated.clone()));
         let (written, _) = start_at(quorum.voters().clone(), 1);
         assert_eq!(written.len(), 1, "once");
     }
     let (written, _) = start_at(VoterSource::Static(voters(&[1])), 1);
-    assert_eq!(written.len(), 1, "fixed voters are the configuration's");
+    assert_eq!(written.len(), 1, "static voters are not written");
 }
 
 #[test]
-fn fixed_voters_go_into_the_log_with_their_directories() {
+fn the_kraft_version_upgrade_writes_voters_with_directory_ids() {
     let mut quorum = quorum(VoterSource::Static(voters(&[1])), 1, 0);
     elect(&mut quorum);
     quorum.step(Input::Flushed { end: Offset(1) }, at(1)).unwrap();
     quorum.change_voters(VoterChange::Free).unwrap();
     let written = quorum.to_write().unwrap().records;
-    let [ControlRecord::KRaftVersion(1), ControlRecord::Voters(freed)] = &written[..] else {
+    let [ControlRecord::KRaftVersion(1), ControlRecord::Voters(upgraded)] = &written[..] else {
         panic!("{written:?}")
     };
-    assert_eq!(freed.get(ME.id).unwrap().key, ME);
+    assert_eq!(upgraded.get(ME.id).unwrap().key, ME);
     let before = quorum.describe(at(1)).voters[0].log_end;
     quorum.step(Input::Written, at(1)).unwrap();
     assert_eq!(quorum.describe(at(1)).voters[0].log_end, before.plus(2));
-    assert_eq!(quorum.voters(), &VoterSource::Log(freed.clone()));
+    assert_eq!(quorum.voters(), &VoterSource::Log(upgraded.clone()));
     assert_eq!(quorum.change_voters(VoterChange::Free), Err(VoterChangeError::Free));
 }
 
 #[test]
-fn a_voter_whose_removal_may_not_be_committed_stands_also_after_a_start() {
+fn a_restarted_voter_with_an_uncommitted_removal_starts_elections() {
     let (all, left) = (VoterSource::Log(voters(&[1, 2, 3])), VoterSource::Log(voters(&[2, 3])));
-    let stands = |before| {
+    let starts_election = |before| {
         let start = Start { before, ..start(left.clone(), 1, 9) };
         let mut quorum = Quorum::new(config(), start).unwrap();
         quorum.step(Input::Start, at(0)).unwrap();
         let actions = quorum.step(Input::Tick, at(10_000)).unwrap();
         actions.iter().any(|action| matches!(action, Action::Ask(_)))
     };
-    assert!(stands(Some((Offset(8), all))));
-    assert!(!stands(None), "it is no voter");
+    assert!(starts_election(Some((Offset(8), all))));
+    assert!(!starts_election(None), "an observer starts no election");
 }
 
 #[test]
-fn a_voter_stands_though_others_still_name_a_leader_that_votes_no_longer() {
+fn redirects_to_a_removed_leader_do_not_delay_an_election() {
     let voter = |id: i32| Voter {
         key: ReplicaKey { id: BrokerId(id), directory_id: Uuid::from_u128(id as u128) },
         endpoints: vec![Endpoint { listener: "C".into(), host: "localhost".into(), port: 9093 }],
@@ -397,46 +406,46 @@ fn a_voter_stands_though_others_still_name_a_leader_that_votes_no_longer() {
     let start = Start { quorum_state, log_end: Offset(9), last_epoch: epoch, voters, before: None };
     let mut quorum = Quorum::new(config, start).unwrap();
     quorum.step(Input::Start, at(0)).unwrap();
-    let answer = Fetched {
+    let response = Fetched {
         error: ErrorCode::NotLeaderOrFollower,
         leader,
         epoch,
         address: None,
         high_watermark: Offset::NONE,
-        place: FetchPlace::Here,
+        place: FetchValidation::Here,
     };
-    let mut stands = |millis| {
-        if let Some(order) = quorum.fetch_due(at(millis)) {
-            quorum.fetched(order.number, &answer, at(millis));
+    let mut starts_election = |millis| {
+        if let Some(outbound) = quorum.fetch_due(at(millis)) {
+            quorum.fetched(outbound.number, &response, at(millis));
         }
         let actions = quorum.step(Input::Tick, at(millis)).unwrap();
         actions.iter().any(|action| matches!(action, Action::Ask(_)))
     };
-    assert!((0..2500).any(&mut stands));
+    assert!((0..2500).any(&mut starts_election));
 }
 
 #[test]
-fn a_candidate_that_lacks_records_keeps_nobody_from_standing() {
+fn a_lagging_candidate_does_not_delay_an_election() {
     let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3])), 4, 9);
     quorum.step(Input::Start, at(0)).unwrap();
-    let stood = (0..3000_u64).find(|millis| {
+    let election_at = (0..3000_u64).find(|millis| {
         if millis.is_multiple_of(200) {
-            // It begins an epoch each time, and has too little to win it.
+            // The candidate bumps the epoch on every retry, but its log is too short to win.
             let epoch = LeaderEpoch(5 + (millis / 200) as i32);
             let request = VoteRequest { epoch, log_end: Offset(1), ..vote(0, 4) };
-            let answers = quorum.step(Input::Vote(request), at(*millis)).unwrap();
-            let is_refused =
-                |a: &Action| matches!(a, Action::Vote(VoteAnswer { granted: false, .. }));
-            assert!(answers.iter().any(is_refused), "{answers:?}");
+            let actions = quorum.step(Input::Vote(request), at(*millis)).unwrap();
+            let is_denied =
+                |a: &Action| matches!(a, Action::Vote(VoteResult { granted: false, .. }));
+            assert!(actions.iter().any(is_denied), "{actions:?}");
         }
         let actions = quorum.step(Input::Tick, at(*millis)).unwrap();
         actions.iter().any(|action| matches!(action, Action::Ask(_)))
     });
-    assert!(stood.is_some_and(|millis| millis < 1000), "{stood:?}");
+    assert!(election_at.is_some_and(|millis| millis < 1000), "{election_at:?}");
 }
 
 #[test]
-fn a_leader_that_leads_no_longer_is_not_asked_for_ever() {
+fn an_observer_stops_fetching_from_a_resigned_leader() {
     let address = |port| Address { host: "localhost".into(), port };
     let config = QuorumConfig {
         is_controller: false,
@@ -446,23 +455,23 @@ fn a_leader_that_leads_no_longer_is_not_asked_for_ever() {
     let start = start(VoterSource::Log(VoterSet::default()), 4, 9);
     let mut quorum = Quorum::new(config, start).unwrap();
     quorum.step(Input::Start, at(0)).unwrap();
-    let mut asked = Vec::new();
+    let mut ports = Vec::new();
     for round in 0..6 {
-        let order = quorum.fetch_due(at(round * 100)).unwrap();
-        asked.push(order.to.port);
-        // The first one says that it leads, and then that it does not.
+        let outbound = quorum.fetch_due(at(round * 100)).unwrap();
+        ports.push(outbound.to.port);
+        // The first controller names itself as the leader once, and reports no leader afterwards.
         let leader = (round == 0).then_some(BrokerId(1));
-        let answer = Fetched {
+        let response = Fetched {
             error: ErrorCode::NotLeaderOrFollower,
             leader,
             epoch: LeaderEpoch(4),
-            address: leader.map(|_| order.to.clone()),
+            address: leader.map(|_| outbound.to.clone()),
             high_watermark: Offset::NONE,
-            place: FetchPlace::Here,
+            place: FetchValidation::Here,
         };
-        quorum.fetched(order.number, &answer, at(round * 100));
+        quorum.fetched(outbound.number, &response, at(round * 100));
     }
-    assert!(asked.contains(&9001) && asked.contains(&9002), "{asked:?}");
+    assert!(ports.contains(&9001) && ports.contains(&9002), "{ports:?}");
 }
 
 /// An observer in epoch 4 with two bootstrap servers.
@@ -478,7 +487,7 @@ fn observer() -> Quorum {
 #[test]
 fn a_snapshot_is_loaded_from_a_leader_that_is_not_in_the_voter_set() {
     let (mut quorum, epoch) = (observer(), LeaderEpoch(5));
-    let order = quorum.fetch_due(at(0)).unwrap();
+    let outbound = quorum.fetch_due(at(0)).unwrap();
     let snapshot = SnapshotKey { end: Offset(99), epoch };
     let response = Fetched {
         error: ErrorCode::None,
@@ -486,14 +495,17 @@ fn a_snapshot_is_loaded_from_a_leader_that_is_not_in_the_voter_set() {
         epoch,
         address: None,
         high_watermark: Offset(100),
-        place: FetchPlace::Snapshot(snapshot),
+        place: FetchValidation::Snapshot(snapshot),
     };
-    assert_eq!(quorum.fetched(order.number, &response, at(1)).1, crate::Follow::Load(snapshot));
-    assert_eq!(quorum.leader_address(), Some((order.to, epoch)));
+    assert_eq!(
+        quorum.fetched(outbound.number, &response, at(1)).1,
+        crate::FetchAction::Load(snapshot)
+    );
+    assert_eq!(quorum.leader_address(), Some((outbound.to, epoch)));
 }
 
 #[test]
-fn a_controller_in_an_older_epoch_is_not_the_only_one_asked() {
+fn an_observer_skips_a_controller_with_a_stale_epoch() {
     let mut quorum = observer();
     let response = Fetched {
         error: ErrorCode::UnknownLeaderEpoch,
@@ -501,37 +513,38 @@ fn a_controller_in_an_older_epoch_is_not_the_only_one_asked() {
         epoch: LeaderEpoch(3),
         address: None,
         high_watermark: Offset::NONE,
-        place: FetchPlace::Here,
+        place: FetchValidation::Here,
     };
     let ports = [60_000, 60_100].map(|millis| {
-        let order = quorum.fetch_due(at(millis)).unwrap();
-        quorum.fetched(order.number, &response, at(millis));
-        order.to.port
+        let outbound = quorum.fetch_due(at(millis)).unwrap();
+        quorum.fetched(outbound.number, &response, at(millis));
+        outbound.to.port
     });
     assert_ne!(ports[0], ports[1]);
 }
 
 #[test]
-fn a_fetch_goes_on_where_the_logs_agree() {
+fn fetch_validation_detects_divergence_and_the_need_for_a_snapshot() {
     let key = |end, epoch| SnapshotKey { end: Offset(end), epoch: LeaderEpoch(epoch) };
-    let diverging = |epoch, end| FetchPlace::Diverging(LeaderEpoch(epoch), Offset(end));
+    let diverging = |epoch, end| FetchValidation::Diverging(LeaderEpoch(epoch), Offset(end));
     let bootstrap = Some(key(0, 0));
     let (old, new) = (Some(key(100, 3)), Some(key(200, 5)));
-    // Offset and last epoch of the follower; log start, snapshots, end of that epoch; what follows.
+    // Columns: fetch offset, last fetched epoch, log start offset, oldest and newest snapshot, the
+    // leader's end of that epoch, expected result.
     for (offset, last_epoch, start, earliest, latest, end_of_epoch, want) in [
-        (0, 0, 0, bootstrap, bootstrap, (0, 0), FetchPlace::Here),
-        (0, 0, 0, None, None, (0, 0), FetchPlace::Here),
-        (7, 3, 0, bootstrap, bootstrap, (3, 50), FetchPlace::Here),
+        (0, 0, 0, bootstrap, bootstrap, (0, 0), FetchValidation::Here),
+        (0, 0, 0, None, None, (0, 0), FetchValidation::Here),
+        (7, 3, 0, bootstrap, bootstrap, (3, 50), FetchValidation::Here),
         (51, 3, 0, bootstrap, bootstrap, (3, 50), diverging(3, 50)),
         (50, 0, 0, bootstrap, bootstrap, (0, 0), diverging(0, 0)),
         (50, 4, 0, bootstrap, bootstrap, (3, 50), diverging(3, 50)),
-        (0, 0, 100, old, new, (0, 100), FetchPlace::Snapshot(key(200, 5))),
-        (99, 3, 100, old, new, (3, 150), FetchPlace::Snapshot(key(200, 5))),
-        (100, 2, 100, old, new, (2, 100), FetchPlace::Snapshot(key(200, 5))),
-        (120, 2, 100, old, new, (2, 100), FetchPlace::Snapshot(key(200, 5))),
-        (100, 3, 100, old, new, (3, 150), FetchPlace::Here),
-        (100, 3, 100, old, new, (3, 100), FetchPlace::Here),
-        (150, 4, 100, old, new, (4, 180), FetchPlace::Here),
+        (0, 0, 100, old, new, (0, 100), FetchValidation::Snapshot(key(200, 5))),
+        (99, 3, 100, old, new, (3, 150), FetchValidation::Snapshot(key(200, 5))),
+        (100, 2, 100, old, new, (2, 100), FetchValidation::Snapshot(key(200, 5))),
+        (120, 2, 100, old, new, (2, 100), FetchValidation::Snapshot(key(200, 5))),
+        (100, 3, 100, old, new, (3, 150), FetchValidation::Here),
+        (100, 3, 100, old, new, (3, 100), FetchValidation::Here),
+        (150, 4, 100, old, new, (4, 180), FetchValidation::Here),
     ] {
         let (epoch, end) = end_of_epoch;
         let facts = LogFacts {
@@ -540,7 +553,7 @@ fn a_fetch_goes_on_where_the_logs_agree() {
             latest,
             end_of_epoch: (LeaderEpoch(epoch), Offset(end)),
         };
-        let place = FetchPlace::of(Offset(offset), LeaderEpoch(last_epoch), &facts);
+        let place = FetchValidation::of(Offset(offset), LeaderEpoch(last_epoch), &facts);
         assert_eq!(place, want, "offset {offset} of epoch {last_epoch}");
     }
 }
@@ -556,24 +569,24 @@ fn observers_are_described_for_five_minutes_after_their_last_fetch() {
             .collect::<Vec<_>>()
     };
     quorum.observe(ME, Offset(1), at(0));
-    quorum.observe(ReplicaKey { id: BrokerId(-1), ..STRANGER }, Offset(1), at(0));
+    quorum.observe(ReplicaKey { id: BrokerId(-1), ..NON_VOTER }, Offset(1), at(0));
     assert_eq!(described(&quorum, 0), [], "neither the leader nor a consumer observes");
-    quorum.observe(STRANGER, Offset(1), at(10));
+    quorum.observe(NON_VOTER, Offset(1), at(10));
     assert_eq!(described(&quorum, 10), [(70, 1, 1_000_010, -1)]);
-    assert!(!quorum.is_caught_up(STRANGER, at(10)));
-    quorum.observe(STRANGER, Offset(3), at(20));
+    assert!(!quorum.is_caught_up(NON_VOTER, at(10)));
+    quorum.observe(NON_VOTER, Offset(3), at(20));
     assert_eq!(described(&quorum, 20), [(70, 3, 1_000_020, 1_000_020)]);
-    assert!(quorum.is_caught_up(STRANGER, at(20)));
-    // It lags behind what is new and has what was there at its last fetch.
+    assert!(quorum.is_caught_up(NON_VOTER, at(20)));
+    // The observer is behind the log end, so it counts as caught up only as of its previous fetch.
     quorum.step(append(5, 1), at(25)).unwrap();
-    quorum.observe(STRANGER, Offset(3), at(30));
+    quorum.observe(NON_VOTER, Offset(3), at(30));
     assert_eq!(described(&quorum, 30), [(70, 3, 1_000_030, 1_000_020)]);
     assert_eq!(described(&quorum, 30 + 299_999).len(), 1);
     assert_eq!(described(&quorum, 30 + 300_000), []);
 }
 
 #[test]
-fn the_observer_that_fetched_longest_ago_is_forgotten_first() {
+fn the_observer_with_the_oldest_fetch_is_evicted_first() {
     let mut quorum = leader();
     let key = |id: i32| ReplicaKey { id: BrokerId(id), directory_id: Uuid::from_u128(5) };
     for id in 0..=OBSERVERS_MAX as i32 {
@@ -584,16 +597,16 @@ fn the_observer_that_fetched_longest_ago_is_forgotten_first() {
     assert_eq!(observers[0].key, key(101));
 }
 
-fn claim_of(leader: i32, epoch: LeaderEpoch) -> Input {
+fn begin_epoch(leader: i32, epoch: LeaderEpoch) -> Input {
     Input::Claim(Claim { leader: BrokerId(leader), epoch, address: None, meant: None })
 }
 
-/// One of three voters that has received a fetch response from leader 2, and the number of that fetch.
-fn follower(place: FetchPlace) -> (Quorum, u64) {
+/// Returns one of three voters after a Fetch response from leader 2, and the number of that fetch.
+fn follower(place: FetchValidation) -> (Quorum, u64) {
     let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3])), 4, 9);
     let epoch = LeaderEpoch(4);
     quorum.step(Input::Start, at(0)).unwrap();
-    quorum.step(claim_of(2, epoch), at(0)).unwrap();
+    quorum.step(begin_epoch(2, epoch), at(0)).unwrap();
     let number = quorum.fetch_due(at(0)).unwrap().number;
     let response = Fetched {
         error: ErrorCode::None,
@@ -609,10 +622,10 @@ fn follower(place: FetchPlace) -> (Quorum, u64) {
 
 #[test]
 fn a_voter_never_fetches_past_unsynced_records() {
-    for claim in [claim_of(2, LeaderEpoch(4)), claim_of(3, LeaderEpoch(5))] {
-        let (mut quorum, _) = follower(FetchPlace::Here);
+    for request in [begin_epoch(2, LeaderEpoch(4)), begin_epoch(3, LeaderEpoch(5))] {
+        let (mut quorum, _) = follower(FetchValidation::Here);
         quorum.followed((Offset(12), LeaderEpoch(4), 10), Offset(9), at(1));
-        quorum.step(claim, at(2)).unwrap();
+        quorum.step(request, at(2)).unwrap();
         assert_eq!(quorum.fetch_due(at(3)), None);
         assert!(quorum.next_deadline() > at(3).monotonic);
         quorum.step(Input::Flushed { end: Offset(12) }, at(4)).unwrap();
@@ -624,8 +637,8 @@ fn a_voter_never_fetches_past_unsynced_records() {
 fn a_repeated_begin_quorum_epoch_does_not_cancel_a_snapshot_download() {
     let epoch = LeaderEpoch(4);
     let (mut quorum, number) =
-        follower(FetchPlace::Snapshot(SnapshotKey { end: Offset(99), epoch }));
-    quorum.step(claim_of(2, epoch), at(500)).unwrap();
+        follower(FetchValidation::Snapshot(SnapshotKey { end: Offset(99), epoch }));
+    quorum.step(begin_epoch(2, epoch), at(500)).unwrap();
     for ms in (1000..10_000).step_by(1000) {
         assert!(quorum.snapshot_progressed(number, at(ms)));
         assert_eq!(quorum.step(Input::Tick, at(ms + 999)), Ok(vec![]), "no election");
@@ -634,9 +647,9 @@ fn a_repeated_begin_quorum_epoch_does_not_cancel_a_snapshot_download() {
 
 #[test]
 fn a_new_leader_does_not_revive_a_voter_whose_log_failed() {
-    let (mut quorum, _) = follower(FetchPlace::Here);
+    let (mut quorum, _) = follower(FetchValidation::Here);
     quorum.step(Input::LogFailed, at(1)).unwrap();
-    quorum.step(claim_of(3, LeaderEpoch(5)), at(2)).unwrap();
+    quorum.step(begin_epoch(3, LeaderEpoch(5)), at(2)).unwrap();
     assert_eq!(quorum.fetch_due(at(3)), None);
     assert_eq!(quorum.step(Input::Tick, at(60_000)), Ok(vec![]));
 }
@@ -647,7 +660,7 @@ fn a_voter_with_an_empty_log_lets_the_intact_voters_decide_first() {
     quorum.step(Input::Start, at(0)).unwrap();
     for (ms, want) in [(1000, false), (5999, false), (6000, true)] {
         let actions = quorum.step(Input::Vote(vote(5, 4)), at(ms)).unwrap();
-        let granted = matches!(actions.last(), Some(Action::Vote(answer)) if answer.granted);
+        let granted = matches!(actions.last(), Some(Action::Vote(response)) if response.granted);
         assert_eq!(granted, want, "at {ms}");
     }
 }
@@ -660,7 +673,7 @@ fn of_two_voters_that_time_out_together_only_the_lower_id_begins_an_epoch() {
         let (from, epoch) = (BrokerId(rival), LeaderEpoch(4));
         let number =
             quorum.step(Input::Tick, at(2000)).unwrap().iter().find_map(|action| match action {
-                Action::Ask(order) if order.to.id == from => Some(order.number),
+                Action::Ask(outbound) if outbound.to.id == from => Some(outbound.number),
                 _ => None,
             });
         let candidate = ReplicaKey { id: from, ..ME };
@@ -686,16 +699,16 @@ fn an_observer_avoids_a_silent_leader_for_one_election_timeout() {
         epoch: LeaderEpoch(4),
         address: Some(address(9002)),
         high_watermark: Offset::NONE,
-        place: FetchPlace::Here,
+        place: FetchValidation::Here,
     };
     let number = quorum.fetch_due(at(0)).unwrap().number;
     quorum.fetched(number, &redirect, at(0));
     let number = quorum.fetch_due(at(100)).unwrap().number;
     quorum.fetch_failed(number, FetchFailure::Other, at(2100));
     let returns_at = (2200..4000).step_by(100).find(|millis| {
-        let order = quorum.fetch_due(at(*millis)).unwrap();
-        quorum.fetched(order.number, &redirect, at(*millis));
-        order.to.port == 9002
+        let outbound = quorum.fetch_due(at(*millis)).unwrap();
+        quorum.fetched(outbound.number, &redirect, at(*millis));
+        outbound.to.port == 9002
     });
     assert!(returns_at.is_some_and(|millis| (3100..=3200).contains(&millis)), "{returns_at:?}");
 }

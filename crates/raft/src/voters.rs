@@ -1,21 +1,22 @@
-//! Who votes: the voter set of the metadata quorum (KIP-853).
+//! The voter set of the metadata quorum (KIP-853), like Kafka's `VoterSet` and `ReplicaKey`. Node
+//! ids are unique within a set.
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
-/// A node together with the directory that holds its metadata log. A node that lost its disk comes
-/// back with another directory id and is not the voter it was.
+/// Identifies a replica by node id and metadata directory id. A node with a replaced disk has a new
+/// directory id, and so counts as a different replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaKey {
-    /// The node.
+    /// The replica's `node.id`.
     pub id: BrokerId,
-    /// Its metadata directory; [`Uuid::ZERO`] if unknown (kraft.version 0).
+    /// The id of the replica's metadata directory; [`Uuid::ZERO`] if unknown (kraft.version 0).
     pub directory_id: Uuid,
 }
 
-/// Where a voter listens.
+/// The advertised address of one of a voter's controller listeners.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     /// The listener's name, such as `CONTROLLER`.
@@ -26,18 +27,18 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// One voter.
+/// A member of the voter set, as stored in a VotersRecord.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voter {
-    /// Node and directory.
+    /// The voter's node id and directory id.
     pub key: ReplicaKey,
-    /// In the voter's order; the first is used.
+    /// The voter's advertised endpoints, one per controller listener.
     pub endpoints: Vec<Endpoint>,
-    /// Lowest and highest kraft.version that the node can do.
+    /// The lowest and highest `kraft.version` that the voter supports.
     pub kraft_versions: (i16, i16),
 }
 
-/// The `kraft.version` levels that this release can do.
+/// The lowest and highest `kraft.version` that this release supports.
 pub const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 
 /// The voters, by node id.
@@ -45,7 +46,7 @@ pub const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 pub struct VoterSet(BTreeMap<BrokerId, Voter>);
 
 impl VoterSet {
-    /// A set of the given voters; of two with one id the later stays.
+    /// Creates a voter set. If two voters have the same node id, the later one wins.
     #[must_use]
     pub fn new(voters: impl IntoIterator<Item = Voter>) -> Self {
         Self(voters.into_iter().map(|voter| (voter.key.id, voter)).collect())
@@ -62,19 +63,19 @@ impl VoterSet {
         self.0.get(&id)
     }
 
-    /// How many voters there are.
+    /// Returns the number of voters.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// How many votes decide.
+    /// Returns the number of voters that form a majority.
     #[must_use]
     pub fn majority(&self) -> usize {
         self.len() / 2 + 1
     }
 
-    /// The set with `voter`, in place of another one with its id.
+    /// Returns a copy of the set with `voter` added, replacing any voter with the same node id.
     #[must_use]
     pub fn with(&self, voter: Voter) -> Self {
         let mut voters = self.0.clone();
@@ -82,7 +83,7 @@ impl VoterSet {
         Self(voters)
     }
 
-    /// The set without the voter of that id.
+    /// Returns a copy of the set without the voter `id`.
     #[must_use]
     pub fn without(&self, id: BrokerId) -> Self {
         let mut voters = self.0.clone();
@@ -90,13 +91,14 @@ impl VoterSet {
         Self(voters)
     }
 
-    /// Whether nobody votes.
+    /// Whether the set has no voters.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether `key` votes. A directory id that is unknown on either side matches every directory.
+    /// Whether `key` is a voter. An unknown directory id, in `key` or in the set, matches any
+    /// directory.
     #[must_use]
     pub fn contains(&self, key: ReplicaKey) -> bool {
         self.get(key.id).is_some_and(|voter| {

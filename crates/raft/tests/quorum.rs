@@ -1,4 +1,5 @@
-//! Several voters on a network that delays, loses and cuts, on disks that forget what was not synced.
+//! Simulates a quorum under message delay, message loss, network partitions and crashes that lose
+//! unflushed records.
 
 #![allow(
     clippy::unwrap_used,
@@ -14,9 +15,10 @@ use std::time::Duration;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{
-    Action, Address, Answer, Append, Ask, Claim, ControlRecord, EndOfEpoch, Endpoint, FetchFailure,
-    FetchOrder, FetchPlace, Fetched, Follow, Input, LogFacts, Order, Quorum, QuorumConfig,
-    QuorumState, ReplicaKey, Said, Start, Timing, Voter, VoterChange, VoterSet, VoterSource,
+    Action, Address, Answer, Append, Claim, ControlRecord, EndOfEpoch, Endpoint, FetchAction,
+    FetchFailure, FetchValidation, Fetched, Input, LogFacts, OutboundFetch, OutboundRequest,
+    Quorum, QuorumConfig, QuorumState, RaftRequest, ReplicaKey, Said, Start, Timing, Voter,
+    VoterChange, VoterSet, VoterSource,
 };
 use ottla_testkit::Rng;
 
@@ -24,7 +26,7 @@ const MS: u64 = 1000;
 const SECOND: u64 = 1_000_000;
 const NODES: usize = 5;
 
-/// A record: its epoch, and the voters or a number.
+/// A simulated log record, which holds either a voter set or a unique number as its payload.
 #[derive(Debug, Clone, PartialEq)]
 struct Record {
     epoch: LeaderEpoch,
@@ -34,14 +36,14 @@ struct Record {
 
 #[derive(Debug, Clone)]
 enum Request {
-    Fetch(FetchOrder),
-    Ask(Order),
+    Fetch(OutboundFetch),
+    Raft(OutboundRequest),
 }
 
 #[derive(Debug, Clone)]
 enum Response {
     Fetch(u64, Option<(Fetched, Vec<Record>)>, FetchFailure),
-    Ask(Answer),
+    Raft(Answer),
 }
 
 #[derive(Debug)]
@@ -53,21 +55,21 @@ enum Event {
     Append,
     Crash(usize),
     Start(usize),
-    Cut(usize),
+    Partition(usize),
     Heal,
     ChangeVoters,
 }
 
 struct Node {
     quorum: Option<Quorum>,
-    life: u64,
+    incarnation: u64,
     log: Vec<Record>,
     synced: usize,
     state: QuorumState,
-    /// Fetches that wait for news: who asked, what, and until when.
-    waiting: Vec<(usize, u64, FetchOrder, u64)>,
+    /// The delayed fetches: sender, sender's incarnation, request and deadline.
+    waiting: Vec<(usize, u64, OutboundFetch, u64)>,
     flushing: bool,
-    /// When it is called at the latest.
+    /// The time of the node's next scheduled tick.
     tick_at: u64,
 }
 
@@ -77,7 +79,7 @@ struct Cluster {
     queue: BTreeMap<(u64, u64), Event>,
     events: u64,
     nodes: Vec<Node>,
-    cut: BTreeSet<(usize, usize)>,
+    blocked_links: BTreeSet<(usize, usize)>,
     loss: u64,
     latency: u64,
     appended: u64,
@@ -114,7 +116,7 @@ impl Cluster {
         let initial = VoterSet::new((0..voters).map(voter));
         let node = || Node {
             quorum: None,
-            life: 0,
+            incarnation: 0,
             log: Vec::new(),
             synced: 0,
             state: QuorumState::default(),
@@ -130,7 +132,7 @@ impl Cluster {
             queue: BTreeMap::new(),
             events: 0,
             nodes: (0..NODES).map(|_| node()).collect(),
-            cut: BTreeSet::new(),
+            blocked_links: BTreeSet::new(),
             loss,
             latency,
             appended: 0,
@@ -186,7 +188,7 @@ impl Cluster {
         let stored = (!is_lost).then(|| node.state.clone());
         let quorum_state = QuorumState::recover(stored, None, last_epoch, voter);
         let start = Start { quorum_state, log_end, last_epoch, voters, before };
-        node.quorum = Some(Quorum::new(config, start).expect("what was stored fits"));
+        node.quorum = Some(Quorum::new(config, start).expect("the stored state is valid"));
         self.step(id, Input::Start);
     }
 
@@ -195,30 +197,31 @@ impl Cluster {
         if node.quorum.take().is_none() {
             return;
         }
-        node.life += 1;
+        node.incarnation += 1;
         node.tick_at = u64::MAX;
         node.flushing = false;
         let kept = self.rng.between(node.synced as u64, node.log.len() as u64) as usize;
         node.log.truncate(kept);
         node.synced = kept;
-        for (from, life, order, _) in std::mem::take(&mut node.waiting) {
-            let lost = Response::Fetch(order.number, None, FetchFailure::Disconnected);
-            self.at(self.now, Event::Response(from, life, lost));
+        for (from, incarnation, outbound, _) in std::mem::take(&mut node.waiting) {
+            let lost = Response::Fetch(outbound.number, None, FetchFailure::Disconnected);
+            self.at(self.now, Event::Response(from, incarnation, lost));
         }
         let back = self.now + self.rng.between(10 * MS, 8 * SECOND);
         self.at(back, Event::Start(id));
     }
 
-    /// The driver's loop, as the crate describes it.
+    /// Steps a node and executes its actions, following the driver contract in the crate
+    /// documentation.
     fn step(&mut self, id: usize, input: Input) {
         let now = at(self.now);
         let Some(quorum) = &mut self.nodes[id].quorum else { return };
         let actions = quorum.step(input, now).expect("a possible input");
-        self.carry_out(id, actions);
-        self.go_on(id);
+        self.execute(id, actions);
+        self.poll(id);
     }
 
-    fn go_on(&mut self, id: usize) {
+    fn poll(&mut self, id: usize) {
         let now = at(self.now);
         while let Some(batch) = self.nodes[id].quorum.as_ref().and_then(Quorum::to_write) {
             let node = &mut self.nodes[id];
@@ -230,19 +233,19 @@ impl Cluster {
                 };
                 node.log.push(Record { epoch: batch.epoch, voters, number: 0 });
             }
-            let quorum = node.quorum.as_mut().expect("it runs");
+            let quorum = node.quorum.as_mut().expect("the node is running");
             let actions = quorum.step(Input::Written, now).expect("it was written");
-            self.carry_out(id, actions);
+            self.execute(id, actions);
         }
         let Some(quorum) = &mut self.nodes[id].quorum else { return };
         let fetch = quorum.fetch_due(now);
         let due = quorum.next_deadline();
-        if let Some(order) = fetch {
-            let to = usize::from(order.to.port);
-            self.send(id, to, Request::Fetch(order));
+        if let Some(outbound) = fetch {
+            let to = usize::from(outbound.to.port);
+            self.send(id, to, Request::Fetch(outbound));
         }
         self.tick_at(id, due.0);
-        self.answer_fetches(id);
+        self.complete_fetches(id);
         let late = self.nodes[id].waiting.iter().map(|(.., until)| *until).min();
         self.tick_at(id, late.unwrap_or(u64::MAX));
     }
@@ -251,12 +254,12 @@ impl Cluster {
         let (time, node) = (time.max(self.now + 1), &mut self.nodes[id]);
         if time < node.tick_at {
             node.tick_at = time;
-            let life = node.life;
-            self.at(time, Event::Tick(id, life));
+            let incarnation = node.incarnation;
+            self.at(time, Event::Tick(id, incarnation));
         }
     }
 
-    fn carry_out(&mut self, id: usize, actions: Vec<Action>) {
+    fn execute(&mut self, id: usize, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::PersistQuorumState(state) => self.nodes[id].state = state,
@@ -266,9 +269,9 @@ impl Cluster {
                     let leader = *self.leaders.entry(epoch).or_insert(id);
                     assert_eq!(leader, id, "two leaders of epoch {epoch}");
                 }
-                Action::Ask(order) => {
-                    let to = usize::from(order.address.port);
-                    self.send(id, to, Request::Ask(order));
+                Action::Ask(outbound) => {
+                    let to = usize::from(outbound.address.port);
+                    self.send(id, to, Request::Raft(outbound));
                 }
                 _ => {}
             }
@@ -278,8 +281,8 @@ impl Cluster {
     fn flush(&mut self, id: usize) {
         let (time, node) = (self.now + self.rng.below(5 * MS), &mut self.nodes[id]);
         if !std::mem::replace(&mut node.flushing, true) {
-            let (life, end) = (node.life, Offset(node.log.len() as i64));
-            self.at(time, Event::Flushed(id, life, end));
+            let (incarnation, end) = (node.incarnation, Offset(node.log.len() as i64));
+            self.at(time, Event::Flushed(id, incarnation, end));
         }
     }
 
@@ -294,110 +297,124 @@ impl Cluster {
         }
     }
 
-    fn is_cut(&mut self, from: usize, to: usize) -> bool {
-        self.cut.contains(&(from, to)) || (self.loss > 0 && self.rng.chance(1, self.loss))
+    fn drops_message(&mut self, from: usize, to: usize) -> bool {
+        self.blocked_links.contains(&(from, to)) || (self.loss > 0 && self.rng.chance(1, self.loss))
     }
 
     fn send(&mut self, from: usize, to: usize, request: Request) {
-        if self.is_cut(from, to) {
+        if self.drops_message(from, to) {
             return self.fail(from, to, &request, FetchFailure::Other, 2 * SECOND);
         }
         let time = self.now + self.rng.below(self.latency) + 1;
         self.at(time, Event::Request(from, to, request));
     }
 
-    fn fail(&mut self, from: usize, to: usize, request: &Request, why: FetchFailure, after: u64) {
-        let life = self.nodes[from].life;
+    fn fail(
+        &mut self,
+        from: usize,
+        to: usize,
+        request: &Request,
+        failure: FetchFailure,
+        after: u64,
+    ) {
+        let incarnation = self.nodes[from].incarnation;
         let response = match request {
-            Request::Fetch(order) => Response::Fetch(order.number, None, why),
-            Request::Ask(order) => {
+            Request::Fetch(outbound) => Response::Fetch(outbound.number, None, failure),
+            Request::Raft(outbound) => {
                 let from = BrokerId(to as i32);
-                Response::Ask(Answer { number: order.number, from, said: None })
+                Response::Raft(Answer { number: outbound.number, from, said: None })
             }
         };
-        self.at(self.now + after, Event::Response(from, life, response));
+        self.at(self.now + after, Event::Response(from, incarnation, response));
     }
 
-    fn respond(&mut self, from: usize, to: usize, life: u64, response: Response) {
+    fn respond(&mut self, from: usize, to: usize, incarnation: u64, response: Response) {
         let time = self.now + self.rng.below(self.latency) + 1;
-        if !self.is_cut(from, to) {
-            return self.at(time, Event::Response(to, life, response));
+        if !self.drops_message(from, to) {
+            return self.at(time, Event::Response(to, incarnation, response));
         }
         let lost = match response {
             Response::Fetch(number, ..) => Response::Fetch(number, None, FetchFailure::Other),
-            Response::Ask(answer) => Response::Ask(Answer { said: None, ..answer }),
+            Response::Raft(response) => Response::Raft(Answer { said: None, ..response }),
         };
-        self.at(self.now + 2 * SECOND, Event::Response(to, life, lost));
+        self.at(self.now + 2 * SECOND, Event::Response(to, incarnation, lost));
     }
 
     fn request(&mut self, from: usize, to: usize, request: Request) {
-        let life = self.nodes[from].life;
+        let incarnation = self.nodes[from].incarnation;
         if self.nodes[to].quorum.is_none() {
             return self.fail(from, to, &request, FetchFailure::Disconnected, 1);
         }
         match request {
-            Request::Fetch(order) => {
+            Request::Fetch(outbound) => {
                 let until = self.now + 500 * MS;
-                self.nodes[to].waiting.push((from, life, order, until));
+                self.nodes[to].waiting.push((from, incarnation, outbound, until));
                 self.tick_at(to, until);
-                self.answer_fetches(to);
+                self.complete_fetches(to);
             }
-            Request::Ask(order) => {
-                let said = self.asked(to, from, &order);
-                let answer = Answer { number: order.number, from: BrokerId(to as i32), said };
-                self.respond(to, from, life, Response::Ask(answer));
+            Request::Raft(outbound) => {
+                let said = self.handle_request(to, from, &outbound);
+                let response = Answer { number: outbound.number, from: BrokerId(to as i32), said };
+                self.respond(to, from, incarnation, Response::Raft(response));
             }
         }
     }
 
-    /// What another node's request makes of a node, and its answer.
-    fn asked(&mut self, id: usize, from: usize, order: &Order) -> Option<Said> {
+    /// Delivers a request to node `id` and returns that node's response.
+    fn handle_request(
+        &mut self,
+        id: usize,
+        from: usize,
+        outbound: &OutboundRequest,
+    ) -> Option<Said> {
         let from = BrokerId(from as i32);
-        let input = match &order.ask {
-            Ask::Vote(request) => Input::Vote(*request),
-            Ask::Begin(epoch, endpoints) => Input::Claim(Claim {
+        let input = match &outbound.ask {
+            RaftRequest::Vote(request) => Input::Vote(*request),
+            RaftRequest::Begin(epoch, endpoints) => Input::Claim(Claim {
                 leader: from,
                 epoch: *epoch,
                 address: endpoints.first().map(Address::from),
-                meant: Some(order.to),
+                meant: Some(outbound.to),
             }),
-            Ask::End(epoch, successors) => Input::EndOfEpoch(EndOfEpoch {
+            RaftRequest::End(epoch, successors) => Input::EndOfEpoch(EndOfEpoch {
                 leader: from,
                 epoch: *epoch,
                 successors: successors.iter().map(|key| key.id).collect(),
             }),
-            Ask::Update(..) | Ask::Add(_) | Ask::Remove(_) => return None,
+            RaftRequest::Update(..) | RaftRequest::Add(_) | RaftRequest::Remove(_) => return None,
         };
         let actions = self.nodes[id].quorum.as_mut()?.step(input, at(self.now)).expect("an input");
-        let answer = actions.iter().find_map(|action| match action {
-            Action::Vote(answer) => Some((answer.leader, answer.epoch, answer.granted)),
+        let response = actions.iter().find_map(|action| match action {
+            Action::Vote(response) => Some((response.leader, response.epoch, response.granted)),
             _ => None,
         });
-        self.carry_out(id, actions);
-        self.go_on(id);
+        self.execute(id, actions);
+        self.poll(id);
         let (leader, epoch) = self.nodes[id].quorum.as_ref()?.leader();
-        let (leader, epoch, granted) = answer.unwrap_or((leader, epoch, false));
+        let (leader, epoch, granted) = response.unwrap_or((leader, epoch, false));
         Some(Said { leader, address: leader.map(address), epoch, granted })
     }
 
-    fn answer_fetches(&mut self, id: usize) {
-        for (from, life, order, until) in std::mem::take(&mut self.nodes[id].waiting) {
-            match self.read(id, from, &order, self.now >= until) {
+    fn complete_fetches(&mut self, id: usize) {
+        for (from, incarnation, outbound, until) in std::mem::take(&mut self.nodes[id].waiting) {
+            match self.read(id, from, &outbound, self.now >= until) {
                 Some(found) => {
-                    let response = Response::Fetch(order.number, Some(found), FetchFailure::Other);
-                    self.respond(id, from, life, response);
+                    let response =
+                        Response::Fetch(outbound.number, Some(found), FetchFailure::Other);
+                    self.respond(id, from, incarnation, response);
                 }
-                None => self.nodes[id].waiting.push((from, life, order, until)),
+                None => self.nodes[id].waiting.push((from, incarnation, outbound, until)),
             }
         }
     }
 
-    /// The leader's side of a fetch, as the broker does it; nothing while there is no news.
+    /// Serves a fetch as the broker does. Returns `None` while the fetch must wait for new records
+    /// or a new high watermark.
     fn read(
         &mut self,
         id: usize,
         from: usize,
-        order: &FetchOrder,
+        outbound: &OutboundFetch,
         is_late: bool,
     ) -> Option<(Fetched, Vec<Record>)> {
         let now = at(self.now);
@@ -409,60 +426,60 @@ impl Cluster {
             epoch,
             address: leader.map(address),
             high_watermark: quorum.high_watermark().unwrap_or(Offset::NONE),
-            place: FetchPlace::Here,
+            place: FetchValidation::Here,
         };
-        if let Err(refusal) = quorum.check_leader(order.epoch) {
-            fetched.error = refusal.into();
+        if let Err(rejection) = quorum.check_leader(outbound.epoch) {
+            fetched.error = rejection.into();
             return Some((fetched, Vec::new()));
         }
         let log = &self.nodes[id].log;
         let end = Offset(log.len() as i64);
-        // An epoch before the first one of the log ends where the log starts.
-        let before_all = (order.last_epoch, Offset::ZERO);
-        let known = log.iter().filter(|record| record.epoch <= order.last_epoch);
+        // An epoch older than every record in the log ends at the log start offset.
+        let before_all = (outbound.last_epoch, Offset::ZERO);
+        let known = log.iter().filter(|record| record.epoch <= outbound.last_epoch);
         let end_of_epoch = known.map(|record| record.epoch).max().map_or(before_all, |epoch| {
             let until = log.iter().position(|record| record.epoch > epoch);
             (epoch, until.map_or(end, |until| Offset(until as i64)))
         });
         let facts =
             LogFacts { log_start: Offset::ZERO, earliest: None, latest: None, end_of_epoch };
-        fetched.place = FetchPlace::of(order.offset, order.last_epoch, &facts);
-        if fetched.place != FetchPlace::Here {
+        fetched.place = FetchValidation::of(outbound.offset, outbound.last_epoch, &facts);
+        if fetched.place != FetchValidation::Here {
             return Some((fetched, Vec::new()));
         }
-        let records: Vec<_> = log[order.offset.0 as usize..].iter().take(3).cloned().collect();
+        let records: Vec<_> = log[outbound.offset.0 as usize..].iter().take(3).cloned().collect();
         let quorum = self.nodes[id].quorum.as_mut()?;
-        let actions = quorum.observe(key(from), order.offset, now);
-        self.carry_out(id, actions);
+        let actions = quorum.observe(key(from), outbound.offset, now);
+        self.execute(id, actions);
         let committed = self.nodes[id].quorum.as_ref()?.high_watermark().unwrap_or(Offset::NONE);
         fetched.high_watermark = committed;
-        let is_news = !records.is_empty() || committed > order.high_watermark;
-        (is_news || is_late).then_some((fetched, records))
+        let has_changed = !records.is_empty() || committed > outbound.high_watermark;
+        (has_changed || is_late).then_some((fetched, records))
     }
 
     fn response(&mut self, id: usize, response: Response) {
         let now = at(self.now);
         let Some(quorum) = &mut self.nodes[id].quorum else { return };
         match response {
-            Response::Ask(answer) => return self.step(id, Input::Answered(answer)),
-            Response::Fetch(number, None, why) => quorum.fetch_failed(number, why, now),
+            Response::Raft(response) => return self.step(id, Input::Answered(response)),
+            Response::Fetch(number, None, failure) => quorum.fetch_failed(number, failure, now),
             Response::Fetch(number, Some((fetched, records)), _) => {
                 let (actions, follow) = quorum.fetched(number, &fetched, now);
-                self.carry_out(id, actions);
+                self.execute(id, actions);
                 self.follow(id, follow, records, fetched.high_watermark);
             }
         }
-        self.go_on(id);
+        self.poll(id);
     }
 
-    fn follow(&mut self, id: usize, follow: Follow, records: Vec<Record>, committed: Offset) {
+    fn follow(&mut self, id: usize, follow: FetchAction, records: Vec<Record>, committed: Offset) {
         let now = at(self.now);
         let node = &mut self.nodes[id];
-        let quorum = node.quorum.as_mut().expect("it runs");
+        let quorum = node.quorum.as_mut().expect("the node is running");
         match follow {
-            Follow::Ignore => {}
-            Follow::Load(_) => unreachable!("there are no snapshots"),
-            Follow::Append => {
+            FetchAction::Ignore => {}
+            FetchAction::Load(_) => unreachable!("there are no snapshots"),
+            FetchAction::Append => {
                 for record in records {
                     let offset = Offset(node.log.len() as i64);
                     if let Some(voters) = &record.voters {
@@ -473,14 +490,17 @@ impl Cluster {
                 let end = Offset(node.log.len() as i64);
                 let epoch = node.log.last().map_or(LeaderEpoch(0), |record| record.epoch);
                 let actions = quorum.followed((end, epoch, 1), committed, now);
-                self.carry_out(id, actions);
+                self.execute(id, actions);
             }
-            Follow::Truncate(epoch, end) => {
+            FetchAction::Truncate(epoch, end) => {
                 let ours = node.log.iter().position(|record| record.epoch > epoch);
                 let end = ours.map_or(end, |ours| end.min(Offset(ours as i64)));
                 let end = end.min(Offset(node.log.len() as i64));
                 let committed = quorum.high_watermark().unwrap_or(Offset::ZERO);
-                assert!(end >= committed, "node {id} cuts {committed} committed records to {end}");
+                assert!(
+                    end >= committed,
+                    "node {id} truncates {committed} committed records to {end}"
+                );
                 node.log.truncate(end.0 as usize);
                 node.synced = node.synced.min(node.log.len());
                 let last = node.log.last().map_or(LeaderEpoch(0), |record| record.epoch);
@@ -501,8 +521,8 @@ impl Cluster {
     fn append(&mut self) {
         let Some(id) = self.leader() else { return };
         let node = &mut self.nodes[id];
-        let quorum = node.quorum.as_mut().expect("it runs");
-        let epoch = quorum.active_epoch().expect("it leads");
+        let quorum = node.quorum.as_mut().expect("the node is running");
+        let epoch = quorum.active_epoch().expect("the node is the leader");
         self.appended += 1;
         node.log.push(Record { epoch, voters: None, number: self.appended });
         self.step(id, Input::Append(Append { records: 1, bytes: 1 }));
@@ -511,14 +531,14 @@ impl Cluster {
     fn change_voters(&mut self) {
         let Some(id) = self.leader() else { return };
         let other = self.rng.below(NODES as u64) as usize;
-        let quorum = self.nodes[id].quorum.as_mut().expect("it runs");
+        let quorum = self.nodes[id].quorum.as_mut().expect("the node is running");
         let change = match quorum.voters().voters().get(BrokerId(other as i32)) {
             Some(voter) => VoterChange::Remove(voter.key),
             None if quorum.is_caught_up(key(other), at(self.now)) => VoterChange::Add(voter(other)),
             None => return,
         };
-        let _refused = quorum.change_voters(change);
-        self.go_on(id);
+        let _rejected = quorum.change_voters(change);
+        self.poll(id);
     }
 
     fn run(&mut self, until: u64) {
@@ -533,10 +553,14 @@ impl Cluster {
             }
             match event {
                 Event::Request(from, to, request) => self.request(from, to, request),
-                Event::Response(id, life, response) if self.nodes[id].life == life => {
+                Event::Response(id, incarnation, response)
+                    if self.nodes[id].incarnation == incarnation =>
+                {
                     self.response(id, response);
                 }
-                Event::Flushed(id, life, end) if self.nodes[id].life == life => {
+                Event::Flushed(id, incarnation, end)
+                    if self.nodes[id].incarnation == incarnation =>
+                {
                     let node = &mut self.nodes[id];
                     node.flushing = false;
                     let end = end.min(Offset(node.log.len() as i64));
@@ -547,8 +571,9 @@ impl Cluster {
                         self.flush(id);
                     }
                 }
-                Event::Tick(id, life)
-                    if self.nodes[id].life == life && self.nodes[id].tick_at == time =>
+                Event::Tick(id, incarnation)
+                    if self.nodes[id].incarnation == incarnation
+                        && self.nodes[id].tick_at == time =>
                 {
                     self.nodes[id].tick_at = u64::MAX;
                     self.step(id, Input::Tick);
@@ -556,17 +581,17 @@ impl Cluster {
                 Event::Append => self.append(),
                 Event::Crash(id) => self.crash(id),
                 Event::Start(id) => self.start(id),
-                Event::Cut(id) => {
+                Event::Partition(id) => {
                     for other in (0..NODES).filter(|other| *other != id) {
                         if self.rng.chance(2, 3) {
-                            self.cut.insert((id, other));
+                            self.blocked_links.insert((id, other));
                         }
                         if self.rng.chance(2, 3) {
-                            self.cut.insert((other, id));
+                            self.blocked_links.insert((other, id));
                         }
                     }
                 }
-                Event::Heal => self.cut.clear(),
+                Event::Heal => self.blocked_links.clear(),
                 Event::ChangeVoters => self.change_voters(),
                 _ => {}
             }
@@ -575,7 +600,7 @@ impl Cluster {
     }
 }
 
-fn play(seed: u64) {
+fn simulate(seed: u64) {
     let mut cluster = Cluster::new(seed);
     for id in 0..NODES {
         let time = cluster.rng.below(SECOND);
@@ -590,22 +615,23 @@ fn play(seed: u64) {
         let (time, id) = (cluster.rng.below(end), cluster.rng.below(NODES as u64) as usize);
         let event = match cluster.rng.below(5) {
             0 | 1 => Event::Crash(id),
-            2 => Event::Cut(id),
+            2 => Event::Partition(id),
             3 => Event::Heal,
             _ => Event::ChangeVoters,
         };
         cluster.at(time, event);
     }
     cluster.run(end);
-    // Everything works again: in a while somebody leads, and what is written is on all voters.
-    cluster.cut.clear();
+    // Heal all faults. The quorum must then elect a leader and replicate a new record to every
+    // voter.
+    cluster.blocked_links.clear();
     cluster.loss = 0;
     cluster.run(end + 20 * SECOND);
     let before = cluster.committed.len();
     cluster.append();
     cluster.run(end + 25 * SECOND);
     assert!(cluster.committed.len() > before, "nothing is committed any more");
-    let leader = cluster.leader().expect("somebody leads");
+    let leader = cluster.leader().expect("a leader is elected");
     let voters = cluster.nodes[leader].quorum.as_ref().unwrap().voters().voters().clone();
     for voter in voters.iter() {
         let log = &cluster.nodes[voter.key.id.0 as usize].log;
@@ -614,17 +640,18 @@ fn play(seed: u64) {
 }
 
 #[test]
-fn one_leader_an_epoch_and_what_is_committed_stays() {
+fn each_epoch_has_one_leader_and_committed_records_survive() {
     let only = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
     for seed in only.map_or(0..60, |seed| seed..seed + 1) {
-        let played = std::panic::catch_unwind(|| play(seed));
-        assert!(played.is_ok(), "SEED={seed} plays it again");
+        let result = std::panic::catch_unwind(|| simulate(seed));
+        assert!(result.is_ok(), "SEED={seed} reproduces the failure");
     }
 }
 
-/// A node counts defeats to decide when to stop waiting for pre-votes that Kafka 3.9 never grants.
+/// A node counts lost elections to decide when to stop waiting for pre-votes, which Kafka 3.9 never
+/// grants.
 #[test]
-fn a_stale_rejection_or_a_timeout_counts_as_a_defeat() {
+fn a_stale_rejection_or_a_timeout_counts_as_a_lost_election() {
     for is_rejected in [true, false] {
         let mut cluster = Cluster::new(0);
         cluster.initial = VoterSet::new((0..2).map(voter));
@@ -632,10 +659,10 @@ fn a_stale_rejection_or_a_timeout_counts_as_a_defeat() {
         let quorum = cluster.nodes[0].quorum.as_mut().unwrap();
         let actions = quorum.step(Input::Tick, at(5 * SECOND)).unwrap();
         let number = actions.iter().find_map(|action| match action {
-            Action::Ask(order) => Some(order.number),
+            Action::Ask(outbound) => Some(outbound.number),
             _ => None,
         });
-        // The other voter still takes the candidate for the leader.
+        // The rejecting voter still believes that the candidate is the leader.
         let said =
             Said { leader: Some(key(0).id), address: None, epoch: LeaderEpoch(0), granted: false };
         let rejection = Answer { number: number.unwrap(), from: key(1).id, said: Some(said) };
@@ -655,7 +682,7 @@ fn only_a_rejection_from_a_voter_that_may_have_records_stops_empty_voters() {
         for now in (5..20).map(|seconds| at(seconds * SECOND)) {
             let actions = quorum.step(Input::Tick, now).unwrap();
             let numbers = actions.iter().filter_map(|action| match action {
-                Action::Ask(order) => Some(order.number),
+                Action::Ask(outbound) => Some(outbound.number),
                 _ => None,
             });
             for (number, (from, granted)) in numbers.zip([(1, false), (2, true)]) {
@@ -684,7 +711,7 @@ fn an_observer_returns_to_the_leader_after_a_failed_candidate_reported_a_newer_e
             epoch: LeaderEpoch(epoch),
             address: leader.map(address),
             high_watermark: Offset::ZERO,
-            place: FetchPlace::Here,
+            place: FetchValidation::Here,
         };
         // The first fetch has been in flight since the start.
         let number = observer.fetch_due(now).map_or(1, |fetch| fetch.number);

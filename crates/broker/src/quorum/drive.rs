@@ -1,6 +1,7 @@
 //! Steps the Raft state machine and executes its actions, mostly on the quorum's job queue.
+//! Corresponds to Kafka's `KafkaRaftClientDriver` and, for publishing, `MetadataLoader`.
 //!
-//! A step collects its side effects in a [`Todo`], which runs after the state lock is released.
+//! A step collects its side effects in [`Effects`], which run after the state lock is released.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,8 +10,8 @@ use ottla_metadata::{Command, Image, PlanningTask, Provenance};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset};
 use ottla_raft::{
-    Action, ControlBatch, ControlPlace, Input, Order, Refusal, ResignReason, SnapshotKey,
-    VoteAnswer, encode_control,
+    Action, ControlBatch, ControlPlace, Input, OutboundRequest, Rejection, ResignReason,
+    SnapshotKey, VoteResult, encode_control,
 };
 use ottla_runtime::wait::{Promise, Wakes};
 use ottla_storage::{StorageError, is_temporary};
@@ -35,8 +36,8 @@ enum StepKind {
 /// The sender of the request behind a [`Step`], with the promise of its response.
 pub(super) enum Requester {
     Internal,
-    Candidate(Arc<Promise<VoteAnswer>>),
-    Leader(Arc<Promise<Result<(), Refusal>>>),
+    Candidate(Arc<Promise<VoteResult>>),
+    Leader(Arc<Promise<Result<(), Rejection>>>),
 }
 
 impl Step {
@@ -71,7 +72,7 @@ impl From<Input> for Step {
 
 /// The side effects of a step, to run without the state lock.
 #[derive(Default)]
-pub(super) struct Todo {
+pub(super) struct Effects {
     /// Whether to submit a flush job.
     pub(super) flush: bool,
     /// Whether to submit a publish job.
@@ -79,14 +80,14 @@ pub(super) struct Todo {
     snapshot: bool,
     /// Whether to submit [`Command::Activate`].
     activate: bool,
-    requests: Vec<Order>,
+    requests: Vec<OutboundRequest>,
     responses: Vec<(Arc<Promise<CommandResult>>, CommandResult)>,
-    vote: Option<VoteAnswer>,
-    checked: Option<Result<(), Refusal>>,
+    vote: Option<VoteResult>,
+    checked: Option<Result<(), Rejection>>,
     pub(super) wakes: Wakes,
 }
 
-impl Todo {
+impl Effects {
     fn respond(&mut self) {
         for (promise, response) in self.responses.drain(..) {
             promise.complete(response);
@@ -111,37 +112,44 @@ impl MetadataQuorum {
             StepKind::Raft(input, requester) => (input, requester),
             StepKind::Planning(task) => return task.run(),
         };
-        let mut todo = Todo::default();
-        if let Err(error) = self.step(input, self.runtime.now(), &mut todo) {
+        let mut effects = Effects::default();
+        if let Err(error) = self.step(input, self.runtime.now(), &mut effects) {
             self.on_write_error(&error);
             // Reject the request; its sender retries or tries other voters.
-            (todo.vote, todo.checked) = (None, None);
+            (effects.vote, effects.checked) = (None, None);
         }
-        let rejection = Refusal::NotLeader;
+        let rejection = Rejection::NotLeader;
         match requester {
             Requester::Internal => {}
-            Requester::Candidate(promise) => promise.complete(todo.vote.unwrap_or_else(|| {
+            Requester::Candidate(promise) => promise.complete(effects.vote.unwrap_or_else(|| {
                 // Name no leader: it may be dead, and naming it would make the candidate abandon its
                 // election.
                 let (_, epoch) = self.state.lock().raft.leader();
-                VoteAnswer { refused: Some(rejection), leader: None, epoch, granted: false }
+                VoteResult { refused: Some(rejection), leader: None, epoch, granted: false }
             })),
-            Requester::Leader(promise) => promise.complete(todo.checked.unwrap_or(Err(rejection))),
+            Requester::Leader(promise) => {
+                promise.complete(effects.checked.unwrap_or(Err(rejection)))
+            }
         }
-        self.finish(todo);
+        self.finish(effects);
     }
 
-    pub(super) fn step(&self, input: Input, now: Now, todo: &mut Todo) -> Result<(), QuorumError> {
+    pub(super) fn step(
+        &self,
+        input: Input,
+        now: Now,
+        effects: &mut Effects,
+    ) -> Result<(), QuorumError> {
         let _step = self.step_lock.lock();
         let mut state = self.state.lock();
         state.tick_queued &= !matches!(input, Input::Tick);
-        let is_claim = matches!(input, Input::Claim(_));
+        let is_begin_epoch = matches!(input, Input::Claim(_));
         let actions = state.raft.step(input, now)?;
-        if is_claim && state.flushing && actions.contains(&Action::Checked(Ok(()))) {
+        if is_begin_epoch && state.flushing && actions.contains(&Action::Checked(Ok(()))) {
             // Treat BeginQuorumEpoch as proof of a healthy leader: a voter stuck in a flush does not fetch.
             state.writes.leader_is_ahead(now.monotonic);
         }
-        self.execute(state, actions, now, todo)
+        self.execute(state, actions, now, effects)
     }
 
     /// Executes actions in order and appends the resulting control batches. The caller holds `step_lock`.
@@ -153,7 +161,7 @@ impl MetadataQuorum {
         mut state: StateGuard<'_>,
         actions: Vec<Action>,
         now: Now,
-        todo: &mut Todo,
+        effects: &mut Effects,
     ) -> Result<(), QuorumError> {
         let mut actions = VecDeque::from(actions);
         if state.quorum_state_dirty {
@@ -162,7 +170,7 @@ impl MetadataQuorum {
         loop {
             while let Some(action) = actions.pop_front() {
                 let Action::PersistQuorumState(quorum_state) = action else {
-                    state.apply(action, now, todo);
+                    state.apply(action, now, effects);
                     continue;
                 };
                 let voters = state.raft.voters();
@@ -174,7 +182,7 @@ impl MetadataQuorum {
                     state.unlocked(|| state_file::write(&*self.disk, &self.dir, &text, has_peers));
                 if let Err(error) = written {
                     for action in actions.into_iter().filter(|action| !action.is_said()) {
-                        state.apply(action, now, todo);
+                        state.apply(action, now, effects);
                     }
                     let _aborted = state.raft.step(Input::NotWritten, now);
                     return Err(error);
@@ -191,22 +199,22 @@ impl MetadataQuorum {
     }
 
     /// Runs a step's side effects, and fetches from the leader if a fetch is due.
-    pub(super) fn finish(&self, mut todo: Todo) {
-        todo.respond();
-        todo.wakes.deliver();
+    pub(super) fn finish(&self, mut effects: Effects) {
+        effects.respond();
+        effects.wakes.deliver();
         for (is_due, job) in [
-            (todo.flush, QuorumJob::FlushMetadata),
-            (todo.publish, QuorumJob::PublishMetadata),
-            (todo.snapshot, QuorumJob::SnapshotMetadata),
+            (effects.flush, QuorumJob::FlushMetadata),
+            (effects.publish, QuorumJob::PublishMetadata),
+            (effects.snapshot, QuorumJob::SnapshotMetadata),
         ] {
             if is_due {
                 self.runtime.submit(job);
             }
         }
-        for order in todo.requests {
-            self.send_order(order);
+        for outbound in effects.requests {
+            self.send_raft_request(outbound);
         }
-        if todo.activate {
+        if effects.activate {
             drop(self.submit_locally(self.runtime.now(), Command::Activate));
             self.liveness.probe_all();
         }
@@ -225,9 +233,9 @@ impl MetadataQuorum {
 
     /// Flushes the log, which may commit records. Returns whether more were appended meanwhile.
     pub(crate) fn flush_once(&self) -> bool {
-        let mut todo = Todo::default();
-        let has_more = self.flush(&mut todo);
-        self.finish(todo);
+        let mut effects = Effects::default();
+        let has_more = self.flush(&mut effects);
+        self.finish(effects);
         has_more
     }
 
@@ -240,7 +248,7 @@ impl MetadataQuorum {
     }
 
     /// Flushes the log and reports the result to Raft. Returns whether more records were appended meanwhile.
-    fn flush(&self, todo: &mut Todo) -> bool {
+    fn flush(&self, effects: &mut Effects) -> bool {
         let _step = self.step_lock.lock();
         let work = self.state.lock().log.flush_work();
         let result = match work {
@@ -276,7 +284,7 @@ impl MetadataQuorum {
         };
         let has_more = state.flushing;
         let stepped = match state.raft.step(input, now) {
-            Ok(actions) => self.execute(state, actions, now, todo),
+            Ok(actions) => self.execute(state, actions, now, effects),
             Err(error) => Err(error.into()),
         };
         if let Err(error) = stepped {
@@ -284,7 +292,7 @@ impl MetadataQuorum {
         }
         // Respond before releasing `step_lock`. Startup runs its own flush and then expects its response to
         // be ready, even if this concurrent flush committed the records.
-        todo.respond();
+        effects.respond();
         has_more
     }
 
@@ -399,11 +407,11 @@ impl MetadataQuorum {
 
     /// Stops leading and voting, and makes the other voters elect a leader immediately.
     pub fn step_down(&self) {
-        let (mut todo, now) = (Todo::default(), self.runtime.now());
-        if let Err(error) = self.step(Input::Shutdown, now, &mut todo) {
+        let (mut effects, now) = (Effects::default(), self.runtime.now());
+        if let Err(error) = self.step(Input::Shutdown, now, &mut effects) {
             tracing::warn!("failed to resign from the metadata quorum: {error}");
         }
-        self.finish(todo);
+        self.finish(effects);
         self.run_jobs_if_standalone(now);
     }
 
@@ -464,27 +472,27 @@ impl State {
     }
 
     /// Applies a Raft action, except `PersistQuorumState`, which needs an fsync.
-    pub(super) fn apply(&mut self, action: Action, now: Now, todo: &mut Todo) {
+    pub(super) fn apply(&mut self, action: Action, now: Now, effects: &mut Effects) {
         match action {
             Action::Flush { through } => {
                 self.flush_through = self.flush_through.max(through);
                 if !std::mem::replace(&mut self.flushing, true) {
-                    todo.flush = true;
+                    effects.flush = true;
                     self.flushing_since = now.monotonic;
                 }
             }
             Action::HighWatermark(end) => {
                 self.count_commits(end, now.monotonic);
-                self.commit(end, todo);
+                self.commit(end, effects);
             }
-            Action::TakeSnapshot { .. } => todo.snapshot = true,
+            Action::TakeSnapshot { .. } => effects.snapshot = true,
             Action::BecameLeader { epoch } => {
                 if !self.raft.is_alone() {
                     tracing::info!(
                         "this node is the leader of the metadata quorum in epoch {epoch}"
                     );
                 }
-                self.delayed_fetches.take_into(&mut todo.wakes);
+                self.delayed_fetches.take_into(&mut effects.wakes);
             }
             Action::Activate { .. } => {
                 self.controller.activate(now);
@@ -492,21 +500,21 @@ impl State {
                     SessionClock::new(self.controller.config().session_timeout, now.monotonic);
                 self.silences = SessionClock::for_fast_failover(now.monotonic);
                 self.needs_activation = true;
-                todo.activate = true;
+                effects.activate = true;
             }
-            Action::Resigned { epoch, reason } => self.resigned(epoch, reason, todo),
-            Action::Ask(order) => todo.requests.push(order),
-            Action::Vote(response) => todo.vote = Some(response),
-            Action::Checked(checked) => todo.checked = Some(checked),
+            Action::Resigned { epoch, reason } => self.resigned(epoch, reason, effects),
+            Action::Ask(outbound) => effects.requests.push(outbound),
+            Action::Vote(response) => effects.vote = Some(response),
+            Action::Checked(checked) => effects.checked = Some(checked),
             Action::PersistQuorumState(_) | Action::LogStart { .. } => {}
         }
     }
 
     /// Deactivates the controller. If the log failed, pending commands fail now; otherwise they get their
     /// responses once their records are committed or truncated.
-    fn resigned(&mut self, epoch: LeaderEpoch, reason: ResignReason, todo: &mut Todo) {
+    fn resigned(&mut self, epoch: LeaderEpoch, reason: ResignReason, effects: &mut Effects) {
         self.controller.resign();
-        self.delayed_fetches.take_into(&mut todo.wakes);
+        self.delayed_fetches.take_into(&mut effects.wakes);
         if reason == ResignReason::LogFailed {
             // With other voters, report a timeout: the next leader may still commit the records.
             let error = if self.raft.is_alone() {
@@ -515,7 +523,7 @@ impl State {
                 ErrorCode::RequestTimedOut
             };
             self.fail_from(Offset::ZERO, error);
-            self.publish_soon(todo);
+            self.publish_soon(effects);
         } else if reason != ResignReason::Shutdown {
             tracing::info!(
                 "this node resigned as leader of the metadata quorum in epoch {epoch}: {reason:?}"
@@ -523,7 +531,7 @@ impl State {
         }
     }
 
-    fn commit(&mut self, high_watermark: Offset, todo: &mut Todo) {
+    fn commit(&mut self, high_watermark: Offset, effects: &mut Effects) {
         while let Some(batch) = self.pending.pop_front_if(|batch| batch.at.offset < high_watermark)
         {
             self.committed.add(batch, None);
@@ -531,14 +539,14 @@ impl State {
         if let Some(image) = self.controller.commit(high_watermark) {
             self.committed.image = Some(image.clone());
         }
-        self.delayed_fetches.take_into(&mut todo.wakes);
-        self.publish_soon(todo);
+        self.delayed_fetches.take_into(&mut effects.wakes);
+        self.publish_soon(effects);
     }
 
-    pub(super) fn publish_soon(&mut self, todo: &mut Todo) {
-        todo.responses.append(&mut self.committed.immediate);
+    pub(super) fn publish_soon(&mut self, effects: &mut Effects) {
+        effects.responses.append(&mut self.committed.immediate);
         let has_changes = self.committed.image.is_some() || !self.committed.responses.is_empty();
-        todo.publish |= has_changes && !std::mem::replace(&mut self.publish_queued, true);
+        effects.publish |= has_changes && !std::mem::replace(&mut self.publish_queued, true);
     }
 
     /// Fails the pending commands that have records at or after offset `start`.

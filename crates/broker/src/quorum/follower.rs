@@ -17,10 +17,12 @@ use ottla_protocol::messages::{
     fetch_snapshot_request as snapshot_request,
 };
 use ottla_protocol::{ErrorCode, Records, Uuid};
-use ottla_raft::{Address, FetchFailure, FetchOrder, FetchPlace, Fetched, Follow, SnapshotKey};
+use ottla_raft::{
+    Address, FetchAction, FetchFailure, FetchValidation, Fetched, OutboundFetch, SnapshotKey,
+};
 use ottla_rpc::{CallError, Sender, TrafficClass};
 
-use super::drive::Todo;
+use super::drive::Effects;
 use super::{MetadataQuorum, QuorumError, QuorumJob, State, open, snapshot};
 
 /// The Fetch version that observers send: the first with the leader's endpoint and a directory id (KIP-853).
@@ -65,19 +67,19 @@ struct Download {
 impl MetadataQuorum {
     /// Sends the next fetch if one is due.
     pub(super) fn maybe_fetch(&self, now: Now) {
-        let (order, is_voter) = {
+        let (outbound, is_voter) = {
             let mut state = self.state.lock();
             (state.raft.fetch_due(now), state.raft.may_vote())
         };
-        let Some(order) = order else { return };
-        let (number, to) = (order.number, order.to.clone());
-        let request = fetch_request(self, &order);
+        let Some(outbound) = outbound else { return };
+        let (number, to) = (outbound.number, outbound.to.clone());
+        let request = fetch_request(self, &outbound);
         let timeout = Duration::from_millis(u64::from(MAX_WAIT_MS.unsigned_abs())) + TIMEOUT_MARGIN;
         let timeout = timeout.max(self.request_timeout());
         let latest = self.cache.image().metadata_version().request_version::<FetchRequest>();
         let version = if is_voter { latest } else { OBSERVER_VERSION };
         let on_response = move |quorum: &Self, result: Result<FetchResponse, CallError>| {
-            quorum.record_contact(order.to, result.as_ref().map(error_code));
+            quorum.record_contact(outbound.to, result.as_ref().map(error_code));
             let result = match result {
                 Ok(response) => Reply::Fetch(Box::new(response)),
                 Err(CallError::Refused(_) | CallError::Disconnected(_)) => {
@@ -94,7 +96,7 @@ impl MetadataQuorum {
     pub(crate) fn run_follow(&self, followed: Followed) {
         let Followed { number, result } = followed;
         let now = self.runtime.now();
-        let mut todo = Todo::default();
+        let mut effects = Effects::default();
         let done = {
             let _step = self.step_lock.lock();
             match result {
@@ -109,9 +111,9 @@ impl MetadataQuorum {
                     Ok(())
                 }
                 Reply::Snapshot(id, bytes) => {
-                    self.install_snapshot(number, id, &bytes, now, &mut todo)
+                    self.install_snapshot(number, id, &bytes, now, &mut effects)
                 }
-                Reply::Fetch(response) => self.on_fetched(number, &response, now, &mut todo),
+                Reply::Fetch(response) => self.on_fetched(number, &response, now, &mut effects),
             }
         };
         if let Err(error) = done {
@@ -126,7 +128,7 @@ impl MetadataQuorum {
                 self.directory.take_offline(&error.to_string());
             }
         }
-        self.finish(todo);
+        self.finish(effects);
     }
 
     fn on_fetched(
@@ -134,26 +136,28 @@ impl MetadataQuorum {
         number: u64,
         response: &FetchResponse,
         now: Now,
-        todo: &mut Todo,
+        effects: &mut Effects,
     ) -> Result<(), QuorumError> {
         let (fetched, records) = parse_fetch_response(response);
         let mut state = self.state.lock();
         let (actions, follow) = state.raft.fetched(number, &fetched, now);
-        if follow != Follow::Ignore && fetched.high_watermark > state.committed_end() {
+        if follow != FetchAction::Ignore && fetched.high_watermark > state.committed_end() {
             state.writes.leader_is_ahead(now.monotonic);
         }
-        self.execute(state, actions, now, todo)?;
+        self.execute(state, actions, now, effects)?;
         let mut state = self.state.lock();
         match follow {
-            Follow::Ignore => Ok(()),
-            Follow::Append => state.append_fetched(&records, fetched.high_watermark, now, todo),
-            Follow::Truncate(epoch, end) => {
+            FetchAction::Ignore => Ok(()),
+            FetchAction::Append => {
+                state.append_fetched(&records, fetched.high_watermark, now, effects)
+            }
+            FetchAction::Truncate(epoch, end) => {
                 let (_, local_end) = state.log.end_offset_for_epoch(epoch);
                 let end = if local_end < Offset::ZERO { end } else { end.min(local_end) };
                 self.divergence.check_truncation(end, state.committed_end())?;
-                state.truncate(end, todo)
+                state.truncate(end, effects)
             }
-            Follow::Load(id) => {
+            FetchAction::Load(id) => {
                 self.divergence.check_truncation(id.end, state.committed_end())?;
                 let Some((from, epoch)) = state.raft.leader_address() else {
                     state.raft.fetch_failed(number, FetchFailure::Other, now);
@@ -177,7 +181,7 @@ impl MetadataQuorum {
         id: SnapshotKey,
         bytes: &[u8],
         now: Now,
-        todo: &mut Todo,
+        effects: &mut Effects,
     ) -> Result<(), QuorumError> {
         if !self.state.lock().raft.snapshot_progressed(number, now) {
             return Ok(());
@@ -201,7 +205,7 @@ impl MetadataQuorum {
         state.flush_through = Offset::ZERO;
         state.raft.snapshot_loaded(id, snapshot.voters, now);
         state.committed.image = Some(snapshot.image);
-        state.publish_soon(todo);
+        state.publish_soon(effects);
         drop(state);
         truncated?;
         snapshot::remove_older(&*self.disk, &self.dir, id)
@@ -226,7 +230,7 @@ impl State {
         records: &[u8],
         high_watermark: Offset,
         now: Now,
-        todo: &mut Todo,
+        effects: &mut Effects,
     ) -> Result<(), QuorumError> {
         let before = self.log.log_end_offset();
         if !records.is_empty() {
@@ -244,13 +248,13 @@ impl State {
         let epoch = self.log.latest_epoch().unwrap_or(LeaderEpoch(0));
         let actions = self.raft.followed((end, epoch, records.len() as u64), high_watermark, now);
         for action in actions {
-            self.apply(action, now, todo);
+            self.apply(action, now, effects);
         }
         Ok(())
     }
 
     /// Truncates the uncommitted records from `end` on, which diverge from the leader's log.
-    fn truncate(&mut self, end: Offset, todo: &mut Todo) -> Result<(), QuorumError> {
+    fn truncate(&mut self, end: Offset, effects: &mut Effects) -> Result<(), QuorumError> {
         let committed = self.committed_end();
         let truncated = self.log.truncate_to(end);
         if truncated.is_err() && self.log.log_end_offset() > end {
@@ -258,7 +262,7 @@ impl State {
         }
         self.controller.discard();
         self.fail_from(end, ErrorCode::NotController);
-        self.publish_soon(todo);
+        self.publish_soon(effects);
         self.flush_through = self.flush_through.min(end);
         // An empty log continues from the snapshot's epoch.
         let snapshot = self.controller.image().provenance().epoch.max(LeaderEpoch(0));
@@ -279,14 +283,14 @@ impl State {
     }
 }
 
-fn fetch_request(quorum: &MetadataQuorum, order: &FetchOrder) -> FetchRequest {
+fn fetch_request(quorum: &MetadataQuorum, outbound: &OutboundFetch) -> FetchRequest {
     let partition = FetchPartition {
         partition: 0,
-        current_leader_epoch: order.epoch.0,
-        fetch_offset: order.offset.0,
-        last_fetched_epoch: order.last_epoch.0,
+        current_leader_epoch: outbound.epoch.0,
+        fetch_offset: outbound.offset.0,
+        last_fetched_epoch: outbound.last_epoch.0,
         replica_directory_id: quorum.directory.id,
-        high_watermark: order.high_watermark.0,
+        high_watermark: outbound.high_watermark.0,
         ..FetchPartition::default()
     };
     FetchRequest {
@@ -331,11 +335,11 @@ fn parse_fetch_response(response: &FetchResponse) -> (Fetched, Bytes) {
     let (snapshot, diverging) = (&data.snapshot_id, &data.diverging_epoch);
     let place = if snapshot.end_offset >= 0 {
         let (end, epoch) = (Offset(snapshot.end_offset), LeaderEpoch(snapshot.epoch));
-        FetchPlace::Snapshot(SnapshotKey { end, epoch })
+        FetchValidation::Snapshot(SnapshotKey { end, epoch })
     } else if diverging.epoch >= 0 {
-        FetchPlace::Diverging(LeaderEpoch(diverging.epoch), Offset(diverging.end_offset))
+        FetchValidation::Diverging(LeaderEpoch(diverging.epoch), Offset(diverging.end_offset))
     } else {
-        FetchPlace::Here
+        FetchValidation::Here
     };
     let records = data.records.as_ref().and_then(Records::as_bytes).cloned().unwrap_or_default();
     let fetched = Fetched {

@@ -1,4 +1,5 @@
-//! The leader's side of the quorum: serves Fetch and FetchSnapshot, and changes the voter set.
+//! The leader's side of the quorum: serves Fetch and FetchSnapshot, and changes the voter set, like
+//! the corresponding handlers of Kafka's `KafkaRaftClient`.
 
 use std::sync::Arc;
 
@@ -6,11 +7,11 @@ use bytes::Bytes;
 use ottla_metadata::Response;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now, Offset};
-use ottla_raft::{Endpoint, FetchPlace, LogFacts, ReplicaKey, SnapshotKey, VoterChange};
+use ottla_raft::{Endpoint, FetchValidation, LogFacts, ReplicaKey, SnapshotKey, VoterChange};
 use ottla_runtime::wait::{Promise, Waiter};
 use ottla_storage::{LogSlice, OpenMode, ReadError};
 
-use super::drive::Todo;
+use super::drive::Effects;
 use super::{CommandResult, MetadataQuorum, PendingBatch, QuorumError, QuorumJob, State, snapshot};
 
 /// The stage that a voter change must reach before its request gets a response.
@@ -53,7 +54,7 @@ pub enum LogFound {
     /// The batches at the fetch offset; `None` if there are none yet.
     Records(Option<LogSlice>),
     /// The fetcher must truncate its log or fetch a snapshot.
-    Elsewhere(FetchPlace),
+    Elsewhere(FetchValidation),
 }
 
 /// The result of a fetch, with the log's offsets at that time.
@@ -98,19 +99,19 @@ impl MetadataQuorum {
     ///
     /// A `waiter` is woken when the result may have changed.
     pub fn read_log(&self, fetch: &LogFetch, now: Now, waiter: Option<&Arc<Waiter>>) -> LogRead {
-        let mut todo = Todo::default();
+        let mut effects = Effects::default();
         let read = {
             let mut state = self.state.lock();
             if let Some(waiter) = waiter {
                 state.delayed_fetches.register(waiter);
             }
             let position = state.validate_fetch(fetch);
-            if position == Ok(FetchPlace::Here) {
+            if position == Ok(FetchValidation::Here) {
                 // The fetcher's log is a prefix of this one, so its fetch offset counts as replicated.
                 for action in state.raft.observe(fetch.replica, fetch.offset, now) {
-                    state.apply(action, now, &mut todo);
+                    state.apply(action, now, &mut effects);
                 }
-                state.catch_up_waiters.take_into(&mut todo.wakes);
+                state.catch_up_waiters.take_into(&mut effects.wakes);
             }
             LogRead {
                 high_watermark: state.raft.high_watermark().unwrap_or(Offset::NONE),
@@ -118,8 +119,8 @@ impl MetadataQuorum {
                 found: position.and_then(|position| state.read(fetch, position)),
             }
         };
-        if todo.has_work() {
-            self.finish(todo);
+        if effects.has_work() {
+            self.finish(effects);
         }
         self.run_jobs_if_standalone(now);
         read
@@ -172,7 +173,7 @@ impl MetadataQuorum {
     ///
     /// # Errors
     /// This node is not the leader, or its epoch differs.
-    pub fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ottla_raft::Refusal> {
+    pub fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ottla_raft::Rejection> {
         self.state.lock().raft.check_leader(epoch)
     }
 
@@ -205,12 +206,12 @@ impl MetadataQuorum {
         until: Until,
         promise: &Arc<Promise<CommandResult>>,
     ) {
-        let mut todo = Todo::default();
-        let changed = self.write_voters(self.runtime.now(), change, until, promise, &mut todo);
+        let mut effects = Effects::default();
+        let changed = self.write_voters(self.runtime.now(), change, until, promise, &mut effects);
         if let Err(error) = changed {
             promise.complete(Err(error.unwrap_or_else(|error| self.on_write_error(&error))));
         }
-        self.finish(todo);
+        self.finish(effects);
     }
 
     fn write_voters(
@@ -219,7 +220,7 @@ impl MetadataQuorum {
         change: VoterChange,
         until: Until,
         promise: &Arc<Promise<CommandResult>>,
-        todo: &mut Todo,
+        effects: &mut Effects,
     ) -> Result<(), Result<ErrorCode, QuorumError>> {
         let _step = self.step_lock.lock();
         let mut state = self.state.lock();
@@ -227,12 +228,12 @@ impl MetadataQuorum {
             tracing::warn!("failed to change the voters of the metadata quorum: {error}");
             Ok(ErrorCode::from(&error))
         })?;
-        self.execute(state, Vec::new(), now, todo).map_err(Err)?;
+        self.execute(state, Vec::new(), now, effects).map_err(Err)?;
         let mut state = self.state.lock();
         match until {
             Until::Written => {
                 state.committed.responses.push((Arc::clone(promise), Ok(Response::Done)));
-                state.publish_soon(todo);
+                state.publish_soon(effects);
             }
             Until::Committed => {
                 let at = state.controller.speculative().provenance();
@@ -240,14 +241,14 @@ impl MetadataQuorum {
                 state.pending.push_back(PendingBatch { at, appended: now.monotonic, responses });
             }
         }
-        state.delayed_fetches.take_into(&mut todo.wakes);
+        state.delayed_fetches.take_into(&mut effects.wakes);
         Ok(())
     }
 }
 
 impl State {
     /// Validates the fetch offset and epoch: the fetcher may continue, must truncate, or needs a snapshot.
-    fn validate_fetch(&self, fetch: &LogFetch) -> Result<FetchPlace, ErrorCode> {
+    fn validate_fetch(&self, fetch: &LogFetch) -> Result<FetchValidation, ErrorCode> {
         self.raft.check_leader(fetch.leader_epoch)?;
         let end_of_epoch = match self.log.end_offset_for_epoch(fetch.last_epoch) {
             // The epoch is unknown: the fetcher is ahead, or the log is empty.
@@ -262,11 +263,11 @@ impl State {
             latest: self.snapshots.last().copied(),
             end_of_epoch,
         };
-        Ok(FetchPlace::of(fetch.offset, fetch.last_epoch, &facts))
+        Ok(FetchValidation::of(fetch.offset, fetch.last_epoch, &facts))
     }
 
-    fn read(&self, fetch: &LogFetch, position: FetchPlace) -> Result<LogFound, ErrorCode> {
-        if position != FetchPlace::Here {
+    fn read(&self, fetch: &LogFetch, position: FetchValidation) -> Result<LogFound, ErrorCode> {
+        if position != FetchValidation::Here {
             return Ok(LogFound::Elsewhere(position));
         }
         let end = match self.raft.voters().voters().contains(fetch.replica) {

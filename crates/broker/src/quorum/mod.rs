@@ -66,7 +66,7 @@ pub use stats::{QuorumCounters, QuorumStats};
 
 use self::decisions::{Decision, DecisionLog};
 use self::divergence::DivergenceGuard;
-use self::drive::Todo;
+use self::drive::Effects;
 use self::session_clock::SessionClock;
 use self::status::{StateGuard, StateLock};
 use self::write_health::WriteHealth;
@@ -256,8 +256,8 @@ impl MetadataQuorum {
         promise: &Arc<Promise<CommandResult>>,
         now: Now,
     ) -> bool {
-        let mut todo = Todo::default();
-        if let Err(error) = state.append(outcome, promise, now, &mut todo) {
+        let mut effects = Effects::default();
+        if let Err(error) = state.append(outcome, promise, now, &mut effects) {
             state.backoff_until = now.monotonic.plus(WRITE_BACKOFF);
             drop(state);
             promise.complete(Err(self.on_write_error(&error)));
@@ -265,11 +265,11 @@ impl MetadataQuorum {
         }
         state.needs_activation = false;
         if !state.raft.is_alone() {
-            state.delayed_fetches.take_into(&mut todo.wakes);
+            state.delayed_fetches.take_into(&mut effects.wakes);
         }
         drop(state);
-        todo.wakes.deliver();
-        if todo.flush {
+        effects.wakes.deliver();
+        if effects.flush {
             self.runtime.submit(QuorumJob::FlushMetadata);
         }
         true
@@ -288,7 +288,7 @@ impl MetadataQuorum {
 
     /// Whether this node has lost twelve elections in a row, which takes about three seconds.
     fn lacks_leader(&self) -> bool {
-        self.state.status().defeats >= 12
+        self.state.status().lost_elections >= 12
     }
 
     /// Whether this node is the active controller, or about to be.
@@ -317,21 +317,21 @@ impl MetadataQuorum {
 
     /// Resigns if this node leads and another voter can take over. Returns whether it did.
     fn try_resign(&self, reason: &dyn std::fmt::Display) -> bool {
-        let (mut todo, now) = (Todo::default(), self.runtime.now());
+        let (mut effects, now) = (Effects::default(), self.runtime.now());
         let mut state = self.state.lock();
         let actions = state.raft.cannot_write(now);
         if actions.is_empty() {
             return false;
         }
         for action in actions {
-            state.apply(action, now, &mut todo);
+            state.apply(action, now, &mut effects);
         }
         drop(state);
         tracing::warn!(
             "resigning as the active controller: {reason}; check the disk of {}",
             self.dir.display()
         );
-        self.finish(todo);
+        self.finish(effects);
         true
     }
 
@@ -352,13 +352,13 @@ impl MetadataQuorum {
             return ErrorCode::RequestTimedOut;
         }
         self.directory.take_offline(&error.to_string());
-        let (mut todo, now) = (Todo::default(), self.runtime.now());
+        let (mut effects, now) = (Effects::default(), self.runtime.now());
         let mut state = self.state.lock();
         for action in state.raft.step(Input::LogFailed, now).unwrap_or_default() {
-            state.apply(action, now, &mut todo);
+            state.apply(action, now, &mut effects);
         }
         drop(state);
-        self.finish(todo);
+        self.finish(effects);
         ErrorCode::KafkaStorageError
     }
 }
@@ -410,7 +410,8 @@ struct State {
     writes: WriteHealth,
     counters: QuorumCounters,
     sessions: SessionClock,
-    /// The same measurement at the finer resolution that fast failover needs.
+    /// Measures the controller's unresponsive time like `sessions`, at the finer resolution that
+    /// fast failover needs.
     silences: SessionClock,
     /// Whether [`Command::Activate`] has yet to run. Until it does, other commands are rejected: their
     /// records could land in a metadata transaction that the previous leader left open.
@@ -475,7 +476,7 @@ impl State {
         outcome: Outcome,
         promise: &Arc<Promise<CommandResult>>,
         now: Now,
-        todo: &mut Todo,
+        effects: &mut Effects,
     ) -> Result<(), QuorumError> {
         let epoch = self.raft.active_epoch().unwrap_or(LeaderEpoch::NONE);
         let position = BatchPlace { base: self.raft.log_end(), epoch, timestamp: now.wall };
@@ -486,7 +487,7 @@ impl State {
             records = in_transaction(records);
             batches = encode(&records).map_err(QuorumError::encode)?;
         }
-        self.write(&batches, epoch, now, todo)?;
+        self.write(&batches, epoch, now, effects)?;
         let mut records = records.into_iter().map(|versioned| versioned.record);
         for batch in batches {
             let records: Vec<_> = records.by_ref().take(batch.count as usize).collect();
@@ -509,10 +510,10 @@ impl State {
         batches: &[EncodedBatch],
         epoch: LeaderEpoch,
         now: Now,
-        todo: &mut Todo,
+        effects: &mut Effects,
     ) -> Result<(), QuorumError> {
         let before = self.log.log_end_offset();
-        let written = self.write_in_order(batches, epoch, now, todo);
+        let written = self.write_in_order(batches, epoch, now, effects);
         if written.is_err() && self.log.log_end_offset() > before {
             self.log.truncate_to(before).map_err(QuorumError::NotTakenBack)?;
         }
@@ -524,7 +525,7 @@ impl State {
         batches: &[EncodedBatch],
         epoch: LeaderEpoch,
         now: Now,
-        todo: &mut Todo,
+        effects: &mut Effects,
     ) -> Result<(), QuorumError> {
         // Append to the log before telling Raft, so that Raft never counts a batch that failed to write.
         for batch in batches {
@@ -541,7 +542,7 @@ impl State {
         };
         self.counters.appended_records += u64::from(append.records);
         for action in self.raft.step(Input::Append(append), now)? {
-            self.apply(action, now, todo);
+            self.apply(action, now, effects);
         }
         Ok(())
     }

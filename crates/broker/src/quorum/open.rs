@@ -1,4 +1,5 @@
-//! Recovers the quorum from its snapshot and log, and elects this node if it is the only voter.
+//! Recovers the quorum from its snapshot and log, like Kafka's `KafkaMetadataLog`, and elects this
+//! node if it is the only voter.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -21,7 +22,7 @@ use ottla_runtime::{MetadataCache, Scheduler};
 use ottla_storage::{Disk, Log, LogConfig, LogDisk, OpenFiles, OpenLog};
 use parking_lot::Mutex;
 
-use super::drive::Todo;
+use super::drive::Effects;
 use super::{
     Committed, DecisionLog, DivergenceGuard, MetadataQuorum, QuorumError, QuorumJob, SessionClock,
     State, StateLock, WriteHealth, divergence, snapshot, state_file,
@@ -140,10 +141,10 @@ impl MetadataQuorum {
     /// Starts Raft and runs the resulting flushes on this thread: no request can be served before they
     /// finish.
     fn start(&self, now: Now) -> Result<(), QuorumError> {
-        let mut todo = Todo::default();
-        self.step(Input::Start, now, &mut todo)?;
-        while todo.flush {
-            todo = Todo::default();
+        let mut effects = Effects::default();
+        self.step(Input::Start, now, &mut effects)?;
+        while effects.flush {
+            effects = Effects::default();
             let work = self.state.lock().log.flush_work()?;
             work.run().map_err(|error| QuorumError::io("sync", &self.dir, error))?;
             let end = work.covers.end_offset;
@@ -152,7 +153,7 @@ impl MetadataQuorum {
                 state.log.flushed(work.covers, now);
                 state.flushing = false;
             }
-            self.step(Input::Flushed { end }, now, &mut todo)?;
+            self.step(Input::Flushed { end }, now, &mut effects)?;
         }
         // The broker starts from the committed image, so there is nothing to publish.
         let mut state = self.state.lock();

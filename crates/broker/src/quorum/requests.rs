@@ -1,4 +1,5 @@
-//! Requests between controllers: Vote, BeginQuorumEpoch, EndQuorumEpoch and voter changes (KIP-853).
+//! Requests between controllers: Vote, BeginQuorumEpoch, EndQuorumEpoch and voter changes
+//! (KIP-853). Corresponds to Kafka's `RequestManager` and `RaftUtil`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,8 +14,8 @@ use ottla_protocol::messages::{
     update_raft_voter_request as update, vote_request as vote,
 };
 use ottla_raft::{
-    Address, Answer, Ask, Claim, EndOfEpoch, Endpoint, Input, Order, Refusal, ReplicaKey, Said,
-    VoteAnswer, Voter,
+    Address, Answer, Claim, EndOfEpoch, Endpoint, Input, OutboundRequest, RaftRequest, Rejection,
+    ReplicaKey, Said, VoteResult, Voter,
 };
 use ottla_rpc::{CallError, Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
@@ -59,24 +60,24 @@ impl InFlight {
 
 impl MetadataQuorum {
     /// Handles a Vote request in a job, because the epoch and the vote must be durable before the response.
-    pub(crate) fn vote(&self, request: ottla_raft::VoteRequest) -> Arc<Promise<VoteAnswer>> {
+    pub(crate) fn vote(&self, request: ottla_raft::VoteRequest) -> Arc<Promise<VoteResult>> {
         let promise = Promise::new();
         let requester = Requester::Candidate(Arc::clone(&promise));
         self.runtime.submit(QuorumJob::StepQuorum(Step::raft(Input::Vote(request), requester)));
         promise
     }
 
-    /// Handles BeginQuorumEpoch: follows the sender if its claim to lead is valid.
-    pub(crate) fn begin_epoch(&self, claim: Claim) -> Arc<Promise<Result<(), Refusal>>> {
-        self.submit_leader_input(Input::Claim(claim))
+    /// Handles BeginQuorumEpoch: follows the sender if the request is valid.
+    pub(crate) fn begin_epoch(&self, begin: Claim) -> Arc<Promise<Result<(), Rejection>>> {
+        self.submit_leader_input(Input::Claim(begin))
     }
 
     /// Handles EndQuorumEpoch: the leader has resigned.
-    pub(crate) fn end_epoch(&self, end: EndOfEpoch) -> Arc<Promise<Result<(), Refusal>>> {
+    pub(crate) fn end_epoch(&self, end: EndOfEpoch) -> Arc<Promise<Result<(), Rejection>>> {
         self.submit_leader_input(Input::EndOfEpoch(end))
     }
 
-    fn submit_leader_input(&self, input: Input) -> Arc<Promise<Result<(), Refusal>>> {
+    fn submit_leader_input(&self, input: Input) -> Arc<Promise<Result<(), Rejection>>> {
         let promise = Promise::new();
         let requester = Requester::Leader(Arc::clone(&promise));
         self.runtime.submit(QuorumJob::StepQuorum(Step::raft(input, requester)));
@@ -85,9 +86,10 @@ impl MetadataQuorum {
 
     /// Sends a request for Raft. The request fails immediately if too many are in flight to that voter, or if
     /// it repeats a BeginQuorumEpoch that is in flight.
-    pub(super) fn send_order(&self, order: Order) {
-        let Order { number, to, address, ask: request } = order;
-        let begin_epoch = if let Ask::Begin(epoch, _) = &request { Some(*epoch) } else { None };
+    pub(super) fn send_raft_request(&self, outbound: OutboundRequest) {
+        let OutboundRequest { number, to, address, ask: request } = outbound;
+        let begin_epoch =
+            if let RaftRequest::Begin(epoch, _) = &request { Some(*epoch) } else { None };
         let sent = Sent { number, to: to.id, address, begin_epoch };
         let Some(sent) = self.in_flight.lock().admit(sent) else {
             let failed = Answer { number, from: to.id, said: None };
@@ -96,34 +98,34 @@ impl MetadataQuorum {
         let build =
             RequestBuilder { node_id: self.cache.node_id(), cluster_id: self.cache.cluster_id() };
         match request {
-            Ask::Vote(ballot) => {
+            RaftRequest::Vote(ballot) => {
                 let request = build.vote(to, &ballot);
                 match ballot.pre_vote {
                     true => self.send_pre_vote(sent, &request, ballot.epoch),
                     false => self.send_to_voter(sent, &request, |response| parse_vote(&response)),
                 }
             }
-            Ask::Begin(epoch, endpoints) => {
+            RaftRequest::Begin(epoch, endpoints) => {
                 self.send_to_voter(sent, &build.begin(to, epoch, &endpoints), |response| {
                     let partition = response.topics.first()?.partitions.first()?;
                     Some(voter_response(partition.leader_id, partition.leader_epoch))
                 });
             }
-            Ask::End(epoch, successors) => {
+            RaftRequest::End(epoch, successors) => {
                 self.send_to_voter(sent, &build.end(epoch, &successors), |response| {
                     let partition = response.topics.first()?.partitions.first()?;
                     Some(voter_response(partition.leader_id, partition.leader_epoch))
                 });
             }
-            Ask::Update(epoch, voter) => {
+            RaftRequest::Update(epoch, voter) => {
                 self.send_to_voter(sent, &build.update(epoch, &voter), |_| None);
             }
-            Ask::Add(voter) => {
+            RaftRequest::Add(voter) => {
                 let timeout_ms =
                     self.cache.config().get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
                 self.send_to_voter(sent, &build.add(&voter, timeout_ms), |_| None);
             }
-            Ask::Remove(voter) => self.send_to_voter(sent, &build.remove(voter), |_| None),
+            RaftRequest::Remove(voter) => self.send_to_voter(sent, &build.remove(voter), |_| None),
         }
     }
 

@@ -11,7 +11,7 @@ use ottla_storage::dirs::{QUORUM_STATE, files};
 
 use super::QuorumError;
 
-/// Kafka ignores this file.
+/// The name of the backup of `quorum-state`. Kafka ignores this file.
 const BACKUP: &str = "quorum-state.backup";
 
 /// Reads the state with which the node starts. `voter` is this node, if it may have voted.

@@ -18,7 +18,7 @@ pub struct QuorumCounters {
     pub commit_us: u64,
 }
 
-/// This node's part in the metadata quorum.
+/// This node's Raft state and counters, for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuorumStats {
@@ -28,7 +28,7 @@ pub struct QuorumStats {
     pub vote: Option<BrokerId>,
     /// The log end offset of the metadata log.
     pub log_end: Offset,
-    /// The counters.
+    /// The append, fetch and commit counters since startup.
     pub counters: QuorumCounters,
 }
 

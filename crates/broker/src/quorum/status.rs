@@ -16,7 +16,7 @@ pub(super) struct Status {
     pub(super) is_leading: bool,
     pub(super) has_caught_up: bool,
     pub(super) kraft_version: i16,
-    pub(super) defeats: u32,
+    pub(super) lost_elections: u32,
     pub(super) leader_address: Option<(Address, LeaderEpoch)>,
     pub(super) write_failing_since: Option<Monotonic>,
 }
@@ -43,7 +43,7 @@ impl Status {
             is_leading: raft.active_epoch().is_some(),
             has_caught_up: raft.high_watermark().is_some_and(|end| state.committed_end() >= end),
             kraft_version: raft.voters().kraft_version(),
-            defeats: raft.defeats(),
+            lost_elections: raft.defeats(),
             leader_address: raft.leader_address(),
             write_failing_since: state.writes.failing_since(),
         }

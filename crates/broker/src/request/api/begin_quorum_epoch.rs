@@ -34,7 +34,7 @@ impl Handler for BeginQuorumEpoch {
         let endpoints = request.leader_endpoints.iter();
         let mut endpoints =
             endpoints.filter(|endpoint| names.iter().any(|name| **name == *endpoint.name));
-        let claim = Claim {
+        let begin = Claim {
             leader: BrokerId(partition.leader_id),
             epoch: LeaderEpoch(partition.leader_epoch),
             address: endpoints
@@ -42,7 +42,7 @@ impl Handler for BeginQuorumEpoch {
                 .map(|endpoint| Address { host: endpoint.host.to_string(), port: endpoint.port }),
             meant: (voter.0 >= 0).then_some(ReplicaKey { id: voter, directory_id }),
         };
-        let promise = ctx.quorum.begin_epoch(claim);
+        let promise = ctx.quorum.begin_epoch(begin);
         raft::when_decided(ctx, promise, |ctx, checked| response(ctx, raft::checked(checked)))
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
-use ottla_raft::Refusal;
+use ottla_raft::Rejection;
 use ottla_runtime::wait::Promise;
 
 use super::{Reply, forward, wait_until};
@@ -25,7 +25,7 @@ pub(super) fn leader(ctx: &Context<'_>) -> QuorumLeader {
 }
 
 /// Converts the result of BeginQuorumEpoch or EndQuorumEpoch to an error code; `None` means a timeout.
-pub(super) fn checked(checked: Option<Result<(), Refusal>>) -> ErrorCode {
+pub(super) fn checked(checked: Option<Result<(), Rejection>>) -> ErrorCode {
     let checked = checked.map(|checked| checked.err().map_or(ErrorCode::None, ErrorCode::from));
     checked.unwrap_or(ErrorCode::RequestTimedOut)
 }

@@ -9,7 +9,7 @@ use ottla_protocol::messages::fetch_response::{
 };
 use ottla_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_protocol::{ErrorCode, Records, Uuid};
-use ottla_raft::{FetchPlace, ReplicaKey};
+use ottla_raft::{FetchValidation, ReplicaKey};
 
 use super::{Reply, error_response, raft, wait_until};
 use crate::quorum::{LogFetch, LogFound, LogRead};
@@ -123,14 +123,14 @@ fn build_response(ctx: &Context<'_>, read: LogRead) -> FetchResponse {
     }
 }
 
-fn set_position(data: &mut PartitionData, position: FetchPlace) {
+fn set_position(data: &mut PartitionData, position: FetchValidation) {
     match position {
-        FetchPlace::Here => {}
-        FetchPlace::Diverging(epoch, end) => {
+        FetchValidation::Here => {}
+        FetchValidation::Diverging(epoch, end) => {
             data.diverging_epoch =
                 EpochEndOffset { epoch: epoch.0, end_offset: end.0, ..EpochEndOffset::default() };
         }
-        FetchPlace::Snapshot(snapshot) => {
+        FetchValidation::Snapshot(snapshot) => {
             data.snapshot_id = SnapshotId {
                 end_offset: snapshot.end.0,
                 epoch: snapshot.epoch.0,

@@ -4,7 +4,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::vote_response::{NodeEndpoint, PartitionData, TopicData};
 use ottla_protocol::messages::{VoteRequest, VoteResponse, vote_request as request};
-use ottla_raft::{ReplicaKey, VoteAnswer};
+use ottla_raft::{ReplicaKey, VoteResult};
 
 use super::{Handler, Operation, Reply, Rule, error_response, raft};
 use crate::request::context::Context;
@@ -56,7 +56,7 @@ fn to_vote_request(voter_id: i32, partition: &request::PartitionData) -> ottla_r
     }
 }
 
-fn response(ctx: &Context<'_>, result: &VoteAnswer) -> VoteResponse {
+fn response(ctx: &Context<'_>, result: &VoteResult) -> VoteResponse {
     let leader = raft::leader(ctx);
     // Include the endpoint only if the leader in the vote result is still the current leader.
     let endpoint = leader.endpoint.filter(|_| result.leader == Some(leader.id));
