@@ -6,7 +6,8 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 
 use crate::control::ControlRecord;
 use crate::message::{
-    Answer, Claim, EndOfEpoch, OutboundRequest, Rejection, VoteRequest, VoteResult,
+    BeginEpochRequest, EndEpochRequest, OutboundRequest, Rejection, RequestOutcome, VoteRequest,
+    VoteResult,
 };
 use crate::quorum_state::QuorumState;
 use crate::voters::VoterSet;
@@ -106,11 +107,11 @@ pub enum Input {
     /// A Vote request arrived. The step returns the response as [`Action::Vote`].
     Vote(VoteRequest),
     /// A BeginQuorumEpoch request arrived. The step returns the result as [`Action::Checked`].
-    Claim(Claim),
+    Claim(BeginEpochRequest),
     /// An EndQuorumEpoch request arrived. The step returns the result as [`Action::Checked`].
-    EndOfEpoch(EndOfEpoch),
+    EndOfEpoch(EndEpochRequest),
     /// An [`OutboundRequest`] received a response or failed.
-    Answered(Answer),
+    Answered(RequestOutcome),
     /// Checks the election, check-quorum and snapshot timers.
     Tick,
     /// Begins a graceful shutdown: a leader sends EndQuorumEpoch, and the node stops voting and

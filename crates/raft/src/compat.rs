@@ -3,6 +3,8 @@
 
 pub use crate::follower::{FetchAction as Follow, OutboundFetch as FetchOrder};
 pub use crate::message::{
-    OutboundRequest as Order, RaftRequest as Ask, Rejection as Refusal, VoteResult as VoteAnswer,
+    BeginEpochRequest as Claim, EndEpochRequest as EndOfEpoch, OutboundRequest as Order,
+    RaftRequest as Ask, RaftResponse as Said, Rejection as Refusal, RequestOutcome as Answer,
+    VoteResult as VoteAnswer,
 };
 pub use crate::progress::FetchValidation as FetchPlace;

@@ -12,7 +12,8 @@ use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now};
 
 use crate::action::{Action, ResignReason};
 use crate::message::{
-    Answer, Claim, EndOfEpoch, RaftRequest, Rejection, Said, VoteRequest, VoteResult,
+    BeginEpochRequest, EndEpochRequest, RaftRequest, RaftResponse, Rejection, RequestOutcome,
+    VoteRequest, VoteResult,
 };
 use crate::node::{Quorum, Role};
 use crate::quorum_state::QuorumState;
@@ -151,11 +152,16 @@ impl Quorum {
     }
 
     /// Handles the response to a request to another voter, or the failure of that request.
-    pub(crate) fn handle_response(&mut self, outcome: Answer, now: Now, out: &mut Vec<Action>) {
+    pub(crate) fn handle_response(
+        &mut self,
+        outcome: RequestOutcome,
+        now: Now,
+        out: &mut Vec<Action>,
+    ) {
         if matches!(self.role, Role::Stopped) {
             return;
         }
-        let Answer { number, from, said: response } = outcome;
+        let RequestOutcome { number, from, said: response } = outcome;
         let Some(response) = response else {
             return self.record_vote(number, from, false, now, out);
         };
@@ -188,7 +194,7 @@ impl Quorum {
     }
 
     /// Becomes a follower of the leader named in a response, if there is one.
-    fn follow_reported_leader(&mut self, response: &Said, now: Now) {
+    fn follow_reported_leader(&mut self, response: &RaftResponse, now: Now) {
         match response.leader.filter(|leader| *leader != self.config.replica.id) {
             Some(leader) if !self.is_leading() => {
                 self.lost_elections = self.lost_elections.saturating_add(1).min(1000);
@@ -355,7 +361,7 @@ impl Quorum {
     /// Handles a BeginQuorumEpoch request: follows the sender if the request is valid.
     pub(crate) fn handle_begin_epoch(
         &mut self,
-        request: &Claim,
+        request: &BeginEpochRequest,
         now: Now,
         out: &mut Vec<Action>,
     ) -> Result<(), Rejection> {
@@ -375,7 +381,11 @@ impl Quorum {
 
     /// Handles an EndQuorumEpoch request. The first preferred successor starts an election
     /// immediately, and the other voters after a delay.
-    pub(crate) fn handle_end_epoch(&mut self, end: &EndOfEpoch, now: Now) -> Result<(), Rejection> {
+    pub(crate) fn handle_end_epoch(
+        &mut self,
+        end: &EndEpochRequest,
+        now: Now,
+    ) -> Result<(), Rejection> {
         self.validate_epoch_request(end.leader, end.epoch, None)?;
         let is_followed = end.epoch == self.state.epoch
             && matches!(self.role, Role::Follower)

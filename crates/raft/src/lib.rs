@@ -63,8 +63,8 @@ pub use election::EPOCH_MAX;
 pub use follower::{FetchAction, FetchFailure, Fetched, OutboundFetch};
 pub use membership::{VoterChange, VoterChangeError};
 pub use message::{
-    Address, Answer, Claim, EndOfEpoch, OutboundRequest, RaftRequest, Rejection, Said, VoteRequest,
-    VoteResult,
+    Address, BeginEpochRequest, EndEpochRequest, OutboundRequest, RaftRequest, RaftResponse,
+    Rejection, RequestOutcome, VoteRequest, VoteResult,
 };
 pub use node::{Description, Quorum, QuorumConfig, ReplicaDescription, Timing};
 pub use progress::{FetchValidation, LogFacts, OBSERVERS_MAX, SnapshotKey};

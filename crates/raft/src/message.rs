@@ -53,7 +53,7 @@ pub struct VoteResult {
 
 /// A BeginQuorumEpoch request, with which a new leader announces its epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Claim {
+pub struct BeginEpochRequest {
     /// The id of the new leader.
     pub leader: BrokerId,
     /// The epoch that the leader won.
@@ -66,7 +66,7 @@ pub struct Claim {
 
 /// An EndQuorumEpoch request, with which a leader announces its resignation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EndOfEpoch {
+pub struct EndEpochRequest {
     /// The id of the resigning leader.
     pub leader: BrokerId,
     /// The epoch from which the leader resigns.
@@ -78,7 +78,7 @@ pub struct EndOfEpoch {
 /// A request for the driver to send to another voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutboundRequest {
-    /// The sequence number that matches a [`Answer`] to this request.
+    /// The sequence number that matches a [`RequestOutcome`] to this request.
     pub number: u64,
     /// The recipient's node id and directory id.
     pub to: ReplicaKey,
@@ -108,18 +108,18 @@ pub enum RaftRequest {
 
 /// The response to an [`OutboundRequest`], or its failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct RequestOutcome {
     /// The sequence number of the request.
     pub number: u64,
     /// The voter to which the request was sent.
     pub from: BrokerId,
     /// The response; `None` if the request failed or timed out.
-    pub said: Option<Said>,
+    pub said: Option<RaftResponse>,
 }
 
 /// The fields of another voter's response that affect elections.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Said {
+pub struct RaftResponse {
     /// The current leader, if the responder knows it.
     pub leader: Option<BrokerId>,
     /// The leader's address, if the response includes it.

@@ -313,7 +313,7 @@ fn a_sole_voter_rejects_begin_quorum_epoch_from_other_nodes() {
     let mut quorum = leader();
     let mut check = |leader, epoch, meant| {
         let (leader, epoch) = (BrokerId(leader), LeaderEpoch(epoch));
-        let request = Input::Claim(Claim { leader, epoch, address: None, meant });
+        let request = Input::Claim(BeginEpochRequest { leader, epoch, address: None, meant });
         match quorum.step(request, at(3)).unwrap().as_slice() {
             [Action::Checked(checked)] => checked.err(),
             other => panic!("{other:?}"),
@@ -598,7 +598,7 @@ fn the_observer_with_the_oldest_fetch_is_evicted_first() {
 }
 
 fn begin_epoch(leader: i32, epoch: LeaderEpoch) -> Input {
-    Input::Claim(Claim { leader: BrokerId(leader), epoch, address: None, meant: None })
+    Input::Claim(BeginEpochRequest { leader: BrokerId(leader), epoch, address: None, meant: None })
 }
 
 /// Returns one of three voters after a Fetch response from leader 2, and the number of that fetch.
@@ -679,8 +679,8 @@ fn of_two_voters_that_time_out_together_only_the_lower_id_begins_an_epoch() {
         let candidate = ReplicaKey { id: from, ..ME };
         let request = VoteRequest { candidate, pre_vote: true, ..vote(4, 4) };
         quorum.step(Input::Vote(request), at(2001)).unwrap();
-        let said = Some(Said { leader: None, address: None, epoch, granted: true });
-        let granted = Answer { number: number.unwrap(), from, said };
+        let said = Some(RaftResponse { leader: None, address: None, epoch, granted: true });
+        let granted = RequestOutcome { number: number.unwrap(), from, said };
         quorum.step(Input::Answered(granted), at(2002)).unwrap();
         assert_eq!(quorum.leader().1, LeaderEpoch(epoch_after), "against voter {rival}");
     }

@@ -15,10 +15,10 @@ use std::time::Duration;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_raft::{
-    Action, Address, Answer, Append, Claim, ControlRecord, EndOfEpoch, Endpoint, FetchAction,
-    FetchFailure, FetchValidation, Fetched, Input, LogFacts, OutboundFetch, OutboundRequest,
-    Quorum, QuorumConfig, QuorumState, RaftRequest, ReplicaKey, Said, Start, Timing, Voter,
-    VoterChange, VoterSet, VoterSource,
+    Action, Address, Append, BeginEpochRequest, ControlRecord, EndEpochRequest, Endpoint,
+    FetchAction, FetchFailure, FetchValidation, Fetched, Input, LogFacts, OutboundFetch,
+    OutboundRequest, Quorum, QuorumConfig, QuorumState, RaftRequest, RaftResponse, ReplicaKey,
+    RequestOutcome, Start, Timing, Voter, VoterChange, VoterSet, VoterSource,
 };
 use ottla_testkit::Rng;
 
@@ -43,7 +43,7 @@ enum Request {
 #[derive(Debug, Clone)]
 enum Response {
     Fetch(u64, Option<(Fetched, Vec<Record>)>, FetchFailure),
-    Raft(Answer),
+    Raft(RequestOutcome),
 }
 
 #[derive(Debug)]
@@ -322,7 +322,7 @@ impl Cluster {
             Request::Fetch(outbound) => Response::Fetch(outbound.number, None, failure),
             Request::Raft(outbound) => {
                 let from = BrokerId(to as i32);
-                Response::Raft(Answer { number: outbound.number, from, said: None })
+                Response::Raft(RequestOutcome { number: outbound.number, from, said: None })
             }
         };
         self.at(self.now + after, Event::Response(from, incarnation, response));
@@ -335,7 +335,7 @@ impl Cluster {
         }
         let lost = match response {
             Response::Fetch(number, ..) => Response::Fetch(number, None, FetchFailure::Other),
-            Response::Raft(response) => Response::Raft(Answer { said: None, ..response }),
+            Response::Raft(response) => Response::Raft(RequestOutcome { said: None, ..response }),
         };
         self.at(self.now + 2 * SECOND, Event::Response(to, incarnation, lost));
     }
@@ -354,7 +354,8 @@ impl Cluster {
             }
             Request::Raft(outbound) => {
                 let said = self.handle_request(to, from, &outbound);
-                let response = Answer { number: outbound.number, from: BrokerId(to as i32), said };
+                let response =
+                    RequestOutcome { number: outbound.number, from: BrokerId(to as i32), said };
                 self.respond(to, from, incarnation, Response::Raft(response));
             }
         }
@@ -366,17 +367,17 @@ impl Cluster {
         id: usize,
         from: usize,
         outbound: &OutboundRequest,
-    ) -> Option<Said> {
+    ) -> Option<RaftResponse> {
         let from = BrokerId(from as i32);
         let input = match &outbound.ask {
             RaftRequest::Vote(request) => Input::Vote(*request),
-            RaftRequest::Begin(epoch, endpoints) => Input::Claim(Claim {
+            RaftRequest::Begin(epoch, endpoints) => Input::Claim(BeginEpochRequest {
                 leader: from,
                 epoch: *epoch,
                 address: endpoints.first().map(Address::from),
                 meant: Some(outbound.to),
             }),
-            RaftRequest::End(epoch, successors) => Input::EndOfEpoch(EndOfEpoch {
+            RaftRequest::End(epoch, successors) => Input::EndOfEpoch(EndEpochRequest {
                 leader: from,
                 epoch: *epoch,
                 successors: successors.iter().map(|key| key.id).collect(),
@@ -392,7 +393,7 @@ impl Cluster {
         self.poll(id);
         let (leader, epoch) = self.nodes[id].quorum.as_ref()?.leader();
         let (leader, epoch, granted) = response.unwrap_or((leader, epoch, false));
-        Some(Said { leader, address: leader.map(address), epoch, granted })
+        Some(RaftResponse { leader, address: leader.map(address), epoch, granted })
     }
 
     fn complete_fetches(&mut self, id: usize) {
@@ -663,9 +664,14 @@ fn a_stale_rejection_or_a_timeout_counts_as_a_lost_election() {
             _ => None,
         });
         // The rejecting voter still believes that the candidate is the leader.
-        let said =
-            Said { leader: Some(key(0).id), address: None, epoch: LeaderEpoch(0), granted: false };
-        let rejection = Answer { number: number.unwrap(), from: key(1).id, said: Some(said) };
+        let said = RaftResponse {
+            leader: Some(key(0).id),
+            address: None,
+            epoch: LeaderEpoch(0),
+            granted: false,
+        };
+        let rejection =
+            RequestOutcome { number: number.unwrap(), from: key(1).id, said: Some(said) };
         let input = if is_rejected { Input::Answered(rejection) } else { Input::Tick };
         quorum.step(input, at(10 * SECOND)).unwrap();
         assert_eq!(quorum.defeats(), 1, "rejected: {is_rejected}");
@@ -686,10 +692,14 @@ fn only_a_rejection_from_a_voter_that_may_have_records_stops_empty_voters() {
                 _ => None,
             });
             for (number, (from, granted)) in numbers.zip([(1, false), (2, true)]) {
-                let said =
-                    Some(Said { leader: None, address: None, epoch: LeaderEpoch(epoch), granted });
+                let said = Some(RaftResponse {
+                    leader: None,
+                    address: None,
+                    epoch: LeaderEpoch(epoch),
+                    granted,
+                });
                 quorum
-                    .step(Input::Answered(Answer { number, from: key(from).id, said }), now)
+                    .step(Input::Answered(RequestOutcome { number, from: key(from).id, said }), now)
                     .unwrap();
             }
         }

@@ -14,8 +14,8 @@ use ottla_protocol::messages::{
     update_raft_voter_request as update, vote_request as vote,
 };
 use ottla_raft::{
-    Address, Answer, Claim, EndOfEpoch, Endpoint, Input, OutboundRequest, RaftRequest, Rejection,
-    ReplicaKey, Said, VoteResult, Voter,
+    Address, BeginEpochRequest, EndEpochRequest, Endpoint, Input, OutboundRequest, RaftRequest,
+    RaftResponse, Rejection, ReplicaKey, RequestOutcome, VoteResult, Voter,
 };
 use ottla_rpc::{CallError, Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
@@ -68,12 +68,15 @@ impl MetadataQuorum {
     }
 
     /// Handles BeginQuorumEpoch: follows the sender if the request is valid.
-    pub(crate) fn begin_epoch(&self, begin: Claim) -> Arc<Promise<Result<(), Rejection>>> {
+    pub(crate) fn begin_epoch(
+        &self,
+        begin: BeginEpochRequest,
+    ) -> Arc<Promise<Result<(), Rejection>>> {
         self.submit_leader_input(Input::Claim(begin))
     }
 
     /// Handles EndQuorumEpoch: the leader has resigned.
-    pub(crate) fn end_epoch(&self, end: EndOfEpoch) -> Arc<Promise<Result<(), Rejection>>> {
+    pub(crate) fn end_epoch(&self, end: EndEpochRequest) -> Arc<Promise<Result<(), Rejection>>> {
         self.submit_leader_input(Input::EndOfEpoch(end))
     }
 
@@ -92,7 +95,7 @@ impl MetadataQuorum {
             if let RaftRequest::Begin(epoch, _) = &request { Some(*epoch) } else { None };
         let sent = Sent { number, to: to.id, address, begin_epoch };
         let Some(sent) = self.in_flight.lock().admit(sent) else {
-            let failed = Answer { number, from: to.id, said: None };
+            let failed = RequestOutcome { number, from: to.id, said: None };
             return self.runtime.submit(QuorumJob::StepQuorum(Input::Answered(failed).into()));
         };
         let build =
@@ -140,7 +143,7 @@ impl MetadataQuorum {
             let parsed = match response {
                 Ok(response) => parse_vote(&response),
                 Err(CallError::Disconnected(_)) if !has_pre_votes && quorum.lacks_leader() => {
-                    Some(Said { granted: true, ..voter_response(-1, epoch.0) })
+                    Some(RaftResponse { granted: true, ..voter_response(-1, epoch.0) })
                 }
                 Err(_) => None,
             };
@@ -150,8 +153,8 @@ impl MetadataQuorum {
         self.send_request(TrafficClass::Quorum, to, version, request, timeout, on_response);
     }
 
-    fn on_voter_response(&self, sent: &Sent, response: Option<Said>) {
-        let response = Answer { number: sent.number, from: sent.to, said: response };
+    fn on_voter_response(&self, sent: &Sent, response: Option<RaftResponse>) {
+        let response = RequestOutcome { number: sent.number, from: sent.to, said: response };
         self.runtime.submit(QuorumJob::StepQuorum(Input::Answered(response).into()));
     }
 
@@ -164,7 +167,7 @@ impl MetadataQuorum {
         &self,
         sent: Arc<Sent>,
         request: &R,
-        parse: impl FnOnce(R::Response) -> Option<Said> + Send + 'static,
+        parse: impl FnOnce(R::Response) -> Option<RaftResponse> + Send + 'static,
     ) {
         let version = self.cache.image().metadata_version().request_version::<R>();
         let (to, timeout) = (sent.address.clone(), self.request_timeout());
@@ -314,15 +317,15 @@ impl RequestBuilder<'_> {
 }
 
 /// Builds a voter's response that grants no vote and only names the leader. A negative id means no leader.
-fn voter_response(leader_id: i32, epoch: i32) -> Said {
+fn voter_response(leader_id: i32, epoch: i32) -> RaftResponse {
     let leader = (leader_id >= 0).then_some(BrokerId(leader_id));
-    Said { leader, address: None, epoch: LeaderEpoch(epoch), granted: false }
+    RaftResponse { leader, address: None, epoch: LeaderEpoch(epoch), granted: false }
 }
 
-fn parse_vote(response: &VoteResponse) -> Option<Said> {
+fn parse_vote(response: &VoteResponse) -> Option<RaftResponse> {
     let partition = response.topics.first()?.partitions.first()?;
     let (leader, epoch) = (partition.leader_id, partition.leader_epoch);
     let node = response.node_endpoints.iter().find(|node| node.node_id == leader);
     let address = node.map(|node| Address { host: node.host.to_string(), port: node.port });
-    Some(Said { address, granted: partition.vote_granted, ..voter_response(leader, epoch) })
+    Some(RaftResponse { address, granted: partition.vote_granted, ..voter_response(leader, epoch) })
 }

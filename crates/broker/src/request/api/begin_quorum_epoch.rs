@@ -8,7 +8,7 @@ use ottla_protocol::messages::begin_quorum_epoch_response::{
 use ottla_protocol::messages::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, begin_quorum_epoch_request as request,
 };
-use ottla_raft::{Address, Claim, ReplicaKey};
+use ottla_raft::{Address, BeginEpochRequest, ReplicaKey};
 
 use super::{Handler, Operation, Reply, Rule, raft};
 use crate::request::context::Context;
@@ -34,7 +34,7 @@ impl Handler for BeginQuorumEpoch {
         let endpoints = request.leader_endpoints.iter();
         let mut endpoints =
             endpoints.filter(|endpoint| names.iter().any(|name| **name == *endpoint.name));
-        let begin = Claim {
+        let begin = BeginEpochRequest {
             leader: BrokerId(partition.leader_id),
             epoch: LeaderEpoch(partition.leader_epoch),
             address: endpoints

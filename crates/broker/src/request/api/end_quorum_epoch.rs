@@ -6,7 +6,7 @@ use ottla_protocol::messages::end_quorum_epoch_response::{NodeEndpoint, Partitio
 use ottla_protocol::messages::{
     EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_request as request,
 };
-use ottla_raft::EndOfEpoch;
+use ottla_raft::EndEpochRequest;
 
 use super::begin_quorum_epoch::quorum_epoch_helpers;
 use super::{Handler, Operation, Reply, Rule, raft};
@@ -26,7 +26,7 @@ impl Handler for EndQuorumEpoch {
         };
         let candidates = partition.preferred_candidates.iter().map(|key| key.candidate_id);
         let successors = partition.preferred_successors.iter().copied().chain(candidates);
-        let end = EndOfEpoch {
+        let end = EndEpochRequest {
             leader: BrokerId(partition.leader_id),
             epoch: LeaderEpoch(partition.leader_epoch),
             successors: successors.map(BrokerId).collect(),
