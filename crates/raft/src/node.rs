@@ -380,6 +380,15 @@ impl Quorum {
         self.high_watermark
     }
 
+    /// Returns the high watermark for a Fetch response. A new leader reports none until it has
+    /// committed a record of its epoch: a follower may have seen a higher one from the previous
+    /// leader, and Kafka exits if its high watermark decreases.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reported_high_watermark(&self) -> Option<Offset> {
+        self.high_watermark.filter(|_| !self.is_leading() || self.active_epoch().is_some())
+    }
+
     /// Epoch, leader and vote, as last given to [`Action::PersistQuorumState`].
     #[must_use]
     pub fn quorum_state(&self) -> &QuorumState {

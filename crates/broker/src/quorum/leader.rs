@@ -114,7 +114,7 @@ impl MetadataQuorum {
                 state.catch_up_waiters.take_into(&mut effects.wakes);
             }
             LogRead {
-                high_watermark: state.raft.high_watermark().unwrap_or(Offset::NONE),
+                high_watermark: state.raft.reported_high_watermark().unwrap_or(Offset::NONE),
                 log_start: state.log.log_start_offset(),
                 found: position.and_then(|position| state.read(fetch, position)),
             }

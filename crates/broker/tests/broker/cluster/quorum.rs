@@ -306,3 +306,25 @@ fn a_broker_that_was_down_keeps_the_metadata_that_the_controller_lost() {
     let stored = ottla_broker::quorum::stored_image(disk, Path::new("/data")).unwrap();
     assert!(stored.topic("t").is_some());
 }
+
+#[test]
+fn a_new_leader_reports_no_high_watermark_before_its_first_commit() {
+    let mut cluster = Cluster::start_quorum(3);
+    let old = cluster.controller(1);
+    cluster.holds = |_, call| is_api(call, ApiKey::Fetch);
+    cluster.kill(old);
+    let successor = |c: &Cluster| (1..=3).find(|id| *id != old && c.controller(*id) == *id);
+    cluster.until(|cluster| successor(cluster).is_some(), "led by another controller");
+    let broker = &cluster.node(successor(&cluster).unwrap()).broker;
+    let epoch = broker.quorum.leader("CONTROLLER").epoch;
+    let fetch = ottla_broker::quorum::LogFetch {
+        replica: ReplicaKey { id: BrokerId(9), directory_id: directory_of(9) },
+        leader_epoch: epoch,
+        offset: broker.quorum.stats().log_end,
+        last_epoch: epoch,
+        bytes_max: 1000,
+    };
+    let read = broker.quorum.read_log(&fetch, broker.env().now(), None);
+    assert!(read.found.is_ok());
+    assert_eq!(read.high_watermark, Offset::NONE);
+}
