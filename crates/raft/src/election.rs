@@ -365,7 +365,14 @@ impl Quorum {
         now: Now,
         out: &mut Vec<Action>,
     ) -> Result<(), Rejection> {
-        self.validate_epoch_request(request.leader, request.epoch, request.meant)?;
+        // The local log may still lack the record that made the leader a voter.
+        let may_be_new_voter = request.address.is_some() && !self.is_leading() && !self.is_alone();
+        self.validate_epoch_request(
+            request.leader,
+            request.epoch,
+            request.meant,
+            may_be_new_voter,
+        )?;
         if request.leader == self.config.replica.id || matches!(self.role, Role::Stopped) {
             return Ok(());
         }
@@ -386,7 +393,7 @@ impl Quorum {
         end: &EndEpochRequest,
         now: Now,
     ) -> Result<(), Rejection> {
-        self.validate_epoch_request(end.leader, end.epoch, None)?;
+        self.validate_epoch_request(end.leader, end.epoch, None, false)?;
         let is_followed = end.epoch == self.state.epoch
             && matches!(self.role, Role::Follower)
             && self.state.leader == Some(end.leader);
@@ -394,6 +401,8 @@ impl Quorum {
             return Ok(());
         }
         self.fetch.lose_leader();
+        // A late response from the resigned leader must not postpone the election.
+        self.fetch.stop();
         let place = end.successors.iter().position(|id| *id == self.config.replica.id);
         match place {
             Some(0) => self.election_deadline = now.monotonic,
@@ -408,9 +417,12 @@ impl Quorum {
         leader: BrokerId,
         epoch: LeaderEpoch,
         recipient: Option<ReplicaKey>,
+        may_be_new_voter: bool,
     ) -> Result<(), Rejection> {
         self.check_sender(leader, epoch)?;
-        if self.voter_set().get(leader).is_none() {
+        // A leader that removes itself leads until the voter set without it is committed.
+        let is_known = self.state.leader == Some(leader) || self.voter_set().get(leader).is_some();
+        if !is_known && !may_be_new_voter {
             return Err(Rejection::NotVoter);
         }
         if epoch > EPOCH_MAX || (epoch > self.state.epoch && leader == self.config.replica.id) {

@@ -166,7 +166,9 @@ impl Quorum {
     pub(crate) fn next_fetch(&self) -> Monotonic {
         // The fetch offset of a voter acknowledges every record before it.
         let is_synced = !self.may_vote() || self.flushed >= self.log_end;
-        let is_ready = self.fetch.in_flight.is_none() && is_synced && !self.is_alone();
+        // The last remaining voter must still acknowledge the leader's own removal.
+        let has_peer = !self.is_alone() || self.fetch.leader.is_some();
+        let is_ready = self.fetch.in_flight.is_none() && is_synced && has_peer;
         match self.role {
             Role::Follower if is_ready => self.fetch.next_at,
             _ => Monotonic::NEVER,

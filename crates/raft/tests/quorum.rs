@@ -748,3 +748,36 @@ fn a_voter_that_downloads_a_snapshot_counts_towards_the_majority() {
         assert_eq!(quorum.active_epoch().is_some(), is_downloading);
     }
 }
+
+/// Runs all nodes, of which the first `voters` vote, without faults. Also returns the leader.
+fn healthy_cluster(voters: usize) -> (Cluster, usize) {
+    let initial = VoterSet::new((0..voters).map(voter));
+    let mut cluster = Cluster { initial, loss: 0, latency: MS, ..Cluster::new(0) };
+    (0..NODES).for_each(|id| cluster.start(id));
+    cluster.run(20 * SECOND);
+    let leader = cluster.leader().unwrap();
+    (cluster, leader)
+}
+
+#[test]
+fn a_voter_follows_a_leader_whose_addition_it_has_not_replicated() {
+    let (mut cluster, old) = healthy_cluster(2);
+    let quorum = cluster.nodes[1 - old].quorum.as_mut().unwrap();
+    let (leader, epoch, now) = (BrokerId(7), LeaderEpoch(50), at(cluster.now));
+    let begin = BeginEpochRequest { leader, epoch, address: Some(address(leader)), meant: None };
+    let actions = quorum.step(Input::Claim(begin), now).unwrap();
+    assert_eq!(actions.last(), Some(&Action::Checked(Ok(()))));
+    assert_eq!(quorum.fetch_due(now).unwrap().to, address(leader));
+}
+
+#[test]
+fn a_leader_that_removes_itself_is_replaced_within_the_fetch_timeout() {
+    for voters in 2..=NODES {
+        let (mut cluster, old) = healthy_cluster(voters);
+        let quorum = cluster.nodes[old].quorum.as_mut().unwrap();
+        quorum.change_voters(VoterChange::Remove(key(old))).unwrap();
+        cluster.poll(old);
+        cluster.run(cluster.now + SECOND);
+        assert!(cluster.leader().is_some_and(|new| new != old), "{voters} voters");
+    }
+}

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use ottla_metadata::Response;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Now, Offset};
-use ottla_raft::{Endpoint, FetchValidation, LogFacts, ReplicaKey, SnapshotKey, VoterChange};
+use ottla_raft::{
+    Address, Endpoint, FetchValidation, LogFacts, ReplicaKey, SnapshotKey, VoterChange,
+};
 use ottla_runtime::wait::{Promise, Waiter};
 use ottla_storage::{LogSlice, OpenMode, ReadError};
 
@@ -92,7 +94,14 @@ impl MetadataQuorum {
         let voter = leader.and_then(|id| state.raft.voters().voters().get(id));
         let endpoint =
             voter.and_then(|voter| voter.endpoints.iter().find(|e| e.listener == listener));
-        QuorumLeader { id: leader.unwrap_or(BrokerId::NONE), epoch, endpoint: endpoint.cloned() }
+        // The leader may be missing from the voter set, and Kafka exits if it must follow a leader
+        // whose endpoint it does not know.
+        let endpoint = endpoint.cloned().or_else(|| {
+            let (Address { host, port }, _) = leader.and(state.raft.leader_address())?;
+            let default = self.cache.static_config().controller_listener_names().first()?;
+            (default == listener).then(|| Endpoint { listener: default.clone(), host, port })
+        });
+        QuorumLeader { id: leader.unwrap_or(BrokerId::NONE), epoch, endpoint }
     }
 
     /// Serves a fetch. Only voters receive uncommitted records, because a commit needs their copies.
