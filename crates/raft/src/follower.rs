@@ -164,8 +164,9 @@ impl Quorum {
     /// Returns the time at which the next fetch is due; [`Monotonic::NEVER`] while fetching is
     /// blocked.
     pub(crate) fn next_fetch(&self) -> Monotonic {
-        // The fetch offset of a voter acknowledges every record before it.
-        let is_synced = !self.may_vote() || self.flushed >= self.log_end;
+        // The fetch offset of a voter acknowledges every record before it. The leader may count an
+        // observing controller as a voter before that controller learns of its promotion.
+        let is_synced = !self.config.is_controller || self.flushed >= self.log_end;
         // The last remaining voter must still acknowledge the leader's own removal.
         let has_peer = !self.is_alone() || self.fetch.leader.is_some();
         let is_ready = self.fetch.in_flight.is_none() && is_synced && has_peer;
@@ -364,7 +365,7 @@ impl Quorum {
             self.last_epoch = last_epoch;
             self.snapshot.grow(bytes, now);
         }
-        if self.may_vote() && self.flushed < self.log_end {
+        if self.config.is_controller && self.flushed < self.log_end {
             // The next fetch acknowledges these records, so they must be durable first.
             self.fetch.is_syncing = true;
             out.push(Action::Flush { through: self.log_end });

@@ -262,6 +262,7 @@ impl Quorum {
             Some(PendingControl::Epoch(epoch)) => self.become_leader(epoch, now, out),
             Some(PendingControl::Voters(voters)) => {
                 let records = self.voter_change_records(voters.clone()).len() as u64;
+                self.track_new_voters(&voters, now);
                 self.voters.replace(base, VoterSource::Log(voters));
                 self.grow(records, 0, now);
                 if let Role::Leader(leader) = &mut self.role {
@@ -270,6 +271,18 @@ impl Quorum {
                 out.push(Action::Flush { through: self.log_end });
             }
             None => {}
+        }
+    }
+
+    /// Carries over the progress that each added voter made as an observer, and gives the voter a
+    /// full check-quorum period for its next fetch.
+    fn track_new_voters(&mut self, voters: &VoterSet, now: Now) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let current = self.voters.current().voters();
+        for voter in voters.iter().filter(|voter| !current.contains(voter.key)) {
+            let mut progress = self.observers.remove(voter.key).unwrap_or_default();
+            progress.fetched = now.monotonic;
+            leader.followers.insert(voter.key.id, progress);
         }
     }
 

@@ -155,6 +155,10 @@ impl Observers {
         self.0.entry(key).or_default().fetched(offset, leader_end, now);
     }
 
+    pub(crate) fn remove(&mut self, key: ReplicaKey) -> Option<Progress> {
+        self.0.remove(&key)
+    }
+
     pub(crate) fn describe(&self, now: Now) -> Vec<ReplicaDescription> {
         let recent = self
             .0

@@ -781,3 +781,20 @@ fn a_leader_that_removes_itself_is_replaced_within_the_fetch_timeout() {
         assert!(cluster.leader().is_some_and(|new| new != old), "{voters} voters");
     }
 }
+
+#[test]
+fn a_leader_does_not_resign_before_a_new_voter_can_fetch() {
+    let (mut cluster, leader) = healthy_cluster(1);
+    let quorum = cluster.nodes[leader].quorum.as_mut().unwrap();
+    let now = at(cluster.now + SECOND);
+    quorum.change_voters(VoterChange::Add(voter(1))).unwrap();
+    quorum.step(Input::Written, now).unwrap();
+    quorum.step(Input::Tick, now).unwrap();
+    assert!(quorum.active_epoch().is_some());
+}
+
+#[test]
+fn an_observing_controller_flushes_the_records_that_it_fetches() {
+    let (cluster, leader) = healthy_cluster(1);
+    assert_eq!(cluster.nodes[1].synced, cluster.nodes[leader].log.len());
+}

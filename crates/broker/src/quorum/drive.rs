@@ -239,7 +239,7 @@ impl MetadataQuorum {
         has_more
     }
 
-    /// Syncs the local log through the committed `offset`. Needed on observers, which do not sync on fetch.
+    /// Syncs the local log through the committed `offset`. Needed on brokers, which do not sync on fetch.
     pub(crate) fn sync_through(&self, offset: Offset) {
         let is_synced = self.state.lock().log.flushed_offset() > offset;
         if !is_synced {

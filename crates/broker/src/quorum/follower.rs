@@ -1,7 +1,7 @@
 //! Replicates the metadata log from a remote leader: fetch, append, replay.
 //!
-//! A voter flushes before its next fetch, because the fetch offset acknowledges the records. An observer does
-//! not flush: after a crash, it fetches the lost records again.
+//! A controller flushes before its next fetch, because the fetch offset acknowledges the records.
+//! A broker-only node does not flush: after a crash, it fetches the lost records again.
 
 use std::time::Duration;
 
