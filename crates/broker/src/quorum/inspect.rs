@@ -66,6 +66,11 @@ fn replay_segment(
             };
             position += batch.bytes().len() as u64;
             let offset = batch.header().last_offset();
+            let is_diverged =
+                batch.header().partition_leader_epoch < loader.image().provenance().epoch;
+            if offset >= start && is_diverged {
+                return Ok(false);
+            }
             if offset >= start && !batch.header().is_control() {
                 let (at, records) = decode_batch(&batch)
                     .map_err(|error| QuorumError::Damaged { offset, reason: error.to_string() })?;

@@ -80,7 +80,7 @@ impl MetadataQuorum {
         let SnapshotState { image, mut voters, bootstrap } =
             SnapshotState::read(&*disk, &dir, open.static_voters)?;
         let start = image.provenance().offset.plus(1);
-        let log = open_log(&disk, &dir, config, start, now)?;
+        let log = open_log(&disk, &dir, config, image.provenance(), now)?;
         let settings = controller_config(config, &open.cluster_id, &voters, bootstrap);
         let mut controller = Controller::new(settings, image);
         let mut before = None;
@@ -198,12 +198,12 @@ impl State {
     }
 }
 
-/// Opens the log and ensures that it ends at or after `start`, the end of the newest snapshot.
+/// Opens the log and ensures that it continues the newest snapshot, whose last record is `last`.
 fn open_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     config: &BrokerConfig,
-    start: Offset,
+    last: Provenance,
     now: Now,
 ) -> Result<Log, QuorumError> {
     let options =
@@ -213,10 +213,24 @@ fn open_log(
     if report.must_sync {
         log.sync(now)?;
     }
-    if log.log_end_offset() < start {
+    let start = last.offset.plus(1);
+    // A follower that crashed while installing the leader's snapshot still has its old log, which
+    // is too short or has diverged in an earlier epoch.
+    if log.log_end_offset() < start || ends_before_epoch(&log, last.epoch) {
         log.truncate_fully_and_start_at(start, ottla_protocol::ids::Timestamp::NONE)?;
     }
     Ok(log)
+}
+
+/// Whether the log's last batch is older than `epoch`, by both the epoch cache and its header.
+fn ends_before_epoch(log: &Log, epoch: LeaderEpoch) -> bool {
+    let end = log.log_end_offset();
+    let header_epoch = || {
+        let bytes = log.read(end.plus(-1), READ_BYTES, end, true).ok()?.read().ok()?;
+        Some(batches(&bytes).last()?.ok()?.header().partition_leader_epoch)
+    };
+    log.latest_epoch().is_some_and(|latest| latest < epoch)
+        && header_epoch().is_some_and(|latest| latest < epoch)
 }
 
 /// The state from the newest snapshot, on top of which the log is replayed.

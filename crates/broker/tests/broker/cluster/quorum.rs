@@ -328,3 +328,34 @@ fn a_new_leader_reports_no_high_watermark_before_its_first_commit() {
     assert!(read.found.is_ok());
     assert_eq!(read.high_watermark, Offset::NONE);
 }
+
+fn snapshot_files(disk: &MemDisk) -> Vec<String> {
+    let is_snapshot = |name: &String| name.contains("metadata-0/") && name.ends_with(".checkpoint");
+    disk.tree().into_iter().filter(is_snapshot).collect()
+}
+
+/// Starts a single node that writes a snapshot after every commit.
+fn snapshotting_node(disk: &MemDisk) -> Node {
+    let settings = [("metadata.log.max.record.bytes.between.snapshots", "1")];
+    let node = Node::start_with(disk, &settings).unwrap();
+    node.connect().call(&node, 5, &creation("t"));
+    node.run_jobs();
+    node
+}
+
+#[test]
+fn a_diverged_log_is_not_replayed_onto_a_snapshot_of_a_later_epoch() {
+    let disk = formatted();
+    let node = snapshotting_node(&disk);
+    let name = snapshot_files(&disk).pop().unwrap();
+    let snapshot = disk.get(&name).unwrap();
+    node.connect().call(&node, 5, &creation("diverged"));
+    let disk = disk.crash_keep_all();
+    snapshot_files(&disk).iter().for_each(|name| disk.remove_file(Path::new(name)).unwrap());
+    disk.put(name.replace("1.checkpoint", "5.checkpoint"), &snapshot);
+    let stored = ottla_broker::quorum::stored_image(&disk, Path::new("/data")).unwrap();
+    let (node, _) = Node::prepare(&disk, &[], usize::MAX).unwrap();
+    for image in [node.broker.quorum.image(), stored] {
+        assert_eq!(["t", "diverged"].map(|name| image.topic(name).is_some()), [true, false]);
+    }
+}
