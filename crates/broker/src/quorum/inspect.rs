@@ -35,6 +35,9 @@ pub fn stored_image(disk: &dyn Disk, metadata_dir: &Path) -> Result<Image, Quoru
     let base = |name: &str| name.strip_suffix(".log")?.parse().ok().map(Offset);
     let segments: Vec<_> =
         entries.iter().filter_map(|entry| Some((base(&entry.name)?, &entry.name))).collect();
+    if let Some((log_start, _)) = segments.first() {
+        snapshot::check_covers(&dir, start, *log_start)?;
+    }
     let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
     for (_, name) in segments.iter().skip(first) {
         if !replay_segment(disk, &dir.join(name), start, &mut loader)? {

@@ -214,6 +214,7 @@ fn open_log(
         log.sync(now)?;
     }
     let start = last.offset.plus(1);
+    snapshot::check_covers(dir, start, log.log_start_offset())?;
     // A follower that crashed while installing the leader's snapshot still has its old log, which
     // is too short or has diverged in an earlier epoch.
     if log.log_end_offset() < start || ends_before_epoch(&log, last.epoch) {

@@ -51,16 +51,18 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snaps
     let (mut image, mut bootstrap) = (Image::default(), Vec::new());
     let mut voters = None;
     let mut timestamp = Timestamp::NONE;
+    let mut has_footer = false;
+    let corrupt = |reason: String| QuorumError::Damaged {
+        offset: id.end,
+        reason: format!("{}: {reason}", path.display()),
+    };
     for batch in batches(&bytes) {
-        let corrupt = |reason: String| QuorumError::Damaged {
-            offset: id.end,
-            reason: format!("{}: {reason}", path.display()),
-        };
         let batch = batch.map_err(|error| corrupt(error.to_string()))?;
         batch.verify_crc().map_err(|error| corrupt(error.to_string()))?;
         timestamp = batch.header().max_timestamp;
         if batch.header().is_control() {
             let found = decode_control(&batch).map_err(|error| corrupt(error.to_string()))?;
+            has_footer = found.contains(&ControlRecord::SnapshotFooter);
             // A kraft.version of 1 or more means a dynamic quorum, even if the snapshot lists no voters yet.
             let is_dynamic =
                 found.iter().any(|record| matches!(record, ControlRecord::KRaftVersion(1..)));
@@ -76,8 +78,25 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snaps
             }
         }
     }
+    if !has_footer && id.end > Offset::ZERO {
+        let reason = "the snapshot is truncated; restore it, or copy the newest from another node";
+        return Err(corrupt(reason.to_owned()));
+    }
     image.set_provenance(Provenance { offset: id.end.plus(-1), epoch: id.epoch, timestamp });
     Ok(Snapshot { id, image, voters, records: bootstrap })
+}
+
+/// Fails if records are missing between the `end` of the newest snapshot and the start of the log.
+pub(super) fn check_covers(dir: &Path, end: Offset, log_start: Offset) -> Result<(), QuorumError> {
+    if log_start <= end {
+        return Ok(());
+    }
+    let reason = format!(
+        "the log in {} starts at offset {log_start}, but no snapshot reaches that offset; restore \
+         the missing .checkpoint file, or copy the newest one from another node",
+        dir.display()
+    );
+    Err(QuorumError::Damaged { offset: end, reason })
 }
 
 /// The last voter set in the control records, if any.

@@ -359,3 +359,24 @@ fn a_diverged_log_is_not_replayed_onto_a_snapshot_of_a_later_epoch() {
         assert_eq!(["t", "diverged"].map(|name| image.topic(name).is_some()), [true, false]);
     }
 }
+
+#[test]
+fn a_node_does_not_start_from_a_truncated_snapshot() {
+    let disk = formatted();
+    let _node = snapshotting_node(&disk);
+    let disk = disk.crash_keep_all();
+    let name = snapshot_files(&disk).pop().unwrap();
+    let snapshot = disk.get(&name).unwrap();
+    disk.put(&name, &snapshot[..snapshot.len() / 2]);
+    let error = Node::prepare(&disk, &[], usize::MAX).map(drop).unwrap_err().to_string();
+    assert!(error.contains("the snapshot is truncated"), "{error}");
+}
+
+#[test]
+fn a_node_does_not_start_without_the_snapshot_that_precedes_its_log() {
+    let disk = formatted();
+    disk.put("/data/__cluster_metadata-0/00000000000000000100.log", &[]);
+    let error = Node::prepare(&disk, &[], usize::MAX).map(drop).unwrap_err().to_string();
+    assert!(error.contains("no snapshot reaches"), "{error}");
+    assert!(ottla_broker::quorum::stored_image(&disk, Path::new("/data")).is_err());
+}
