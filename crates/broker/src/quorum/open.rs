@@ -210,6 +210,7 @@ fn open_log(
         OpenLog { recovery_point: Offset::ZERO, log_start_offset: Offset::ZERO, clean: false, now };
     let log_disk = LogDisk::new(Arc::clone(disk), OpenFiles::new(usize::MAX));
     let (mut log, report) = Log::open(log_disk, dir.to_owned(), log_config(config), options)?;
+    snapshot::remove_partial(&**disk, dir);
     if report.must_sync {
         log.sync(now)?;
     }

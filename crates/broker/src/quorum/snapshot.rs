@@ -180,6 +180,14 @@ pub(super) fn remove_older(
     Ok(())
 }
 
+/// Deletes the partial snapshots that a crash left behind. A failure only wastes disk space.
+pub(super) fn remove_partial(disk: &dyn Disk, dir: &Path) {
+    let entries = disk.list(dir).unwrap_or_default();
+    for entry in entries.iter().filter(|entry| entry.name.ends_with(".checkpoint.part")) {
+        let _best_effort = disk.remove_file(&dir.join(&entry.name));
+    }
+}
+
 fn read_file(disk: &dyn Disk, path: &Path) -> std::io::Result<Vec<u8>> {
     let file = disk.open(path, OpenMode::Read)?;
     let len = usize::try_from(file.len()?).map_err(std::io::Error::other)?;

@@ -380,3 +380,12 @@ fn a_node_does_not_start_without_the_snapshot_that_precedes_its_log() {
     assert!(error.contains("no snapshot reaches"), "{error}");
     assert!(ottla_broker::quorum::stored_image(&disk, Path::new("/data")).is_err());
 }
+
+#[test]
+fn startup_deletes_partial_snapshots() {
+    let disk = formatted();
+    let path = "/data/__cluster_metadata-0/00000000000000000100-0000000001.checkpoint.part";
+    disk.put(path, b"partial");
+    Node::start(&disk).unwrap();
+    assert_eq!(disk.get(path), None);
+}
