@@ -16,6 +16,7 @@ use ottla_protocol::messages::{
     FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse,
     fetch_snapshot_request as snapshot_request,
 };
+use ottla_protocol::records::batches;
 use ottla_protocol::{ErrorCode, Records, Uuid};
 use ottla_raft::{
     Address, FetchAction, FetchFailure, FetchValidation, Fetched, OutboundFetch, SnapshotKey,
@@ -117,8 +118,7 @@ impl MetadataQuorum {
             }
         };
         if let Err(error) = done {
-            if !error.is_temporary() || now.monotonic >= *self.follow_error_at.lock() {
-                *self.follow_error_at.lock() = now.monotonic.plus(ERROR_LOG_INTERVAL);
+            if !error.is_temporary() || self.may_log_follow_error(now) {
                 tracing::error!("failed to replicate the metadata log: {error}");
             }
             self.try_resign(&error);
@@ -129,6 +129,16 @@ impl MetadataQuorum {
             }
         }
         self.finish(effects);
+    }
+
+    /// Limits the logging of errors that recur with every fetch.
+    fn may_log_follow_error(&self, now: Now) -> bool {
+        let mut next = self.follow_error_at.lock();
+        let is_due = now.monotonic >= *next;
+        if is_due {
+            *next = now.monotonic.plus(ERROR_LOG_INTERVAL);
+        }
+        is_due
     }
 
     fn on_fetched(
@@ -149,7 +159,19 @@ impl MetadataQuorum {
         match follow {
             FetchAction::Ignore => Ok(()),
             FetchAction::Append => {
-                state.append_fetched(&records, fetched.high_watermark, now, effects)
+                let valid = valid_prefix(&records, fetched.epoch);
+                if valid.is_empty() && !records.is_empty() {
+                    state.raft.fetch_failed(number, FetchFailure::Other, now);
+                    if self.may_log_follow_error(now) {
+                        tracing::error!(
+                            "failed to replicate the metadata log: the leader sent an invalid \
+                             batch at offset {}; if this persists, check the leader's disk",
+                            state.log.log_end_offset()
+                        );
+                    }
+                    return Ok(());
+                }
+                state.append_fetched(valid, fetched.high_watermark, now, effects)
             }
             FetchAction::Truncate(epoch, end) => {
                 let (_, local_end) = state.log.end_offset_for_epoch(epoch);
@@ -281,6 +303,16 @@ impl State {
             }
         })
     }
+}
+
+/// Returns the fetched batches before the first that is corrupt or newer than `epoch`. A leader
+/// sends such bytes if it is deposed and rewrites its log while the response is being sent.
+fn valid_prefix(records: &[u8], epoch: LeaderEpoch) -> &[u8] {
+    let valid = batches(records).map_while(Result::ok).take_while(|batch| {
+        batch.header().partition_leader_epoch <= epoch && batch.verify_crc().is_ok()
+    });
+    let len: usize = valid.map(|batch| batch.bytes().len()).sum();
+    records.get(..len).unwrap_or_default()
 }
 
 fn fetch_request(quorum: &MetadataQuorum, outbound: &OutboundFetch) -> FetchRequest {

@@ -389,3 +389,33 @@ fn startup_deletes_partial_snapshots() {
     Node::start(&disk).unwrap();
     assert_eq!(disk.get(path), None);
 }
+
+#[test]
+fn a_follower_fetches_again_after_a_corrupt_batch_or_one_of_a_later_epoch() {
+    use m::fetch_response::{FetchableTopicResponse, PartitionData};
+    use ottla_raft::{ControlPlace, ControlRecord, encode_control};
+    for is_corrupt in [false, true] {
+        let mut cluster = Cluster::start(2);
+        cluster.holds = |from, call| from == 2 && is_api(call, ApiKey::Fetch);
+        cluster.until(|cluster| !cluster.held.is_empty(), "fetching");
+        let broker = cluster.node(2).broker.clone();
+        let (base, leader) = (broker.quorum.stats().log_end, broker.quorum.leader("CONTROLLER"));
+        let mut place = ControlPlace { base, epoch: leader.epoch, timestamp: Timestamp(0) };
+        place.epoch.0 += i32::from(!is_corrupt);
+        let mut batch = encode_control(&[ControlRecord::KRaftVersion(0)], place).unwrap();
+        *batch.last_mut().unwrap() ^= u8::from(is_corrupt);
+        let mut data =
+            PartitionData { records: Some(Records::Bytes(batch.into())), ..<_>::default() };
+        (data.current_leader.leader_id, data.current_leader.leader_epoch) = (1, leader.epoch.0);
+        let responses = vec![FetchableTopicResponse { partitions: vec![data], ..<_>::default() }];
+        let response = m::FetchResponse { responses, ..<_>::default() };
+        let body = ottla_protocol::codec::encode_to_bytes(&response, 17).unwrap();
+        let header = [0_u8; 5];
+        cluster.held.remove(0).1.complete(&broker, Ok([&header[..], &body[..]].concat().into()));
+        cluster.step(10);
+        assert_eq!(broker.quorum.stats().log_end, base, "corrupt: {is_corrupt}");
+        cluster.heal();
+        cluster.create("t", &[2]);
+        assert!(cluster.node(2).world.gave_up().is_none());
+    }
+}
