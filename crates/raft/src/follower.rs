@@ -149,7 +149,7 @@ impl Quorum {
     fn any_controller(&self, now: Now) -> Option<Address> {
         let me = self.config.replica.id;
         let voters = self.voter_set().iter().filter(|voter| voter.key.id != me);
-        let voters = voters.filter_map(|voter| voter.endpoints.first()).map(Address::from);
+        let voters = voters.filter_map(|voter| self.address_in(&voter.endpoints));
         let local: Vec<_> = self.config.endpoints.iter().map(Address::from).collect();
         let all = self.config.servers.iter().cloned().chain(voters);
         let mut all: Vec<_> = all.filter(|address| !local.contains(address)).collect();

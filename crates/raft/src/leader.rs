@@ -358,7 +358,9 @@ impl Quorum {
         let endpoints = &self.config.endpoints;
         let known = self.voter_set().get(self.config.replica.id)?;
         let is_static = matches!(self.voters(), VoterSource::Static(_));
-        if is_static || endpoints.is_empty() || known.endpoints == *endpoints {
+        let is_current = known.endpoints.len() == endpoints.len()
+            && endpoints.iter().all(|endpoint| known.endpoints.contains(endpoint));
+        if is_static || endpoints.is_empty() || is_current {
             return None;
         }
         let mut voter = known.clone();

@@ -63,6 +63,8 @@ pub struct Timing {
 #[derive(Debug)]
 pub struct Quorum {
     pub(crate) config: QuorumConfig,
+    /// The name of the listener on which this node connects to controllers.
+    listener: String,
     pub(crate) voters: VoterHistory,
     pub(crate) state: QuorumState,
     pub(crate) role: Role,
@@ -165,6 +167,7 @@ impl Quorum {
         }
         Ok(Self {
             random: config.seed,
+            listener: String::new(),
             config,
             voters: VoterHistory::new(start.voters, start.before),
             state,
@@ -319,19 +322,29 @@ impl Quorum {
     }
 
     pub(crate) fn send(&mut self, voter: &Voter, request: RaftRequest, out: &mut Vec<Action>) {
-        let Some(endpoint) = voter.endpoints.first() else { return };
+        let Some(address) = self.address_in(&voter.endpoints) else { return };
         self.last_request += 1;
-        let outbound = OutboundRequest {
-            number: self.last_request,
-            to: voter.key,
-            address: Address::from(endpoint),
-            ask: request,
-        };
+        let outbound =
+            OutboundRequest { number: self.last_request, to: voter.key, address, ask: request };
         out.push(Action::Ask(outbound));
     }
 
     pub(crate) fn voter_address(&self, id: BrokerId) -> Option<Address> {
-        self.voters().voters().get(id)?.endpoints.first().map(Address::from)
+        self.address_in(&self.voter_set().get(id)?.endpoints)
+    }
+
+    /// Sets the listener on which this node connects to controllers: the first name in
+    /// `controller.listener.names`.
+    #[doc(hidden)]
+    pub fn set_listener(&mut self, name: String) {
+        self.listener = name;
+    }
+
+    /// Selects the endpoint of this node's listener, or else the first. Kafka stores a voter's
+    /// endpoints in arbitrary order.
+    pub(crate) fn address_in(&self, endpoints: &[Endpoint]) -> Option<Address> {
+        let named = endpoints.iter().find(|endpoint| endpoint.listener == self.listener);
+        named.or(endpoints.first()).map(Address::from)
     }
 
     /// Returns the next pseudo-random number below `bound`.
@@ -427,7 +440,7 @@ impl Quorum {
     #[must_use]
     pub fn leader_address(&self) -> Option<(Address, LeaderEpoch)> {
         let address = if self.is_leading() {
-            self.config.endpoints.first().map(Address::from)
+            self.address_in(&self.config.endpoints)
         } else {
             self.fetch.leader_address()
         };

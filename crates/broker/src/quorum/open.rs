@@ -170,6 +170,9 @@ impl State {
         log: Log,
         snapshots: Vec<SnapshotKey>,
     ) -> Self {
+        if let Some(name) = controller.config().broker.controller_listener_names().first() {
+            raft.set_listener(name.clone());
+        }
         if controller.config().broker.uses_fast_failover() {
             raft.avoid_silent_leaders();
         }

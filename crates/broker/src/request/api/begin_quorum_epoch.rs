@@ -31,14 +31,13 @@ impl Handler for BeginQuorumEpoch {
         let voter = BrokerId(request.voter_id);
         let directory_id = partition.voter_directory_id;
         let names = ctx.cache.static_config().controller_listener_names();
-        let endpoints = request.leader_endpoints.iter();
-        let mut endpoints =
-            endpoints.filter(|endpoint| names.iter().any(|name| **name == *endpoint.name));
+        let endpoint = names.iter().find_map(|name| {
+            request.leader_endpoints.iter().find(|endpoint| **name == *endpoint.name)
+        });
         let begin = BeginEpochRequest {
             leader: BrokerId(partition.leader_id),
             epoch: LeaderEpoch(partition.leader_epoch),
-            address: endpoints
-                .next()
+            address: endpoint
                 .map(|endpoint| Address { host: endpoint.host.to_string(), port: endpoint.port }),
             meant: (voter.0 >= 0).then_some(ReplicaKey { id: voter, directory_id }),
         };

@@ -419,3 +419,34 @@ fn a_follower_fetches_again_after_a_corrupt_batch_or_one_of_a_later_epoch() {
         assert!(cluster.node(2).world.gave_up().is_none());
     }
 }
+
+/// A stopped dynamic quorum without auto-join. Each of the first `voters` nodes has an endpoint per
+/// entry of `listeners`, which gives the name and the last digit of the port.
+fn dynamic_quorum(nodes: i32, voters: i32, listeners: &[(&str, i32)]) -> Cluster {
+    let voter = |id: i32| {
+        let endpoint = |&(name, digit): &(&str, i32)| Endpoint {
+            listener: name.into(),
+            host: "localhost".into(),
+            port: (PORTS + 10 * id + digit) as u16,
+        };
+        let key = ReplicaKey { id: BrokerId(id), directory_id: directory_of(id) };
+        Voter {
+            key,
+            endpoints: listeners.iter().map(endpoint).collect(),
+            kraft_versions: KRAFT_VERSIONS,
+        }
+    };
+    let voters = VoterSet::new((1..=voters).map(voter));
+    let disks =
+        (1..=nodes).map(|id| formatted_to_change((id, directory_of(id)), &voters)).collect();
+    let overrides =
+        (1..=nodes).map(|id| (id, "controller.quorum.auto.join.enable", "false")).collect();
+    Cluster { changes: true, disks, overrides, ..Cluster::stopped(nodes, nodes) }
+}
+
+#[test]
+fn voters_connect_to_the_endpoint_of_their_controller_listener() {
+    let mut cluster = dynamic_quorum(2, 2, &[("OTHER", 0), ("CONTROLLER", 1)]);
+    cluster.start_nodes(1..=2);
+    assert_ne!(cluster.controller(1), -1);
+}
