@@ -5,29 +5,33 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_config::keys;
+use ottla_metadata::features::KRAFT_VERSION;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::{Message, Request};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch};
 use ottla_protocol::messages::{
-    AddRaftVoterRequest, BeginQuorumEpochRequest, EndQuorumEpochRequest, RemoveRaftVoterRequest,
-    UpdateRaftVoterRequest, VoteRequest, VoteResponse, add_raft_voter_request as add,
-    begin_quorum_epoch_request as begin, end_quorum_epoch_request as end,
-    update_raft_voter_request as update, vote_request as vote,
+    AddRaftVoterRequest, ApiVersionsRequest, ApiVersionsResponse, BeginQuorumEpochRequest,
+    EndQuorumEpochRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest, VoteRequest,
+    VoteResponse, add_raft_voter_request as add, begin_quorum_epoch_request as begin,
+    end_quorum_epoch_request as end, update_raft_voter_request as update, vote_request as vote,
 };
 use ottla_raft::{
     Address, BeginEpochRequest, EndEpochRequest, Endpoint, Input, OutboundRequest, RaftRequest,
-    RaftResponse, Rejection, ReplicaKey, RequestOutcome, VoteResult, Voter,
+    RaftResponse, Rejection, ReplicaKey, RequestOutcome, VoteResult, Voter, VoterChange,
 };
 use ottla_rpc::{CallError, Sender, TrafficClass};
 use ottla_runtime::wait::Promise;
 
 use super::drive::{Requester, Step};
-use super::{MetadataQuorum, QuorumJob};
+use super::{CommandResult, MetadataQuorum, QuorumJob, Until};
 
 const TOPIC: &str = "__cluster_metadata";
 
 /// The maximum number of requests in flight to one voter. They are sent one at a time on one connection, so
 /// without a limit they would queue up for an unresponsive voter faster than they time out.
 const IN_FLIGHT_MAX: usize = 4;
+/// The first version of ApiVersions that lists `kraft.version`, whose minimum level is 0.
+const API_VERSIONS_VERSION: i16 = 4;
 
 /// A request to another voter. It counts as in flight until this value is dropped.
 struct Sent {
@@ -78,6 +82,40 @@ impl MetadataQuorum {
     /// Handles EndQuorumEpoch: the leader has resigned.
     pub(crate) fn end_epoch(&self, end: EndEpochRequest) -> Arc<Promise<Result<(), Rejection>>> {
         self.submit_leader_input(Input::EndOfEpoch(end))
+    }
+
+    /// Adds a voter once it has responded to ApiVersions at `address`. The new voter counts towards
+    /// the majority immediately, so an unreachable one could stop the quorum.
+    pub(crate) fn add_voter(
+        &self,
+        voter: Voter,
+        address: Address,
+        until: Until,
+    ) -> Arc<Promise<CommandResult>> {
+        if self.kraft_version() == 0 {
+            return Promise::completed(Err(ErrorCode::UnsupportedVersion));
+        }
+        let request = ApiVersionsRequest {
+            client_software_name: "ottla".into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
+        };
+        let promise = Promise::new();
+        let result = Arc::clone(&promise);
+        let on_response =
+            move |quorum: &Self, response: Result<_, CallError>| match supported_kraft_versions(
+                response.ok(),
+                quorum.kraft_version(),
+            ) {
+                Ok(kraft_versions) => {
+                    let change = VoterChange::Add(Voter { kraft_versions, ..voter });
+                    quorum.runtime.submit(QuorumJob::ChangeVoters(change, until, result));
+                }
+                Err(error) => result.complete(Err(error)),
+            };
+        let (version, timeout) = (API_VERSIONS_VERSION, self.request_timeout());
+        self.send_request(TrafficClass::Quorum, address, version, &request, timeout, on_response);
+        promise
     }
 
     fn submit_leader_input(&self, input: Input) -> Arc<Promise<Result<(), Rejection>>> {
@@ -328,4 +366,16 @@ fn parse_vote(response: &VoteResponse) -> Option<RaftResponse> {
     let node = response.node_endpoints.iter().find(|node| node.node_id == leader);
     let address = node.map(|node| Address { host: node.host.to_string(), port: node.port });
     Some(RaftResponse { address, granted: partition.vote_granted, ..voter_response(leader, epoch) })
+}
+
+/// Returns the `kraft.version` range of a prospective voter, which must include `finalized`.
+fn supported_kraft_versions(
+    response: Option<ApiVersionsResponse>,
+    finalized: i16,
+) -> Result<(i16, i16), ErrorCode> {
+    let response = response.filter(|response| response.error_code == 0);
+    let features = response.ok_or(ErrorCode::RequestTimedOut)?.supported_features;
+    let feature = features.iter().find(|feature| *feature.name == *KRAFT_VERSION);
+    let range = feature.map(|feature| (feature.min_version, feature.max_version));
+    range.filter(|&(min, max)| (min..=max).contains(&finalized)).ok_or(ErrorCode::InvalidRequest)
 }

@@ -450,3 +450,36 @@ fn voters_connect_to_the_endpoint_of_their_controller_listener() {
     cluster.start_nodes(1..=2);
     assert_ne!(cluster.controller(1), -1);
 }
+
+#[test]
+fn only_a_reachable_controller_becomes_a_voter() {
+    use m::add_raft_voter_request::Listener;
+    let mut cluster = dynamic_quorum(2, 1, &[("CONTROLLER", 1)]);
+    cluster.start_node(1);
+    cluster.start_node(2);
+    cluster.run_for(1000);
+    let listener = Listener {
+        name: "CONTROLLER".into(),
+        host: "localhost".into(),
+        port: 9021,
+        ..<_>::default()
+    };
+    let request = m::AddRaftVoterRequest {
+        cluster_id: None,
+        voter_id: 2,
+        voter_directory_id: directory_of(2),
+        timeout_ms: 1000,
+        listeners: vec![listener],
+        ..<_>::default()
+    };
+    cluster.silent.push(1);
+    let response = cluster.ask(1, 1, &request).unwrap();
+    assert_eq!(response.error_code, ErrorCode::RequestTimedOut.code());
+    assert!(cluster.node(1).broker.quorum.is_alone());
+    cluster.silent.clear();
+    cluster.kill(2);
+    cluster.start_node(2);
+    let response = cluster.node(2).connect_controller().call(cluster.node(2), 1, &request);
+    assert_eq!(response.error_code, ErrorCode::NotLeaderOrFollower.code());
+    assert_eq!(cluster.ask(1, 1, &request).unwrap().error_code, 0);
+}
