@@ -26,7 +26,13 @@ impl Handler for UpdateRaftVoter {
         if let Err(error) = check(ctx, &request) {
             return Reply::Now(build_response(ctx, error));
         }
-        let promise = ctx.quorum.change_voters(change(&request), Until::Committed);
+        if ctx.quorum.kraft_version() == 0 {
+            // Kafka's static voters repeat the request until it succeeds. Nothing needs storing: the
+            // upgrade of `kraft.version` takes their directory ids from their fetches.
+            return Reply::Now(build_response(ctx, ErrorCode::None));
+        }
+        // Do not wait for the commit, which may need the sender: Kafka does not fetch meanwhile.
+        let promise = ctx.quorum.change_voters(change(&request), Until::Written);
         raft::when_decided(ctx, promise, |ctx, result| {
             let result = result.unwrap_or(Err(ErrorCode::RequestTimedOut));
             build_response(ctx, result.err().unwrap_or(ErrorCode::None))
@@ -57,8 +63,18 @@ fn check(ctx: &Context<'_>, request: &UpdateRaftVoterRequest) -> Result<(), Erro
     let quorum = ctx.quorum;
     quorum.check_leader(LeaderEpoch(request.current_leader_epoch))?;
     let voters = quorum.describe(ctx.now).voters;
-    match voters.iter().any(|voter| voter.key == key(request)) {
-        true if request.voter_id == ctx.cache.node_id().0 => Err(ErrorCode::InvalidRequest),
+    let (finalized, range) = (quorum.kraft_version(), &request.kraft_version_feature);
+    let is_valid = !request.listeners.is_empty()
+        && (0..=finalized).contains(&range.min_supported_version)
+        && finalized <= range.max_supported_version;
+    // A static voter set has no directory ids.
+    let is_sender = |voter: ReplicaKey| {
+        voter == key(request) || (finalized == 0 && voter.id.0 == request.voter_id)
+    };
+    match voters.iter().any(|voter| is_sender(voter.key)) {
+        true if !is_valid || request.voter_id == ctx.cache.node_id().0 => {
+            Err(ErrorCode::InvalidRequest)
+        }
         true => Ok(()),
         false => Err(ErrorCode::VoterNotFound),
     }

@@ -483,3 +483,30 @@ fn only_a_reachable_controller_becomes_a_voter() {
     assert_eq!(response.error_code, ErrorCode::NotLeaderOrFollower.code());
     assert_eq!(cluster.ask(1, 1, &request).unwrap().error_code, 0);
 }
+
+#[test]
+fn update_raft_voter_is_validated_and_does_not_wait_for_the_senders_fetch() {
+    use m::update_raft_voter_request::Listener;
+    for mut cluster in [Cluster::stopped(2, 2), dynamic_quorum(2, 2, &[("CONTROLLER", 1)])] {
+        cluster.start_nodes(1..=2);
+        let leader = cluster.node(1).broker.quorum.leader("CONTROLLER");
+        let (node, voter_id) = (cluster.node(leader.id.0), 3 - leader.id.0);
+        let invalid = ErrorCode::InvalidRequest;
+        for (listeners, max, want) in [(0, 1, invalid), (1, -1, invalid), (1, 1, ErrorCode::None)] {
+            let mut request = m::UpdateRaftVoterRequest {
+                cluster_id: None,
+                current_leader_epoch: leader.epoch.0,
+                voter_id,
+                voter_directory_id: directory_of(voter_id),
+                listeners: vec![
+                    Listener { name: "CONTROLLER".into(), ..<_>::default() };
+                    listeners
+                ],
+                ..<_>::default()
+            };
+            request.kraft_version_feature.max_supported_version = max;
+            let response = node.connect_controller().call(node, 0, &request);
+            assert_eq!(response.error_code, want.code(), "{request:?}");
+        }
+    }
+}
