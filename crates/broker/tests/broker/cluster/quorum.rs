@@ -27,8 +27,8 @@ fn a_quorum_outlives_its_leaders_one_after_the_other() {
         };
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: 3000, ..Default::default() };
-        let answer = cluster.ask(other, 5, &request).expect("an answer");
-        assert_eq!(answer.topics[0].error_code, 0, "{answer:?}");
+        let response = cluster.ask(other, 5, &request).expect("a response");
+        assert_eq!(response.topics[0].error_code, 0, "{response:?}");
         cluster.start_node(leader);
     }
     cluster.step(1000);
@@ -73,7 +73,7 @@ fn a_controller_joins_the_voters_by_itself_also_with_a_new_disk() {
 }
 
 #[test]
-fn fixed_voters_can_change_once_they_are_in_the_log() {
+fn a_static_quorum_upgrades_to_a_dynamic_one() {
     let mut cluster = Cluster::start_quorum(3);
     let update = FeatureUpdateKey {
         feature: "kraft.version".into(),
@@ -87,10 +87,10 @@ fn fixed_voters_can_change_once_they_are_in_the_log() {
         ..Default::default()
     };
     for round in ["raised", "repeated"] {
-        let answer = cluster.ask(2, 2, &request).expect("an answer");
-        assert_eq!(answer.error_code, 0, "{round}: {answer:?}");
+        let response = cluster.ask(2, 2, &request).expect("a response");
+        assert_eq!(response.error_code, 0, "{round}: {response:?}");
     }
-    let are_free = |cluster: &Cluster| {
+    let is_dynamic = |cluster: &Cluster| {
         (1..=3).all(|id| {
             let quorum = &cluster.node(id).broker.quorum;
             let voters = quorum.describe(cluster.node(id).broker.env().now()).voters;
@@ -98,14 +98,14 @@ fn fixed_voters_can_change_once_they_are_in_the_log() {
                 && voters.iter().all(|voter| !voter.key.directory_id.is_zero())
         })
     };
-    cluster.until(are_free, "told of the voters");
+    cluster.until(is_dynamic, "told of the voters");
     let leader = cluster.controller(1);
     cluster.kill(leader);
     let other = leader % 3 + 1;
     let is_leader = |cluster: &Cluster| ![leader, -1].contains(&cluster.controller(other));
     cluster.until(is_leader, "led by another controller");
     cluster.start_node(leader);
-    assert!(are_free(&cluster), "after a start");
+    assert!(is_dynamic(&cluster), "after a start");
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn heartbeats_to_a_silent_controller_reach_its_successor() {
     let leader = cluster.controller(1);
     let other = leader % 3 + 1;
     cluster.silent.push(leader as usize - 1);
-    // Two sessions of brokers, after the voters have missed their leader.
+    // Run for the fetch timeout and two broker session timeouts.
     for _ in 0..1000 {
         cluster.step(10);
     }
@@ -137,7 +137,7 @@ fn heartbeats_to_a_silent_controller_reach_its_successor() {
 }
 
 #[test]
-fn a_controller_that_gives_up_records_after_its_snapshot_keeps_what_is_committed() {
+fn a_controller_that_truncates_after_its_snapshot_keeps_committed_records() {
     let mut cluster = Cluster::start_quorum(3);
     let leader = cluster.controller(1);
     let create = |cluster: &mut Cluster, names: std::ops::Range<i32>| {
@@ -155,12 +155,12 @@ fn a_controller_that_gives_up_records_after_its_snapshot_keeps_what_is_committed
         cluster.ask(leader, 5, &request);
         (0..100).for_each(|_| cluster.step(10));
     };
-    // Enough for a snapshot on all nodes, and a little more.
+    // Trigger a snapshot on every node, and commit one topic after it.
     create(&mut cluster, 0..30);
     create(&mut cluster, 30..31);
     let others: Vec<_> = (1..=3).filter(|id| *id != leader).collect();
     others.iter().for_each(|id| cluster.kill(*id));
-    // Enough for another snapshot, which is all that can be committed.
+    // Append enough for another snapshot. Without a majority, these records stay uncommitted.
     create(&mut cluster, 31..60);
     cluster.silent.push(leader as usize - 1);
     cluster.start_nodes(others);
@@ -182,13 +182,13 @@ fn creation(name: &str) -> CreateTopicsRequest {
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 3000, ..Default::default() }
 }
 
-/// The vote, the leader and the epoch of a controller cannot be written down.
+/// Makes writes of `quorum-state` fail as on a full disk.
 fn full_for_votes() -> Fault {
     Fault::on(OpKind::Write).path("*/quorum-state*").error(Errno::NoSpace)
 }
 
 #[test]
-fn a_controller_that_cannot_write_down_its_successors_epoch_leads_no_longer() {
+fn a_controller_that_cannot_persist_its_successors_epoch_resigns() {
     let mut cluster = Cluster::start_quorum(3);
     let leader = cluster.controller(1);
     let other = leader % 3 + 1;
@@ -200,9 +200,9 @@ fn a_controller_that_cannot_write_down_its_successors_epoch_leads_no_longer() {
     cluster.until(|cluster| cluster.controller(leader) != leader, "led by one controller");
     let node = cluster.node(leader);
     let mut client = node.connect_to("CONTROLLER", ListenerKind::Controller, 9093);
-    let answer = client.call(node, 5, &creation("t"));
-    assert_eq!(answer.topics[0].error_code, ErrorCode::NotController.code());
-    // The sessions of all brokers would be over by then, and it would have them fenced again and again.
+    let response = client.call(node, 5, &creation("t"));
+    assert_eq!(response.topics[0].error_code, ErrorCode::NotController.code());
+    // Let all broker sessions expire: a controller that stayed active would retry fencing forever.
     (0..400).for_each(|_| cluster.step(10));
     let broker = &cluster.node(leader).broker;
     assert!(broker.tick() > broker.env().monotonic());
@@ -233,7 +233,7 @@ fn a_broker_waits_for_a_controller_with_a_full_disk() {
 }
 
 #[test]
-fn a_controller_follows_no_epoch_that_it_cannot_write_down() {
+fn a_controller_follows_no_epoch_that_it_cannot_persist() {
     let mut cluster = Cluster::start_quorum(3);
     let leader = cluster.controller(1);
     let full = leader % 3 + 1;
@@ -247,7 +247,7 @@ fn a_controller_follows_no_epoch_that_it_cannot_write_down() {
 }
 
 #[test]
-fn two_wiped_voters_do_not_found_the_cluster_again_beside_an_intact_one() {
+fn two_wiped_voters_do_not_bootstrap_the_cluster_again_beside_an_intact_one() {
     for intact in 1..=3 {
         let mut cluster = Cluster::start_quorum(3);
         assert_eq!(cluster.ask(1, 5, &creation("t")).unwrap().topics[0].error_code, 0);
@@ -265,7 +265,7 @@ fn two_wiped_voters_do_not_found_the_cluster_again_beside_an_intact_one() {
 }
 
 #[test]
-fn a_majority_of_empty_voters_founds_a_cluster_without_the_others() {
+fn a_majority_of_empty_voters_bootstraps_a_cluster_without_the_others() {
     let mut cluster = Cluster::stopped(3, 3);
     cluster.start_nodes(1..=2);
     assert_eq!(cluster.ask(1, 5, &creation("t")).unwrap().topics[0].error_code, 0);
