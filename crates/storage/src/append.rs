@@ -1,4 +1,7 @@
-//! Appends: by the leader, of batches the leader made itself, and by a follower.
+//! Appends batches to the active segment and rolls it, like Kafka's `UnifiedLog.append`.
+//!
+//! A batch is written before the indexes, leader epochs and producer state are updated, so a failed
+//! write leaves the log end offset unchanged.
 
 mod follower;
 
@@ -19,20 +22,20 @@ use crate::segment::{Indexing, Segment};
 use crate::txn_index::{self, AbortedTxn};
 use crate::validate::ValidatedBatch;
 
-/// What an append did.
+/// The result of an append, like Kafka's `LogAppendInfo`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Appended {
-    /// Offset of the first record; of the first append when `duplicate`.
+    /// The offset of the first record. For a duplicate, this is the offset of the original batch.
     pub base_offset: Offset,
     /// Offset of the last record.
     pub last_offset: Offset,
     /// Set when the topic uses LogAppendTime, and, as Kafka does, for a duplicate.
     pub log_append_time: Option<Timestamp>,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start_offset: Offset,
-    /// The batch was in the log already; nothing was written.
+    /// Whether the batch duplicates one in the log, in which case nothing was written.
     pub duplicate: bool,
-    /// A new segment was begun.
+    /// Whether the append rolled a new segment.
     pub rolled: bool,
 }
 
@@ -57,12 +60,12 @@ impl Log {
         is_exempt || self.producers.is_verified(header.producer_id, guard)
     }
 
-    /// Appends a client's batch: idempotence and transaction rules are checked, then offsets and
-    /// leader epoch are written into its header. One vectored write, no copy. The first batch of a
-    /// transaction needs the guard of [`Log::begin_verification`].
+    /// Appends a client's batch: validates it against the producer state, assigns its offsets and
+    /// leader epoch, and writes it with one vectored write, without copying the records. The first
+    /// batch of a transaction needs a guard from [`Log::begin_verification`].
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing changes then.
+    /// See [`AppendError`]. A rejected batch leaves the log unchanged.
     pub fn append_as_leader(
         &mut self,
         batch: &ValidatedBatch<'_>,
@@ -85,15 +88,18 @@ impl Log {
                 rolled: false,
             });
         }
-        self.append_placed(batch.header_bytes(), batch.payload(), leader_epoch, now)
+        self.assign_and_append(batch.header_bytes(), batch.payload(), leader_epoch, now)
     }
 
-    /// Appends several batches of a client with one write, to the same effect as [`Log::append_as_leader`] of each.
-    /// Returns nothing, and changes nothing, where one of them needs a decision of its own: it does not continue the
-    /// one before, is a duplicate or refused, or the segment or the disk has no room for all.
+    /// Appends several batches of one producer with a single write, with the same effect as calling
+    /// [`Log::append_as_leader`] for each.
+    ///
+    /// Appends nothing and returns an empty vector if the batches must be appended one by one: they
+    /// are not consecutive, one is a duplicate or invalid, or the segment or the disk lacks space
+    /// for all of them.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn append_together(
         &mut self,
         batches: &[ValidatedBatch<'_>],
@@ -103,41 +109,42 @@ impl Log {
         self.begin_change()?;
         let [first, _, ..] = batches else { return Ok(Vec::new()) };
         let is_run = batches.is_sorted_by(|before, next| next.continues(before));
-        if !is_run || !self.producers.takes_run(first.header()) {
+        if !is_run || !self.producers.accepts_run(first.header()) {
             return Ok(Vec::new());
         }
         let (mut headers, mut run) = (Vec::with_capacity(batches.len()), None);
         let mut offset = self.next_offset;
         for batch in batches {
-            let (placed, parsed) = place(batch.header_bytes(), offset, leader_epoch)?;
+            let (encoded, parsed) = assign_offsets(batch.header_bytes(), offset, leader_epoch)?;
             (offset, run) = (parsed.next_offset(), Some(Run::with(run, &Entry::from(&parsed))));
-            headers.push((placed, parsed));
+            headers.push((encoded, parsed));
         }
         let Some(run) = run else { return Ok(Vec::new()) };
         let must_roll = self.must_roll(&run, u32::try_from(batches.len()).unwrap_or(u32::MAX), now);
-        // The first batch of a segment says when that is rolled.
-        if self.watch(must_roll)? || self.active_segment()?.size == 0 {
+        // An empty segment takes the single-batch path, because its first batch sets the time-based
+        // roll deadline for the batches after it.
+        if self.offline_if_fatal(must_roll)? || self.active_segment()?.size == 0 {
             return Ok(Vec::new());
         }
         let all = headers.iter().zip(batches);
-        let parts = all.clone().flat_map(|((placed, _), batch)| [placed, batch.payload()]);
+        let parts = all.clone().flat_map(|((encoded, _), batch)| [encoded, batch.payload()]);
         let mut position = match self.write(&parts.map(IoSlice::new).collect::<Vec<_>>(), run.len) {
             Err(AppendError::Storage(error)) if !error.is_fatal() => return Ok(Vec::new()),
             written => written?,
         };
         for ((_, parsed), batch) in all {
-            self.settle(position, &Entry::from(parsed), batch.payload(), now)?;
+            self.apply_batch(position, &Entry::from(parsed), batch.payload(), now)?;
             position += u32::try_from(batch.size()).unwrap_or(0); // Bounded by the segment size.
         }
         Ok(headers.iter().map(|(_, parsed)| self.appended(parsed, false)).collect())
     }
 
-    /// Appends one batch that the leader made itself: a leader change, the records of a coordinator
-    /// or of the controller. Its base offset and leader epoch are set here. Records that belong to a
-    /// client's transaction need a guard as [`Log::append_as_leader`] does.
+    /// Appends a batch that the broker built (a leader change, or coordinator or controller
+    /// records), and assigns its base offset and leader epoch. A transactional batch needs a guard,
+    /// as in [`Log::append_as_leader`].
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing changes then.
+    /// See [`AppendError`]. A rejected batch leaves the log unchanged.
     pub fn append_own(
         &mut self,
         batch: &[u8],
@@ -149,16 +156,16 @@ impl Log {
         let view = BatchView::parse(batch).map_err(|e| AppendError::Corrupt(e.to_string()))?;
         let header = view.header();
         if header.has_producer_id() {
-            self.producers.check_own(header, self.is_verified(header, guard))?;
+            self.producers.check_epoch_and_verification(header, self.is_verified(header, guard))?;
         }
-        self.append_placed(view.header_bytes(), view.records_payload(), leader_epoch, now)
+        self.assign_and_append(view.header_bytes(), view.records_payload(), leader_epoch, now)
     }
 
-    /// Appends the marker that ends a transaction. `bumped`: under transaction.version 2 its epoch is
-    /// above the one that the transaction was written with (KIP-890).
+    /// Appends a transaction marker. `bumped` is true under `transaction.version` 2, where the
+    /// marker's producer epoch must exceed that of the transaction's records (KIP-890).
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing changes then.
+    /// See [`AppendError`]. A rejected batch leaves the log unchanged.
     pub fn append_marker(
         &mut self,
         marker: &TxnMarker,
@@ -169,10 +176,10 @@ impl Log {
         self.append_timed_marker(marker, bumped, TimestampType::CreateTime, leader_epoch, now)
     }
 
-    /// Like [`Log::append_marker`], for a topic with this `message.timestamp.type`.
+    /// Like [`Log::append_marker`], for a topic with the given `message.timestamp.type`.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing changes then.
+    /// See [`AppendError`]. A rejected batch leaves the log unchanged.
     #[doc(hidden)]
     pub fn append_timed_marker(
         &mut self,
@@ -190,23 +197,23 @@ impl Log {
             TimestampType::CreateTime => *view.header_bytes(),
             TimestampType::LogAppendTime => patch_log_append_time(view.header_bytes(), now.wall),
         };
-        self.append_placed(&header, view.records_payload(), leader_epoch, now)
+        self.assign_and_append(&header, view.records_payload(), leader_epoch, now)
     }
 
-    fn append_placed(
+    fn assign_and_append(
         &mut self,
         header: &[u8; BATCH_HEADER_LEN],
         payload: &[u8],
         leader_epoch: LeaderEpoch,
         now: Now,
     ) -> Result<Appended, AppendError> {
-        let (placed, parsed) = place(header, self.next_offset, leader_epoch)?;
+        let (encoded, parsed) = assign_offsets(header, self.next_offset, leader_epoch)?;
         let entry = Entry::from(&parsed);
         let run = Run::of(&entry);
-        let rolled = self.make_room(&run, now)?;
+        let rolled = self.check_size_and_roll(&run, now)?;
         self.prewrite_abort_entry(&parsed, payload)?;
-        let position = self.write(&[IoSlice::new(&placed), IoSlice::new(payload)], run.len)?;
-        self.settle(position, &entry, payload, now)?;
+        let position = self.write(&[IoSlice::new(&encoded), IoSlice::new(payload)], run.len)?;
+        self.apply_batch(position, &entry, payload, now)?;
         Ok(self.appended(&parsed, rolled))
     }
 
@@ -222,21 +229,21 @@ impl Log {
         }
     }
 
-    /// As [`Log::roll_for`], but rejects a run that is larger than a segment.
-    fn make_room(&mut self, run: &Run, now: Now) -> Result<bool, AppendError> {
+    /// Like [`Log::maybe_roll`], but first rejects batches that exceed `segment.bytes`.
+    fn check_size_and_roll(&mut self, run: &Run, now: Now) -> Result<bool, AppendError> {
         if run.len > self.config.segment_bytes as usize {
             return Err(AppendError::LargerThanSegment {
                 size: run.len,
                 segment_bytes: self.config.segment_bytes,
             });
         }
-        self.roll_for(run, now)
+        self.maybe_roll(run, now)
     }
 
-    /// Rolls the active segment if `run` must not go into it. Returns whether it did.
-    fn roll_for(&mut self, run: &Run, now: Now) -> Result<bool, AppendError> {
+    /// Rolls a new segment if `run` does not fit the active one. Returns whether it rolled.
+    fn maybe_roll(&mut self, run: &Run, now: Now) -> Result<bool, AppendError> {
         let must = self.must_roll(run, 1, now);
-        if !self.watch(must)? {
+        if !self.offline_if_fatal(must)? {
             return Ok(false);
         }
         // A follower's first batch may lie beyond the log end. Start the segment at the log end all the same, if
@@ -247,7 +254,8 @@ impl Log {
         Ok(true)
     }
 
-    /// Whether the active segment is no place for `run`, which needs so many `entries` of each index.
+    /// Whether appending `run` requires a new segment, because of the active segment's size, age,
+    /// offset range or index capacity. The append may add up to `entries` entries to each index.
     fn must_roll(&self, run: &Run, entries: u32, now: Now) -> Result<bool, StorageError> {
         let segment = self.active_segment()?;
         let config = &self.config;
@@ -268,18 +276,19 @@ impl Log {
         if waited > config.segment_ms.saturating_sub(config.segment_jitter_ms) {
             return Ok(true);
         }
-        // Read now, which may fail for lack of descriptors: after the write nothing may.
+        // Cache the last time index entry now. Opening the file can fail for lack of descriptors,
+        // and such a failure must not happen after the batch is written.
         segment.time_index.last(&self.loc)?;
-        // One slot of the time index stays free for the entry at sealing.
+        // The time index reserves one slot for the entry that is added when the segment is rolled.
         Ok(segment.index.len(&self.loc)?.saturating_add(entries) > config.segment_index_bytes / 8
             || segment.time_index.len(&self.loc)?.saturating_add(entries)
                 >= config.segment_index_bytes / 12)
     }
 
-    /// Begins a new segment at the log end. Nothing happens if the active one is empty.
+    /// Rolls a new segment at the log end offset, unless the active segment is empty.
     ///
     /// # Errors
-    /// What the disk says; on a full disk the log is unchanged.
+    /// An I/O error. A full disk leaves the log unchanged.
     pub fn roll(&mut self, now: Now) -> Result<(), StorageError> {
         self.begin_change()?;
         if self.active_segment()?.size == 0 {
@@ -290,7 +299,7 @@ impl Log {
 
     pub(crate) fn roll_at(&mut self, base: Offset, now: Now) -> Result<(), StorageError> {
         let rolled = self.try_roll(base, now);
-        self.watch(rolled)
+        self.offline_if_fatal(rolled)
     }
 
     fn try_roll(&mut self, base: Offset, now: Now) -> Result<(), StorageError> {
@@ -300,20 +309,21 @@ impl Log {
             }
             active.seal(&self.loc, &self.config)?;
             if self.active.pending_abort != PendingAbortEntry::Nothing {
-                txn_index::cut(&self.loc, active.base, active.txn_len)?;
+                txn_index::trim(&self.loc, active.base, active.txn_len)?;
             }
-            active.durable = false; // One that was opened again was taken for durable until now.
+            active.durable = false; // A segment that was loaded from disk starts out as durable.
         }
-        if self.unsynced.names.pending() {
-            // A segment must not outlive the one before it.
+        if self.unsynced.dir_entries.pending() {
+            // Sync the directory, so that a crash cannot keep the new segment and lose the previous
+            // one.
             self.loc.sync_dir()?;
-            self.unsynced.names.synced = self.unsynced.names.made;
+            self.unsynced.dir_entries.synced = self.unsynced.dir_entries.made;
         }
         self.write_snapshot(base)?;
         let segment = Segment::create(&self.loc, base, &self.config, now.wall)?;
-        self.unsynced.names.change();
+        self.unsynced.dir_entries.change();
         if self.segments.last().is_some_and(|active| active.size == 0) {
-            // A segment that never got a record is replaced, not kept.
+            // The new segment replaces an empty active segment.
             if let Some(empty) = self.segments.pop() {
                 self.remove_segment_files(&empty)?;
             }
@@ -323,7 +333,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes at the end of the active segment. On an error the log is what it was.
+    /// Writes `parts` at the end of the active segment, and returns their file position. An error
+    /// leaves the log unchanged.
     fn write(&mut self, parts: &[IoSlice<'_>], len: usize) -> Result<u32, AppendError> {
         let segment = self.active_segment()?;
         let position = segment.size;
@@ -337,16 +348,18 @@ impl Log {
             "length of a run"
         );
         if written.is_err() {
-            // The next append overwrites what was written; without one, it is cut here or at close.
-            self.active.dirty_end = segment.cut_log(&self.loc).is_err();
+            // Remove the partial write. If that fails too, the next append overwrites it, or
+            // closing the log trims it.
+            self.active.has_partial_write = segment.trim_log(&self.loc).is_err();
         }
-        self.watch(written)?;
+        self.offline_if_fatal(written)?;
         self.active.tail.written(position, parts);
         Ok(position)
     }
 
-    /// Takes in a batch that was written at `position` of the active segment.
-    fn settle(
+    /// Updates the log end offset, leader epochs, indexes and producer state for a batch that was
+    /// written at `position` of the active segment.
+    fn apply_batch(
         &mut self,
         position: u32,
         entry: &Entry,
@@ -363,19 +376,19 @@ impl Log {
         {
             self.unsynced.epochs.change();
         }
-        let mut settled = Ok(());
+        let mut result = Ok(());
         if let Some(segment) = self.segments.last_mut() {
             match segment.on_entry(&self.loc, position, entry, indexing) {
                 Ok(since) => self.active.since_index = since,
-                Err(error) => settled = Err(error),
+                Err(error) => result = Err(error),
             }
         }
-        let settled = settled.and_then(|()| self.write_indexes());
-        let settled = settled.and_then(|()| self.settle_producer(entry, payload, now));
-        self.watch(settled)
+        let result = result.and_then(|()| self.write_indexes());
+        let result = result.and_then(|()| self.update_producer_state(entry, payload, now));
+        self.offline_if_fatal(result)
     }
 
-    fn settle_producer(
+    fn update_producer_state(
         &mut self,
         entry: &Entry,
         payload: &[u8],
@@ -387,7 +400,7 @@ impl Log {
         if !header.is_control() {
             self.producers.on_batch(header);
             let config = &self.config;
-            self.producers.bound(config.producers_max, now.wall, config.producer_expiry_ms);
+            self.producers.evict_excess(config.producers_max, now.wall, config.producer_expiry_ms);
             return Ok(());
         }
         let Some(marker) = crate::marker::parse_marker(header, payload) else { return Ok(()) };
@@ -416,7 +429,7 @@ impl Log {
         let Some(segment) = self.segments.last() else { return Ok(()) };
         self.active.pending_abort = PendingAbortEntry::Maybe;
         let written = txn_index::append(&self.loc, segment.base, segment.txn_len, &aborted);
-        self.watch(written)?;
+        self.offline_if_fatal(written)?;
         self.active.pending_abort = PendingAbortEntry::Written(aborted);
         Ok(())
     }
@@ -430,7 +443,7 @@ impl Log {
         }
     }
 
-    /// Notes an aborted transaction in the index of its segment.
+    /// If `txn` was aborted, adds it to the transaction index of the segment that holds its marker.
     pub(crate) fn on_completed(&mut self, txn: &CompletedTxn) -> Result<(), StorageError> {
         if txn.end != TxnEnd::Abort {
             return Ok(());
@@ -441,7 +454,7 @@ impl Log {
         let at = self.segment_at(txn.last_offset);
         if let Some(segment) = self.segments.get_mut(at) {
             if segment.txn_len == 0 {
-                self.unsynced.names.change();
+                self.unsynced.dir_entries.change();
             }
             if !is_written {
                 txn_index::append(&self.loc, segment.base, segment.txn_len, &aborted)?;
@@ -451,14 +464,15 @@ impl Log {
         Ok(())
     }
 
-    /// Brings gathered index entries to the files. A full disk is no error: they stay gathered.
+    /// Writes the buffered index entries once enough have accumulated. On a full disk they stay
+    /// buffered, and no error is returned.
     fn write_indexes(&mut self) -> Result<(), StorageError> {
         let bytes = self.config.segment_index_bytes;
         let Some(segment) = self.segments.last_mut() else { return Ok(()) };
         let mut written = Ok(());
-        if segment.index.wants_write() {
-            written = segment.time_index.write_gathered(&self.loc, bytes);
-            written = written.and_then(|()| segment.index.write_gathered(&self.loc, bytes));
+        if segment.index.is_buffer_full() {
+            written = segment.time_index.write_buffered(&self.loc, bytes);
+            written = written.and_then(|()| segment.index.write_buffered(&self.loc, bytes));
         }
         match written {
             Err(error) if !error.is_fatal() => Ok(()),
@@ -467,7 +481,8 @@ impl Log {
     }
 }
 
-/// Batches that are written together.
+/// The offset range, total size and largest timestamp of consecutive batches that are written
+/// together.
 struct Run {
     base_offset: Offset,
     last_offset: Offset,
@@ -481,7 +496,7 @@ impl Run {
         Self { base_offset, last_offset, len: size as usize, max_timestamp }
     }
 
-    /// The batches `before`, and one more.
+    /// Extends the run `before` by the batch `entry`, or starts a new run with that batch.
     fn with(before: Option<Self>, entry: &Entry) -> Self {
         let next = Self::of(entry);
         let Some(before) = before else { return next };
@@ -490,16 +505,17 @@ impl Run {
     }
 }
 
-/// A header with its place in the log: as it is written, and parsed.
-fn place(
+/// Sets the base offset and leader epoch of a batch header. Returns the header both encoded and
+/// parsed.
+fn assign_offsets(
     header: &[u8; BATCH_HEADER_LEN],
     offset: Offset,
     leader_epoch: LeaderEpoch,
 ) -> Result<([u8; BATCH_HEADER_LEN], BatchHeader), AppendError> {
-    let placed = patch_header(header, offset, leader_epoch);
-    let parsed = BatchHeader::parse(&placed).map_err(|e| AppendError::Corrupt(e.to_string()))?;
+    let encoded = patch_header(header, offset, leader_epoch);
+    let parsed = BatchHeader::parse(&encoded).map_err(|e| AppendError::Corrupt(e.to_string()))?;
     if offset.0.checked_add(i64::from(parsed.last_offset_delta)).is_none() {
         return Err(AppendError::OffsetsExhausted(offset));
     }
-    Ok((placed, parsed))
+    Ok((encoded, parsed))
 }

@@ -1,4 +1,5 @@
-//! Checkpoint files: one offset per partition, as text, replaced as a whole.
+//! Offset checkpoint files, like Kafka's `OffsetCheckpointFile`: text files with one offset per
+//! partition, which are replaced atomically.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,64 +10,65 @@ use ottla_protocol::ids::{Offset, PartitionIndex};
 use crate::dirs::{DirsError, files};
 use crate::disk::Disk;
 
-/// Up to here a log is known to be on the disk; recovery reads what lies after it.
+/// The checkpoint of recovery points. A log is durable below its recovery point, and crash recovery
+/// scans the rest.
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
-/// High watermarks.
+/// The checkpoint of high watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
-/// Log start offsets, where they are above the first segment's base offset.
+/// The checkpoint of log start offsets that lie above the first segment's base offset.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
-/// First dirty offset of compacted partitions.
+/// The checkpoint of each compacted partition's first dirty offset.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";
 
 /// Offsets by topic and partition.
 pub type Offsets = BTreeMap<(String, PartitionIndex), Offset>;
 
-/// A checkpoint file as it was found.
+/// The result of reading a checkpoint file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Its entries; none when there is no file, or a damaged one.
+    /// The checkpointed offsets; empty if the file is missing or corrupt.
     pub offsets: Offsets,
-    /// The file is damaged, for this reason, and counts as absent: more is recovered, fetched or
-    /// cleaned again than would be needed. To be logged.
+    /// A warning for the caller to log if the file is corrupt. A corrupt file is treated as
+    /// missing, which causes extra recovery, replication or compaction work.
     pub damage: Option<String>,
 }
 
-/// A checkpoint text that cannot be used.
+/// An error in the text of a checkpoint file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidCheckpoint {
-    /// The first line is not the version.
+    /// The first line is not the supported format version.
     #[error("unsupported version {0:?} in line 1, expected 0")]
     Version(String),
     /// The second line is not the number of entries.
     #[error("line 2 is {0:?}, expected the number of entries")]
     Count(String),
-    /// A line is no entry.
+    /// An entry line is malformed.
     #[error("line {line} is {text:?}, expected {expected:?}")]
     Entry {
-        /// Its number, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Its first characters.
+        /// The first characters of the line.
         text: String,
-        /// What an entry looks like.
+        /// The expected format of an entry.
         expected: &'static str,
     },
-    /// The last line has no end.
+    /// The last line lacks its newline, so the file may be truncated.
     #[error("the last line has no newline and may be truncated")]
     Cut,
-    /// Lines are missing or left over.
+    /// The number of entries differs from the declared count.
     #[error("found {found} entries, but line 2 declares {stated}")]
     Entries {
-        /// Entries there are.
+        /// The number of entries in the file.
         found: usize,
-        /// Entries there should be.
+        /// The number of entries that line 2 declares.
         stated: usize,
     },
 }
 
-/// Reads checkpoint `name` of data directory `dir`.
+/// Reads the checkpoint file `name` in the log directory `dir`.
 ///
 /// # Errors
-/// A disk operation failed. A damaged file is no error, see [`Checkpoint::damage`].
+/// An I/O error. A corrupt file is reported in [`Checkpoint::damage`] instead.
 pub fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Checkpoint, DirsError> {
     let path = dir.join(name);
     let parsed = match files::read_text(disk, &path) {
@@ -84,10 +86,10 @@ pub fn read(disk: &dyn Disk, dir: &Path, name: &str) -> Result<Checkpoint, DirsE
     })
 }
 
-/// Replaces checkpoint `name` of data directory `dir`; durable when it returns.
+/// Atomically and durably replaces the checkpoint file `name` in the log directory `dir`.
 ///
 /// # Errors
-/// A disk operation failed; the old checkpoint or the new one is in place.
+/// An I/O error. The file then has either its old or its new content.
 pub fn write<'a>(
     disk: &dyn Disk,
     dir: &Path,
@@ -97,10 +99,10 @@ pub fn write<'a>(
     files::replace(disk, &dir.join(name), render(offsets).as_bytes())
 }
 
-/// Reads a checkpoint's text; a file of 0 bytes has no entries.
+/// Parses an offset checkpoint. An empty file has no entries.
 ///
 /// # Errors
-/// Says which line is wrong.
+/// The text is malformed; the error names the line.
 pub fn parse(text: &str) -> Result<Offsets, InvalidCheckpoint> {
     let entry = |line: &str| {
         let mut words = line.split_ascii_whitespace();
@@ -113,17 +115,18 @@ pub fn parse(text: &str) -> Result<Offsets, InvalidCheckpoint> {
     Ok(parse_lines(text, "topic partition offset", entry)?.into_iter().collect())
 }
 
-/// The text of a checkpoint.
+/// Formats `offsets` as the text of a checkpoint file.
 pub fn render<'a>(offsets: impl IntoIterator<Item = (&'a str, PartitionIndex, Offset)>) -> String {
     render_lines(offsets.into_iter().map(|(topic, partition, offset)| {
         move |text: &mut String| write!(text, "{topic} {partition} {offset}")
     }))
 }
 
-/// Reads the frame that all checkpoints share: version 0, the number of entries, one entry a line.
+/// Parses the layout that all checkpoint files share: version 0, the entry count, and one entry per
+/// line.
 ///
 /// # Errors
-/// Says which line is wrong; `expected` is what an entry looks like.
+/// The text is malformed; the error names the line, and quotes `expected` as the entry format.
 pub fn parse_lines<T>(
     text: &str,
     expected: &'static str,
@@ -154,7 +157,7 @@ pub fn parse_lines<T>(
     Ok(found)
 }
 
-/// Renders the frame that all checkpoints share.
+/// Formats `entries` in the layout that [`parse_lines`] reads.
 pub fn render_lines<E>(entries: impl Iterator<Item = E>) -> String
 where
     E: FnOnce(&mut String) -> std::fmt::Result,

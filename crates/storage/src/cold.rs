@@ -1,5 +1,5 @@
-//! Reads that do not wait for the disk: where they would have to, they fail with the range that is to be
-//! fetched first, by a thread that may wait and without the partition's lock.
+//! Non-blocking reads. A read that misses the page cache fails with the range to load, which a
+//! worker thread then loads without the partition lock. Kafka has no counterpart.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use crate::disk::DiskFile;
 
-/// Fetched at least, where records are looked for: what follows is needed next.
+/// The minimum number of bytes to load from a `.log` file, since readers continue sequentially.
 const AHEAD_BYTES: u64 = 128 << 10;
 
-/// A range of a file that is not in memory.
+/// A file range that a read needs and that is not in the page cache.
 #[derive(Clone)]
 pub struct ColdRead {
     file: Arc<dyn DiskFile>,
@@ -19,15 +19,15 @@ pub struct ColdRead {
 }
 
 impl ColdRead {
-    /// Fetches the range from the disk.
+    /// Loads the range into the page cache, blocking on the disk.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn fetch(&self) -> io::Result<()> {
         self.file.fetch(self.position, self.len)
     }
 
-    /// Whether both are of the same range.
+    /// Whether `other` refers to the same range of the same file.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.file, &other.file)
@@ -58,7 +58,7 @@ pub(crate) enum Prefetch {
     Ahead,
 }
 
-/// A file that is only read where it is in memory.
+/// A read-only file wrapper that fails with [`ColdRead`] instead of blocking on the disk.
 pub(crate) struct CachedFile {
     pub(crate) file: Arc<dyn DiskFile>,
     pub(crate) prefetch: Prefetch,

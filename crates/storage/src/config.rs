@@ -1,8 +1,9 @@
-//! What a log is told: plain values, already resolved from topic and broker configuration.
+//! The settings of a log, resolved from the topic and broker configuration, like Kafka's
+//! `LogConfig`.
 
 use ottla_protocol::ids::{Now, Offset};
 
-/// Settings of one log. `Default` is Kafka's.
+/// The settings of one log. The defaults match Kafka's, except where noted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
     /// `segment.bytes`: a segment is rolled before it grows beyond this.
@@ -11,7 +12,7 @@ pub struct LogConfig {
     pub segment_ms: i64,
     /// Subtracted from `segment_ms`; the caller draws it from 0 to `segment.jitter.ms`.
     pub segment_jitter_ms: i64,
-    /// `index.interval.bytes`: an index entry is added when more than this was appended.
+    /// `index.interval.bytes`: the number of appended bytes between two index entries.
     pub index_interval_bytes: u32,
     /// `segment.index.bytes`: allocated size of an active segment's index files.
     pub segment_index_bytes: u32,
@@ -25,26 +26,26 @@ pub struct LogConfig {
     pub cleanup_delete: bool,
     /// `cleanup.policy` contains `compact`.
     pub cleanup_compact: bool,
-    /// `flush.messages`: unflushed records that ask for a flush.
+    /// `flush.messages`: the number of unflushed records that triggers a flush.
     pub flush_messages: i64,
-    /// `flush.ms`: age of unflushed records that asks for a flush.
+    /// `flush.ms`: the time since the last flush after which unflushed records trigger one.
     pub flush_ms: i64,
     /// `file.delete.delay.ms`: wait between the rename to `.deleted` and the removal.
     pub file_delete_delay_ms: i64,
     /// `preallocate`: new segments are created at full size.
     pub preallocate: bool,
-    /// Bytes between two producer snapshots inside a segment, where flushes follow each other. They
-    /// bound what a start after a crash reads to know the producers and the indexes again.
+    /// The number of appended bytes after which a flush writes a producer snapshot. This bounds how
+    /// much of a segment crash recovery scans to rebuild the producer state and indexes.
     pub snapshot_bytes: u32,
-    /// Producers remembered at most. At the bound expired ones go first, then an eighth of those
-    /// without an open transaction, longest idle first; a producer forgotten this way may continue
-    /// at any sequence number, as after `producer.id.expiration.ms`.
+    /// The maximum number of tracked producers. At the limit, expired producers are evicted first,
+    /// then the longest-idle eighth, but never one with an open transaction. An evicted producer
+    /// may continue at any sequence number, as after `producer.id.expiration.ms`.
     pub producers_max: u32,
-    /// `producer.id.expiration.ms`: idle time after which a producer is forgotten.
+    /// `producer.id.expiration.ms`: the idle time after which a producer's state expires.
     pub producer_expiry_ms: i64,
-    /// `transaction.partition.verification.enable`: the first batch of a transaction is refused
-    /// unless it was verified with the transaction's coordinator (KIP-890). Off allows hanging
-    /// transactions; off here, because a log alone has no coordinator to ask.
+    /// `transaction.partition.verification.enable`: rejects the first batch of a transaction unless
+    /// the coordinator has verified it, which prevents hanging transactions (KIP-890). Defaults to
+    /// false, because a standalone log has no coordinator.
     pub verify_transactions: bool,
     /// The retention of local segments; `Some` if the log is tiered (KIP-405).
     pub local_retention: Option<LocalRetention>,
@@ -87,15 +88,15 @@ impl Default for LogConfig {
     }
 }
 
-/// How a log is opened.
+/// The state that [`Log::open`](crate::Log::open) needs from the log directory's checkpoints.
 #[derive(Debug, Clone, Copy)]
 pub struct OpenLog {
-    /// Everything below it is known to be on the disk (`recovery-point-offset-checkpoint`).
+    /// The offset below which the log is durable, from `recovery-point-offset-checkpoint`.
     pub recovery_point: Offset,
-    /// Nothing below it is served (`log-start-offset-checkpoint`).
+    /// The log start offset, from `log-start-offset-checkpoint`.
     pub log_start_offset: Offset,
-    /// `.kafka_cleanshutdown` was there: nothing is scanned beyond the tail.
+    /// Whether the last shutdown was clean. If so, only the end of the active segment is scanned.
     pub clean: bool,
-    /// When it is opened.
+    /// The current time.
     pub now: Now,
 }

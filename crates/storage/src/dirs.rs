@@ -1,5 +1,5 @@
-//! A data directory around the partition logs: its identity, its lock, the mark of a clean stop,
-//! and which logs it holds.
+//! Log directories (`log.dirs`): their `meta.properties`, lock file, clean shutdown file and
+//! partition directories. Kafka handles these in `LogManager` and `MetaPropertiesEnsemble`.
 
 pub mod files;
 mod format;
@@ -27,117 +27,117 @@ pub use self::partition_metadata::{PARTITION_METADATA, PartitionMetadata};
 pub use self::rename::{rename_log, rename_log_unsynced, sync_names};
 pub use self::shutdown::{CLEAN_SHUTDOWN, CleanShutdown};
 
-/// Name of the file in the metadata log's directory that holds epoch and vote of this node; its
-/// text is `raft`'s. Write it with [`files::replace`].
+/// The name of the file, in the metadata log's directory, that stores this node's Raft epoch and
+/// vote. The `raft` crate defines its format. Write it with [`files::replace`].
 pub const QUORUM_STATE: &str = "quorum-state";
 
-/// Name of the file whose lock says that a process uses the directory.
+/// The name of the lock file that gives one process exclusive use of a log directory.
 pub const LOCK: &str = ".lock";
 
-/// A data directory cannot be used.
+/// An error in accessing or validating a log directory.
 #[derive(Debug, thiserror::Error)]
 pub enum DirsError {
     /// A disk operation failed.
     #[error("failed to {action} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed, such as "write".
         action: &'static str,
-        /// On which file or directory.
+        /// The file or directory of the failed operation.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A file does not hold what it must.
+    /// A file has invalid content.
     #[error("{path} is invalid: {what}")]
     Malformed {
-        /// The file.
+        /// The invalid file.
         path: PathBuf,
-        /// What is wrong, and what to do.
+        /// A description of the problem and its remedy.
         what: String,
     },
-    /// There is no `meta.properties`.
+    /// The directory has no `meta.properties`.
     #[error(
         "{path} is not formatted: meta.properties is missing; run the format command, or mount \
          the correct disk there"
     )]
     Unformatted {
-        /// The directory.
+        /// The unformatted directory.
         path: PathBuf,
     },
-    /// It is formatted already.
+    /// The directory to format already has a `meta.properties`.
     #[error(
         "{path} is already formatted; use --ignore-formatted to skip it and format the other \
          directories"
     )]
     AlreadyFormatted {
-        /// The directory.
+        /// The formatted directory.
         path: PathBuf,
     },
-    /// It belongs to another cluster.
+    /// The directory belongs to another cluster.
     #[error(
         "{path} belongs to cluster {found}, expected cluster {expected}; log.dirs contains a \
          directory of another cluster"
     )]
     ClusterId {
-        /// The directory.
+        /// The log directory.
         path: PathBuf,
-        /// `cluster.id` in it.
+        /// The `cluster.id` in the directory's `meta.properties`.
         found: String,
-        /// What the other directories or the command say.
+        /// The cluster id of the other directories, or the one that the caller specified.
         expected: String,
     },
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     #[error(
         "{path} belongs to node {found}, but node.id is {expected}; correct node.id or log.dirs"
     )]
     NodeId {
-        /// The directory.
+        /// The log directory.
         path: PathBuf,
-        /// `node.id` in it.
+        /// The `node.id` in the directory's `meta.properties`.
         found: BrokerId,
-        /// What the configuration says.
+        /// The configured `node.id`.
         expected: BrokerId,
     },
-    /// Two directories have one identity: one is a copy.
+    /// Two directories have the same `directory.id`, so one is a copy of the other.
     #[error("{first} and {second} have the same directory.id {id}; remove the one that is a copy")]
     DuplicateDirectoryId {
-        /// A directory.
+        /// The first directory with this id.
         first: PathBuf,
-        /// Another directory.
+        /// The second directory with this id.
         second: PathBuf,
-        /// The id of both.
+        /// The duplicated directory id.
         id: Uuid,
     },
-    /// Another process works on it.
+    /// Another process holds the directory's lock.
     #[error(
         "{path} is in use by another process or node, which holds the lock on {path}/.lock; stop it, \
          or choose another directory"
     )]
     Locked {
-        /// The directory.
+        /// The locked directory.
         path: PathBuf,
     },
-    /// A metadata log outside of `metadata.log.dir`.
+    /// A directory other than `metadata.log.dir` contains a metadata log.
     #[error(
         "{path} contains a {METADATA_LOG} directory, but metadata.log.dir is {expected}; point \
          metadata.log.dir to it, or remove the unused directory"
     )]
     MetadataElsewhere {
-        /// The directory that holds it.
+        /// The directory that contains the unexpected metadata log.
         path: PathBuf,
-        /// `metadata.log.dir`.
+        /// The configured `metadata.log.dir`.
         expected: PathBuf,
     },
-    /// A cluster id that no Kafka accepts.
+    /// The cluster id is not a base64-encoded UUID.
     #[error("invalid cluster ID {0:?}: expected 22 characters of URL-safe base64")]
     InvalidClusterId(String),
     /// A directory id with a reserved value.
     #[error("directory ID {0} is reserved; choose a random ID")]
     ReservedDirectoryId(Uuid),
-    /// No directory is left.
+    /// All log directories are offline.
     #[error("no log directory is usable; last error: {0}")]
     AllOffline(String),
-    /// A removal of something that was not marked for it.
+    /// The partition directory to delete lacks the `-delete` suffix.
     #[error("{0} was not deleted because it is not marked for deletion")]
     NotMarked(PathBuf),
 }
@@ -150,7 +150,7 @@ impl DirsError {
         matches!(self, Self::Io { source, .. } if crate::error::is_temporary(source))
     }
 
-    /// Whether no file descriptor was left (EMFILE, ENFILE), which says nothing about the disk.
+    /// Whether file descriptors ran out (EMFILE or ENFILE), which does not indicate a disk failure.
     #[must_use]
     pub fn is_out_of_files(&self) -> bool {
         matches!(self, Self::Io { source, .. } if crate::error::is_out_of_files(source))

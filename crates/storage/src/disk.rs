@@ -1,8 +1,8 @@
-//! The whole disk, as storage sees it: one small trait.
+//! The file system interface of the storage layer.
 //!
-//! `server` implements it over the operating system, `testkit` over memory with faults. All calls
-//! are synchronous; which thread makes a slow one (fsync, deletes, recovery) is the caller's
-//! decision, because storage returns slow work as values instead of starting threads.
+//! `server` implements it with system calls, and `testkit` in memory with fault injection. All
+//! calls are synchronous. Storage starts no threads: it returns slow work, such as syncs and
+//! deletions, as values that the caller schedules.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -12,22 +12,22 @@ use std::time::SystemTime;
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
-    /// Must exist; only reads are allowed.
+    /// Opens an existing file for reading.
     Read,
-    /// Must exist; reads and writes.
+    /// Opens an existing file for reading and writing.
     ReadWrite,
-    /// Created empty if absent; reads and writes.
+    /// Opens a file for reading and writing, and creates it if it is missing.
     Create,
-    /// Must not exist; reads and writes.
+    /// Creates a file for reading and writing, and fails if it exists.
     CreateNew,
 }
 
-/// One name in a directory.
+/// An entry of a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirEntry {
     /// The file name without its directory.
     pub name: String,
-    /// Whether it is a directory itself.
+    /// Whether the entry is a directory.
     pub is_dir: bool,
     /// Size in bytes; 0 for a directory.
     pub len: u64,
@@ -38,18 +38,19 @@ pub struct DirEntry {
 pub struct Space {
     /// Size of the file system.
     pub total: u64,
-    /// What an unprivileged process may still write.
+    /// The free space that an unprivileged process can use.
     pub available: u64,
 }
 
-/// A disk: names and files.
+/// A file system.
 ///
-/// Crash model: after a crash any subset of the writes, truncations, creations, renames and removals
-/// that were not followed by the right sync may be missing, in any order; a page is torn at any byte.
+/// Storage assumes this crash model: any subset of the unsynced writes, truncations, creations,
+/// renames and deletions may be lost, regardless of their order, and a page may be torn at any
+/// byte.
 pub trait Disk: Send + Sync + 'static {
     /// Opens or creates a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
-    /// Creates a directory and its parents; fine if it exists.
+    /// Creates a directory and its parents. Succeeds if the directory exists.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// The entries of a directory, sorted by name. Names that are not UTF-8 are left out.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
@@ -57,15 +58,15 @@ pub trait Disk: Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with all it holds.
+    /// Removes a directory recursively.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Makes creations, renames and removals in this directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Makes everything below the directory durable, contents, lengths and names, for about the cost
-    /// of one sync. `false` where that cannot be done, or would take longer than `syncs` single ones,
-    /// which would do instead; nothing happened then. After an error nothing may be assumed durable.
+    /// Makes all files and directory entries below `path` durable with one call, such as `syncfs`.
+    /// Does nothing and returns false if that is unsupported, or slower than the `syncs` individual
+    /// syncs that it would replace. After an error, nothing may be assumed durable.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool>;
-    /// Whether the name exists.
+    /// Whether a file or directory exists at `path`.
     fn exists(&self, path: &Path) -> io::Result<bool>;
     /// Takes the exclusive lock on `path`, creating the file. The lock ends when the value is
     /// dropped or the process dies. `WouldBlock` when another process holds it.
@@ -89,27 +90,28 @@ pub trait DiskFile: Send + Sync + 'static {
     }
     /// Reads up to `buf.len()` bytes at `position`; fewer only at the end of the file.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
-    /// As [`DiskFile::read_at`], but fails with `WouldBlock` where the disk would have to be waited for.
+    /// Like [`DiskFile::read_at`], but fails with `WouldBlock` if the data is not in the page
+    /// cache.
     fn read_cached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buf, position)
     }
-    /// As [`DiskFile::read_at`], for data that is needed only once: what the read brings into memory should
-    /// not displace other data. This may disable read-ahead for this open file.
+    /// Like [`DiskFile::read_at`], for data that is read only once and should not displace other
+    /// data from the page cache. This may disable read-ahead for this file handle.
     fn read_uncached(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buf, position)
     }
-    /// Brings a range into memory, so that [`DiskFile::read_cached`] finds it for a while.
+    /// Loads a range into the page cache, for a later [`DiskFile::read_cached`].
     fn fetch(&self, _position: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
     /// Writes all of `parts` back to back at `position`. On an error any prefix may have been
     /// written.
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()>;
-    /// When it was last written, where the disk knows.
+    /// Returns the file's modification time, if the implementation tracks it.
     fn modified(&self) -> io::Result<Option<SystemTime>> {
         Ok(None)
     }
-    /// Sets what [`DiskFile::modified`] says.
+    /// Sets the file's modification time.
     fn set_modified(&self, _at: SystemTime) -> io::Result<()> {
         Ok(())
     }
@@ -118,7 +120,7 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Makes the file's data and length durable (fdatasync). After an error nothing may be assumed
     /// durable and the directory must be taken offline.
     fn sync(&self) -> io::Result<()>;
-    /// The descriptor for `sendfile`, where the disk has one.
+    /// Returns the file descriptor for `sendfile`, if the implementation has one.
     fn raw_fd(&self) -> Option<i32> {
         None
     }

@@ -1,13 +1,14 @@
-//! Which leader epoch began at which offset (KIP-101), as `leader-epoch-checkpoint` keeps it.
+//! The start offset of each leader epoch (KIP-101), like Kafka's `LeaderEpochFileCache`. It is
+//! stored in `leader-epoch-checkpoint`.
 
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 
-/// One line of the checkpoint.
+/// A leader epoch and its start offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// The epoch.
+    /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Offset of its first record.
+    /// The offset of the epoch's first record.
     pub start_offset: Offset,
 }
 
@@ -18,10 +19,10 @@ pub struct EpochCache {
 }
 
 impl EpochCache {
-    /// Reads the checkpoint's text; an empty file has no entries.
+    /// Parses the text of `leader-epoch-checkpoint`. An empty file has no entries.
     ///
     /// # Errors
-    /// Says which line is wrong.
+    /// The text is malformed; the error names the line.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut lines = text.lines();
         let Some(version) = lines.next() else { return Ok(Self::default()) };
@@ -44,7 +45,7 @@ impl EpochCache {
         Ok(cache)
     }
 
-    /// The checkpoint's text.
+    /// Formats the entries as the text of `leader-epoch-checkpoint`.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = format!("0\n{}\n", self.entries.len());
@@ -66,8 +67,8 @@ impl EpochCache {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Notes that `epoch` begins at `start`. Older entries that contradict it go, as Kafka's do.
-    /// Returns whether anything changed.
+    /// Records that `epoch` starts at offset `start`. As in Kafka, this first removes the entries
+    /// that would make epochs or offsets non-monotonic. Returns whether the cache changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch < LeaderEpoch(0) || start < Offset::ZERO {
             return false;
@@ -90,8 +91,9 @@ impl EpochCache {
         after.checked_sub(1).and_then(|i| self.entries.get(i)).map(|e| e.epoch)
     }
 
-    /// The largest epoch not above `epoch`, and the offset where it ends (OffsetsForLeaderEpoch,
-    /// KIP-101/279). (-1, -1) if nothing is known of it.
+    /// Returns the largest known epoch that is at most `epoch`, with its end offset, for
+    /// OffsetsForLeaderEpoch (KIP-101, KIP-279). Returns (-1, -1) if `epoch` is undefined or newer
+    /// than all known epochs.
     #[must_use]
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> (LeaderEpoch, Offset) {
         const UNKNOWN: (LeaderEpoch, Offset) = (LeaderEpoch::NONE, Offset::NONE);
@@ -105,20 +107,21 @@ impl EpochCache {
         let Some(higher) = self.entries.get(next) else { return UNKNOWN };
         match next.checked_sub(1).and_then(|i| self.entries.get(i)) {
             Some(floor) => (floor.epoch, higher.start_offset),
-            // All known epochs are newer: the asker truncates to where the oldest begins.
+            // The requested epoch precedes all known ones, so it ends where the oldest known epoch
+            // starts.
             None => (epoch, higher.start_offset),
         }
     }
 
-    /// Forgets epochs that begin at `end` or later. Returns whether anything changed.
+    /// Removes the epochs that start at or after `end`. Returns whether the cache changed.
     pub fn truncate_from_end(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|e| e.start_offset < end);
         before != self.entries.len()
     }
 
-    /// Forgets epochs that end at or before `start`; the one that contains it then begins there.
-    /// Returns whether anything changed.
+    /// Removes the epochs that end at or before `start`, and raises the start offset of the epoch
+    /// that contains `start`. Returns whether the cache changed.
     pub fn truncate_from_start(&mut self, start: Offset) -> bool {
         let after = self.entries.partition_point(|e| e.start_offset <= start);
         let Some(floor) = after.checked_sub(1) else { return false };
@@ -131,7 +134,7 @@ impl EpochCache {
         moved || floor > 0
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
@@ -170,7 +173,7 @@ mod tests {
     #[test]
     fn end_offset_is_where_the_next_known_epoch_begins() {
         let epochs = cache(&[(2, 5), (4, 10), (7, 20)]);
-        for (asked, want) in [
+        for (requested, want) in [
             (-1, (-1, -1)),
             (1, (1, 5)),
             (2, (2, 10)),
@@ -180,8 +183,8 @@ mod tests {
             (7, (7, 33)),
             (8, (-1, -1)),
         ] {
-            let got = epochs.end_offset_for(LeaderEpoch(asked), Offset(33));
-            assert_eq!(got, (LeaderEpoch(want.0), Offset(want.1)), "epoch {asked}");
+            let got = epochs.end_offset_for(LeaderEpoch(requested), Offset(33));
+            assert_eq!(got, (LeaderEpoch(want.0), Offset(want.1)), "epoch {requested}");
         }
     }
 

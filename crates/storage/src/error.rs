@@ -1,4 +1,5 @@
-//! What can go wrong with a log, and which of it takes the directory offline.
+//! The errors of log operations, their protocol error codes, and which of them take a log directory
+//! offline.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,65 +12,65 @@ use crate::cold::ColdRead;
 /// A disk operation of a log failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
-    /// No space: the log is unchanged, reads go on, and a later append may succeed.
+    /// The disk is full. The log is unchanged and readable, and a later append may succeed.
     #[error("{}", describe_full(action, path, source))]
     Full {
-        /// What was tried.
+        /// The operation that failed, such as "write".
         action: &'static str,
-        /// On which file.
+        /// The file of the failed operation.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// No descriptor is left: as with a full disk, a later attempt may succeed.
+    /// File descriptors ran out. As with a full disk, a retry may succeed.
     #[error(
         "too many open files: failed to {action} {path}: {source}; raise the open file limit \
          (ulimit -n), or lower ottla.log.open.files.max"
     )]
     TooManyFiles {
-        /// What was tried.
+        /// The operation that failed, such as "write".
         action: &'static str,
-        /// On which file.
+        /// The file of the failed operation.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A file reached the size that the process may write: as with a full disk, reads go on.
+    /// A file reached the process's file size limit. As with a full disk, the log stays readable.
     #[error(
         "file size limit reached: failed to {action} {path}: {source}; raise the limit \
          (ulimit -f, LimitFSIZE=) and restart the node"
     )]
     FileTooLarge {
-        /// What was tried.
+        /// The operation that failed, such as "write".
         action: &'static str,
-        /// On which file.
+        /// The file of the failed operation.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A read that was not to wait for the disk would have to.
+    /// A non-blocking read needs data that is not in the page cache.
     #[error("{0}")]
     Cold(ColdRead),
-    /// Any other error. Pages may be marked clean that never reached the disk, so the caller takes
-    /// the directory offline until a restart has recovered it.
+    /// Any other I/O error. The kernel may have dropped unwritten pages, so the caller takes the
+    /// directory offline until a restart recovers it.
     #[error(
         "failed to {action} {path}: {source}; the log directory is offline until a restart \
          recovers it"
     )]
     Offline {
-        /// What was tried.
+        /// The operation that failed, such as "write".
         action: &'static str,
-        /// On which file.
+        /// The file of the failed operation.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The bytes on the disk are not what they must be.
+    /// A file has corrupt content.
     #[error("{path} is corrupt: {what}")]
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the corruption.
         what: String,
     },
     /// An earlier error took this log offline.
@@ -83,13 +84,13 @@ pub enum StorageError {
     /// A read without the partition's lock overlapped a change of the log. The disk is healthy.
     #[error("{path} was truncated, moved or deleted while it was read")]
     Changed {
-        /// The file.
+        /// The file that was being read.
         path: PathBuf,
     },
 }
 
 impl StorageError {
-    /// Sorts an I/O error into those that may pass and [`Self::Offline`].
+    /// Classifies an I/O error as one of the retriable variants, or else as [`Self::Offline`].
     #[must_use]
     pub fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         let source = match source.downcast() {
@@ -121,7 +122,7 @@ impl StorageError {
      log.dirs on a case-sensitive volume"
 )]
 pub struct CaseConflict {
-    /// The name that exists.
+    /// The existing name, which differs only in case.
     pub existing: String,
 }
 
@@ -141,19 +142,21 @@ fn describe_full(action: &str, path: &Path, source: &io::Error) -> String {
     )
 }
 
-/// Whether there is no room: in the file system, in a quota, or below the file size limit of the process.
+/// Whether `error` means a full file system, an exceeded disk quota, or the process's file size
+/// limit.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
-/// Whether what failed may be tried again: the disk is full, or no descriptor is left.
+/// Whether the failed operation can be retried, because it only ran out of disk space or file
+/// descriptors.
 #[must_use]
 pub fn is_temporary(error: &io::Error) -> bool {
     is_full(error) || is_out_of_files(error)
 }
 
-/// EMFILE and ENFILE: of the process, of the system. They have no kind in the standard library.
+/// Whether `error` is EMFILE or ENFILE, for which the standard library has no `ErrorKind`.
 #[must_use]
 pub fn is_out_of_files(error: &io::Error) -> bool {
     const ENFILE: i32 = 23;
@@ -161,36 +164,36 @@ pub fn is_out_of_files(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(ENFILE | EMFILE))
 }
 
-/// A producer's batch does not follow from what the log knows about the producer (KIP-98).
+/// A batch or marker conflicts with its producer's state in the log (KIP-98).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerStateError {
-    /// The first sequence number is neither the next one nor of a remembered batch.
+    /// The batch neither continues the producer's sequence nor duplicates a recent batch.
     #[error("producer {producer_id} sent sequence {got} after {last}: out of order")]
     OutOfOrderSequence {
-        /// The producer.
+        /// The producer id.
         producer_id: ProducerId,
         /// First sequence number of the batch.
         got: i32,
         /// Last sequence number in the log, -1 if none in this epoch.
         last: i32,
     },
-    /// A newer instance of the producer has written already.
+    /// The producer is fenced: the log has a higher epoch for its id.
     #[error("producer {producer_id} sent epoch {got}, but the current epoch is {current}")]
     InvalidProducerEpoch {
-        /// The producer.
+        /// The producer id.
         producer_id: ProducerId,
-        /// Epoch of the batch.
+        /// The producer epoch of the rejected batch.
         got: ProducerEpoch,
-        /// Epoch in the log.
+        /// The producer's current epoch in the log.
         current: ProducerEpoch,
     },
-    /// A plain batch inside the producer's open transaction.
+    /// A producer with an open transaction sent a non-transactional batch.
     #[error(
         "producer {producer_id} sent a non-transactional batch during its transaction, open since \
          offset {first_offset}"
     )]
     InvalidTxnState {
-        /// The producer.
+        /// The producer id.
         producer_id: ProducerId,
         /// First offset of the open transaction.
         first_offset: Offset,
@@ -198,71 +201,72 @@ pub enum ProducerStateError {
     /// The first batch of a transaction that was not verified with its coordinator (KIP-890).
     #[error("the batch of producer {producer_id} is not part of an open or verified transaction")]
     NotVerified {
-        /// The producer.
+        /// The producer id.
         producer_id: ProducerId,
     },
-    /// A marker of transaction.version 2 has the epoch with which its transaction was written: it
-    /// belongs to an earlier one (KIP-890).
+    /// A `transaction.version` 2 marker has the same epoch as the open transaction, so it is a
+    /// delayed marker of an earlier transaction (KIP-890).
     #[error(
         "the marker for producer {producer_id} has epoch {epoch}, which must be greater than the \
          epoch of the open transaction"
     )]
     MarkerNotBumped {
-        /// The producer.
+        /// The producer id.
         producer_id: ProducerId,
-        /// Epoch of both.
+        /// The producer epoch of both the marker and the open transaction.
         epoch: ProducerEpoch,
     },
-    /// A marker of an older transaction coordinator.
+    /// The marker comes from a fenced transaction coordinator.
     #[error(
         "the marker for producer {producer_id} has coordinator epoch {got}, but the current \
          coordinator epoch is {current}"
     )]
     CoordinatorFenced {
-        /// The producer.
+        /// The producer id.
         producer_id: ProducerId,
-        /// Epoch of the marker.
+        /// The coordinator epoch of the rejected marker.
         got: i32,
-        /// Epoch in the log.
+        /// The coordinator epoch of the producer's last marker in the log.
         current: i32,
     },
 }
 
-/// An append was refused. Unless it is [`AppendError::Storage`], nothing was written.
+/// The reason why an append failed. Nothing was written, except possibly for
+/// [`AppendError::Storage`].
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Idempotence or transaction rules refuse.
+    /// The batch violates the idempotence or transaction rules.
     #[error(transparent)]
     Producer(#[from] ProducerStateError),
     /// The records do not fit into one segment.
     #[error("{size} bytes exceed the segment size of {segment_bytes} bytes (segment.bytes)")]
     LargerThanSegment {
-        /// Bytes of the append.
+        /// The size of the rejected batch in bytes.
         size: usize,
-        /// The limit.
+        /// The log's `segment.bytes`.
         segment_bytes: u32,
     },
-    /// A follower was given offsets that do not continue its log.
+    /// A follower received a batch that starts below its log end offset.
     #[error("the batch at offset {got} does not match the log end offset {expected}")]
     UnexpectedOffset {
         /// Base offset of the batch.
         got: Offset,
-        /// The least acceptable.
+        /// The lowest acceptable base offset.
         expected: Offset,
     },
     /// The bytes are not intact record batches.
     #[error("corrupt records: {0}")]
     Corrupt(String),
-    /// The log would grow past the largest offset.
+    /// The batch's last offset would overflow.
     #[error("no offsets left after {0}")]
     OffsetsExhausted(Offset),
 }
 
 impl AppendError {
-    /// The wire error.
+    /// Returns the Kafka error code for the response.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         match self {
@@ -288,13 +292,13 @@ impl AppendError {
         }
     }
 
-    /// Whether a Produce answer carries the partition's log start offset; -1 otherwise.
+    /// Whether the Produce response for this error includes the log start offset, instead of -1.
     #[must_use]
     pub const fn reports_log_start(&self) -> bool {
         !matches!(self, Self::Storage(_) | Self::Corrupt(_))
     }
 
-    /// The answer's error message, where one helps: when it may be tried again.
+    /// Returns the error message for the response. Only retriable storage errors have one.
     #[must_use]
     pub fn message(&self) -> Option<String> {
         matches!(self, Self::Storage(error) if !error.is_fatal()).then(|| self.to_string())
@@ -302,7 +306,7 @@ impl AppendError {
 }
 
 impl ReadError {
-    /// The wire error.
+    /// Returns the Kafka error code for the response.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         match self {
@@ -312,20 +316,20 @@ impl ReadError {
     }
 }
 
-/// A read was refused.
+/// The reason why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// Outside of the log.
+    /// The requested offset is outside the local log.
     #[error("offset {got} is out of range ({log_start} to {log_end})")]
     OutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         got: Offset,
-        /// First offset served.
+        /// The local log start offset.
         log_start: Offset,
-        /// The next offset to be written.
+        /// The log end offset.
         log_end: Offset,
     },
-    /// The disk refused.
+    /// An I/O error.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -334,7 +338,7 @@ pub enum ReadError {
 pub(crate) trait Context<T> {
     fn context(self, action: &'static str, path: &Path) -> Result<T, StorageError>;
 
-    /// As [`Self::context`] where calls are frequent: the path is only made for an error.
+    /// Like [`Self::context`], but builds the path only on error, for hot paths.
     fn at(self, action: &'static str, path: impl FnOnce() -> PathBuf) -> Result<T, StorageError>;
 }
 

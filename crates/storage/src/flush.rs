@@ -1,4 +1,7 @@
-//! What a flush makes durable, as a value that another thread runs.
+//! Flushes and closes a log, like Kafka's `UnifiedLog.flush` and `close`.
+//!
+//! A flush is captured under the partition lock, runs on another thread without the lock, and then
+//! advances the recovery point through [`Log::flushed`].
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -11,106 +14,113 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{Context, StorageError, is_full};
 use crate::location::{Directory, LogLocation, ext};
 use crate::log::{Log, PendingAbortEntry};
-use crate::names::NamesWork;
+use crate::renames::NamesWork;
 use crate::txn_index;
 use crate::unsynced_files::UnsyncedFiles;
 
-/// A flush that nobody waits for writes a producer snapshot after this part of
-/// [`LogConfig::snapshot_bytes`](crate::LogConfig::snapshot_bytes).
-const IN_BACKGROUND: u32 = 64;
-/// What a flush of one log takes by itself: its records, and sometimes indexes, small files and names.
-const SYNCS_OF_A_LOG: usize = 4;
+/// A background flush writes a producer snapshot once
+/// [`LogConfig::snapshot_bytes`](crate::LogConfig::snapshot_bytes), divided by this number, have
+/// been appended.
+const BACKGROUND_SNAPSHOT_DIVISOR: u32 = 64;
+/// The estimated number of fsyncs to flush one log: its records and, at times, its indexes,
+/// auxiliary files and directory.
+const SYNCS_PER_LOG: usize = 4;
 const EPOCH_FILE: &str = "leader-epoch-checkpoint";
 
-/// What a flush covers; hand it back to [`Log::flushed`] once [`FlushWork::run`] succeeded.
+/// The log state that a flush makes durable. Pass it to [`Log::flushed`] after [`FlushWork::run`]
+/// succeeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flushed {
-    /// Every record below it.
+    /// The flush covers all records below this offset.
     pub end_offset: Offset,
     log_start: Offset,
-    names: u32,
+    dir_entries: u32,
     epochs: u32,
     truncations: u32,
     snapshot: Option<Offset>,
-    /// Base offset of the active segment; those before it were sealed.
+    /// The base offset of the segment that was active when the flush was captured.
     active: Offset,
 }
 
-/// The syncs that make a log durable up to an offset. Holds the open files, so that it may run
-/// without the partition's lock while the log goes on.
+/// The syncs that make a log durable up to an offset. It holds the files open, so it can run
+/// without the partition lock while appends continue.
 ///
-/// Of the active segment only the records are synced. Its indexes follow with every producer
-/// snapshot, before that is written: a start after a crash trusts index entries below the newest
-/// snapshot and makes the others anew. A sealed segment is synced as a whole.
+/// A sealed segment is synced in full. The active segment's offset and time indexes are synced only
+/// before a producer snapshot is written: recovery trusts the index entries below the latest
+/// snapshot, and rebuilds the rest.
 pub struct FlushWork {
     files: UnsyncedFiles,
-    small: SmallFiles,
-    sync_names: bool,
+    auxiliary: AuxiliaryFiles,
+    needs_dir_sync: bool,
     sync_parent: bool,
-    /// What will be durable.
+    /// The log state that is durable once the flush succeeds.
     pub covers: Flushed,
 }
 
-/// A flush of one log among many, for [`SharedFlush::run`]: it needs no open file.
+/// One log's part of a flush of many logs with [`SharedFlush::run`]. It holds no file open.
 pub struct SharedFlush {
-    small: SmallFiles,
-    /// What will be durable.
+    auxiliary: AuxiliaryFiles,
+    /// The log state that is durable once the flush succeeds.
     pub covers: Flushed,
 }
 
-/// What a flush does by name.
-struct SmallFiles {
+/// The work of a flush besides syncing segments: pending renames, the leader epoch checkpoint and
+/// the producer snapshot.
+struct AuxiliaryFiles {
     loc: LogLocation,
-    /// Segments that the log let go of: found again by a start, they are below those that count as
-    /// durable, and may not be on the disk themselves.
-    retiring: Option<NamesWork>,
-    /// The text of `leader-epoch-checkpoint`, if it changed, and the number of the change.
+    /// The pending renames of segments that retention deleted. These segments may be unsynced, so
+    /// recovery must not find them below the new recovery point.
+    retention_renames: Option<NamesWork>,
+    /// The change number and text of `leader-epoch-checkpoint`, if the file is out of date.
     epochs: Option<(u32, String)>,
     snapshot: Option<(Offset, Vec<u8>)>,
 }
 
-/// What of the active segment a clean stop still has to make durable, beside records.
+/// The active segment's files, besides its records, that closing the log must make durable.
 struct Closing {
     indexes: bool,
     snapshot: bool,
 }
 
 impl FlushWork {
-    /// Whether everything is durable already.
+    /// Whether the flush has nothing to write or sync.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.files.is_empty() && self.small.is_empty() && !self.sync_names && !self.sync_parent
+        self.files.is_empty()
+            && self.auxiliary.is_empty()
+            && !self.needs_dir_sync
+            && !self.sync_parent
     }
 
-    /// Makes it durable. Data is synced before the names that lead to it.
+    /// Runs the flush. File contents are synced before the directory entries that refer to them.
     ///
     /// # Errors
-    /// A full disk when a small file could not be written: it may be tried again. After any other
-    /// error, a failed sync above all, nothing may be assumed durable: the directory goes offline.
+    /// A full disk while writing an auxiliary file is retriable. After any other error, especially
+    /// a failed sync, nothing may be assumed durable, and the directory must go offline.
     pub fn run(&self) -> io::Result<()> {
-        let loc = &self.small.loc;
+        let loc = &self.auxiliary.loc;
         self.files.make_durable(loc)?;
-        self.small.retire()?;
+        self.auxiliary.retire()?;
         let mut directory = loc.directory.lock();
-        if !directory.ours {
+        if !directory.is_owned {
             return Ok(());
         }
-        if let Some(file) = self.small.write_epochs(&directory)? {
-            file.sync().map_err(never_full)?;
+        if let Some(file) = self.auxiliary.write_epochs(&directory)? {
+            file.sync().map_err(fatal_sync_error)?;
         }
         if self.sync_parent {
             sync_topic_id(loc)?;
         }
-        let (snapshot, named) = self.small.name(&mut directory)?;
+        let (snapshot, dir_changed) = self.auxiliary.publish(&mut directory)?;
         if let Some(file) = snapshot {
-            file.sync().map_err(never_full)?;
+            file.sync().map_err(fatal_sync_error)?;
         }
         drop(directory);
-        if self.sync_names || named {
-            loc.disk.sync_dir(&loc.dir).map_err(never_full)?;
+        if self.needs_dir_sync || dir_changed {
+            loc.disk.sync_dir(&loc.dir).map_err(fatal_sync_error)?;
         }
         match loc.dir.parent() {
-            Some(parent) if self.sync_parent => loc.disk.sync_dir(parent).map_err(never_full),
+            Some(parent) if self.sync_parent => loc.disk.sync_dir(parent).map_err(fatal_sync_error),
             _ => Ok(()),
         }
     }
@@ -120,68 +130,70 @@ impl FlushWork {
 /// those of a later topic with the same name.
 fn sync_topic_id(loc: &LogLocation) -> io::Result<()> {
     match loc.disk.open(&loc.dir.join(PARTITION_METADATA), OpenMode::Read) {
-        Ok(file) => file.sync().map_err(never_full),
+        Ok(file) => file.sync().map_err(fatal_sync_error),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }
 }
 
 impl SharedFlush {
-    /// Makes many logs durable, which all live below `root`, with one or two syncs of all that is
-    /// there instead of some for every log. `false` where [`Disk::sync_tree`] cannot do that: flush
-    /// every log by itself then.
+    /// Flushes many logs below `root` with one or two file system syncs, instead of several fsyncs
+    /// per log. Returns false if [`Disk::sync_tree`] declines; the caller must then flush each log
+    /// individually.
     ///
     /// # Errors
-    /// As [`FlushWork::run`]; nothing may be assumed of any of the logs then.
+    /// See [`FlushWork::run`]. After an error, none of the logs may be assumed durable.
     pub fn run(disk: &dyn Disk, root: &Path, flushes: &[Self]) -> io::Result<bool> {
-        let syncs = flushes.len().saturating_mul(SYNCS_OF_A_LOG);
-        for SharedFlush { small, .. } in flushes {
-            small.retire()?;
-            let directory = small.loc.directory.lock();
-            if directory.ours {
-                small.write_epochs(&directory)?;
+        let syncs = flushes.len().saturating_mul(SYNCS_PER_LOG);
+        for SharedFlush { auxiliary, .. } in flushes {
+            auxiliary.retire()?;
+            let directory = auxiliary.loc.directory.lock();
+            if directory.is_owned {
+                auxiliary.write_epochs(&directory)?;
             }
         }
-        if !disk.sync_tree(root, syncs).map_err(never_full)? {
+        if !disk.sync_tree(root, syncs).map_err(fatal_sync_error)? {
             return Ok(false);
         }
-        let mut named = false;
-        for SharedFlush { small, .. } in flushes {
-            let mut directory = small.loc.directory.lock();
-            if directory.ours {
-                named |= small.name(&mut directory)?.1;
+        let mut dir_changed = false;
+        for SharedFlush { auxiliary, .. } in flushes {
+            let mut directory = auxiliary.loc.directory.lock();
+            if directory.is_owned {
+                dir_changed |= auxiliary.publish(&mut directory)?.1;
             }
         }
-        if named { disk.sync_tree(root, syncs).map_err(never_full) } else { Ok(true) }
+        if dir_changed { disk.sync_tree(root, syncs).map_err(fatal_sync_error) } else { Ok(true) }
     }
 }
 
-impl SmallFiles {
+impl AuxiliaryFiles {
     const fn is_empty(&self) -> bool {
-        self.retiring.is_none() && self.epochs.is_none() && self.snapshot.is_none()
+        self.retention_renames.is_none() && self.epochs.is_none() && self.snapshot.is_none()
     }
 
-    /// The leader epochs, unless a truncation has written later ones since they were captured.
+    /// Returns the captured leader epoch checkpoint, unless a truncation has since written a newer
+    /// one.
     fn newer_epochs(&self, directory: &Directory) -> Option<&(u32, String)> {
         let epochs = self.epochs.as_ref()?;
         (!directory.has_later_epochs(epochs.0)).then_some(epochs)
     }
 
     fn retire(&self) -> io::Result<()> {
-        self.retiring.as_ref().map_or(Ok(()), NamesWork::run_for_io)
+        self.retention_renames.as_ref().map_or(Ok(()), NamesWork::run_for_io)
     }
 
-    /// Writes the leader epochs under a temporary name, to be synced before [`Self::name`].
+    /// Writes the leader epoch checkpoint to a temporary file, which the caller syncs before
+    /// [`Self::publish`].
     fn write_epochs(&self, directory: &Directory) -> io::Result<Option<Arc<dyn DiskFile>>> {
         let Some((_, text)) = self.newer_epochs(directory) else { return Ok(None) };
         let path = temporary(&epoch_path(&self.loc));
         write_whole(self.loc.disk.as_ref(), &path, text.as_bytes()).map(Some)
     }
 
-    /// Gives the files their names, once what they rely on is synced: the leader epochs themselves,
-    /// and for the producer snapshot the indexes, since it says that they are. Returns the snapshot,
-    /// to be synced, and whether there is a new name.
-    fn name(&self, directory: &mut Directory) -> io::Result<(Option<Arc<dyn DiskFile>>, bool)> {
+    /// Renames the leader epoch checkpoint into place, and writes the producer snapshot. The
+    /// checkpoint and the indexes must already be synced, because recovery trusts the indexes below
+    /// a snapshot. Returns the snapshot file to sync, and whether the directory changed.
+    fn publish(&self, directory: &mut Directory) -> io::Result<(Option<Arc<dyn DiskFile>>, bool)> {
         let disk = self.loc.disk.as_ref();
         let epochs = self.newer_epochs(directory);
         if let Some((change, _)) = epochs {
@@ -202,27 +214,27 @@ impl SmallFiles {
 }
 
 impl Log {
-    /// Captures what makes every record of now durable.
+    /// Captures a flush of all records up to the current log end offset.
     ///
     /// # Errors
-    /// What the disk says when a file must be opened for it.
+    /// A segment file cannot be opened or written.
     pub fn flush_work(&mut self) -> Result<FlushWork, StorageError> {
         self.flush_work_with(self.snapshot_due(1))
     }
 
-    /// As [`Log::flush_work`] for a flush that nobody waits for: it bounds also what a start after a
-    /// crash reads below the recovery point.
+    /// Like [`Log::flush_work`], for a flush that no request waits for. It writes producer
+    /// snapshots more often, which shortens crash recovery.
     ///
     /// # Errors
-    /// As [`Log::flush_work`].
+    /// See [`Log::flush_work`].
     pub fn background_flush_work(&mut self) -> Result<FlushWork, StorageError> {
-        self.flush_work_with(self.snapshot_due(IN_BACKGROUND))
+        self.flush_work_with(self.snapshot_due(BACKGROUND_SNAPSHOT_DIVISOR))
     }
 
-    /// Makes everything durable, on this thread.
+    /// Flushes the log synchronously on the calling thread.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn sync(&mut self, now: Now) -> Result<(), StorageError> {
         let work = self.background_flush_work()?;
         work.run().context("sync", &self.loc.dir)?;
@@ -230,50 +242,54 @@ impl Log {
         Ok(())
     }
 
-    /// As [`Log::background_flush_work`], to be run together with those of other logs.
+    /// Like [`Log::background_flush_work`], but captures a flush for [`SharedFlush::run`].
     ///
     /// # Errors
-    /// As [`Log::flush_work`].
+    /// See [`Log::flush_work`].
     pub fn shared_flush(&mut self) -> Result<SharedFlush, StorageError> {
-        let snapshot = self.snapshot_due(IN_BACKGROUND);
+        let snapshot = self.snapshot_due(BACKGROUND_SNAPSHOT_DIVISOR);
         self.write_indexes_before(snapshot)?;
-        let (small, covers) = self.small_files(snapshot);
-        Ok(SharedFlush { small, covers })
+        let (auxiliary, covers) = self.auxiliary_files(snapshot);
+        Ok(SharedFlush { auxiliary, covers })
     }
 
     fn flush_work_with(&mut self, snapshot: bool) -> Result<FlushWork, StorageError> {
         self.write_indexes_before(snapshot)?;
         let files = self.unsynced_files(snapshot)?;
-        let small = self.small_files(snapshot);
-        Ok(self.flush_of(files, small))
+        let auxiliary = self.auxiliary_files(snapshot);
+        Ok(self.flush_of(files, auxiliary))
     }
 
-    /// The entries of everything below a producer snapshot must be in the files that are synced
-    /// before it.
+    /// Writes the buffered index entries if the flush includes a producer snapshot, because
+    /// recovery trusts the indexes below a snapshot.
     fn write_indexes_before(&mut self, snapshot: bool) -> Result<(), StorageError> {
         let bytes = self.config.segment_index_bytes;
         match self.segments.last_mut().filter(|_| snapshot) {
             Some(active) => {
-                active.time_index.write_gathered(&self.loc, bytes)?;
-                active.index.write_gathered(&self.loc, bytes)
+                active.time_index.write_buffered(&self.loc, bytes)?;
+                active.index.write_buffered(&self.loc, bytes)
             }
             None => Ok(()),
         }
     }
 
-    fn flush_of(&self, files: UnsyncedFiles, (small, covers): (SmallFiles, Flushed)) -> FlushWork {
-        let sync_names = self.unsynced.names.pending() || files.needs_directory_sync();
+    fn flush_of(
+        &self,
+        files: UnsyncedFiles,
+        (auxiliary, covers): (AuxiliaryFiles, Flushed),
+    ) -> FlushWork {
+        let needs_dir_sync = self.unsynced.dir_entries.pending() || files.needs_directory_sync();
         let sync_parent = self.unsynced.new_dir;
-        FlushWork { files, small, sync_names, sync_parent, covers }
+        FlushWork { files, auxiliary, needs_dir_sync, sync_parent, covers }
     }
 
-    fn small_files(&mut self, snapshot: bool) -> (SmallFiles, Flushed) {
-        self.retiring.take_if(|names| names.is_done());
+    fn auxiliary_files(&mut self, snapshot: bool) -> (AuxiliaryFiles, Flushed) {
+        self.retention_renames.take_if(|renames| renames.is_done());
         let unsynced = &self.unsynced;
         let end_offset = self.next_offset;
-        let small = SmallFiles {
+        let auxiliary = AuxiliaryFiles {
             loc: self.loc.clone(),
-            retiring: self.retiring.clone(),
+            retention_renames: self.retention_renames.clone(),
             epochs: (unsynced.epochs.pending())
                 .then(|| (unsynced.epochs.made, self.epochs.to_text())),
             snapshot: snapshot.then(|| (end_offset, self.producers.to_snapshot())),
@@ -281,24 +297,24 @@ impl Log {
         let covers = Flushed {
             end_offset,
             log_start: self.log_start,
-            names: unsynced.names.made,
+            dir_entries: unsynced.dir_entries.made,
             epochs: unsynced.epochs.made,
             truncations: self.truncations.load(std::sync::atomic::Ordering::Acquire),
             snapshot: snapshot.then_some(end_offset),
             active: self.active_segment_base(),
         };
-        (small, covers)
+        (auxiliary, covers)
     }
 
-    /// Notes that a flush succeeded.
+    /// Records a successful flush, and advances the recovery point.
     pub fn flushed(&mut self, done: Flushed, now: Now) {
         self.unsynced.last_flush = now.monotonic;
-        self.unsynced.names.synced = done.names;
+        self.unsynced.dir_entries.synced = done.dir_entries;
         self.unsynced.epochs.synced_to(done.epochs);
         self.unsynced.new_dir = false;
         if done.truncations != self.truncations.load(std::sync::atomic::Ordering::Acquire) {
-            // What was written again below the covered end since then is not on the disk, and the
-            // snapshot is of producers that may be gone.
+            // The log was truncated during the flush. Records appended since then are not synced,
+            // and the flush's producer snapshot may describe removed records.
             if let Some(offset) =
                 done.snapshot.filter(|at| self.snapshots.binary_search(at).is_err())
             {
@@ -309,10 +325,11 @@ impl Log {
         self.unsynced.flushed = self.unsynced.flushed.max(done.end_offset);
         self.tier.synced_start = self.tier.synced_start.max(done.log_start);
         if let Some(offset) = done.snapshot {
-            self.note_snapshot(offset);
+            self.register_snapshot(offset);
             self.active.since_snapshot = 0;
         }
-        // A segment that was sealed since then has new index entries that are not on the disk.
+        // A segment that was rolled during the flush has unsynced index entries, so it is not
+        // durable yet.
         for segment in self.segments.iter_mut().take_while(|segment| segment.base <= done.active) {
             segment.durable |= segment.base < done.active;
             segment.snapshot_durable = true;
@@ -320,7 +337,7 @@ impl Log {
         self.drop_old_snapshots();
     }
 
-    /// Whether `flush.messages` or `flush.ms` asks for a flush.
+    /// Whether a flush is due under `flush.messages` or `flush.ms`.
     #[must_use]
     pub fn needs_flush(&self, now: Now) -> bool {
         let unflushed = self.next_offset.0 - self.unsynced.flushed.0;
@@ -332,21 +349,21 @@ impl Log {
             || i64::try_from(waited).unwrap_or(i64::MAX) >= self.config.flush_ms
     }
 
-    /// Cuts the active segment's files to what is used, writes the producer snapshot and makes
-    /// everything durable: a clean stop. The log must not be changed afterwards.
+    /// Closes the log for a graceful shutdown: trims the active segment's files, writes a producer
+    /// snapshot, and flushes. The log must not be modified afterwards.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn close(&mut self, now: Now) -> Result<(), StorageError> {
         self.begin_change()?;
         let closed = self.try_close(now);
-        self.watch(closed)
+        self.offline_if_fatal(closed)
     }
 
     fn try_close(&mut self, now: Now) -> Result<(), StorageError> {
-        let last = self.cut_to_size()?;
-        let small = self.small_files(last.snapshot);
-        let work = self.flush_of(self.unsynced_files(last.indexes)?, small);
+        let last = self.trim_active_segment()?;
+        let auxiliary = self.auxiliary_files(last.snapshot);
+        let work = self.flush_of(self.unsynced_files(last.indexes)?, auxiliary);
         if !work.is_empty() {
             work.run().context("sync", &self.loc.dir)?;
             self.flushed(work.covers, now);
@@ -355,42 +372,42 @@ impl Log {
         Ok(())
     }
 
-    /// As [`Log::close`], with the syncs as a value to be run together with those of other logs;
-    /// `None` if there is nothing to sync.
+    /// Like [`Log::close`], but returns the flush for [`SharedFlush::run`]; `None` if the log is
+    /// already durable.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn shared_close(&mut self) -> Result<Option<SharedFlush>, StorageError> {
         self.begin_change()?;
-        let cut = self.cut_to_size();
-        let last = self.watch(cut)?;
-        let (small, covers) = self.small_files(last.snapshot);
+        let trimmed = self.trim_active_segment();
+        let last = self.offline_if_fatal(trimmed)?;
+        let (auxiliary, covers) = self.auxiliary_files(last.snapshot);
         let unsynced = &self.unsynced;
-        let durable = small.is_empty()
+        let durable = auxiliary.is_empty()
             && !last.indexes
             && unsynced.flushed >= self.next_offset
-            && !unsynced.names.pending()
+            && !unsynced.dir_entries.pending()
             && !unsynced.new_dir
             && self.segments.iter().rev().skip(1).all(|segment| segment.durable)
             && self.segments.last().is_none_or(|active| active.snapshot_durable);
-        Ok((!durable).then_some(SharedFlush { small, covers }))
+        Ok((!durable).then_some(SharedFlush { auxiliary, covers }))
     }
 
-    fn cut_to_size(&mut self) -> Result<Closing, StorageError> {
-        self.settle_names()?;
+    fn trim_active_segment(&mut self) -> Result<Closing, StorageError> {
+        self.finish_renames()?;
         let config = Arc::clone(&self.config);
         let mut indexes = false;
         if let Some(active) = self.segments.last_mut() {
             if active.needs_seal(&self.loc)? {
                 active.seal(&self.loc, &config)?;
-            } else if self.active.dirty_end {
-                active.cut_log(&self.loc)?;
+            } else if self.active.has_partial_write {
+                active.trim_log(&self.loc)?;
             }
             if self.active.pending_abort != PendingAbortEntry::Nothing {
-                txn_index::cut(&self.loc, active.base, active.txn_len)?;
+                txn_index::trim(&self.loc, active.base, active.txn_len)?;
                 self.active.pending_abort = PendingAbortEntry::Nothing;
             }
-            // Those of a segment without records may be lost.
+            // The indexes of an empty segment need no sync.
             indexes = active.size > 0 && active.has_changed_indexes();
         }
         let end = self.next_offset;
@@ -398,7 +415,7 @@ impl Log {
         Ok(Closing { indexes, snapshot })
     }
 
-    /// Writes the producer snapshot of everything below `offset`, which is the log end.
+    /// Writes the current producer state as the snapshot at `offset`, which is the log end offset.
     pub(crate) fn write_snapshot(&mut self, offset: Offset) -> Result<(), StorageError> {
         if self.snapshots.last().is_some_and(|&last| last >= offset) {
             return Ok(());
@@ -406,37 +423,37 @@ impl Log {
         let path = self.loc.path(offset, ext::SNAPSHOT);
         write_whole(self.loc.disk.as_ref(), &path, &self.producers.to_snapshot())
             .context("write", &path)?;
-        self.note_snapshot(offset);
-        self.unsynced.names.change();
+        self.register_snapshot(offset);
+        self.unsynced.dir_entries.change();
         self.active.since_snapshot = 0;
         Ok(())
     }
 
-    fn note_snapshot(&mut self, offset: Offset) {
+    fn register_snapshot(&mut self, offset: Offset) {
         if self.snapshots.last().is_none_or(|&last| last < offset) {
             self.snapshots.push(offset);
         }
     }
 
-    /// Notes what `recovery-point-offset-checkpoint` durably says: the snapshots that are older than
-    /// the newest one below it are not needed any more.
+    /// Records the recovery point that is now durable in `recovery-point-offset-checkpoint`, and
+    /// deletes the producer snapshots that recovery no longer needs.
     pub fn checkpointed(&mut self, recovery_point: Offset) {
         self.unsynced.checkpointed = recovery_point.min(self.unsynced.flushed);
         self.drop_old_snapshots();
     }
 
-    /// Whether a flush is to write a producer snapshot, because the given part of
-    /// `snapshot_bytes` was written since the last one. A start after a crash uses the newest one
-    /// below the checkpoint: there is at most one beyond that.
-    fn snapshot_due(&self, part: u32) -> bool {
+    /// Whether a flush should write a producer snapshot: `snapshot_bytes / divisor` bytes were
+    /// appended since the last one. Recovery can only use a snapshot at or below the checkpointed
+    /// recovery point, so flushes write at most one above that point.
+    fn snapshot_due(&self, divisor: u32) -> bool {
         let last = self.snapshots.last().copied().unwrap_or(Offset::NONE);
-        self.active.since_snapshot >= (self.config.snapshot_bytes / part).max(1)
+        self.active.since_snapshot >= (self.config.snapshot_bytes / divisor).max(1)
             && last < self.next_offset
             && last <= self.unsynced.checkpointed
     }
 
-    /// Removes snapshots inside of segments, but for the newest, and the newest one that a start
-    /// after a crash would use.
+    /// Deletes obsolete producer snapshots. Keeps those at segment base offsets, the latest one,
+    /// and the one that crash recovery would load.
     fn drop_old_snapshots(&mut self) {
         let newest = self.snapshots.last().copied();
         let below = self.snapshots.partition_point(|&at| at <= self.unsynced.checkpointed);
@@ -450,11 +467,12 @@ impl Log {
         });
     }
 
-    /// Writes the leader epochs if they changed.
+    /// Durably writes `leader-epoch-checkpoint` if the leader epochs have changed.
     pub(crate) fn write_epochs(&mut self) -> Result<(), StorageError> {
         if self.unsynced.epochs.pending() {
             let path = self.loc.dir.join(EPOCH_FILE);
-            // Later than what a flush that is under way has captured.
+            // Take a new change number, so that a running flush does not overwrite the file with
+            // older epochs.
             self.unsynced.epochs.change();
             let mut directory = self.loc.directory.lock();
             replace(self.loc.disk.as_ref(), &path, self.epochs.to_text().as_bytes())
@@ -468,15 +486,15 @@ impl Log {
     }
 }
 
-/// Path of the leader epochs.
+/// Returns the path of `leader-epoch-checkpoint`.
 pub(crate) fn epoch_path(loc: &LogLocation) -> PathBuf {
     loc.dir.join(EPOCH_FILE)
 }
 
-/// Writes a temporary file, syncs it and renames it. The directory is the caller's to sync.
+/// Replaces the file at `path` through a synced temporary file. The caller must sync the directory.
 pub(crate) fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = temporary(path);
-    write_whole(disk, &temporary, bytes)?.sync().map_err(never_full)?;
+    write_whole(disk, &temporary, bytes)?.sync().map_err(fatal_sync_error)?;
     disk.rename(&temporary, path)
 }
 
@@ -486,9 +504,9 @@ fn temporary(path: &Path) -> PathBuf {
     PathBuf::from(temporary)
 }
 
-/// A sync that found no room has lost the pages it was to write, as after any other error: it must
-/// not look like a write that may be tried again.
-pub(crate) fn never_full(error: io::Error) -> io::Error {
+/// Makes a disk-full error from a sync fatal. A failed sync may have dropped dirty pages, so unlike
+/// a failed write it cannot be retried.
+pub(crate) fn fatal_sync_error(error: io::Error) -> io::Error {
     if is_full(&error) { io::Error::other(error) } else { error }
 }
 

@@ -1,8 +1,9 @@
-//! What offset and time index share: fixed-size big-endian entries in a file that is allocated to
-//! `segment.index.bytes` while its segment is active and cut to the used size afterwards.
+//! The offset and time index files, like Kafka's `OffsetIndex` and `TimeIndex`. Entries are
+//! big-endian and of fixed size. A file is preallocated to `segment.index.bytes` while its segment
+//! is active, and trimmed afterwards.
 //!
-//! Entries are gathered and written some at a time. Losing the gathered ones in a crash is
-//! harmless: recovery rebuilds what lies after the last entry it can verify.
+//! New entries are buffered in memory. Losing them in a crash is harmless, because recovery
+//! rebuilds the index after the last entry that it can verify.
 
 use std::io::IoSlice;
 use std::sync::{Arc, OnceLock};
@@ -14,17 +15,17 @@ use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
 use crate::open_files::LazyFile;
 
-/// Gathered entries that are written at once.
-const GATHER: usize = 32;
+/// The number of buffered index entries that triggers a write.
+const BUFFERED_ENTRIES: usize = 32;
 
-/// An entry of one of the two indexes.
+/// An entry of the offset index or the time index.
 pub(crate) trait Entry: Copy {
-    /// Bytes of an entry.
+    /// The encoded size of an entry in bytes.
     const SIZE: u32;
-    /// Name suffix of the file.
+    /// The extension of the index file.
     const EXT: &'static str;
     fn encode(self, base: Offset, out: &mut Vec<u8>);
-    /// `None` for an entry that was never written (all zero).
+    /// Decodes an entry. Returns `None` for an unused slot, which is all zeros.
     fn decode(bytes: &[u8], base: Offset) -> Option<Self>;
     fn offset(self) -> Offset;
 }
@@ -88,46 +89,46 @@ impl Entry for TimeEntry {
     }
 }
 
-/// One index file.
+/// The offset index or time index of one segment.
 pub(crate) struct IndexFile<E> {
     base: Offset,
     file: LazyFile,
-    /// Entries in the file, once known.
+    /// The number of entries in the file, counted on first use.
     written: OnceLock<u32>,
-    /// Whether the file has its full size for an active segment.
+    /// Whether the file is preallocated to `segment.index.bytes`.
     allocated: bool,
-    /// Whether it was written since it was opened.
+    /// Whether the file was modified since the log was opened.
     changed: bool,
-    gathered: Vec<E>,
+    buffered: Vec<E>,
     newest: OnceLock<Option<E>>,
 }
 
 impl<E: Entry> IndexFile<E> {
-    /// The index of an existing segment; nothing is read before it is needed.
-    pub(crate) const fn cold(base: Offset) -> Self {
+    /// Returns the index of an existing segment. The file is opened on first use.
+    pub(crate) const fn existing(base: Offset) -> Self {
         Self {
             base,
             file: LazyFile::new(),
             written: OnceLock::new(),
             allocated: false,
             changed: false,
-            gathered: Vec::new(),
+            buffered: Vec::new(),
             newest: OnceLock::new(),
         }
     }
 
-    /// A new, empty index at full size. What had its name before is emptied.
+    /// Creates an empty, preallocated index, overwriting any existing file.
     pub(crate) fn create(
         loc: &LogLocation,
         base: Offset,
         bytes: u32,
     ) -> Result<Self, StorageError> {
-        let mut index = Self::cold(base);
+        let mut index = Self::existing(base);
         index.reset(loc, bytes)?;
         Ok(index)
     }
 
-    /// Forgets all entries and allocates the file again.
+    /// Removes all entries and preallocates the file.
     pub(crate) fn reset(&mut self, loc: &LogLocation, bytes: u32) -> Result<(), StorageError> {
         let path = loc.path(self.base, E::EXT);
         let file = loc.open(&path, OpenMode::Create)?;
@@ -139,19 +140,19 @@ impl<E: Entry> IndexFile<E> {
         self.written = OnceLock::from(0);
         self.allocated = true;
         self.changed = true;
-        self.gathered.clear();
+        self.buffered.clear();
         self.newest = OnceLock::from(None);
         Ok(())
     }
 
-    /// Number of entries.
+    /// Returns the number of entries, including buffered ones.
     pub(crate) fn len(&self, loc: &LogLocation) -> Result<u32, StorageError> {
-        Ok(self.written(loc)? + u32::try_from(self.gathered.len()).unwrap_or(0))
+        Ok(self.written(loc)? + u32::try_from(self.buffered.len()).unwrap_or(0))
     }
 
-    /// Adds an entry to the gathered ones; [`Self::write_gathered`] brings them to the file.
+    /// Buffers an entry until the next [`Self::write_buffered`].
     pub(crate) fn push(&mut self, entry: E) {
-        self.gathered.push(entry);
+        self.buffered.push(entry);
         self.newest = OnceLock::from(Some(entry));
     }
 
@@ -160,23 +161,24 @@ impl<E: Entry> IndexFile<E> {
         self.changed
     }
 
-    /// Whether enough entries are gathered for a write.
-    pub(crate) fn wants_write(&self) -> bool {
-        self.gathered.len() >= GATHER
+    /// Whether enough entries are buffered to be worth a write.
+    pub(crate) fn is_buffer_full(&self) -> bool {
+        self.buffered.len() >= BUFFERED_ENTRIES
     }
 
-    /// Whether the file is not cut to its entries yet.
-    pub(crate) fn is_open_end(&self) -> bool {
-        self.allocated || !self.gathered.is_empty()
+    /// Whether the index has preallocated space or buffered entries, so that [`Self::trim`] would
+    /// change the file.
+    pub(crate) fn needs_trim(&self) -> bool {
+        self.allocated || !self.buffered.is_empty()
     }
 
-    /// Writes the gathered entries; they stay gathered on an error.
-    pub(crate) fn write_gathered(
+    /// Writes the buffered entries to the file. After an error they remain buffered.
+    pub(crate) fn write_buffered(
         &mut self,
         loc: &LogLocation,
         bytes: u32,
     ) -> Result<(), StorageError> {
-        if self.gathered.is_empty() {
+        if self.buffered.is_empty() {
             return Ok(());
         }
         let written = self.written(loc)?;
@@ -187,8 +189,8 @@ impl<E: Entry> IndexFile<E> {
             file.set_len(u64::from(bytes - bytes % E::SIZE).max(used))
                 .context("allocate", &path)?;
         }
-        let mut encoded = Vec::with_capacity(self.gathered.len() * E::SIZE as usize);
-        for entry in &self.gathered {
+        let mut encoded = Vec::with_capacity(self.buffered.len() * E::SIZE as usize);
+        for entry in &self.buffered {
             entry.encode(self.base, &mut encoded);
         }
         let at = u64::from(written) * u64::from(E::SIZE);
@@ -196,13 +198,14 @@ impl<E: Entry> IndexFile<E> {
         self.allocated = true;
         self.changed = true;
         self.written = OnceLock::from(self.len(loc)?);
-        self.gathered.clear();
+        self.buffered.clear();
         Ok(())
     }
 
-    /// Cuts the file to its entries: the segment is not active any more, or the log closes.
+    /// Writes the buffered entries and trims the file to its used size, when the segment is rolled
+    /// or the log is closed.
     pub(crate) fn trim(&mut self, loc: &LogLocation, bytes: u32) -> Result<(), StorageError> {
-        self.write_gathered(loc, bytes)?;
+        self.write_buffered(loc, bytes)?;
         let used = u64::from(self.written(loc)?) * u64::from(E::SIZE);
         let path = loc.path(self.base, E::EXT);
         let file = self.handle(loc)?;
@@ -214,10 +217,10 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Keeps the first `keep` entries and zeroes the rest of the file.
+    /// Truncates the index to its first `keep` entries.
     pub(crate) fn truncate(&mut self, loc: &LogLocation, keep: u32) -> Result<(), StorageError> {
         let written = self.written(loc)?;
-        self.gathered.truncate(keep.saturating_sub(written) as usize);
+        self.buffered.truncate(keep.saturating_sub(written) as usize);
         self.newest = OnceLock::new();
         if keep >= written {
             return Ok(());
@@ -231,7 +234,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Keeps the entries of offsets below `end`.
+    /// Removes the entries whose offset is at or above `end`.
     pub(crate) fn truncate_to_offset(
         &mut self,
         loc: &LogLocation,
@@ -241,7 +244,8 @@ impl<E: Entry> IndexFile<E> {
         self.truncate(loc, keep)
     }
 
-    /// The last entry for which `before` holds, when it holds for a prefix of the entries.
+    /// Binary-searches for the last entry that satisfies `before`, which must hold for a prefix of
+    /// the entries.
     pub(crate) fn last_where(
         &self,
         loc: &LogLocation,
@@ -253,7 +257,7 @@ impl<E: Entry> IndexFile<E> {
         }
     }
 
-    /// The newest entry.
+    /// Returns the last entry of the index.
     pub(crate) fn last(&self, loc: &LogLocation) -> Result<Option<E>, StorageError> {
         if let Some(newest) = self.newest.get() {
             return Ok(*newest);
@@ -272,9 +276,9 @@ impl<E: Entry> IndexFile<E> {
         before: impl Fn(E) -> bool,
     ) -> Result<u32, StorageError> {
         let written = self.written(loc)?;
-        if self.gathered.first().is_some_and(|&entry| before(entry)) {
-            let gathered = self.gathered.partition_point(|&entry| before(entry));
-            return Ok(written + u32::try_from(gathered).unwrap_or(0));
+        if self.buffered.first().is_some_and(|&entry| before(entry)) {
+            let buffered = self.buffered.partition_point(|&entry| before(entry));
+            return Ok(written + u32::try_from(buffered).unwrap_or(0));
         }
         let (mut low, mut high) = (0, written);
         while low < high {
@@ -291,8 +295,8 @@ impl<E: Entry> IndexFile<E> {
     /// The entry in `slot`.
     pub(crate) fn get(&self, loc: &LogLocation, slot: u32) -> Result<Option<E>, StorageError> {
         let written = self.written(loc)?;
-        if let Some(gathered) = slot.checked_sub(written) {
-            return Ok(self.gathered.get(gathered as usize).copied());
+        if let Some(buffered) = slot.checked_sub(written) {
+            return Ok(self.buffered.get(buffered as usize).copied());
         }
         read_slot(self.handle(loc)?.as_ref(), self.base, slot)
             .at("read", || loc.path(self.base, E::EXT))
@@ -310,14 +314,14 @@ impl<E: Entry> IndexFile<E> {
             .collect())
     }
 
-    /// The open file.
+    /// Returns the file handle, and opens the file if necessary.
     pub(crate) fn handle(&self, loc: &LogLocation) -> Result<Arc<dyn DiskFile>, StorageError> {
-        loc.lazily(&self.file, self.base, E::EXT, OpenMode::Create)
+        loc.open_lazily(&self.file, self.base, E::EXT, OpenMode::Create)
     }
 
-    /// See [`LazyFile::take_closed`].
-    pub(crate) fn take_closed(&self) -> bool {
-        self.file.take_closed()
+    /// See [`LazyFile::take_evicted`].
+    pub(crate) fn take_evicted(&self) -> bool {
+        self.file.take_evicted()
     }
 
     /// Closes the file until it is needed again.
@@ -338,9 +342,9 @@ impl<E: Entry> IndexFile<E> {
     }
 }
 
-/// Entries before the unused zeroes of a file that was not trimmed. In a trimmed file the last
-/// slot is used, which is looked at first; then the search gallops from the front, because most
-/// files that were not trimmed are almost empty.
+/// Counts the entries before the zero padding of an index file. A trimmed file is recognized by its
+/// used last slot. Otherwise an exponential search starts at the front, because most untrimmed
+/// files are almost empty.
 fn used_slots<E: Entry>(file: &dyn DiskFile, base: Offset, slots: u32) -> std::io::Result<u32> {
     let used = |slot| Ok::<_, std::io::Error>(read_slot::<E>(file, base, slot)?.is_some());
     if slots == 0 || used(slots - 1)? {
@@ -370,7 +374,8 @@ fn read_slot<E: Entry>(file: &dyn DiskFile, base: Offset, slot: u32) -> std::io:
     Ok((read == entry.len()).then(|| E::decode(entry, base)).flatten())
 }
 
-/// Segments are rolled before an offset is 2^31 past the base, see `Log::must_roll`.
+/// Returns `offset` relative to the segment's base offset. `Log::must_roll` ensures that the result
+/// fits an `i32`.
 fn relative(offset: Offset, base: Offset) -> i32 {
     let relative = i32::try_from(offset.0 - base.0);
     debug_assert!(relative.is_ok(), "offset {offset} is too far from base offset {base}");

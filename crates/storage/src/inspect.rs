@@ -1,4 +1,5 @@
-//! The small files beside a segment decoded, for those who look into a data directory.
+//! Decodes index files and producer snapshots for inspection tools, as Kafka's `DumpLogSegments`
+//! does.
 
 use std::path::Path;
 
@@ -23,7 +24,7 @@ pub fn time_index(bytes: &[u8], base: Offset) -> Vec<(Timestamp, Offset)> {
     entries::<TimeEntry>(bytes, base).map(|entry| (entry.timestamp, entry.offset)).collect()
 }
 
-/// The entries of a `.txnindex` file; `path` is for the error.
+/// Decodes a `.txnindex` file. `path` is used only in error messages.
 ///
 /// # Errors
 /// An entry has an unknown version.
@@ -31,10 +32,10 @@ pub fn txn_index(bytes: &[u8], path: &Path) -> Result<Vec<AbortedTxn>, StorageEr
     txn_index::decode_all(bytes, path)
 }
 
-/// The producers in a `.snapshot` file.
+/// Decodes the producer states in a `.snapshot` file.
 ///
 /// # Errors
-/// Says what is wrong with the bytes.
+/// The snapshot is truncated or corrupt, or has an unknown version.
 pub fn producer_snapshot(bytes: &[u8]) -> Result<Vec<ProducerState>, String> {
     Ok(Producers::from_snapshot(bytes)?.iter().cloned().collect())
 }
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_such_file_are_refused() {
+    fn malformed_files_are_rejected() {
         assert!(txn_index(&[1; 34], Path::new("x")).is_err());
         assert!(producer_snapshot(&[0; 9]).is_err());
         assert_eq!(producer_snapshot(&Producers::default().to_snapshot()), Ok(Vec::new()));

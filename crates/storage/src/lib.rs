@@ -1,12 +1,12 @@
-//! Kafka's data directory over a [`Disk`]: the log, its indexes, recovery and checkpoints.
+//! Partition logs and log directories in Kafka's on-disk format, accessed through a [`Disk`].
 //!
-//! - [`Log`]: one partition's log: append, read, truncate, retention, flush, recovery.
+//! - [`Log`]: one partition's log, with appends, reads, truncation, retention and recovery.
 //! - [`Log::cleanable`], [`CleanWork`]: compaction.
 //! - [`Log::begin_scrub`]: verification of stored batches.
 //! - [`Log::segment_to_copy`], [`Log::install_remote_state`]: the local side of tiered storage.
-//! - [`dirs`], [`checkpoint`]: the data directory around the logs.
-//! - [`inspect`]: indexes and producer snapshots decoded, for tools.
-//! - [`validate`]: what a client's batch must be before it may be appended.
+//! - [`dirs`], [`checkpoint`]: log directories and their checkpoint files.
+//! - [`inspect`]: decoding of indexes and producer snapshots, for tools.
+//! - [`validate`]: validation of produced batches.
 
 mod append;
 pub mod checkpoint;
@@ -23,17 +23,16 @@ pub mod inspect;
 mod location;
 mod log;
 mod marker;
-mod names;
 mod open_files;
 mod producers;
 mod read;
 mod recovery;
+mod renames;
 mod repair;
 mod scan;
 mod scrub;
 mod search;
 mod segment;
-mod swap;
 mod tail;
 mod tail_cache;
 mod tiered;
@@ -59,13 +58,13 @@ pub use error::{
 pub use flush::{FlushWork, Flushed, SharedFlush};
 pub use location::LogDisk;
 pub use log::Log;
-pub use names::NamesWork;
 pub use open_files::OpenFiles;
 pub use producers::{
     CompletedTxn, ProducerBatch, ProducerState, TxnEnd, TxnMarker, Unverified, VerificationGuard,
 };
 pub use read::{LogReader, LogSlice};
 pub use recovery::{Cut, RecoveryReport};
+pub use renames::NamesWork;
 #[doc(hidden)]
 pub use repair::{RepairStatus, SegmentRepair};
 pub use scrub::{BatchLocation, CorruptBatch, Recheck, ScrubStart, SegmentScrub};

@@ -1,4 +1,5 @@
-//! The directory of one log, and the names of its files.
+//! Names and opens the files in a partition directory. The names are those of Kafka's
+//! `LogFileUtils`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,22 +25,22 @@ pub(crate) mod ext {
     pub(crate) const SEGMENT: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];
 }
 
-/// Ends the names of a compacted segment's files until those it was made of are gone.
+/// The suffix of a compacted segment's files until its source segments are deleted.
 pub(crate) const SWAP: &str = ".swap";
 
-/// The disk of many logs, with their common bounds on open files and memory.
+/// A file system, with the open-file and tail caches that its logs share.
 #[derive(Clone)]
 pub struct LogDisk {
-    /// The disk.
+    /// The file system that holds the logs.
     pub disk: Arc<dyn Disk>,
-    /// What is open.
+    /// The bounded cache of open file handles.
     pub open_files: Arc<OpenFiles>,
-    /// The logs whose last bytes are in memory.
+    /// The bounded cache of recently appended bytes.
     tail_cache: Arc<TailCache>,
 }
 
 impl LogDisk {
-    /// Logs that are opened on clones of this value share its bounds.
+    /// Creates a disk handle. All logs opened on its clones share the same caches and limits.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, open_files: Arc<OpenFiles>) -> Self {
         Self { disk, open_files, tail_cache: Arc::default() }
@@ -47,7 +48,7 @@ impl LogDisk {
 }
 
 impl<D: Disk> From<Arc<D>> for LogDisk {
-    /// Without a bound on open files.
+    /// Wraps `disk` without a limit on open files.
     fn from(disk: Arc<D>) -> Self {
         Self::new(disk, OpenFiles::new(usize::MAX))
     }
@@ -58,28 +59,29 @@ impl<D: Disk> From<Arc<D>> for LogDisk {
 pub(crate) struct LogLocation {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) dir: Arc<Path>,
-    /// Bounds the files that are open.
+    /// The bounded cache of open file handles.
     pub(crate) open_files: Arc<OpenFiles>,
     pub(crate) tail_cache: Arc<TailCache>,
     /// Whether reads may wait for the disk.
-    waits: bool,
-    /// Base offset of the segment whose files may have `.swap` names still, -1 if there is none.
+    may_block: bool,
+    /// The base offset of the segment whose files may still have the `.swap` suffix; -1 if there is
+    /// none.
     swapping: Arc<AtomicI64>,
     /// Locked while files are written or renamed without the partition's lock.
     pub(crate) directory: Arc<Mutex<Directory>>,
 }
 
-/// What is known of a log's directory apart from the log itself.
+/// The state of a partition directory that the log shares with its background flushes and renames.
 #[derive(Debug)]
 pub(crate) struct Directory {
-    /// Whether the directory still is this log's.
-    pub(crate) ours: bool,
-    /// The change of the leader epochs that `leader-epoch-checkpoint` has.
+    /// Whether the path still belongs to this log. It is cleared before the directory is renamed.
+    pub(crate) is_owned: bool,
+    /// The change number of the leader epochs last written to `leader-epoch-checkpoint`.
     pub(crate) epochs: u32,
 }
 
 impl Directory {
-    /// Whether `leader-epoch-checkpoint` has a later change of the leader epochs than this one.
+    /// Whether `leader-epoch-checkpoint` is newer than the change number `change`.
     pub(crate) const fn has_later_epochs(&self, change: u32) -> bool {
         self.epochs.wrapping_sub(change).cast_signed() > 0
     }
@@ -89,16 +91,17 @@ impl LogLocation {
     pub(crate) fn new(disk: LogDisk, dir: PathBuf) -> Self {
         let LogDisk { disk, open_files, tail_cache } = disk;
         let swapping = Arc::new(AtomicI64::new(-1));
-        let directory = Arc::new(Mutex::new(Directory { ours: true, epochs: 0 }));
-        Self { disk, dir: dir.into(), open_files, tail_cache, waits: true, swapping, directory }
+        let directory = Arc::new(Mutex::new(Directory { is_owned: true, epochs: 0 }));
+        Self { disk, dir: dir.into(), open_files, tail_cache, may_block: true, swapping, directory }
     }
 
-    /// The same, for reads that do not wait for the disk.
+    /// Returns a copy of this location whose reads fail instead of blocking on the disk.
     pub(crate) fn cached(&self) -> Self {
-        Self { waits: false, ..self.clone() }
+        Self { may_block: false, ..self.clone() }
     }
 
-    /// Where a file of the log is.
+    /// Returns the path of a segment's file, with the `.swap` suffix while that segment is being
+    /// swapped in.
     pub(crate) fn path(&self, base: Offset, ext: &str) -> PathBuf {
         let mut name = file_name(base, ext);
         if self.swapping.load(Ordering::Acquire) == base.0 && ext::SEGMENT.contains(&ext) {
@@ -107,8 +110,8 @@ impl LogLocation {
         self.dir.join(name)
     }
 
-    /// From now on the files of this segment are looked for under their `.swap` names first. Under the
-    /// partition's lock.
+    /// Sets the segment whose files are opened under their `.swap` names first. The caller holds
+    /// the partition lock.
     pub(crate) fn set_swapping(&self, base: Option<Offset>) {
         self.swapping.store(base.map_or(-1, |base| base.0), Ordering::Release);
     }
@@ -121,7 +124,7 @@ impl LogLocation {
         let Some(own) = path.to_str().and_then(|path| path.strip_suffix(SWAP)) else {
             return self.disk.open(path, mode).context("open", path);
         };
-        // It loses the suffix at some moment, without a lock; from then on it has its own name.
+        // Another thread may remove the `.swap` suffix at any time, so fall back to the final name.
         let existing = if mode == OpenMode::Create { OpenMode::ReadWrite } else { mode };
         match self.disk.open(path, existing) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -132,8 +135,8 @@ impl LogLocation {
         }
     }
 
-    /// The file of `lazy`, which has this path.
-    pub(crate) fn lazily(
+    /// Returns the handle in `lazy`, and opens the segment file `base`.`ext` if it is closed.
+    pub(crate) fn open_lazily(
         &self,
         lazy: &LazyFile,
         base: Offset,
@@ -150,10 +153,10 @@ impl LogLocation {
         file: Arc<dyn DiskFile>,
         prefetch: Prefetch,
     ) -> Arc<dyn DiskFile> {
-        if self.waits { file } else { Arc::new(CachedFile { file, prefetch }) }
+        if self.may_block { file } else { Arc::new(CachedFile { file, prefetch }) }
     }
 
-    /// All bytes of a small file.
+    /// Reads a whole file into memory.
     pub(crate) fn read(&self, path: &Path) -> Result<Vec<u8>, StorageError> {
         let file = self.open(path, OpenMode::Read)?;
         let len = file.len().context("stat", path)?;
@@ -167,7 +170,7 @@ impl LogLocation {
         self.disk.rename(from, to).context("rename", from)
     }
 
-    /// Removes a file; one that is gone already is fine.
+    /// Deletes a file. Succeeds if the file does not exist.
     pub(crate) fn remove(&self, path: &Path) -> Result<(), StorageError> {
         match self.disk.remove_file(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -180,7 +183,7 @@ impl LogLocation {
     }
 }
 
-/// `00000000000000000042.log`.
+/// Returns a segment file name such as `00000000000000000042.log`.
 pub(crate) fn file_name(base: Offset, ext: &str) -> String {
     format!("{:020}.{ext}", base.0)
 }

@@ -1,4 +1,8 @@
-//! The log of one partition: its state and what can be asked of it.
+//! The state and accessors of a partition's log, the counterpart of Kafka's `UnifiedLog` and
+//! `LocalLog`.
+//!
+//! A log has at least one segment, and its log start offset never exceeds its log end offset.
+//! Unlike in Kafka, the caller owns the high watermark.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,8 +15,8 @@ use crate::config::LogConfig;
 use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::StorageError;
 use crate::location::LogLocation;
-use crate::names::NamesWork;
 use crate::producers::{ProducerState, Producers};
+use crate::renames::NamesWork;
 use crate::segment::Segment;
 use crate::tail::Tail;
 use crate::tiered::Tier;
@@ -25,7 +29,7 @@ pub struct Log {
     /// The same location, for reads that must not block on the disk.
     pub(crate) cached: LogLocation,
     pub(crate) config: Arc<LogConfig>,
-    /// By base offset; never empty, the last one is active.
+    /// The segments, sorted by base offset. Never empty; the last one is the active segment.
     pub(crate) segments: Vec<Segment>,
     pub(crate) log_start: Offset,
     pub(crate) next_offset: Offset,
@@ -35,71 +39,74 @@ pub struct Log {
     pub(crate) snapshots: Vec<Offset>,
     pub(crate) active: Active,
     pub(crate) unsynced: Unsynced,
-    /// Counts truncations, shared with the slices given out.
+    /// The number of truncations. Slices and background work share it to detect that they are
+    /// stale.
     pub(crate) truncations: Arc<AtomicU32>,
     pub(crate) offline: bool,
-    /// A compacted segment that is taking its place.
+    /// The swap of a compacted segment, while one is in progress.
     pub(crate) swap: Option<Box<Swap>>,
-    /// Names of segments that retention took out; they may not have been changed yet.
-    pub(crate) retiring: Option<NamesWork>,
-    /// A truncation that a full disk stopped half way.
-    pub(crate) cut: Option<Truncation>,
+    /// The renames to `.deleted` of the segments that retention last removed. They may not have run
+    /// yet.
+    pub(crate) retention_renames: Option<NamesWork>,
+    /// A truncation that a retriable error interrupted. The next modification of the log completes
+    /// it.
+    pub(crate) pending_truncation: Option<Truncation>,
     pub(crate) tier: Tier,
 }
 
-/// What only the active segment has.
+/// The append state of the active segment, which a roll or truncation resets.
 #[derive(Default)]
 pub(crate) struct Active {
     /// Bytes appended since the last index entry.
     pub(crate) since_index: u32,
     /// Bytes appended since the last producer snapshot.
     pub(crate) since_snapshot: u32,
-    /// The newest batches.
+    /// The file positions of the most recent batches.
     pub(crate) tail: Tail,
-    /// A failed append may have left bytes behind the end.
-    pub(crate) dirty_end: bool,
+    /// Whether a failed append may have left bytes after the last valid batch.
+    pub(crate) has_partial_write: bool,
     /// The abort index entry that was written for a marker which is not in the log yet.
     pub(crate) pending_abort: PendingAbortEntry,
 }
 
-/// The uncounted tail of the active segment's `.txnindex`. An entry is written before its abort marker, and
-/// counts only once the marker is in the log.
+/// The state of the active segment's `.txnindex` beyond its valid entries. An entry is written
+/// before its abort marker, and becomes valid only once the marker is appended.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum PendingAbortEntry {
-    /// No bytes follow the counted entries.
+    /// The file ends with its valid entries.
     #[default]
     Nothing,
-    /// A whole or partial entry may follow, whose marker was not appended.
+    /// The file may end with a whole or partial entry whose marker was not appended.
     Maybe,
-    /// This entry follows, and its marker is not in the log yet.
+    /// The file ends with this entry, whose marker is not appended yet.
     Written(AbortedTxn),
 }
 
-/// What a crash may still take away.
+/// Tracks which changes to the log are not durable yet.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Unsynced {
-    /// Records below it are on the disk.
+    /// The recovery point: all records below this offset are durable.
     pub(crate) flushed: Offset,
-    /// What `recovery-point-offset-checkpoint` says, on the disk.
+    /// The recovery point last written to `recovery-point-offset-checkpoint`.
     pub(crate) checkpointed: Offset,
     pub(crate) last_flush: Monotonic,
-    /// Changes of names in the directory, and how many of them are on the disk.
-    pub(crate) names: Changes,
-    /// Changes of the leader epochs, and how many of them are on the disk.
+    /// Tracks the file creations, renames and deletions that need a directory sync.
+    pub(crate) dir_entries: Changes,
+    /// Tracks the leader epoch changes that need a write of `leader-epoch-checkpoint`.
     pub(crate) epochs: Changes,
-    /// The directory itself is new.
+    /// Whether the partition directory's own entry in its parent may be unsynced.
     pub(crate) new_dir: bool,
 }
 
 impl Unsynced {
-    /// The log ends at `end` now.
+    /// Lowers the recovery point and its checkpointed value to at most `end`.
     pub(crate) fn cap(&mut self, end: Offset) {
         self.flushed = self.flushed.min(end);
         self.checkpointed = self.checkpointed.min(end);
     }
 }
 
-/// Counts changes and how many of them are on the disk.
+/// Counts the changes to a file or directory, and how many of them are durable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
     pub(crate) made: u32,
@@ -111,7 +118,7 @@ impl Changes {
         self.made = self.made.wrapping_add(1);
     }
 
-    /// Everything up to `change` is on the disk.
+    /// Marks the changes up to number `change` as durable.
     pub(crate) const fn synced_to(&mut self, change: u32) {
         if change.wrapping_sub(self.synced).cast_signed() > 0 {
             self.synced = change;
@@ -124,27 +131,27 @@ impl Changes {
 }
 
 impl Log {
-    /// First offset that is served, from either tier.
+    /// Returns the log start offset: the first readable offset in local or remote storage.
     #[must_use]
     pub const fn log_start_offset(&self) -> Offset {
         self.log_start
     }
 
-    /// The offset of the next record.
+    /// Returns the log end offset, which the next appended record gets.
     #[must_use]
     pub const fn log_end_offset(&self) -> Offset {
         self.next_offset
     }
 
-    /// Every record below it is on the disk: what `recovery-point-offset-checkpoint` is to say.
-    /// After a truncation that is to be written before anything is appended, since the old one may
-    /// lie above the new log end.
+    /// Returns the recovery point, below which all records are durable. After a truncation, the
+    /// caller must checkpoint it before appending, because the old checkpoint may exceed the new
+    /// log end offset.
     #[must_use]
     pub const fn flushed_offset(&self) -> Offset {
         self.unsynced.flushed
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of the local segments in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|segment| u64::from(segment.size)).sum()
@@ -173,21 +180,22 @@ impl Log {
         self.segments.iter().map(|segment| segment.base)
     }
 
-    /// First offset a read-committed consumer must not pass, if a transaction is open or its marker
-    /// not below `high_watermark`.
+    /// Returns the first offset of the earliest transaction that is open, or whose marker is not
+    /// yet below `high_watermark`.
     #[must_use]
     pub fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
         self.producers.first_unstable(high_watermark).map(|first| first.max(self.log_start))
     }
 
-    /// End of what a read-committed consumer may read.
+    /// Returns the last stable offset, the exclusive upper bound for `read_committed` consumers.
     #[must_use]
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         self.first_unstable_offset(high_watermark)
             .map_or(high_watermark, |first| first.min(high_watermark))
     }
 
-    /// Forgets ended transactions that are replicated; call it when the high watermark moved.
+    /// Stops tracking the completed transactions whose markers are replicated. Call this when the
+    /// high watermark advances.
     pub fn on_high_watermark(&mut self, high_watermark: Offset) {
         self.producers.on_high_watermark(high_watermark);
     }
@@ -197,19 +205,19 @@ impl Log {
         self.producers.iter()
     }
 
-    /// How many producers there are.
+    /// Returns the number of tracked producers.
     #[must_use]
     pub fn producer_count(&self) -> usize {
         self.producers.len()
     }
 
-    /// Whether a transaction is open whose producer wrote last before `before`.
+    /// Whether any open transaction was last written to earlier than `before`.
     #[must_use]
     pub fn has_transaction_since(&self, before: Timestamp) -> bool {
         self.producers.has_transaction_since(before)
     }
 
-    /// Forgets producers idle for `producer.id.expiration.ms`.
+    /// Removes the state of producers that have been idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, wall: Timestamp) {
         self.producers.expire(wall, self.config.producer_expiry_ms);
     }
@@ -238,8 +246,9 @@ impl Log {
         self.epochs.end_offset_for(epoch, self.next_offset)
     }
 
-    /// The same for who leads in `leader_epoch`. A log without records may not have the latest epochs in which it
-    /// was led: nothing is in them. A replica that led it, or one that Kafka wrote, may ask about one.
+    /// Like [`Log::end_offset_for_epoch`], on the leader of `leader_epoch`. An empty log does not
+    /// record its leader epochs, but a former leader or a replica written by Kafka may still
+    /// request one. Such an epoch has no records, so it ends at the log end offset.
     #[must_use]
     pub fn end_offset_as_leader(
         &self,
@@ -253,21 +262,21 @@ impl Log {
         self.end_offset_for_epoch(epoch)
     }
 
-    /// Notes that leader epoch `epoch` begins at the log end: this broker leads now.
+    /// Records that `epoch` starts at the log end offset, when this broker becomes the leader.
     pub fn assign_epoch_start(&mut self, epoch: LeaderEpoch) {
         if self.epochs.assign(epoch, self.next_offset) {
             self.unsynced.epochs.change();
         }
     }
 
-    /// The settings.
+    /// Returns the log's current settings.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
     }
 
-    /// Replaces the settings; they count from the next operation on. A log that stops being tiered then
-    /// starts at its local log start offset.
+    /// Replaces the log's settings, with effect from the next operation. Disabling tiered storage
+    /// raises the log start offset to the local log start offset.
     pub fn update_config(&mut self, config: impl Into<Arc<LogConfig>>) {
         let (was_tiered, local_start) = (self.is_tiered(), self.local_log_start_offset());
         self.config = config.into();
@@ -277,14 +286,14 @@ impl Log {
         }
     }
 
-    /// Whether an I/O error took the log offline; only reads are answered then.
+    /// Whether an I/O error took the log offline. An offline log rejects all modifications.
     #[must_use]
     pub const fn is_offline(&self) -> bool {
         self.offline
     }
 
-    /// The log's directory is called `dir` from now on. The name may not be on the disk: it is synced
-    /// with the next flush, and until then nothing at or above `confirmed` counts as synced.
+    /// Updates the log's path after its directory was renamed to `dir`. The rename is durable only
+    /// after the next flush, so the recovery point drops to at most `confirmed` until then.
     pub fn moved_to(&mut self, dir: &Path, confirmed: Offset) {
         self.loc.dir = dir.into();
         self.cached.dir = Arc::clone(&self.loc.dir);
@@ -292,25 +301,25 @@ impl Log {
         self.unsynced.new_dir = true;
     }
 
-    /// Refuses changes from now on: a flush failed, or the directory was taken offline.
+    /// Takes the log offline after a failed flush or a log directory failure.
     pub const fn go_offline(&mut self) {
         self.offline = true;
     }
 
-    /// Whether segments that retention took out may have their names still.
+    /// Whether segments that retention removed still await their rename to `.deleted`.
     #[must_use]
     pub fn is_retiring(&self) -> bool {
-        self.retiring.as_ref().is_some_and(|names| !names.is_done())
+        self.retention_renames.as_ref().is_some_and(|names| !names.is_done())
     }
 
-    /// Closes the files until they are needed again, to bound the open ones.
+    /// Closes all segment files to free their descriptors. They are reopened on demand.
     pub fn release_files(&mut self) {
         self.segments.iter_mut().for_each(Segment::release);
     }
 
-    /// The directory is about to get another name: a flush that is under way writes nothing more
-    /// into what may then have its name, and no names are changed there. Waits while one writes small
-    /// files, and while names are changed.
+    /// Stops background flushes and renames from writing to the log's path, and waits for any that
+    /// is writing now. Call this before renaming the directory, since another log may reuse the
+    /// path.
     pub fn leave_directory(&self) {
         self.leave_directory_later()();
     }
@@ -319,10 +328,10 @@ impl Log {
     /// before it waits for an fsync.
     pub fn leave_directory_later(&self) -> impl FnOnce() + use<> {
         let directory = Arc::clone(&self.loc.directory);
-        move || directory.lock().ours = false
+        move || directory.lock().is_owned = false
     }
 
-    /// Refuses changes after an I/O error.
+    /// Fails if the log is offline.
     pub(crate) fn check_online(&self) -> Result<(), StorageError> {
         if self.offline {
             return Err(StorageError::AlreadyOffline { path: self.loc.dir.to_path_buf() });
@@ -330,17 +339,21 @@ impl Log {
         Ok(())
     }
 
-    /// Refuses changes after an I/O error, and first finishes a truncation that was stopped.
+    /// Prepares for a modification: fails if the log is offline, and completes any interrupted
+    /// truncation.
     pub(crate) fn begin_change(&mut self) -> Result<(), StorageError> {
         self.check_online()?;
-        match self.cut {
+        match self.pending_truncation {
             None => Ok(()),
-            Some(cut) => self.finish_cut(cut),
+            Some(truncation) => self.run_truncation(truncation),
         }
     }
 
-    /// Goes offline with a fatal error.
-    pub(crate) fn watch<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+    /// Returns `result`, and takes the log offline if it is a fatal error.
+    pub(crate) fn offline_if_fatal<T>(
+        &mut self,
+        result: Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
         if result.as_ref().is_err_and(StorageError::is_fatal) {
             self.offline = true;
         }
@@ -352,7 +365,8 @@ impl Log {
         self.segments.last().ok_or_else(|| self.no_segment())
     }
 
-    /// Index of the segment that contains `offset`, by base offsets.
+    /// Returns the index of the last segment whose base offset is at most `offset`, or 0 if there
+    /// is none.
     pub(crate) fn segment_at(&self, offset: Offset) -> usize {
         self.segments.partition_point(|segment| segment.base <= offset).saturating_sub(1)
     }
@@ -372,7 +386,7 @@ mod tests {
 
     #[test]
     fn an_idle_log_is_small() {
-        // 20,000 partitions with one segment each are to fit into some tens of megabytes.
+        // 20,000 single-segment partitions must fit into a few tens of megabytes.
         let bytes = size_of::<Log>() + size_of::<Segment>();
         assert!(bytes <= 1024, "{bytes} bytes");
     }

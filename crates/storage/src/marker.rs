@@ -1,10 +1,10 @@
-//! End-of-transaction markers inside control batches.
+//! Encodes and decodes transaction markers in control batches, like Kafka's `EndTransactionMarker`.
 
 use ottla_protocol::records::{BatchHeader, BatchOptions, BatchView, BuildError, EndTxnMarker};
 
 use crate::producers::{TxnEnd, TxnMarker};
 
-/// The batch of a marker; its place is not known yet.
+/// Encodes `marker` as a control batch. The append assigns its offset and leader epoch.
 pub(crate) fn build_marker(marker: &TxnMarker) -> Result<Vec<u8>, BuildError> {
     let options = BatchOptions {
         producer_id: marker.producer_id,
@@ -16,13 +16,13 @@ pub(crate) fn build_marker(marker: &TxnMarker) -> Result<Vec<u8>, BuildError> {
         .build(options, marker.timestamp)
 }
 
-/// The marker in a batch, if it is one.
+/// Returns the transaction marker in `batch`, or `None` for any other kind of batch.
 pub(crate) fn marker_of(batch: &BatchView<'_>) -> Option<TxnMarker> {
     parse_marker(batch.header(), batch.records_payload())
 }
 
-/// The marker in the records of a transactional control batch. Such a batch holds one record, is
-/// never compressed, and its key is (version, type), its value (version, coordinator epoch).
+/// Decodes the transaction marker of a control batch. Such a batch has one uncompressed record,
+/// with the key (version, type) and the value (version, coordinator epoch).
 pub(crate) fn parse_marker(header: &BatchHeader, payload: &[u8]) -> Option<TxnMarker> {
     if !header.is_control() || !header.has_producer_id() {
         return None;

@@ -1,14 +1,13 @@
-//! A bound on the files that logs hold open.
+//! Limits the number of files that logs hold open. Kafka has no such limit.
 //!
-//! A log opens a file when it needs it and keeps it open. Beyond the bound the files that were not
-//! used for longest are closed again (second chance, Corbató 1968): a node with many partitions needs
-//! no more descriptors than the process may have. Whoever uses a file at that moment, a flush or an
-//! answer being sent, goes on with it.
+//! Files are opened on demand. At the limit, the second-chance algorithm (Corbató 1968) closes
+//! files that were not used recently, so a node with many partitions stays within its descriptor
+//! limit. A flush or response that is using an evicted file keeps its own handle.
 //!
-//! Written and not synced pages do not go with a descriptor. Linux reports a failed write-back to the
-//! first descriptor that is synced afterwards, also to one that was opened later, unless it has dropped
-//! the file's inode in between. So a flush of a file that was closed syncs the whole file system, whose
-//! errors are reported whatever became of the inode.
+//! Closing a file does not discard its dirty pages. Linux reports a failed writeback to the next
+//! fsync, even on a newly opened descriptor, but not if it has evicted the inode in between. A
+//! flush of a file that was closed therefore syncs the whole file system, which reports the error
+//! regardless.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,29 +21,29 @@ use crate::error::StorageError;
 /// The files that the logs of a node hold open.
 pub struct OpenFiles {
     max: usize,
-    /// In the order in which they are looked at; no more than `max`. Those of logs that are gone stay
-    /// until their turn comes.
+    /// The eviction queue, with at most `max` entries. Entries of dropped logs are removed when
+    /// they reach the front.
     slots: Mutex<VecDeque<Weak<Slot>>>,
 }
 
 impl OpenFiles {
-    /// Holds at most `max` files open, and one at least.
+    /// Creates a cache that holds up to `max` files open. A `max` of 0 is treated as 1.
     #[must_use]
     pub fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { max: max.max(1), slots: Mutex::default() })
     }
 
-    /// The bound.
+    /// Returns the maximum number of open files.
     #[must_use]
     pub fn max(&self) -> usize {
         self.max
     }
 
-    /// Takes a file in that was just opened, and closes others for it.
+    /// Adds a newly opened file, and evicts others if the cache is full.
     fn admit(&self, slot: &Arc<Slot>) {
         let mut closed = Vec::new();
         let mut slots = self.slots.lock();
-        // Every slot at most twice: the first look takes the mark of use away.
+        // Two passes are enough, because the first one clears each slot's `used` flag.
         for _ in 0..2 * slots.len() {
             if slots.len() < self.max {
                 break;
@@ -54,16 +53,16 @@ impl OpenFiles {
             match found.file.try_lock().as_deref_mut() {
                 Some(None) => {}
                 Some(file) if !found.used.swap(false, Ordering::Relaxed) => {
-                    found.was_closed.store(true, Ordering::Relaxed);
+                    found.was_evicted.store(true, Ordering::Relaxed);
                     closed.push(file.take());
                 }
-                // In use at this moment, or since the last look.
+                // The file is in use or was used recently, so it gets a second chance.
                 _ => slots.push_back(oldest),
             }
         }
         slots.push_back(Arc::downgrade(slot));
         drop(slots);
-        drop(closed); // Without the lock: closing may take long.
+        drop(closed); // Close the files outside the lock, because closing can block.
     }
 }
 
@@ -71,8 +70,8 @@ impl OpenFiles {
 struct Slot {
     file: Mutex<Option<Arc<dyn DiskFile>>>,
     used: AtomicBool,
-    /// Since the last flush.
-    was_closed: AtomicBool,
+    /// Whether the file was evicted since the last flush.
+    was_evicted: AtomicBool,
 }
 
 /// A file that is opened when it is needed.
@@ -84,7 +83,7 @@ impl LazyFile {
         Self(OnceLock::new())
     }
 
-    /// The file, opened with `open` if it is not.
+    /// Returns the file handle, and calls `open` if the file is closed.
     pub(crate) fn get(
         &self,
         files: &OpenFiles,
@@ -103,9 +102,9 @@ impl LazyFile {
         Ok(opened)
     }
 
-    /// Whether it was closed to make room since this was asked last.
-    pub(crate) fn take_closed(&self) -> bool {
-        self.0.get().is_some_and(|slot| slot.was_closed.swap(false, Ordering::Relaxed))
+    /// Whether the file was evicted since the last call.
+    pub(crate) fn take_evicted(&self) -> bool {
+        self.0.get().is_some_and(|slot| slot.was_evicted.swap(false, Ordering::Relaxed))
     }
 }
 
@@ -114,9 +113,9 @@ mod tests {
     use super::*;
     use std::io::{self, IoSlice};
 
-    struct Nothing;
+    struct EmptyFile;
 
-    impl DiskFile for Nothing {
+    impl DiskFile for EmptyFile {
         fn len(&self) -> io::Result<u64> {
             Ok(0)
         }
@@ -138,19 +137,19 @@ mod tests {
         file.0.get().is_some_and(|slot| slot.file.lock().is_some())
     }
 
-    /// Uses a file; whether it had to be opened.
+    /// Accesses `file`, and returns whether it had to be opened.
     fn touch(file: &LazyFile, files: &OpenFiles) -> bool {
         let mut opened = false;
         file.get(files, || {
             opened = true;
-            Ok(Arc::new(Nothing) as _)
+            Ok(Arc::new(EmptyFile) as _)
         })
         .unwrap();
         opened
     }
 
     #[test]
-    fn no_more_files_stay_open_than_the_bound_and_those_in_use_stay_longest() {
+    fn eviction_respects_the_limit_and_spares_recently_used_files() {
         let files = OpenFiles::new(4);
         let all: Vec<LazyFile> = (0..100).map(|_| LazyFile::new()).collect();
         assert!(touch(&all[0], &files));
@@ -163,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn files_of_logs_that_are_gone_make_room_and_nobody_loses_one_in_hand() {
+    fn dropped_files_free_their_slots_and_evicted_handles_stay_valid() {
         let files = OpenFiles::new(2);
         for _ in 0..50 {
             touch(&LazyFile::new(), &files);
         }
         assert!(files.slots.lock().len() <= 2);
         let (first, others) = (LazyFile::new(), [LazyFile::new(), LazyFile::new()]);
-        let held = first.get(&files, || Ok(Arc::new(Nothing) as _)).unwrap();
+        let held = first.get(&files, || Ok(Arc::new(EmptyFile) as _)).unwrap();
         others.iter().for_each(|file| assert!(touch(file, &files)));
         assert!(!is_open(&first));
         assert_eq!(held.len().unwrap(), 0, "the descriptor lives as long as it is held");

@@ -1,5 +1,8 @@
-//! What a log knows about the producers that wrote to it: idempotence and open transactions
-//! (KIP-98), which transactions are being verified (KIP-890), and the `.snapshot` files that keep it.
+//! The producer state of a log, like Kafka's `ProducerStateManager` and `ProducerAppendInfo`:
+//! sequence numbers and open transactions (KIP-98), pending verifications (KIP-890), and the
+//! `.snapshot` format.
+//!
+//! Only the leader validates batches. Followers and recovery apply them unchecked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,51 +11,52 @@ use ottla_protocol::records::{BatchHeader, crc32c, sequence_plus};
 
 use crate::error::ProducerStateError;
 
-/// Batches remembered per producer: a client has at most this many in flight (KIP-98).
+/// The number of batches retained per producer to detect duplicates. A client has at most this many
+/// in flight (KIP-98).
 const BATCHES_KEPT: usize = 5;
 const SNAPSHOT_VERSION: i16 = 1;
 const SNAPSHOT_ENTRY_LEN: usize = 46;
 const SNAPSHOT_HEADER_LEN: usize = 10;
 
-/// One remembered batch of a producer.
+/// A producer's recent batch, retained to detect duplicates, like Kafka's `BatchMetadata`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerBatch {
-    /// Sequence number of its last record.
+    /// The sequence number of the batch's last record.
     pub last_sequence: i32,
-    /// Offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: Offset,
-    /// Last offset less first offset.
+    /// The batch's last offset minus its first offset.
     pub offset_delta: i32,
-    /// Its maximum timestamp.
+    /// The batch's largest timestamp.
     pub timestamp: Timestamp,
 }
 
 impl ProducerBatch {
-    /// Offset of its first record.
+    /// Returns the offset of the batch's first record.
     #[must_use]
     pub const fn first_offset(&self) -> Offset {
         self.last_offset.plus(-(self.offset_delta as i64))
     }
 
-    /// Sequence number of its first record.
+    /// Returns the sequence number of the batch's first record.
     #[must_use]
     pub const fn first_sequence(&self) -> i32 {
         sequence_plus(self.last_sequence, self.offset_delta.wrapping_neg())
     }
 }
 
-/// What is known of one producer.
+/// The state of one producer in a log, like Kafka's `ProducerStateEntry`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerState {
-    /// Its id.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its current epoch.
+    /// The producer's current epoch.
     pub epoch: ProducerEpoch,
-    /// Epoch of the coordinator whose marker came last, -1 if none did.
+    /// The coordinator epoch of the producer's last marker; -1 if there is none.
     pub coordinator_epoch: i32,
-    /// Timestamp of its last batch or marker.
+    /// The timestamp of the producer's last batch or marker.
     pub last_timestamp: Timestamp,
-    /// First offset of its open transaction.
+    /// The first offset of the producer's open transaction.
     pub txn_first_offset: Option<Offset>,
     batches: [Option<ProducerBatch>; BATCHES_KEPT],
 }
@@ -69,7 +73,7 @@ impl ProducerState {
         }
     }
 
-    /// The remembered batches of the current epoch, oldest first.
+    /// Returns the retained batches of the current epoch, oldest first.
     pub fn batches(&self) -> impl Iterator<Item = &ProducerBatch> {
         self.batches.iter().flatten()
     }
@@ -86,7 +90,7 @@ impl ProducerState {
         self.last_batch().map_or(-1, |batch| batch.last_sequence)
     }
 
-    fn remember(&mut self, batch: ProducerBatch) {
+    fn add_batch(&mut self, batch: ProducerBatch) {
         match self.batches.iter_mut().find(|slot| slot.is_none()) {
             Some(free) => *free = Some(batch),
             None => {
@@ -105,8 +109,8 @@ impl ProducerState {
         }
     }
 
-    /// Kafka's rule: the next number, or 0 after 2^31-1; any number if nothing is known; 0 in a
-    /// new epoch.
+    /// Checks that `first` is the producer's next sequence number. Sequences start at 0 in each
+    /// epoch, and wrap to 0 after `i32::MAX`.
     fn check_sequence(&self, epoch: ProducerEpoch, first: i32) -> Result<(), ProducerStateError> {
         let last = if epoch == self.epoch { self.last_sequence() } else { -1 };
         let follows = first.checked_sub(1) == Some(last) || (first == 0 && last == i32::MAX);
@@ -124,9 +128,9 @@ impl ProducerState {
 /// How a transaction ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TxnEnd {
-    /// Its records are to be read.
+    /// The transaction was committed.
     Commit,
-    /// Its records are to be skipped.
+    /// The transaction was aborted, so `read_committed` consumers skip its records.
     Abort,
 }
 
@@ -135,11 +139,11 @@ pub enum TxnEnd {
 pub struct TxnMarker {
     /// The producer whose transaction ends.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch of the marker.
     pub epoch: ProducerEpoch,
     /// Commit or abort.
     pub end: TxnEnd,
-    /// Epoch of the coordinator that decided.
+    /// The epoch of the transaction coordinator that sent the marker.
     pub coordinator_epoch: i32,
     /// Timestamp of the marker.
     pub timestamp: Timestamp,
@@ -148,53 +152,54 @@ pub struct TxnMarker {
 /// A transaction that had records and was ended by a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompletedTxn {
-    /// The producer.
+    /// The producer id.
     pub producer_id: ProducerId,
     /// Offset of the first record.
     pub first_offset: Offset,
     /// Offset of the marker.
     pub last_offset: Offset,
-    /// How it ended.
+    /// Whether the transaction was committed or aborted.
     pub end: TxnEnd,
 }
 
-/// Allows the first batch of a transaction into a log: between the making of the guard and the append
-/// the transaction was verified with its coordinator, and no marker ended it meanwhile (KIP-890). Good
-/// for one append to the log that gave it.
+/// A token that admits the first batch of a transaction (KIP-890). The log issues it before the
+/// coordinator verifies the transaction, and invalidates it if a marker ends the transaction in the
+/// meantime. It is valid for one append to the issuing log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
 
-/// The batch whose transaction is to be verified.
+/// A transactional batch that awaits verification by the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unverified {
-    /// Its producer.
+    /// The batch's producer id.
     pub producer_id: ProducerId,
-    /// Its producer's epoch.
+    /// The batch's producer epoch.
     pub epoch: ProducerEpoch,
-    /// Its first sequence number.
+    /// The batch's first sequence number.
     pub first_sequence: i32,
-    /// The client speaks transaction.version 2: a producer that the log does not know begins with
-    /// sequence number 0, and the verification adds the partition to the transaction.
+    /// Whether the client uses `transaction.version` 2. If so, verification adds the partition to
+    /// the transaction, and an unknown producer must start at sequence 0.
     pub implicit: bool,
 }
 
-/// A verification under way.
+/// A pending verification, like Kafka's `VerificationStateEntry`.
 #[derive(Debug)]
 struct Verification {
     guard: VerificationGuard,
     since: Timestamp,
     epoch: ProducerEpoch,
-    /// The lowest that was sent: batches in flight must not overtake each other while it is verified.
+    /// The lowest sequence number seen during the verification. Later batches are rejected until
+    /// that one is appended, to preserve their order.
     first_sequence: i32,
     implicit: bool,
 }
 
-/// What [`Producers::check`] says about a batch that may be answered without an error.
+/// The result of a successful [`Producers::check`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sequenced {
-    /// It continues the producer's sequence, or has none: append it.
+    /// The batch is new and can be appended.
     Next,
-    /// It is in the log already.
+    /// The batch duplicates this earlier one, and must not be appended again.
     Duplicate(ProducerBatch),
 }
 
@@ -204,19 +209,21 @@ pub(crate) struct Producers {
     states: BTreeMap<ProducerId, Box<ProducerState>>,
     /// Open transactions by first offset.
     open: BTreeSet<(Offset, ProducerId)>,
-    /// Ended transactions whose marker is not below the high watermark, by first offset.
+    /// Maps the first offset of each completed transaction to its marker's offset, until the high
+    /// watermark passes the marker.
     unreplicated: BTreeMap<Offset, Offset>,
-    /// Transactions that are being verified. Not in snapshots: who verifies asks again.
+    /// The pending verifications. Snapshots omit them, because a retried batch is verified again.
     verifying: BTreeMap<ProducerId, Verification>,
     next_guard: u64,
 }
 
 impl Producers {
-    /// Whether a client's batch may be appended. `verified` is false if the batch needs a guard and
-    /// has none.
+    /// Validates a client's batch against the producer state. `verified` is false if the batch
+    /// lacks a valid verification guard.
     ///
     /// # Errors
-    /// Not verified, old epoch, sequence gap, or a plain batch inside a transaction. Nothing changes.
+    /// The transaction is unverified, the epoch is stale, the sequence is out of order, or a
+    /// non-transactional batch arrives during a transaction.
     pub(crate) fn check(
         &self,
         batch: &BatchHeader,
@@ -232,7 +239,7 @@ impl Producers {
                 return Ok(Sequenced::Duplicate(*duplicate));
             }
         }
-        self.check_own(batch, verified)?;
+        self.check_epoch_and_verification(batch, verified)?;
         self.check_sequence(batch)?;
         match self.get(batch.producer_id).and_then(|state| state.txn_first_offset) {
             Some(first_offset) if !batch.is_transactional() => {
@@ -245,19 +252,20 @@ impl Producers {
         }
     }
 
-    /// Whether [`Self::check`] lets this batch in, and after it every batch that continues it.
-    pub(crate) fn takes_run(&self, first: &BatchHeader) -> bool {
+    /// Whether [`Self::check`] would accept `first` as a new batch, and then every batch that
+    /// continues its sequence.
+    pub(crate) fn accepts_run(&self, first: &BatchHeader) -> bool {
         !first.has_producer_id()
             || (matches!(self.check(first, false), Ok(Sequenced::Next))
                 && !self.verifying.contains_key(&first.producer_id))
     }
 
-    /// Whether a coordinator's records may be appended in a client's transaction: as [`Self::check`]
-    /// without sequence numbers.
+    /// Checks a batch's producer epoch and transaction verification. A coordinator's batches get
+    /// only these checks, because they have no meaningful sequence numbers.
     ///
     /// # Errors
-    /// Not verified, or old epoch. Nothing changes.
-    pub(crate) fn check_own(
+    /// The epoch is stale, or the transaction is unverified.
+    pub(crate) fn check_epoch_and_verification(
         &self,
         batch: &BatchHeader,
         verified: bool,
@@ -275,30 +283,34 @@ impl Producers {
         if let Some(state) = state {
             state.check_sequence(batch.producer_epoch, first)?;
         }
-        // One of an earlier epoch comes from a batch that arrived late: it has no say here.
+        // Ignore a verification from another epoch, which a delayed batch may have started.
         let verification = self.verifying.get(&batch.producer_id);
         let Some(verification) = verification.filter(|v| v.epoch == batch.producer_epoch) else {
             return Ok(());
         };
-        let begins_late = verification.implicit
+        let must_start_at_zero = verification.implicit
             && first != 0
             && state.is_none_or(|state| state.last_batch().is_none());
-        if begins_late || first > verification.first_sequence {
+        if must_start_at_zero || first > verification.first_sequence {
             return Err(ProducerStateError::OutOfOrderSequence {
                 producer_id: batch.producer_id,
                 got: first,
-                last: if begins_late { -1 } else { verification.first_sequence.saturating_sub(1) },
+                last: if must_start_at_zero {
+                    -1
+                } else {
+                    verification.first_sequence.saturating_sub(1)
+                },
             });
         }
         Ok(())
     }
 
-    /// Whether a marker may be appended. `bumped`: it comes from transaction.version 2, where a
-    /// transaction ends with an epoch above the one it was written with (KIP-890); so a late marker
-    /// cannot end the transaction after its own.
+    /// Validates a transaction marker. `bumped` is true under `transaction.version` 2, where the
+    /// marker's epoch must exceed the open transaction's, so that a delayed marker cannot end the
+    /// next transaction (KIP-890).
     ///
     /// # Errors
-    /// Old producer epoch, or old coordinator epoch. Nothing changes.
+    /// The producer epoch or the coordinator epoch is stale.
     pub(crate) fn check_marker(
         &self,
         marker: &TxnMarker,
@@ -306,7 +318,7 @@ impl Producers {
     ) -> Result<(), ProducerStateError> {
         let Some(state) = self.get(marker.producer_id) else { return Ok(()) };
         check_epoch(state, marker.epoch)?;
-        // Without an open transaction it is a marker that is written again.
+        // An equal epoch without an open transaction is a retried marker, which is accepted.
         if bumped && marker.epoch == state.epoch && state.txn_first_offset.is_some() {
             return Err(ProducerStateError::MarkerNotBumped {
                 producer_id: marker.producer_id,
@@ -328,9 +340,9 @@ impl Producers {
         state.is_some_and(|state| state.epoch == epoch && state.txn_first_offset.is_some())
     }
 
-    /// Begins to verify a transaction, or joins a verification that is under way; `None` if the
-    /// transaction is open here: whoever began it was verified. At most `max` are under way; at the
-    /// bound the one that began first is forgotten, and its batch refused.
+    /// Starts or joins the verification of a transaction, and returns its guard. Returns `None` if
+    /// the transaction is already open in this log. With `max` verifications pending, the oldest is
+    /// evicted, which invalidates its guard.
     pub(crate) fn verify(
         &mut self,
         batch: &Unverified,
@@ -361,7 +373,7 @@ impl Producers {
         Some(guard)
     }
 
-    /// Whether `guard` is the one that was given for this producer, and still good.
+    /// Whether `guard` matches the producer's pending verification.
     pub(crate) fn is_verified(
         &self,
         producer_id: ProducerId,
@@ -371,7 +383,7 @@ impl Producers {
         guard.is_some() && guard == current
     }
 
-    /// Takes in a data batch that is in the log now. Checks nothing, so replay uses it too.
+    /// Applies an appended or replayed data batch to its producer's state, without validation.
     pub(crate) fn on_batch(&mut self, batch: &BatchHeader) {
         if !batch.has_producer_id() {
             return;
@@ -380,7 +392,7 @@ impl Producers {
             Box::new(ProducerState::new(batch.producer_id, batch.producer_epoch))
         });
         state.enter_epoch(batch.producer_epoch);
-        state.remember(ProducerBatch {
+        state.add_batch(ProducerBatch {
             last_sequence: batch.last_sequence(),
             last_offset: batch.last_offset(),
             offset_delta: batch.last_offset_delta,
@@ -397,7 +409,8 @@ impl Producers {
         }
     }
 
-    /// The transaction that a marker at `offset` would end, if that has records.
+    /// Returns the transaction that a marker at `offset` would complete; `None` if the producer has
+    /// no open transaction.
     pub(crate) fn ended_by(&self, marker: &TxnMarker, offset: Offset) -> Option<CompletedTxn> {
         Some(CompletedTxn {
             producer_id: marker.producer_id,
@@ -407,9 +420,11 @@ impl Producers {
         })
     }
 
-    /// Takes in a marker at `offset`. Returns the transaction it ended, if that had records.
+    /// Applies the marker at `offset`, and returns the transaction that it completes, if one was
+    /// open.
     pub(crate) fn on_marker(&mut self, marker: &TxnMarker, offset: Offset) -> Option<CompletedTxn> {
-        // A batch that was verified before the transaction ended must not begin it anew.
+        // Invalidate the guard, so that a batch verified before this marker cannot reopen the
+        // transaction.
         self.verifying.remove(&marker.producer_id);
         let state = self
             .states
@@ -429,8 +444,8 @@ impl Producers {
         })
     }
 
-    /// First offset that a read-committed consumer must not pass while `high_watermark` is what is
-    /// replicated: the oldest transaction that is open, or whose marker may still be lost.
+    /// Returns the first offset of the earliest transaction that is open, or whose marker is not
+    /// yet below `high_watermark`.
     pub(crate) fn first_unstable(&self, high_watermark: Offset) -> Option<Offset> {
         let open = self.open.first().map(|&(first, _)| first);
         let unreplicated = self
@@ -441,7 +456,7 @@ impl Producers {
         open.into_iter().chain(unreplicated).min()
     }
 
-    /// The last stable offset just after `txn` is ended, as its abort index entry records it.
+    /// Returns the last stable offset right after `txn` completes, for its transaction index entry.
     pub(crate) fn last_stable_after(&self, txn: &CompletedTxn) -> Offset {
         let others = self.unreplicated.keys().find(|&&first| first != txn.first_offset).copied();
         let open =
@@ -449,14 +464,14 @@ impl Producers {
         open.into_iter().chain(others).min().unwrap_or(txn.last_offset.plus(1))
     }
 
-    /// Forgets ended transactions whose marker is replicated.
+    /// Stops tracking the completed transactions whose markers are below the high watermark.
     pub(crate) fn on_high_watermark(&mut self, high_watermark: Offset) {
         if !self.unreplicated.is_empty() {
             self.unreplicated.retain(|_, marker| *marker >= high_watermark);
         }
     }
 
-    /// What is known of a producer.
+    /// Returns the state of a producer.
     pub(crate) fn get(&self, producer_id: ProducerId) -> Option<&ProducerState> {
         self.states.get(&producer_id).map(Box::as_ref)
     }
@@ -475,8 +490,8 @@ impl Producers {
         self.states.values().map(Box::as_ref)
     }
 
-    /// Forgets producers idle for `expiry_ms` that have no open transaction, and verifications that
-    /// nobody came back with.
+    /// Removes the producers that have no open transaction and have been idle for `expiry_ms`, and
+    /// the verifications pending for that long.
     pub(crate) fn expire(&mut self, wall: Timestamp, expiry_ms: i64) {
         self.verifying.retain(|_, begun| wall.0.saturating_sub(begun.since.0) < expiry_ms);
         self.states.retain(|_, state| {
@@ -485,8 +500,8 @@ impl Producers {
         });
     }
 
-    /// Keeps the number of producers within `max`, see `LogConfig::producers_max`.
-    pub(crate) fn bound(&mut self, max: u32, wall: Timestamp, expiry_ms: i64) {
+    /// Evicts producers if there are more than `max`, as `LogConfig::producers_max` describes.
+    pub(crate) fn evict_excess(&mut self, max: u32, wall: Timestamp, expiry_ms: i64) {
         let max = max as usize;
         if self.states.len() <= max {
             return;
@@ -507,7 +522,7 @@ impl Producers {
         }
     }
 
-    /// The bytes of a `.snapshot` file.
+    /// Encodes the producer state as a `.snapshot` file.
     pub(crate) fn to_snapshot(&self) -> Vec<u8> {
         let mut body = Vec::with_capacity(4 + self.states.len() * SNAPSHOT_ENTRY_LEN);
         body.extend_from_slice(&i32::try_from(self.states.len()).unwrap_or(i32::MAX).to_be_bytes());
@@ -596,7 +611,7 @@ fn read_state(bytes: &[u8]) -> Option<(ProducerState, &[u8])> {
     state.txn_first_offset = (txn >= 0).then_some(Offset(txn));
     let last_offset = i64::from_be_bytes(*last_offset);
     if last_offset >= 0 {
-        state.remember(ProducerBatch {
+        state.add_batch(ProducerBatch {
             last_sequence: i32::from_be_bytes(*last_sequence),
             last_offset: Offset(last_offset),
             offset_delta: i32::from_be_bytes(*offset_delta),

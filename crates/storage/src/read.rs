@@ -1,4 +1,5 @@
-//! Reads: file ranges for Fetch, and searches by timestamp.
+//! Resolves a fetch to a range of a segment file and its aborted transactions, like Kafka's
+//! `LocalLog.read`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,22 +17,23 @@ use crate::segment::Segment;
 use crate::tail_cache::TailBytes;
 use crate::txn_index::{self, AbortedTxn};
 
-/// A range of one segment file. It pins the file: renames and removals do not disturb it.
+/// A byte range of one segment file. The slice holds the file open, so it survives renames and
+/// deletions.
 #[derive(Clone)]
 pub struct LogSlice {
-    /// The file.
+    /// The segment's `.log` file.
     pub file: Arc<dyn DiskFile>,
-    /// First byte.
+    /// The file position at which the range starts.
     pub position: u64,
     /// Number of bytes; 0 when there is nothing to read.
     pub len: u32,
-    /// Base offset of the first batch; it may lie below the offset asked for.
+    /// The base offset of the first batch, which may be below the requested offset.
     pub base_offset: Offset,
-    /// It was written so lately that it is in memory, as good as certainly.
+    /// Whether the range was appended so recently that it is almost certainly in the page cache.
     pub recent: bool,
-    /// The range ends inside its first batch, because `max_bytes` is smaller than that.
+    /// Whether the range ends inside its first batch, because the batch exceeds `max_bytes`.
     pub first_batch_incomplete: bool,
-    /// It goes as far as the reader may see.
+    /// Whether the range reaches the read's upper bound in the active segment.
     pub is_last: bool,
     continues: bool,
     tail: Option<Arc<TailBytes>>,
@@ -47,23 +49,23 @@ impl LogSlice {
         self.continues
     }
 
-    /// Whether the log was not truncated since the slice was made. Check it after the bytes were
-    /// read: bytes of a slice that is not intact may belong to other batches by now.
+    /// Whether the log has not been truncated since the slice was created. Check this after reading
+    /// the bytes, because appends after a truncation may overwrite them.
     #[must_use]
     pub fn is_intact(&self) -> bool {
         self.truncations.load(Ordering::Acquire) == self.truncations_seen
     }
 
-    /// The bytes, if they are among the last ones of the log and still in memory (`tail_cache.rs`).
+    /// Returns the slice's bytes if they are in the tail cache.
     #[must_use]
     pub fn cached(&self) -> Option<Bytes> {
         self.tail.as_ref()?.read(self.position, self.len).filter(|_| self.is_intact())
     }
 
-    /// Reads the bytes.
+    /// Reads the slice's bytes from the file.
     ///
     /// # Errors
-    /// What the disk says; a file that ends early is `UnexpectedEof`.
+    /// An I/O error; `UnexpectedEof` if the file ends before the slice does.
     pub fn read(&self) -> std::io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.len as usize];
         let read = self.file.read_at(&mut bytes, self.position)?;
@@ -93,7 +95,7 @@ struct ReadRequest {
     at_least_one_batch: bool,
 }
 
-/// Reads of a log, which wait for the disk or do not.
+/// A read-only view of a log, with either blocking or non-blocking I/O.
 #[derive(Clone, Copy)]
 pub struct LogReader<'l> {
     pub(crate) log: &'l Log,
@@ -101,22 +103,22 @@ pub struct LogReader<'l> {
 }
 
 impl Log {
-    /// Reads that wait for the disk.
+    /// Returns a reader that blocks on the disk.
     #[must_use]
     pub const fn reader(&self) -> LogReader<'_> {
         LogReader { log: self, loc: &self.loc }
     }
 
-    /// Reads that fail with [`StorageError::Cold`] where they would have to wait for the disk.
+    /// Returns a reader that fails with [`StorageError::Cold`] instead of blocking on the disk.
     #[must_use]
     pub const fn cached_reader(&self) -> LogReader<'_> {
         LogReader { log: self, loc: &self.cached }
     }
 
-    /// [`LogReader::read`], waiting for the disk.
+    /// Calls [`LogReader::read`] with blocking I/O.
     ///
     /// # Errors
-    /// As there.
+    /// See [`LogReader::read`].
     pub fn read(
         &self,
         from: Offset,
@@ -127,10 +129,10 @@ impl Log {
         self.reader().read(from, max_bytes, upper_bound, at_least_one_batch)
     }
 
-    /// [`LogReader::offset_for_timestamp`], waiting for the disk.
+    /// Calls [`LogReader::offset_for_timestamp`] with blocking I/O.
     ///
     /// # Errors
-    /// As there.
+    /// An I/O error.
     pub fn offset_for_timestamp(
         &self,
         target: Timestamp,
@@ -138,10 +140,10 @@ impl Log {
         self.reader().offset_for_timestamp(target)
     }
 
-    /// [`LogReader::aborted_transactions`], waiting for the disk.
+    /// Calls [`LogReader::aborted_transactions`] with blocking I/O.
     ///
     /// # Errors
-    /// As there.
+    /// An I/O error.
     pub fn aborted_transactions(
         &self,
         from: Offset,
@@ -152,12 +154,12 @@ impl Log {
 }
 
 impl LogReader<'_> {
-    /// The batches from the one that contains `from`, all of one segment, up to `max_bytes` and not
-    /// beyond `upper_bound` (exclusive: high watermark, last stable offset or log end). The range
-    /// may end inside a batch; with `at_least_one_batch` the first one is whole.
+    /// Returns up to `max_bytes` of one segment, starting at the batch that contains `from`.
+    /// `upper_bound` is exclusive: the high watermark, last stable offset or log end offset. The
+    /// range may end inside a batch, but `at_least_one_batch` keeps the first batch whole.
     ///
     /// # Errors
-    /// [`ReadError::OutOfRange`] outside of the local log start and the log end, or what the disk says.
+    /// [`ReadError::OutOfRange`] if `from` is outside the local log, or an I/O error.
     pub fn read(
         &self,
         from: Offset,
@@ -174,25 +176,26 @@ impl LogReader<'_> {
             });
         }
         let upper_bound = upper_bound.min(self.log.next_offset);
-        let want = ReadRequest { from, max_bytes, upper_bound, at_least_one_batch };
+        let request = ReadRequest { from, max_bytes, upper_bound, at_least_one_batch };
         let mut at = self.log.segment_at(from);
         while let Some(segment) = self.log.segments.get(at).filter(|_| from < upper_bound) {
             let last = at + 1 == self.log.segments.len();
-            if let Some(slice) = self.read_segment(segment, last, &want)? {
+            if let Some(slice) = self.read_segment(segment, last, &request)? {
                 return Ok(slice);
             }
-            // Compaction may have left the end of a segment's range empty.
+            // Compaction may have removed the segment's last records, so continue in the next
+            // segment.
             at += 1;
         }
         let segment = self.log.active_segment()?;
         Ok(self.slice(segment, segment.size, 0, from)?)
     }
 
-    /// When the batch was written that `offset` is in, or the next one: the newest time in it. `None` at the
-    /// log's end, and if the batch is only in remote storage.
+    /// Returns the largest timestamp of the first batch that ends at or after `offset`. Returns
+    /// `None` at the log end offset, or if the batch is only in remote storage.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn written_at(&self, offset: Offset) -> Result<Option<Timestamp>, StorageError> {
         let served = offset.max(self.log.log_start);
         if offset >= self.log.next_offset || served < self.log.local_log_start_offset() {
@@ -211,25 +214,29 @@ impl LogReader<'_> {
         &self,
         segment: &Segment,
         last: bool,
-        want: &ReadRequest,
+        request: &ReadRequest,
     ) -> Result<Option<LogSlice>, StorageError> {
-        let hot = if last { self.log.active.tail.find(want.from, segment.size) } else { None };
-        let (position, first_end, base) = match hot {
-            Some(hot) => (hot.position, hot.end, hot.base_offset),
-            None => match segment.find(self.loc, want.from)? {
+        let recent =
+            if last { self.log.active.tail.find(request.from, segment.size) } else { None };
+        let (position, first_end, base) = match recent {
+            Some(recent) => (recent.position, recent.end, recent.base_offset),
+            None => match segment.find(self.loc, request.from)? {
                 Some((position, entry)) => (position, position + entry.size, entry.base_offset),
                 None => return Ok(None),
             },
         };
-        let end = self.end_position(segment, last, want.upper_bound)?;
+        let end = self.end_position(segment, last, request.upper_bound)?;
         if position >= end {
             return Ok(Some(self.slice(segment, position, 0, base)?));
         }
         let first_len = first_end - position;
-        let max =
-            if want.at_least_one_batch { want.max_bytes.max(first_len) } else { want.max_bytes };
+        let max = if request.at_least_one_batch {
+            request.max_bytes.max(first_len)
+        } else {
+            request.max_bytes
+        };
         let mut slice = self.slice(segment, position, max.min(end - position), base)?;
-        slice.recent = hot.is_some();
+        slice.recent = recent.is_some();
         slice.first_batch_incomplete = slice.len < first_len;
         slice.is_last = last && slice.len == end - position;
         slice.continues = !last && end == segment.size;
@@ -239,7 +246,8 @@ impl LogReader<'_> {
         Ok(Some(slice))
     }
 
-    /// Where the first batch at or above `bound` starts in `segment`, or where the segment ends.
+    /// Returns the file position of the first batch that reaches offset `bound`, or the segment's
+    /// size if none does.
     fn end_position(
         &self,
         segment: &Segment,
@@ -255,8 +263,8 @@ impl LogReader<'_> {
         if past {
             return Ok(segment.size);
         }
-        if last && let Some(hot) = self.log.active.tail.find(bound, segment.size) {
-            return Ok(hot.position);
+        if last && let Some(recent) = self.log.active.tail.find(bound, segment.size) {
+            return Ok(recent.position);
         }
         let found = segment.find(self.loc, bound)?;
         Ok(found.map_or(segment.size, |(position, _)| position))
@@ -288,11 +296,10 @@ impl LogReader<'_> {
         })
     }
 
-    /// The aborted transactions that a read-committed consumer needs to read from `from` up to
-    /// `upper_bound` (exclusive), in the order of their markers.
+    /// Returns the aborted transactions that overlap `from..upper_bound`, in marker order.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn aborted_transactions(
         &self,
         from: Offset,
@@ -313,11 +320,12 @@ impl LogReader<'_> {
         Ok(found)
     }
 
-    /// The aborted transactions that a consumer of `slice`, which was read up to `upper_bound`, needs:
-    /// those that overlap the slice, and perhaps some that begin a little behind it.
+    /// Returns the aborted transactions that overlap `slice`, which was read up to `upper_bound`.
+    /// The offset index is sparse, so the result may include some that start shortly after the
+    /// slice.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn aborted_in(
         &self,
         slice: &LogSlice,
@@ -338,7 +346,8 @@ impl LogReader<'_> {
         self.aborted_transactions(slice.base_offset, bound)
     }
 
-    /// An offset that is not below the records of `slice`, from the index of its segment.
+    /// Returns an exclusive upper bound for the offsets in `slice`: the base offset of the next
+    /// indexed batch, if there is one.
     fn end_of(&self, slice: &LogSlice, segment: &Segment) -> Result<Option<Offset>, StorageError> {
         let end = slice.position + u64::from(slice.len);
         let slot =

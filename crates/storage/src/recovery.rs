@@ -1,7 +1,11 @@
-//! Opening a log: after a clean stop, after a crash, or for the first time.
+//! Loads a log and recovers it after a crash, like Kafka's `LogLoader`.
+//!
+//! Recovery truncates the log at the first invalid batch that it scans. Valid batches after that
+//! point are preserved in `.corrupt` files.
 
 mod gaps;
 mod invalid_tail;
+mod leftovers;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,52 +25,53 @@ use crate::index_file::OffsetEntry;
 use crate::location::{LogDisk, LogLocation, ext, parse_name};
 use crate::log::{Active, Log, Unsynced};
 use crate::producers::{Producers, TxnEnd};
-use crate::scan::{SEEK_CHUNK, Scanner, Step, WALK_CHUNK};
+use crate::scan::{SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 use crate::segment::{Indexing, Segment};
 use crate::txn_index;
 
-/// What opening a log found and changed.
+/// A summary of the recovery work that [`Log::open`] did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
     /// Bytes of records that were read and checked.
     pub scanned_bytes: u64,
-    /// What was cut off, if the log did not end with a whole batch.
+    /// The truncation that recovery performed, if it found invalid or missing data.
     pub cut: Option<Cut>,
-    /// Segments whose indexes were made anew.
+    /// The base offsets of the segments whose indexes were missing or malformed, and were rebuilt.
     pub rebuilt_indexes: Vec<Offset>,
-    /// A crash may take away what was found, or bring back what was cut off: sync the log
-    /// ([`Log::sync`], or [`crate::FlushWork::run_together`] for many) before it is served.
+    /// Whether the caller must flush the log, with [`Log::sync`] or [`crate::SharedFlush::run`],
+    /// before serving it. Otherwise another crash could lose recovered records or restore truncated
+    /// ones.
     pub must_sync: bool,
 }
 
-/// What recovery removed from the end of a log.
+/// A truncation by crash recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cut {
-    /// The log file that was cut.
+    /// The truncated segment file.
     pub path: PathBuf,
-    /// Where.
+    /// The file position of the truncation.
     pub position: u32,
-    /// The log's end now.
+    /// The log end offset after the truncation.
     pub end_offset: Offset,
-    /// Why the bytes there are no batch.
+    /// The reason for the truncation.
     pub why: String,
     /// Bytes removed, later segments included.
     pub removed_bytes: u64,
-    /// Where the removed bytes are kept, because valid batches are among them. Empty for a torn
-    /// tail.
+    /// The `.corrupt` files that preserve the removed bytes, if those contain valid batches. Empty
+    /// for a torn tail.
     pub kept: Vec<PathBuf>,
 }
 
 impl Log {
-    /// Opens the log in `dir`, creating both when absent.
+    /// Opens the log in `dir`, and creates the directory and first segment if they are missing.
     ///
-    /// After a clean stop only the end of the active segment is looked at. Otherwise everything at
-    /// or above the recovery point is checked batch by batch, an invalid tail is cut, indexes and
-    /// producer state are made anew from the newest producer snapshot on, and
-    /// [`RecoveryReport::must_sync`] says whether the log is to be synced before it is served.
+    /// After a clean shutdown, this scans only the end of the active segment. Otherwise it
+    /// validates every batch from the recovery point, truncates an invalid tail, and rebuilds the
+    /// indexes and producer state from the latest usable producer snapshot. The caller must honor
+    /// [`RecoveryReport::must_sync`].
     ///
     /// # Errors
-    /// What the disk says, or [`StorageError::Corrupt`] for files that cannot be understood.
+    /// An I/O error, or [`StorageError::Corrupt`] for a file that cannot be parsed.
     pub fn open(
         disk: impl Into<LogDisk>,
         dir: PathBuf,
@@ -75,19 +80,21 @@ impl Log {
     ) -> Result<(Self, RecoveryReport), StorageError> {
         let loc = LogLocation::new(disk.into(), dir);
         let (entries, new_dir) = list_or_create(&loc)?;
-        let files = Files::sort(&loc, entries, options.clean)?;
+        let files = Files::classify(&loc, entries, options.clean)?;
         let mut log = Self::assemble(loc, config.into(), &files, options)?;
-        // Names that another process made may not be on the disk: it may have ended before a flush.
+        // After a crash, the directory entries that the previous process created may still be
+        // unsynced.
         log.unsynced.new_dir = new_dir || !options.clean;
         if !options.clean {
-            log.unsynced.names.change();
+            log.unsynced.dir_entries.change();
         }
         let mut report = RecoveryReport::default();
         log.load_epochs(&files)?;
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
-            // Only the segment's name tells from now on that offsets do not begin anew.
+            // Only the new segment's file name records a nonzero start offset, so it must be
+            // durable.
             report.must_sync = log.log_start > Offset::ZERO;
             return Ok((log, report));
         }
@@ -102,14 +109,15 @@ impl Log {
         log.tier.synced_start = lineage_start.unwrap_or(log.log_start).min(log.log_start);
         let below_start = log.log_start > log.next_offset;
         if below_start {
-            // Everything that is left lies below what was deleted on purpose.
+            // All remaining records are below the log start offset, so restart the log there.
             log.truncate_fully_and_start_at(log.log_start, options.now.wall)?;
         }
-        log.settle_epochs();
+        log.trim_epochs();
         log.extend_lineage()?;
         log.load_producers(rebuilt_from.map(|from| from.max(options.recovery_point)))?;
         log.expire_producers(options.now.wall);
-        // Without records above the recovery point a flush has synced everything, names too.
+        // If no record lies above the recovery point, an earlier flush has synced both data and
+        // directory.
         report.must_sync =
             log.unsynced.flushed < log.next_offset || report.cut.is_some() || below_start;
         Ok((log, report))
@@ -127,7 +135,7 @@ impl Log {
                 path: loc.path(base, ext::LOG),
                 what: format!("{} bytes exceed the maximum segment size", found.log),
             })?;
-            let mut segment = Segment::cold(base, size, options.now.wall);
+            let mut segment = Segment::existing(base, size, options.now.wall);
             segment.snapshot_durable = options.clean;
             segment.txn_len = u32::try_from(found.txn_index.unwrap_or(0)).unwrap_or(0);
             segments.push(segment);
@@ -147,15 +155,15 @@ impl Log {
                 flushed: options.recovery_point,
                 checkpointed: options.recovery_point,
                 last_flush: options.now.monotonic,
-                names: <_>::default(),
+                dir_entries: <_>::default(),
                 epochs: <_>::default(),
                 new_dir: false,
             },
             truncations: Arc::default(),
             offline: false,
             swap: None,
-            retiring: None,
-            cut: None,
+            retention_renames: None,
+            pending_truncation: None,
             tier: <_>::default(),
         })
     }
@@ -168,10 +176,10 @@ impl Log {
             self.remove_tiered_files()?;
         }
         self.segments.push(Segment::create(&self.loc, start, &self.config, options.now.wall)?);
-        self.unsynced.names.change();
+        self.unsynced.dir_entries.change();
         self.unsynced.flushed = start;
         self.unsynced.cap(start);
-        self.settle_epochs();
+        self.trim_epochs();
         Ok(())
     }
 
@@ -187,7 +195,7 @@ impl Log {
         Ok(())
     }
 
-    fn settle_epochs(&mut self) {
+    fn trim_epochs(&mut self) {
         let end = self.epochs.truncate_from_end(self.next_offset.max(Offset(1)));
         let start = self.epochs.truncate_from_start(self.log_start);
         if end || start {
@@ -195,16 +203,17 @@ impl Log {
         }
     }
 
-    /// Makes the indexes of segments anew that have none or one of a wrong size.
+    /// Rebuilds the offset and time indexes of each segment for which either is missing or has an
+    /// invalid size.
     fn check_index_files(
         &mut self,
         files: &Files,
         report: &mut RecoveryReport,
     ) -> Result<(), StorageError> {
         for (at, found) in files.segments.values().enumerate() {
-            let sane = found.index.is_some_and(|len| len % 8 == 0)
+            let is_valid = found.index.is_some_and(|len| len % 8 == 0)
                 && found.time_index.is_some_and(|len| len % 12 == 0);
-            if sane {
+            if is_valid {
                 continue;
             }
             let config = Arc::clone(&self.config);
@@ -213,8 +222,12 @@ impl Log {
             segment.index.reset(&self.loc, config.segment_index_bytes)?;
             segment.time_index.reset(&self.loc, config.segment_index_bytes)?;
             let size = segment.size;
-            let walk = Walk { loc: &self.loc, interval: config.index_interval_bytes, check: false };
-            walk.index(segment, 0, size, &mut ScanSummary::new(segment.base))?;
+            let reindexer = Reindexer {
+                loc: &self.loc,
+                interval: config.index_interval_bytes,
+                verify_crc: false,
+            };
+            reindexer.index(segment, 0, size, &mut ScanSummary::new(segment.base))?;
             if !active {
                 segment.seal(&self.loc, &config)?;
             }
@@ -225,8 +238,8 @@ impl Log {
         Ok(())
     }
 
-    /// Finds the log end after a clean stop. `false` if the active segment does not end with whole
-    /// batches after all, or its index is of other ones.
+    /// Finds the log end offset after a clean shutdown. Returns false if the log needs recovery
+    /// anyway, because the active segment has an invalid tail or does not match its index.
     fn find_clean_end(&mut self) -> Result<bool, StorageError> {
         let Some(segment) = self.segments.last_mut() else { return Ok(false) };
         let mut end = segment.base;
@@ -234,7 +247,7 @@ impl Log {
             let hint = segment.index.last(&self.loc)?;
             let start = hint.as_ref().map_or(0, |hint| hint.position);
             if start >= segment.size {
-                return Ok(false); // An index of other records.
+                return Ok(false); // The index points beyond the end of the segment.
             }
             let file = segment.file(&self.loc)?;
             let path = self.loc.path(segment.base, ext::LOG);
@@ -243,7 +256,7 @@ impl Log {
                 match scanner.step().context("read", &path)? {
                     Step::Entry { position, entry } => {
                         let other = |hint: &OffsetEntry| entry.last_offset != hint.offset;
-                        if entry.misplaced(segment.base, end).is_some()
+                        if entry.offset_error(segment.base, end).is_some()
                             || (position == start && hint.as_ref().is_some_and(other))
                         {
                             return Ok(false);
@@ -252,7 +265,7 @@ impl Log {
                         segment.on_tail_entry(&entry);
                     }
                     Step::End => break,
-                    Step::Bad(_) => return Ok(false),
+                    Step::Invalid(_) => return Ok(false),
                 }
             }
         }
@@ -260,14 +273,15 @@ impl Log {
         Ok(true)
     }
 
-    /// Checks what lies at or above the recovery point. Returns from where on.
+    /// Validates and reindexes the batches at or above the recovery point. Returns the offset at
+    /// which the scan started.
     fn recover(
         &mut self,
         recovery_point: Offset,
         report: &mut RecoveryReport,
     ) -> Result<Offset, StorageError> {
-        // A segment that ends at the recovery point may have been sealed after the flush: its last
-        // time index entry is then not on the disk.
+        // Include a segment that ends exactly at the recovery point: if it was rolled after the
+        // flush, its last time index entry may be lost.
         let first = self.segment_at(recovery_point.plus(-1));
         let mut from = self.segments.get(first).map_or(recovery_point, |segment| segment.base);
         let interval = self.config.index_interval_bytes;
@@ -280,33 +294,34 @@ impl Log {
             segment.durable = false;
             let file_size = segment.size;
             if segment.txn_len > 0 {
-                // Below the recovery point it was synced with the log; the rest is replayed.
+                // Transaction index entries below the recovery point are durable. Replaying the log
+                // rebuilds the rest.
                 segment.txn_len = txn_index::truncate(&self.loc, segment.base, recovery_point)?;
             }
-            let walk = Walk { loc: &self.loc, interval, check: true };
-            let mut seen = ScanSummary::new(segment.base);
+            let reindexer = Reindexer { loc: &self.loc, interval, verify_crc: true };
+            let mut summary = ScanSummary::new(segment.base);
             let start = if at == first {
-                walk.trusted_start(segment, indexed_to)?
+                reindexer.trusted_start(segment, indexed_to)?
             } else {
-                walk.forget_from(segment, segment.base)?;
+                reindexer.truncate_indexes(segment, segment.base)?;
                 0
             };
-            let bad = walk.index(segment, start, file_size, &mut seen)?;
-            walk.check_aborted(segment)?;
+            let invalid = reindexer.index(segment, start, file_size, &mut summary)?;
+            reindexer.check_aborted(segment)?;
             report.scanned_bytes += u64::from(segment.size - start);
             if at == first && start > 0 {
-                from = seen.first.unwrap_or(from);
+                from = summary.first.unwrap_or(from);
             }
-            self.active.since_index = seen.since_index;
-            self.next_offset = seen.next.max(segment.base);
-            self.take_epochs(&seen);
-            let bad = match bad {
+            self.active.since_index = summary.since_index;
+            self.next_offset = summary.next.max(segment.base);
+            self.rebuild_epochs(&summary);
+            let invalid = match invalid {
                 Some(_) if self.trim_preallocated(at, file_size, recovery_point)? => None,
                 Some(why) => Some(why),
                 None => gaps.discontinuity(self, at, last_indexed)?,
             };
-            if let Some(why) = bad {
-                self.cut_at(at, file_size, why, report)?;
+            if let Some(why) = invalid {
+                self.truncate_invalid_tail(at, file_size, why, report)?;
             } else if !active {
                 let config = Arc::clone(&self.config);
                 if let Some(segment) = self.segments.get_mut(at) {
@@ -319,8 +334,8 @@ impl Log {
         Ok(from)
     }
 
-    /// Below it the indexes of segment `at` were synced, as the newest producer snapshot inside the
-    /// segment tells that a flush wrote; see [`crate::FlushWork`].
+    /// Returns the offset below which the indexes of segment `at` are durable: that of the latest
+    /// producer snapshot inside the segment, up to the recovery point. See [`crate::FlushWork`].
     fn indexes_synced_to(&self, at: usize, recovery_point: Offset) -> Option<Offset> {
         let base = self.segments.get(at)?.base;
         let next = self.segments.get(at + 1).map(|next| next.base);
@@ -330,8 +345,9 @@ impl Log {
         self.snapshots.iter().rfind(inside).copied()
     }
 
-    /// Truncates the bytes after the valid batches of segment `at` if they are only preallocated space, and
-    /// returns whether they were. Zeroes in the place of known offsets are lost records.
+    /// Trims the bytes after the valid batches of segment `at` if they are only preallocated space,
+    /// and returns whether they were. Zeros where records are known to have existed are data loss
+    /// instead.
     fn trim_preallocated(
         &self,
         at: usize,
@@ -345,19 +361,19 @@ impl Log {
         };
         let is_unused = InvalidTail::of(&self.loc, segment, file_size)?.is_zero()?;
         if is_unused {
-            segment.cut_log(&self.loc)?;
+            segment.trim_log(&self.loc)?;
         }
         Ok(is_unused)
     }
 
-    /// The records say which epochs there are from the first one on; what the checkpoint says of
-    /// that range may be of records that were lost. Going by it, an epoch that it knows to begin
-    /// later would hide that this one began earlier.
-    fn take_epochs(&mut self, seen: &ScanSummary) {
+    /// Replaces the leader epochs of the scanned range with those found in its batches. The
+    /// checkpoint's entries for that range may describe lost records, and so have wrong start
+    /// offsets.
+    fn rebuild_epochs(&mut self, summary: &ScanSummary) {
         let known = |&&(epoch, _): &&(LeaderEpoch, Offset)| epoch >= LeaderEpoch(0);
-        let Some(&(_, first)) = seen.epochs.iter().find(known) else { return };
+        let Some(&(_, first)) = summary.epochs.iter().find(known) else { return };
         let mut changed = self.epochs.truncate_from_end(first);
-        for &(epoch, offset) in &seen.epochs {
+        for &(epoch, offset) in &summary.epochs {
             changed |= self.epochs.assign(epoch, offset);
         }
         if changed {
@@ -365,9 +381,9 @@ impl Log {
         }
     }
 
-    /// Cuts segment `at` behind its last valid batch and drops the segments after it. If valid
-    /// batches are among what goes, it is kept under another name first.
-    fn cut_at(
+    /// Truncates segment `at` after its last valid batch, and deletes all later segments. If the
+    /// removed data contains a valid batch, it is first preserved in `.corrupt` files.
+    fn truncate_invalid_tail(
         &mut self,
         at: usize,
         file_size: u32,
@@ -380,17 +396,18 @@ impl Log {
         let position = segment.size;
         let file = segment.file(&self.loc)?;
         let tail = InvalidTail::of(&self.loc, segment, file_size)?;
-        let mut valuable = tail.has_valid_batch()?;
+        let mut has_valid_batches = tail.has_valid_batch()?;
         for segment in &later {
             let file = segment.file(&self.loc)?;
-            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, WALK_CHUNK);
+            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
             let step = scanner.step().context("read", &path)?;
             if let Step::Entry { position, entry } = step {
-                valuable |= scanner.verify(position, &entry).context("read", &path)?.is_ok();
+                has_valid_batches |=
+                    scanner.verify(position, &entry).context("read", &path)?.is_ok();
             }
         }
         let mut kept = Vec::new();
-        if valuable {
+        if has_valid_batches {
             let keep = suffixed(&path, &format!(".{position}.corrupt"));
             let copy = self.loc.open(&keep, OpenMode::Create)?;
             tail.copy_to(&*copy, &keep)?;
@@ -400,7 +417,7 @@ impl Log {
         let mut removed_bytes = u64::from(file_size - position);
         for segment in &later {
             removed_bytes += u64::from(segment.size);
-            if valuable && segment.size > 0 {
+            if has_valid_batches && segment.size > 0 {
                 let log = self.loc.path(segment.base, ext::LOG);
                 let keep = suffixed(&log, ".corrupt");
                 self.loc.rename(&log, &keep)?;
@@ -408,8 +425,8 @@ impl Log {
             }
             self.remove_segment_files(segment)?;
         }
-        // What is kept has its name before it is cut off; the cut is synced with all that was
-        // recovered, as `must_sync` says.
+        // Make the `.corrupt` files durable before truncating. The flush that `must_sync` requests
+        // then syncs the truncation.
         self.loc.sync_dir()?;
         file.set_len(u64::from(position)).context("truncate", &path)?;
         let end_offset = self.next_offset;
@@ -417,21 +434,23 @@ impl Log {
         Ok(())
     }
 
-    /// Loads the producers from the newest usable snapshot and what follows it in the log. Aborted
-    /// transactions that ended at or above `rebuilt_from` go into the index again.
+    /// Rebuilds the producer state from the latest usable snapshot and the batches after it.
+    /// Aborted transactions whose markers are at or above `rebuilt_from` are added to the
+    /// transaction index again.
     pub(crate) fn load_producers(
         &mut self,
         rebuilt_from: Option<Offset>,
     ) -> Result<(), StorageError> {
         self.producers = Producers::default();
         let newest_usable = rebuilt_from.unwrap_or(self.next_offset).min(self.next_offset);
-        // From the first record there is, though it may lie below the log start: a marker there ends
-        // a transaction that the snapshot has open.
+        // Also replay batches below the log start offset: a marker there may complete a transaction
+        // that is open in the snapshot.
         let first = self.segments.first().map_or(self.next_offset, |segment| segment.base);
         let mut start = first.min(self.next_offset);
         while let Some(&snapshot) = self.snapshots.last() {
             let path = self.loc.path(snapshot, ext::SNAPSHOT);
-            // One that is older than the first segment lacks what was deleted since.
+            // A snapshot below the first segment is unusable, because the batches after it are
+            // deleted.
             if snapshot <= newest_usable
                 && snapshot >= first
                 && let Ok(producers) = Producers::from_snapshot(&self.loc.read(&path)?)
@@ -466,7 +485,7 @@ impl Log {
         let Some((position, _)) = segment.find(&self.loc, start)? else { return Ok(()) };
         self.active.since_snapshot = size - position;
         let file = segment.file(&self.loc)?;
-        let mut scanner = Scanner::new(file.as_ref(), position, size, WALK_CHUNK);
+        let mut scanner = Scanner::new(file.as_ref(), position, size, SCAN_CHUNK);
         while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
             let Some(header) = entry.header.filter(|header| header.has_producer_id()) else {
                 continue;
@@ -475,7 +494,7 @@ impl Log {
                 self.producers.on_batch(&header);
                 continue;
             }
-            let bytes = scanner.whole(position, &entry).context("read", &path)?;
+            let bytes = scanner.read_entry(position, &entry).context("read", &path)?;
             let payload =
                 bytes.get(ottla_protocol::records::BATCH_HEADER_LEN..).unwrap_or_default();
             let Some(marker) = crate::marker::parse_marker(&header, payload) else { continue };
@@ -489,12 +508,12 @@ impl Log {
     }
 }
 
-/// Walks a segment and makes its indexes.
-struct Walk<'a> {
+/// Scans a segment and rebuilds its offset and time indexes.
+struct Reindexer<'a> {
     loc: &'a LogLocation,
     interval: u32,
-    /// Check CRCs.
-    check: bool,
+    /// Whether to verify each batch's CRC.
+    verify_crc: bool,
 }
 
 /// The results of scanning a segment, apart from its rebuilt indexes.
@@ -511,15 +530,15 @@ impl ScanSummary {
     }
 }
 
-impl Walk<'_> {
-    /// Indexes the entries from `start` on and sets the segment's size to the end of the last valid
-    /// one. Returns why the bytes after that are not valid.
+impl Reindexer<'_> {
+    /// Indexes the batches from position `start`, and sets the segment's size to the end of the
+    /// last valid one. If invalid bytes follow, returns the reason.
     fn index(
         &self,
         segment: &mut Segment,
         start: u32,
         end: u32,
-        seen: &mut ScanSummary,
+        summary: &mut ScanSummary,
     ) -> Result<Option<String>, StorageError> {
         let path = self.loc.path(segment.base, ext::LOG);
         segment.size = start;
@@ -527,37 +546,38 @@ impl Walk<'_> {
             return Ok(None);
         }
         let file = segment.file(self.loc)?;
-        let mut scanner = Scanner::new(file.as_ref(), start, end, WALK_CHUNK);
-        // The batch at a trusted start has an index entry, which was dropped with what follows.
+        let mut scanner = Scanner::new(file.as_ref(), start, end, SCAN_CHUNK);
+        // A scan that resumes mid-segment starts at a batch whose index entry was just removed, so
+        // force a new entry.
         let mut since = if start > 0 { u32::MAX } else { 0 };
         loop {
             let (position, entry) = match scanner.step().context("read", &path)? {
                 Step::Entry { position, entry } => (position, entry),
                 Step::End => return Ok(None),
-                Step::Bad(why) => return Ok(Some(why)),
+                Step::Invalid(why) => return Ok(Some(why)),
             };
-            if let Some(why) = entry.misplaced(segment.base, seen.next) {
+            if let Some(why) = entry.offset_error(segment.base, summary.next) {
                 return Ok(Some(why));
             }
-            if self.check
+            if self.verify_crc
                 && let Err(why) = scanner.verify(position, &entry).context("read", &path)?
             {
                 return Ok(Some(why));
             }
             let indexing = Indexing { since, interval: self.interval };
             since = segment.on_entry(self.loc, position, &entry, indexing)?;
-            seen.since_index = since;
-            seen.first.get_or_insert(entry.base_offset);
-            seen.next = entry.next_offset();
-            if seen.epochs.last().is_none_or(|&(last, _)| last < entry.leader_epoch) {
-                seen.epochs.push((entry.leader_epoch, entry.base_offset));
+            summary.since_index = since;
+            summary.first.get_or_insert(entry.base_offset);
+            summary.next = entry.next_offset();
+            if summary.epochs.last().is_none_or(|&(last, _)| last < entry.leader_epoch) {
+                summary.epochs.push((entry.leader_epoch, entry.base_offset));
             }
         }
     }
 
-    /// Where checking may begin: at the last batch below `indexed_to` that the index knows, if the
-    /// indexes up to there are what they must be, else at 0. Index pages beyond may be lost or stale
-    /// after a crash.
+    /// Returns the file position at which validation starts, and removes the index entries from
+    /// there on, which a crash may have left stale. This is the last indexed batch below
+    /// `indexed_to` if the indexes are consistent up to it, and 0 otherwise.
     fn trusted_start(
         &self,
         segment: &mut Segment,
@@ -568,10 +588,10 @@ impl Walk<'_> {
             None => None,
         };
         let Some((position, offset)) = hint else {
-            self.forget_from(segment, segment.base)?;
+            self.truncate_indexes(segment, segment.base)?;
             return Ok(0);
         };
-        self.forget_from(segment, offset)?;
+        self.truncate_indexes(segment, offset)?;
         Ok(position)
     }
 
@@ -606,8 +626,8 @@ impl Walk<'_> {
         Ok((same && timed && intact).then_some((hint.position, hint.offset)))
     }
 
-    /// Drops entries of the transaction index that no marker belongs to: a torn entry may pass for
-    /// one of another offset.
+    /// Truncates the transaction index at the first entry without a matching marker in the log. A
+    /// torn entry can look like a valid one for another offset.
     fn check_aborted(&self, segment: &mut Segment) -> Result<(), StorageError> {
         if segment.txn_len == 0 {
             return Ok(());
@@ -629,7 +649,7 @@ impl Walk<'_> {
     }
 
     /// Drops index entries at or above `offset`.
-    fn forget_from(&self, segment: &mut Segment, offset: Offset) -> Result<(), StorageError> {
+    fn truncate_indexes(&self, segment: &mut Segment, offset: Offset) -> Result<(), StorageError> {
         if offset == segment.base {
             segment.index.truncate(self.loc, 0)?;
             segment.time_index.truncate(self.loc, 0)?;
@@ -676,13 +696,18 @@ struct Files {
 }
 
 impl Files {
-    /// Sorts the entries, finishes or undoes what a crash interrupted, and removes leftovers.
-    fn sort(loc: &LogLocation, entries: Vec<DirEntry>, clean: bool) -> Result<Self, StorageError> {
+    /// Classifies the files of a partition directory, after resolving interrupted swaps and
+    /// deleting temporary files.
+    fn classify(
+        loc: &LogLocation,
+        entries: Vec<DirEntry>,
+        clean: bool,
+    ) -> Result<Self, StorageError> {
         let leftover = |name: &str| {
             [".swap", ".cleaned", ".deleted", ".tmp"].iter().any(|suffix| name.ends_with(suffix))
         };
         let entries = if entries.iter().any(|entry| leftover(&entry.name)) {
-            crate::swap::tidy(loc, &entries)?;
+            leftovers::resolve(loc, &entries)?;
             loc.disk.list(&loc.dir).context("list", &loc.dir)?
         } else {
             entries
@@ -705,7 +730,7 @@ impl Files {
                 Some(found) if ext == ext::INDEX => found.index = Some(entry.len),
                 Some(found) if ext == ext::TIME_INDEX => found.time_index = Some(entry.len),
                 Some(found) => found.txn_index = Some(entry.len),
-                // An index without its log describes nothing.
+                // Delete an orphaned index, whose `.log` file is missing.
                 None => loc.remove(&loc.path(base, ext))?,
             }
         }
@@ -713,12 +738,14 @@ impl Files {
         Ok(files)
     }
 
-    /// Keeps the snapshots of segments and the newest one.
+    /// After a clean shutdown, deletes all producer snapshots except the latest and those at
+    /// segment base offsets.
     fn drop_stray_snapshots(&mut self, loc: &LogLocation, clean: bool) -> Result<(), StorageError> {
         let newest = self.snapshots.last().copied();
         let mut kept = Vec::with_capacity(self.snapshots.len());
         for &offset in &self.snapshots {
-            // After a crash the newest may be ahead of the log, so older ones may still be needed.
+            // After a crash, the latest snapshot may be ahead of the log, so older ones may still
+            // be needed.
             if !clean || self.segments.contains_key(&offset) || Some(offset) == newest {
                 kept.push(offset);
             } else {

@@ -66,7 +66,7 @@ impl Log {
         self.segments.iter_mut().for_each(|segment| segment.unrepaired_bytes = segment.size);
     }
 
-    /// Whether a segment is still marked.
+    /// Whether any segment still awaits the repair that [`Log::require_repair`] requested.
     #[doc(hidden)]
     #[must_use]
     pub fn needs_repair(&self) -> bool {
@@ -118,7 +118,7 @@ impl Log {
     ) -> Result<RepairStatus, StorageError> {
         self.begin_change()?;
         let status = self.try_advance_repair(repair, now);
-        self.watch(status)
+        self.offline_if_fatal(status)
     }
 
     fn try_advance_repair(
@@ -130,7 +130,7 @@ impl Log {
             && self.truncations.load(Ordering::Acquire) == repair.truncations_seen
             && self.loc.dir == repair.loc.dir;
         let at = self.segment_at(repair.base);
-        // The output of a compaction may have the same base offset, but is never marked.
+        // A compacted replacement may have the same base offset, but never has unrepaired bytes.
         let segment = self
             .segments
             .get_mut(at)
@@ -159,7 +159,7 @@ impl Log {
                 segment.release_log();
                 // Sync before the lock is released, or a crash could undo a truncation of the new file. If
                 // this fails for lack of descriptors, the next flush repeats it.
-                self.unsynced.names.change();
+                self.unsynced.dir_entries.change();
                 self.loc.sync_dir()?;
                 segment.unrepaired_bytes = 0;
                 Ok(RepairStatus::Repaired(repair.path.clone()))
@@ -192,7 +192,7 @@ impl SegmentRepair {
             Scanner::new(&*self.source, self.position, self.end, SEEK_CHUNK).uncached();
         while self.position < until {
             let Step::Entry { position, entry } = scanner.step_headers()? else {
-                // The scrub reports corrupt headers.
+                // Stop at a corrupt header. Reporting it is the scrubber's job.
                 self.end = self.position;
                 break;
             };
@@ -207,7 +207,7 @@ impl SegmentRepair {
 
     fn copy(&self, corrected: &CorrectedFile, copy: &dyn DiskFile, until: u32) -> io::Result<()> {
         let (position, size) = (u64::from(self.position), u64::from(self.end));
-        // Leave space for producers.
+        // Require twice the segment's size, so that the copy leaves disk space for producers.
         if position == 0 && self.loc.disk.space(&self.loc.dir)?.available < 2 * size {
             return Err(io::ErrorKind::StorageFull.into());
         }

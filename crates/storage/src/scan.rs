@@ -1,4 +1,5 @@
-//! Walks the batches of a log file, reading headers and, when asked, whole batches.
+//! Iterates over the batches of a segment file, like Kafka's `FileLogInputStream`. Parses only the
+//! headers unless the caller requests a whole batch.
 
 use std::io;
 
@@ -10,18 +11,19 @@ use ottla_protocol::records::{
 
 use crate::disk::DiskFile;
 
-/// Read at once when looking for a batch near an index entry.
+/// The read size for finding a batch near an index entry.
 pub(crate) const SEEK_CHUNK: usize = 4096;
-/// Read at once when a whole file is walked.
-pub(crate) const WALK_CHUNK: usize = 256 << 10;
+/// The read size for scanning a whole file.
+pub(crate) const SCAN_CHUNK: usize = 256 << 10;
 /// Batches larger than this are skipped rather than read when only headers are needed.
 const HEADERS_ONLY: u32 = 8 << 10;
-/// Read at once when they are skipped.
+/// The read size for a header that follows a large, skipped batch.
 const SEEK_HEADER: usize = 512;
-/// A larger batch is verified in chunks, because its length may be corrupt.
+/// The largest batch that is read whole for its CRC check. Larger ones are read in chunks, because
+/// their length may be corrupt.
 const VERIFY_WHOLE_BYTES_MAX: u32 = 2 << 20;
 
-/// What storage needs to know of an entry of any record format.
+/// The header fields of a log entry: a record batch, or a message of format 0 or 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) base_offset: Offset,
@@ -29,7 +31,7 @@ pub(crate) struct Entry {
     pub(crate) size: u32,
     pub(crate) max_timestamp: Timestamp,
     pub(crate) leader_epoch: LeaderEpoch,
-    /// Absent in formats 0 and 1.
+    /// The batch header; `None` for message formats 0 and 1.
     pub(crate) header: Option<BatchHeader>,
 }
 
@@ -51,10 +53,11 @@ impl Entry {
         self.last_offset.plus(1)
     }
 
-    /// Why the entry cannot be where it is: behind offset `expected` in the segment that begins at
-    /// `base`. No CRC covers its offset.
-    pub(crate) fn misplaced(&self, base: Offset, expected: Offset) -> Option<String> {
-        // Old compressed message sets carry only their last offset.
+    /// Returns an error message if the entry starts below `expected`, or ends too far from the
+    /// segment's `base` offset. The CRC does not cover the base offset, so it needs this check.
+    pub(crate) fn offset_error(&self, base: Offset, expected: Offset) -> Option<String> {
+        // Gaps are valid: compaction leaves them, and a legacy compressed message carries only its
+        // last offset.
         if self.base_offset < expected {
             return Some(format!(
                 "offset {} is out of order, expected at least {expected}",
@@ -71,7 +74,8 @@ impl Entry {
         self.header.is_some_and(|header| header.records_count == 0)
     }
 
-    /// Whether compaction has left only the batch's offsets.
+    /// Whether this is an empty batch that compaction left only to preserve a segment's last
+    /// offset.
     pub(crate) fn is_placeholder(&self) -> bool {
         self.is_empty() && self.max_timestamp == Timestamp::NONE
     }
@@ -83,7 +87,7 @@ impl Entry {
         })
     }
 
-    /// Verifies the checksum of this entry, with which `bytes` begin.
+    /// Verifies the entry's checksum. `bytes` must start with the whole entry.
     pub(crate) fn verify(&self, bytes: &[u8]) -> Result<(), String> {
         let checked = match self.header {
             Some(_) => BatchView::parse(bytes).and_then(|batch| batch.verify_crc()),
@@ -92,7 +96,7 @@ impl Entry {
         checked.map_err(|error| error.to_string())
     }
 
-    /// Reads the start of an entry; only as many bytes as a batch header has are looked at.
+    /// Parses an entry's header from the start of `bytes`. The records need not be present.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, String> {
         let bounds = entry_bounds(bytes)
             .map_err(|error| error.to_string())?
@@ -122,15 +126,15 @@ impl Entry {
     }
 }
 
-/// What is at the scanner's position.
+/// The result of advancing a [`Scanner`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// An entry that starts at `position` and lies wholly before the end. The scanner has moved past it.
+    /// A complete entry that starts at `position`. The scanner has moved past it.
     Entry { position: u32, entry: Entry },
-    /// The end.
+    /// The scanner has reached the end of its range.
     End,
-    /// Bytes that are no entry, or one cut short.
-    Bad(String),
+    /// The next bytes are a malformed or incomplete entry, for the given reason.
+    Invalid(String),
 }
 
 /// A cursor over the entries of a file.
@@ -164,28 +168,29 @@ impl<'f> Scanner<'f> {
         self
     }
 
-    /// Moves past the next entry.
+    /// Parses the next entry's header, and advances past the entry.
     pub(crate) fn step(&mut self) -> io::Result<Step> {
         if self.next >= self.end {
             return Ok(Step::End);
         }
-        let left = self.end - self.next;
-        let want = BATCH_HEADER_LEN.min(left as usize);
+        let remaining = self.end - self.next;
+        let want = BATCH_HEADER_LEN.min(remaining as usize);
         let parsed = Entry::parse(self.bytes(self.next, want)?);
         Ok(match parsed {
-            Ok(entry) if entry.size > left => {
-                Step::Bad(format!("the batch has {} bytes, but only {left} remain", entry.size))
-            }
+            Ok(entry) if entry.size > remaining => Step::Invalid(format!(
+                "the batch has {} bytes, but only {remaining} remain",
+                entry.size
+            )),
             Ok(entry) => {
                 let position = self.next;
                 self.next += entry.size;
                 Step::Entry { position, entry }
             }
-            Err(why) => Step::Bad(why),
+            Err(reason) => Step::Invalid(reason),
         })
     }
 
-    /// As [`Self::step`], without moving.
+    /// Like [`Self::step`], but does not advance.
     pub(crate) fn peek(&mut self) -> io::Result<Step> {
         let next = self.next;
         let step = self.step();
@@ -193,34 +198,34 @@ impl<'f> Scanner<'f> {
         step
     }
 
-    /// As [`Self::step`] for a walk that needs headers only: between large batches little more than
-    /// the headers is read.
+    /// Like [`Self::step`], for a scan that needs only headers. Uses small reads after large
+    /// batches, to skip their records.
     pub(crate) fn step_headers(&mut self) -> io::Result<Step> {
         let step = self.step()?;
         if let Step::Entry { entry, .. } = &step {
-            self.chunk = if entry.size > HEADERS_ONLY { SEEK_HEADER } else { WALK_CHUNK };
+            self.chunk = if entry.size > HEADERS_ONLY { SEEK_HEADER } else { SCAN_CHUNK };
         }
         Ok(step)
     }
 
     /// All bytes of the entry at `position`.
-    pub(crate) fn whole(&mut self, position: u32, entry: &Entry) -> io::Result<&[u8]> {
+    pub(crate) fn read_entry(&mut self, position: u32, entry: &Entry) -> io::Result<&[u8]> {
         self.bytes(position, entry.size as usize)
     }
 
-    /// Whether the entry at `position` is what its producer sent.
+    /// Verifies the checksum of the entry at `position`.
     pub(crate) fn verify(
         &mut self,
         position: u32,
         entry: &Entry,
     ) -> io::Result<Result<(), String>> {
         let Some(header) = entry.header.filter(|_| entry.size > VERIFY_WHOLE_BYTES_MAX) else {
-            return Ok(entry.verify(self.whole(position, entry)?));
+            return Ok(entry.verify(self.read_entry(position, entry)?));
         };
         let (mut computed, end) = (0, position + entry.size);
-        for at in (position + CRC_START as u32..end).step_by(WALK_CHUNK) {
+        for at in (position + CRC_START as u32..end).step_by(SCAN_CHUNK) {
             computed =
-                crc32c_append(computed, self.bytes(at, WALK_CHUNK.min((end - at) as usize))?);
+                crc32c_append(computed, self.bytes(at, SCAN_CHUNK.min((end - at) as usize))?);
         }
         let error =
             BatchError::Crc { base_offset: header.base_offset, stored: header.crc, computed };
@@ -228,10 +233,10 @@ impl<'f> Scanner<'f> {
     }
 
     fn bytes(&mut self, position: u32, len: usize) -> io::Result<&[u8]> {
-        let held = position
+        let is_buffered = position
             .checked_sub(self.buffer_at)
             .is_some_and(|skip| skip as usize + len <= self.buffer.len());
-        if !held {
+        if !is_buffered {
             let want = len.max(self.chunk.min((self.end - position) as usize));
             self.buffer.resize(want, 0);
             let read = match self.is_uncached {

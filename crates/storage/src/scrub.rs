@@ -31,7 +31,8 @@ pub enum ScrubStart {
     Unavailable(String),
 }
 
-/// A cursor over the bytes that a segment had when its scrub began. It has its own file descriptor.
+/// A cursor that verifies a segment up to its size at the start of the scrub. It has its own file
+/// descriptor.
 pub struct SegmentScrub {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
@@ -57,8 +58,9 @@ pub struct BatchLocation {
     pub position: u32,
     /// The first offset that may be affected.
     pub first_offset: Offset,
-    /// The checksum of the header bytes at `position`, or 0 if they are unreadable. It tells the corrupt batch
-    /// from other data that has taken its place, in which `position` need not be the start of a batch.
+    /// The checksum of the header bytes at `position`, or 0 if they are unreadable. A different
+    /// value on recheck means that the segment was rewritten, so `position` may no longer be the
+    /// start of a batch.
     pub fingerprint: u32,
 }
 
@@ -66,7 +68,7 @@ pub struct BatchLocation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CorruptBatch {
-    /// Where the batch is.
+    /// The location of the corrupt batch.
     pub location: BatchLocation,
     /// The last offset that may be affected: the segment's last one if the batch's extent is unknown.
     pub last_offset: Offset,
@@ -93,7 +95,7 @@ impl Log {
     /// Opens the segment with this base offset for verification. Reads nothing.
     #[must_use]
     pub fn begin_scrub(&self, base: Offset) -> ScrubStart {
-        if self.cut.is_some() {
+        if self.pending_truncation.is_some() {
             return ScrubStart::Unavailable("a truncation is incomplete".to_owned());
         }
         let at = self.segment_at(base);
@@ -201,10 +203,10 @@ impl SegmentScrub {
     fn verify_next(&mut self, scanner: &mut Scanner<'_>) -> io::Result<Result<(), String>> {
         let (position, entry) = match scanner.step()? {
             Step::Entry { position, entry } => (position, entry),
-            Step::Bad(reason) => return Ok(Err(reason)),
+            Step::Invalid(reason) => return Ok(Err(reason)),
             Step::End => return Ok(Err("the segment ends early".to_owned())),
         };
-        if entry.size > TRUSTED_BYTES_MAX && matches!(scanner.peek()?, Step::Bad(_)) {
+        if entry.size > TRUSTED_BYTES_MAX && matches!(scanner.peek()?, Step::Invalid(_)) {
             return Ok(Err(format!("no batch follows its {} bytes", entry.size)));
         }
         self.needs_repair |= entry.header.as_ref().and_then(correct_empty_batch).is_some();
@@ -212,10 +214,10 @@ impl SegmentScrub {
         let after = match scanner.peek()? {
             Step::Entry { entry, .. } => Some(entry.base_offset),
             Step::End => Some(self.end),
-            Step::Bad(_) if checksum.is_err() => return Ok(checksum),
-            Step::Bad(_) => None,
+            Step::Invalid(_) if checksum.is_err() => return Ok(checksum),
+            Step::Invalid(_) => None,
         };
-        let verdict = checksum.and(self.misplaced(&entry, after).map_or(Ok(()), Err));
+        let verdict = checksum.and(self.offset_error(&entry, after).map_or(Ok(()), Err));
         self.position = position + entry.size;
         self.expected = match verdict {
             Ok(()) => entry.next_offset(),
@@ -228,19 +230,21 @@ impl SegmentScrub {
         Ok(verdict)
     }
 
-    /// Why the offsets of a batch, which no checksum covers, cannot be right. The next batch starts at `after`.
-    fn misplaced(&self, entry: &Entry, after: Option<Offset>) -> Option<String> {
+    /// Returns an error message if the batch's offsets, which its CRC does not cover, are out of
+    /// order. `after` is the next batch's base offset.
+    fn offset_error(&self, entry: &Entry, after: Option<Offset>) -> Option<String> {
         // Of two batches that overlap, the first is the corrupt one only if a gap precedes it.
         let has_gap = entry.base_offset > self.expected;
         let bound = after.filter(|_| has_gap).map_or(self.end, |after| after.min(self.end));
         let last = entry.last_offset;
-        entry.misplaced(self.base, self.expected).or_else(|| {
+        entry.offset_error(self.base, self.expected).or_else(|| {
             (last >= bound)
                 .then(|| format!("offset {last} is out of order, expected below {bound}"))
         })
     }
 
-    /// The last offset before the cursor, or the segment's last one if no offset is known to lie in between.
+    /// Returns the last offset that a corrupt batch may cover: the one before the next batch or, if
+    /// that is unknown, the segment's last offset.
     fn last_affected(&self, first_offset: Offset) -> Offset {
         let next = if self.expected > first_offset { self.expected } else { self.end };
         next.plus(-1).max(first_offset)

@@ -1,4 +1,4 @@
-//! ListOffsets: the first record at or after a timestamp, and the one with the largest.
+//! Timestamp lookups for ListOffsets, like Kafka's `UnifiedLog.fetchOffsetByTimestamp`.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,25 +12,25 @@ use crate::read::LogReader;
 use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 use crate::segment::Segment;
 
-/// Most bytes a batch of the log may inflate to while it is searched.
+/// The decompression limit for a batch that a timestamp lookup searches.
 const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 30 };
 
 /// A record found by its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundTimestamp {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Epoch of the leader that appended it; -1 in old formats.
+    /// The leader epoch of the record's batch; -1 for message formats 0 and 1.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl LogReader<'_> {
-    /// The first record whose timestamp is `target` or later.
+    /// Returns the first record whose timestamp is at least `target`.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn offset_for_timestamp(
         &self,
         target: Timestamp,
@@ -46,13 +46,14 @@ impl LogReader<'_> {
         Ok(None)
     }
 
-    /// The record with the largest timestamp, the first of several (KIP-734). As in Kafka, it may lie below
+    /// Returns the first record with the largest timestamp (KIP-734). As in Kafka, it may lie below
     /// the log start offset until its segment is deleted.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn max_timestamp(&self) -> Result<Option<FoundTimestamp>, StorageError> {
-        // Each segment's entry is an upper bound at first: an empty batch keeps its records' timestamp.
+        // A segment's largest timestamp is only an upper bound, because an empty batch keeps the
+        // timestamp of its compacted records.
         let mut candidates = BinaryHeap::new();
         for (at, segment) in self.log.segments.iter().enumerate().filter(|(_, it)| it.size > 0) {
             candidates.push((segment.largest(self.loc)?.timestamp, Reverse(at)));
@@ -77,7 +78,8 @@ impl LogReader<'_> {
         start: Offset,
     ) -> Result<Option<FoundTimestamp>, StorageError> {
         let loc = self.loc;
-        // Before this entry's offset no record is later than its timestamp.
+        // All records up to this index entry's offset are older than `target`, so the scan can
+        // start there.
         let before = segment.time_index.last_where(loc, |entry| entry.timestamp < target)?;
         let from = before.map_or(segment.base, |entry| entry.offset).max(start);
         let Some((position, _)) = segment.find(loc, from)? else { return Ok(None) };
@@ -88,7 +90,7 @@ impl LogReader<'_> {
             if entry.max_timestamp < target {
                 continue;
             }
-            let bytes = scanner.whole(position, &entry).context("read", &path)?;
+            let bytes = scanner.read_entry(position, &entry).context("read", &path)?;
             if let Some(found) = search_batch(bytes, &entry, target, start) {
                 return Ok(Some(found));
             }
@@ -97,7 +99,8 @@ impl LogReader<'_> {
     }
 }
 
-/// The first record of a batch at or after `target`. A batch that cannot be read has none.
+/// Returns the batch's first record at or above `log_start` whose timestamp is at least `target`.
+/// An unreadable batch yields `None`.
 fn search_batch(
     bytes: &[u8],
     entry: &Entry,

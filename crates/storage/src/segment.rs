@@ -1,4 +1,4 @@
-//! One segment: a log file with its indexes. Files are opened when first needed.
+//! A `.log` file with its indexes, like Kafka's `LogSegment`. The files are opened on first use.
 
 use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
@@ -22,31 +22,32 @@ pub(crate) struct Segment {
     pub(crate) time_index: IndexFile<TimeEntry>,
     /// Bytes in the aborted transaction index.
     pub(crate) txn_len: u32,
-    /// When it was created or, after a start, loaded: it is rolled by that when its records carry no
-    /// timestamps.
+    /// The time at which the segment was created or loaded. Time-based rolling uses it if the
+    /// records have no timestamps.
     pub(crate) created: Timestamp,
-    /// Sealed, and every file of it is known to be on the disk.
+    /// Whether all files of this sealed segment are synced.
     pub(crate) durable: bool,
-    /// The producer snapshot that it begins with, if there is one, is on the disk.
+    /// Whether the producer snapshot at the segment's base offset, if there is one, is synced.
     pub(crate) snapshot_durable: bool,
     /// The leading bytes that may contain unreadable empty batches; see [`crate::repair`].
     pub(crate) unrepaired_bytes: u32,
     log: LazyFile,
     largest: OnceLock<TimeEntry>,
-    /// The largest behind the last index entry, if opening the log walked there.
+    /// The largest timestamp after the last offset index entry, if loading the log scanned those
+    /// batches.
     tail_largest: Option<TimeEntry>,
     first_timestamp: OnceLock<Timestamp>,
 }
 
 impl Segment {
-    /// Creates the files of a new segment, replacing what has their names.
+    /// Creates the files of a new segment, overwriting any existing ones.
     pub(crate) fn create(
         loc: &LogLocation,
         base: Offset,
         config: &LogConfig,
         created: Timestamp,
     ) -> Result<Self, StorageError> {
-        let mut segment = Self::cold(base, 0, created);
+        let mut segment = Self::existing(base, 0, created);
         let path = loc.path(base, ext::LOG);
         let file = loc.open(&path, OpenMode::Create)?;
         if file.len().context("stat", &path)? > 0 {
@@ -61,13 +62,13 @@ impl Segment {
         Ok(segment)
     }
 
-    /// An existing segment; nothing is read before it is needed.
-    pub(crate) const fn cold(base: Offset, size: u32, created: Timestamp) -> Self {
+    /// Returns a segment for existing files, which are opened on first use.
+    pub(crate) const fn existing(base: Offset, size: u32, created: Timestamp) -> Self {
         Self {
             base,
             size,
-            index: IndexFile::cold(base),
-            time_index: IndexFile::cold(base),
+            index: IndexFile::existing(base),
+            time_index: IndexFile::existing(base),
             txn_len: 0,
             created,
             durable: true,
@@ -80,15 +81,15 @@ impl Segment {
         }
     }
 
-    /// The open log file.
+    /// Returns the handle of the `.log` file, and opens the file if necessary.
     pub(crate) fn file(&self, loc: &LogLocation) -> Result<Arc<dyn DiskFile>, StorageError> {
-        loc.lazily(&self.log, self.base, ext::LOG, OpenMode::ReadWrite)
+        loc.open_lazily(&self.log, self.base, ext::LOG, OpenMode::ReadWrite)
     }
 
-    /// Whether a file was closed since this was asked last.
-    pub(crate) fn take_closed(&self) -> bool {
-        // Each is to be asked.
-        self.log.take_closed() | self.index.take_closed() | self.time_index.take_closed()
+    /// Whether any of the segment's files was evicted from the open-file cache since the last call.
+    pub(crate) fn take_evicted(&self) -> bool {
+        // Use `|` instead of `||`, so that all three flags are cleared.
+        self.log.take_evicted() | self.index.take_evicted() | self.time_index.take_evicted()
     }
 
     /// Closes the log file, so that the next access opens the file that has replaced it.
@@ -103,7 +104,8 @@ impl Segment {
         self.time_index.release();
     }
 
-    /// The first entry that ends at or after `target`, and where it starts.
+    /// Returns the file position and header of the first batch whose last offset is at least
+    /// `target`.
     pub(crate) fn find(
         &self,
         loc: &LogLocation,
@@ -111,22 +113,23 @@ impl Segment {
     ) -> Result<Option<(u32, Entry)>, StorageError> {
         let hint = self.index.last_where(loc, |entry| entry.offset <= target)?;
         if let Some(hint) = hint.filter(|hint| hint.position < self.size) {
-            // An index entry is a hint: pages of it may be lost or stale after a crash.
+            // Treat the index entry only as a hint, because a crash can leave index pages stale.
             match self.find_from(loc, hint.position, target)? {
                 Found::At(position, entry)
                     if position > hint.position || entry.base_offset <= target =>
                 {
                     return Ok(Some((position, entry)));
                 }
-                // Ordered entries lead from the hint to the end, so the target is in a gap after them.
+                // The batches from the hint to the segment's end are valid, so the target lies
+                // after all of them.
                 Found::End => return Ok(None),
-                Found::At(..) | Found::Bad(_) => {}
+                Found::At(..) | Found::Invalid(_) => {}
             }
         }
         match self.find_from(loc, 0, target)? {
             Found::At(position, entry) => Ok(Some((position, entry))),
             Found::End => Ok(None),
-            Found::Bad(what) => {
+            Found::Invalid(what) => {
                 Err(StorageError::Corrupt { path: loc.path(self.base, ext::LOG), what })
             }
         }
@@ -144,8 +147,8 @@ impl Segment {
         loop {
             match scanner.step().at("read", || loc.path(self.base, ext::LOG))? {
                 Step::Entry { position, entry } => {
-                    if let Some(what) = entry.misplaced(self.base, next) {
-                        return Ok(Found::Bad(what));
+                    if let Some(what) = entry.offset_error(self.base, next) {
+                        return Ok(Found::Invalid(what));
                     }
                     if entry.last_offset >= target {
                         return Ok(Found::At(position, entry));
@@ -153,13 +156,13 @@ impl Segment {
                     next = entry.next_offset();
                 }
                 Step::End => return Ok(Found::End),
-                Step::Bad(what) => return Ok(Found::Bad(what)),
+                Step::Invalid(what) => return Ok(Found::Invalid(what)),
             }
         }
     }
 
-    /// The base offset of the batch that `indexed` tells of; `None` if another one is there, because
-    /// pages of the index are stale after a crash.
+    /// Returns the base offset of the batch that the index entry points to. Returns `None` if the
+    /// entry does not match the log, which can happen after a crash.
     pub(crate) fn base_offset_at(
         &self,
         loc: &LogLocation,
@@ -171,11 +174,12 @@ impl Segment {
             Step::Entry { entry, .. } if entry.last_offset == indexed.offset => {
                 Some(entry.base_offset)
             }
-            Step::Entry { .. } | Step::End | Step::Bad(_) => None,
+            Step::Entry { .. } | Step::End | Step::Invalid(_) => None,
         })
     }
 
-    /// The largest timestamp of the segment and where it is; -1 at the base if there is none.
+    /// Returns the segment's largest timestamp with the last offset of its batch; timestamp -1 at
+    /// the base offset if there is none.
     pub(crate) fn largest(&self, loc: &LogLocation) -> Result<TimeEntry, StorageError> {
         if let Some(largest) = self.largest.get() {
             return Ok(*largest);
@@ -203,9 +207,9 @@ impl Segment {
         Ok(largest)
     }
 
-    /// The age of its records counts from here: their largest timestamp, or, where they have none, when
-    /// the file was last written.
-    pub(crate) fn newest(&self, loc: &LogLocation) -> Result<Timestamp, StorageError> {
+    /// Returns the time from which the segment's age counts: its largest timestamp, or the file's
+    /// modification time if no record has one.
+    pub(crate) fn retention_timestamp(&self, loc: &LogLocation) -> Result<Timestamp, StorageError> {
         let largest = self.largest(loc)?.timestamp;
         if largest >= Timestamp(0) {
             return Ok(largest);
@@ -216,13 +220,14 @@ impl Segment {
         Ok(millis.map_or(self.created, Timestamp))
     }
 
-    /// Sets the largest timestamp.
+    /// Sets the cached largest timestamp. With `None`, the next use reloads it from the time index.
     pub(crate) fn set_largest(&mut self, largest: Option<TimeEntry>) {
         self.largest = largest.map_or_else(OnceLock::new, OnceLock::from);
         self.tail_largest = None;
     }
 
-    /// Notes an entry behind the last index entry while the log is opened.
+    /// Tracks the largest timestamp of the batches after the last index entry, while the log is
+    /// loaded.
     pub(crate) fn on_tail_entry(&mut self, entry: &Entry) {
         if self.tail_largest.is_none_or(|tail| entry.max_timestamp > tail.timestamp) {
             self.tail_largest =
@@ -232,7 +237,7 @@ impl Segment {
 
     /// Whether [`Self::seal`] would change anything.
     pub(crate) fn needs_seal(&self, loc: &LogLocation) -> Result<bool, StorageError> {
-        if self.index.is_open_end() || self.time_index.is_open_end() {
+        if self.index.needs_trim() || self.time_index.needs_trim() {
             return Ok(true);
         }
         let Some(largest) = self.largest.get().or(self.tail_largest.as_ref()) else {
@@ -266,13 +271,14 @@ impl Segment {
         Ok(None)
     }
 
-    /// Forgets the first timestamp, because the start may have changed.
-    pub(crate) fn forget_first_timestamp(&mut self) {
+    /// Clears the cached first timestamp, because a truncation may have removed the first batch.
+    pub(crate) fn reset_first_timestamp(&mut self) {
         self.first_timestamp = OnceLock::new();
     }
 
-    /// Takes in an appended or recovered entry: size, timestamps, and an entry in both indexes when
-    /// more than the interval lies between `since_index` and now. Returns the new `since_index`.
+    /// Updates the segment's size and timestamps for an appended or recovered batch, and adds index
+    /// entries once `index.interval.bytes` is exceeded. Returns the new number of bytes since the
+    /// last index entry.
     pub(crate) fn on_entry(
         &mut self,
         loc: &LogLocation,
@@ -298,7 +304,7 @@ impl Segment {
         Ok(since.saturating_add(entry.size))
     }
 
-    /// Adds the largest timestamp to the time index unless it is there.
+    /// Appends the segment's largest timestamp to the time index, unless it is already indexed.
     pub(crate) fn push_largest(&mut self, loc: &LogLocation) -> Result<(), StorageError> {
         let largest = self.largest(loc)?;
         let indexed = self.time_index.last(loc)?.map_or(Timestamp::NONE, |last| last.timestamp);
@@ -308,7 +314,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Cuts the files to what is used, after the last append or before a close.
+    /// Writes the final time index entry and trims the files to their used size, when the segment
+    /// is rolled or the log is closed.
     pub(crate) fn seal(
         &mut self,
         loc: &LogLocation,
@@ -317,7 +324,7 @@ impl Segment {
         self.push_largest(loc)?;
         self.index.trim(loc, config.segment_index_bytes)?;
         self.time_index.trim(loc, config.segment_index_bytes)?;
-        self.cut_log(loc)
+        self.trim_log(loc)
     }
 
     /// Whether the index files were changed since they were opened.
@@ -325,8 +332,8 @@ impl Segment {
         self.index.is_changed() || self.time_index.is_changed()
     }
 
-    /// Cuts what a failed append or preallocation left behind the valid entries.
-    pub(crate) fn cut_log(&self, loc: &LogLocation) -> Result<(), StorageError> {
+    /// Trims preallocated space and the remains of a failed append from the `.log` file.
+    pub(crate) fn trim_log(&self, loc: &LogLocation) -> Result<(), StorageError> {
         let path = loc.path(self.base, ext::LOG);
         let file = self.file(loc)?;
         if file.len().context("stat", &path)? > u64::from(self.size) {
@@ -336,17 +343,17 @@ impl Segment {
     }
 }
 
-/// When index entries are added.
+/// The inputs that decide whether a batch gets an index entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Indexing {
     /// Bytes appended since the last index entry.
     pub(crate) since: u32,
-    /// `index.interval.bytes`.
+    /// The number of bytes between index entries (`index.interval.bytes`).
     pub(crate) interval: u32,
 }
 
 enum Found {
     At(u32, Entry),
     End,
-    Bad(String),
+    Invalid(String),
 }

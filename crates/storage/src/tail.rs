@@ -1,4 +1,5 @@
-//! Where the newest batches are, so that a reader at the log's end needs no index and no header.
+//! Caches the file positions of the latest batches, so that a fetch near the log end reads no index
+//! or batch header.
 
 use std::io::IoSlice;
 use std::sync::{Arc, OnceLock};
@@ -7,8 +8,8 @@ use ottla_protocol::ids::Offset;
 
 use crate::tail_cache::{LOG_BYTES_MAX, TailBytes, TailCache};
 
-/// Batches remembered.
-const KEPT: usize = 16;
+/// The number of recent batches whose positions are cached.
+const BATCHES_MAX: usize = 16;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct BatchPosition {
@@ -28,16 +29,16 @@ pub(crate) struct TailBatch {
 /// The newest batches of the active segment.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
-    /// Allocated by the first append, so that an idle log pays nothing.
+    /// Allocated by the first append, so that an idle log uses no memory for it.
     ring: Option<Box<Ring>>,
 }
 
 #[derive(Debug, Default)]
 struct Ring {
-    places: [BatchPosition; KEPT],
-    /// Batches ever pushed; the newest is at `(pushed - 1) % KEPT`.
+    batches: [BatchPosition; BATCHES_MAX],
+    /// The total number of batches pushed. The latest is at index `(pushed - 1) % BATCHES_MAX`.
     pushed: usize,
-    /// Made by the first reader.
+    /// The log's entry in the tail cache, created by the first read.
     bytes: OnceLock<Arc<TailBytes>>,
 }
 
@@ -45,20 +46,22 @@ impl Tail {
     /// Remembers the batch that was just appended at `position`.
     pub(crate) fn push(&mut self, base_offset: Offset, last_offset: Offset, position: u32) {
         let ring = self.ring.get_or_insert_default();
-        if let Some(place) = ring.places.get_mut(ring.pushed % KEPT) {
-            *place = BatchPosition { base_offset, last_offset, position };
+        if let Some(batch) = ring.batches.get_mut(ring.pushed % BATCHES_MAX) {
+            *batch = BatchPosition { base_offset, last_offset, position };
         }
         ring.pushed += 1;
     }
 
-    /// Takes in the bytes that were just written at `position`, if a reader is likely to want them.
+    /// Copies the bytes just written at `position` to the tail cache, if the log has a caught-up
+    /// reader.
     pub(crate) fn written(&self, position: u32, parts: &[IoSlice<'_>]) {
         if let Some(bytes) = self.ring.as_ref().and_then(|ring| ring.bytes.get()) {
             bytes.written(position, parts);
         }
     }
 
-    /// The bytes in memory, for a reader who is `behind` the end by so many.
+    /// Returns the log's tail cache entry for a reader that is `behind` bytes from the log end;
+    /// `None` if the reader lags too far.
     pub(crate) fn bytes(&self, cache: &TailCache, behind: u32) -> Option<Arc<TailBytes>> {
         let ring = self.ring.as_ref().filter(|_| behind as usize <= LOG_BYTES_MAX)?;
         let bytes = ring.bytes.get_or_init(Arc::default);
@@ -66,18 +69,18 @@ impl Tail {
         Some(Arc::clone(bytes))
     }
 
-    /// The first batch that ends at or after `offset`, if it is known to be a remembered one.
-    /// `end` is the end of the newest.
+    /// Returns the first batch that ends at or after `offset`, if the cached positions cover that
+    /// offset. `end` is the size of the active segment.
     pub(crate) fn find(&self, offset: Offset, end: u32) -> Option<TailBatch> {
         let ring = self.ring.as_ref()?;
         let mut newer = None;
         let mut batch_end = end;
-        for back in 1..=ring.pushed.min(KEPT) {
-            let place = ring.places.get((ring.pushed - back) % KEPT)?;
-            if place.last_offset < offset {
+        for back in 1..=ring.pushed.min(BATCHES_MAX) {
+            let batch = ring.batches.get((ring.pushed - back) % BATCHES_MAX)?;
+            if batch.last_offset < offset {
                 return newer;
             }
-            let BatchPosition { base_offset, position, .. } = *place;
+            let BatchPosition { base_offset, position, .. } = *batch;
             newer = Some(TailBatch { base_offset, position, end: batch_end });
             if base_offset <= offset {
                 return newer;

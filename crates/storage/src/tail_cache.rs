@@ -1,7 +1,9 @@
-//! The last bytes of logs that are read as they are written, so that a fetch of a few fresh records reads no file.
+//! Caches the latest bytes of logs with caught-up readers, so that a small fetch needs no file
+//! read.
 //!
-//! A log's bytes are kept from the first small read at its end on, and until nobody has read a whole buffer of them:
-//! a log without such readers copies nothing. The file has every byte first, so dropping a buffer loses nothing.
+//! Caching starts with the first small read at the log end, and stops once a whole buffer goes
+//! unread, so a log without such readers copies nothing. Bytes are written to the file first, so
+//! evicting a buffer loses no data.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -11,37 +13,40 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Bytes kept of one log. More than that is cheaper by `sendfile`.
+/// The maximum number of cached bytes per log. Larger reads are cheaper with `sendfile`.
 pub(crate) const LOG_BYTES_MAX: usize = 16 << 10;
-/// Logs whose bytes are kept: 4 MiB in all.
+/// The maximum number of cached logs, for a total of 4 MiB.
 const LOGS_MAX: usize = 256;
-/// Beyond that only one of so many reads gets its log in: logs that are read in turn would push each other out.
+/// A full cache admits a log on only one in this many misses. Otherwise logs that are read in turn
+/// would keep evicting each other.
 const ADMITS_EVERY: usize = 64;
 
-/// The bound on the logs of a node whose last bytes are in memory.
+/// Limits how many of a node's logs have their latest bytes cached.
 #[derive(Default)]
 pub(crate) struct TailCache {
-    /// Oldest first.
+    /// The cached logs, in order of admission.
     admitted: Mutex<VecDeque<Weak<TailBytes>>>,
-    /// Reads of logs that were not admitted.
+    /// The number of reads of logs that were not cached.
     misses: AtomicUsize,
 }
 
-/// The last bytes of an active segment; `None` unless admitted. A roll or a truncation begins another one.
+/// The latest bytes of an active segment; `None` while the log is not cached. A roll or truncation
+/// replaces this value.
 #[derive(Debug, Default)]
 pub(crate) struct TailBytes(Mutex<Option<Buffer>>);
 
 #[derive(Debug, Default)]
 struct Buffer {
     bytes: VecDeque<u8>,
-    /// Where they end in the segment.
+    /// The file position at which the cached bytes end.
     end: usize,
-    /// Bytes written since a reader was here.
+    /// The number of bytes appended since the last read.
     unread: usize,
 }
 
 impl TailCache {
-    /// Has the next bytes of `tail` kept, because a reader keeps up with it.
+    /// Records a read by a caught-up reader, and starts caching appends to `tail` if the admission
+    /// policy allows.
     pub(crate) fn admit(&self, tail: &Arc<TailBytes>) {
         match &mut *tail.0.lock() {
             Some(buffer) => return buffer.unread = 0,
@@ -64,7 +69,7 @@ impl TailCache {
 }
 
 impl TailBytes {
-    /// Takes in what was written at `position` of the segment.
+    /// Caches the bytes that were written at `position` of the segment.
     pub(crate) fn written(&self, position: u32, parts: &[IoSlice<'_>]) {
         let Some(Buffer { bytes, end, unread }) = &mut *self.0.lock() else { return };
         let len: usize = parts.iter().map(|part| part.len()).sum();
@@ -82,7 +87,7 @@ impl TailBytes {
         parts.iter().for_each(|part| bytes.extend(&**part));
     }
 
-    /// A range of the segment, if all of it is here.
+    /// Returns a byte range of the segment, if it is entirely cached.
     pub(crate) fn read(&self, position: u64, len: u32) -> Option<Bytes> {
         let buffer = self.0.lock();
         let Buffer { bytes, end, .. } = buffer.as_ref()?;
@@ -105,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn more_logs_than_fit_do_not_push_each_other_out() {
+    fn a_full_cache_does_not_thrash() {
         let cache = TailCache::default();
         let tails: Vec<Arc<TailBytes>> = (0..4 * LOGS_MAX).map(|_| Arc::default()).collect();
         let mut hits = 0;
@@ -120,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_for_a_log_and_for_all_and_given_back_without_readers() {
+    fn memory_is_bounded_and_freed_without_readers() {
         let cache = TailCache::default();
         let tails: Vec<Arc<TailBytes>> = (0..2 * LOGS_MAX).map(|_| Arc::default()).collect();
         let write = |tail: &TailBytes, number: u32| {

@@ -19,7 +19,7 @@ use crate::flush::{epoch_path, replace};
 use crate::location::ext;
 use crate::log::Log;
 use crate::producers::{ProducerState, Producers};
-use crate::scan::{Scanner, Step, WALK_CHUNK};
+use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
 use crate::truncate::Truncation;
 
@@ -53,12 +53,14 @@ pub struct RemoteState {
 #[derive(Debug, Default)]
 pub(crate) struct Tier {
     pub(crate) highest_remote: Option<Offset>,
-    /// The lineage on disk does not begin below this offset, which is at most the log start offset.
+    /// A lower bound for the first start offset in the durable `leader-epoch-checkpoint`. It never
+    /// exceeds the log start offset.
     pub(crate) synced_start: Offset,
 }
 
 impl RemoteState {
-    /// Returns the lineage of exactly `log_start..next_offset` and the producers, or why they are unusable.
+    /// Validates the state, and returns the leader epochs of exactly `log_start..next_offset` and
+    /// the producer state.
     fn parse(&self) -> Result<(EpochCache, Producers), String> {
         let (start, next) = (self.log_start, self.next_offset);
         if start < Offset::ZERO || start > next {
@@ -126,7 +128,7 @@ impl Log {
         true
     }
 
-    /// Returns the lineage that [`Log::lower_log_start_offset`] would give the log.
+    /// Returns the leader epochs that the log would have after [`Log::lower_log_start_offset`].
     #[must_use]
     pub fn lineage_from(&self, start: Offset, earlier: &EpochCache) -> Option<EpochCache> {
         if !self.is_tiered() || start >= self.log_start || earlier.epoch_at(start).is_none() {
@@ -146,8 +148,9 @@ impl Log {
         Some(epochs)
     }
 
-    /// Whether the lineage on disk may still cover records that have left the log and the disk. If a crash keeps
-    /// it and the log is then opened as tiered, they count as remote. A flush corrects it.
+    /// Whether the durable `leader-epoch-checkpoint` may still cover deleted segments. If the log
+    /// were opened as tiered after a crash, it would treat their offsets as remote. A flush
+    /// rewrites the checkpoint.
     #[must_use]
     pub fn has_stale_lineage(&self) -> bool {
         let first = self.segments.first().map_or(self.log_start, |first| first.base);
@@ -180,13 +183,14 @@ impl Log {
     ) -> Result<(), StorageError> {
         let (epochs, producers) = self.check_remote_state(state)?;
         self.begin_change()?;
-        self.settle_names()?;
+        self.finish_renames()?;
         let installed = self.try_install(state, epochs, producers, created);
         if installed.as_ref().is_err_and(|error| !error.is_fatal()) {
-            // If this fails too, the next change of the log completes it.
-            let _ = self.finish_cut(Truncation::Fully(state.log_start, created));
+            // Reset the log to empty. If that fails too, the next modification completes the
+            // truncation.
+            let _ = self.run_truncation(Truncation::Fully(state.log_start, created));
         }
-        self.watch(installed)
+        self.offline_if_fatal(installed)
     }
 
     /// Returns the state with which a copy of this log can begin at the local log start offset; `None` if all
@@ -245,17 +249,17 @@ impl Log {
         self.write_synced_snapshot(next, &state.producer_snapshot)?;
         self.epochs = epochs;
         self.unsynced.epochs.change();
-        // This also makes the snapshot's name durable.
+        // The directory sync in `write_epochs` also covers the new producer snapshot.
         self.write_epochs()?;
         match Segment::create(&self.loc, next, &self.config, created) {
             Ok(segment) => self.segments.push(segment),
             Err(error) => {
                 // The log file may exist. Listing the segment lets the caller's truncation remove it.
-                self.segments.push(Segment::cold(next, 0, created));
+                self.segments.push(Segment::existing(next, 0, created));
                 return Err(error);
             }
         }
-        self.unsynced.names.change();
+        self.unsynced.dir_entries.change();
         (self.next_offset, self.producers) = (next, producers);
         self.sync(Now { monotonic: self.unsynced.last_flush, wall: created })
     }
@@ -269,16 +273,16 @@ impl Log {
         self.unsynced.epochs.change();
         let mut directory = self.loc.directory.lock();
         self.loc.remove(&epoch_path(&self.loc))?;
-        // A running flush must not write the lineage that it captured earlier.
+        // A running flush must not write the leader epochs that it captured earlier.
         directory.epochs = self.unsynced.epochs.made;
         self.loc.sync_dir()
     }
 
-    /// Writes and syncs the producer snapshot at `offset`. The caller has the directory synced.
+    /// Writes and syncs the producer snapshot at `offset`. The caller must sync the directory.
     fn write_synced_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), StorageError> {
         let path = self.loc.path(offset, ext::SNAPSHOT);
         replace(self.loc.disk.as_ref(), &path, bytes).context("write", &path)?;
-        self.unsynced.names.change();
+        self.unsynced.dir_entries.change();
         if let Err(at) = self.snapshots.binary_search(&offset) {
             self.snapshots.insert(at, offset);
         }
@@ -317,12 +321,12 @@ impl Log {
         let segments = self.segments.iter().skip(self.segment_at(self.log_start));
         for segment in segments.filter(|segment| segment.base < end && segment.size > 0) {
             let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
-            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, WALK_CHUNK);
+            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
             loop {
                 let entry = match scanner.step_headers().context("read", &path)? {
                     Step::Entry { entry, .. } => entry,
                     Step::End => break,
-                    Step::Bad(_) => return Ok(None),
+                    Step::Invalid(_) => return Ok(None),
                 };
                 if entry.base_offset >= end {
                     break;

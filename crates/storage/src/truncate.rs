@@ -1,4 +1,7 @@
-//! Removes records from either end of a log: truncation, DeleteRecords and retention.
+//! Removes records from either end of a log, like Kafka's `UnifiedLog.truncateTo`,
+//! `maybeIncrementLogStartOffset` and `deleteOldSegments`.
+//!
+//! Segments are deleted durably one at a time, from the outside in, so that a crash leaves no gap.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,28 +15,29 @@ use crate::error::{Context, StorageError};
 use crate::index_file::TimeEntry;
 use crate::location::ext;
 use crate::log::{Active, Log};
-use crate::names::{Change, NamesWork, retired};
-use crate::scan::{Scanner, Step, WALK_CHUNK};
+use crate::renames::{Change, NamesWork, deleted_path};
+use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
 use crate::tiered::Tier;
 use crate::txn_index;
 
-/// Files that were renamed to `.deleted` and are to be removed later.
+/// The delayed deletion of files that were renamed to `.deleted`.
 pub struct DeleteWork {
     pub(crate) disk: Arc<dyn Disk>,
-    /// What gives them those names, if that may not have been done yet.
+    /// The renames to `.deleted`, if they may still be pending.
     pub(crate) names: Option<NamesWork>,
-    /// When [`DeleteWork::run`] may run: `file.delete.delay.ms` after the log let go of them.
+    /// The earliest time to call [`DeleteWork::run`]: `file.delete.delay.ms` after the segments
+    /// left the log.
     pub due: Monotonic,
-    /// The files.
+    /// The paths of the files to delete.
     pub files: Vec<PathBuf>,
 }
 
 impl DeleteWork {
-    /// Removes the files; those that are gone already are fine.
+    /// Deletes the files, and ignores those that no longer exist.
     ///
     /// # Errors
-    /// What the disk says; the files that are left are removed by another call, or at the next start.
+    /// An I/O error. A retry or the next startup deletes the remaining files.
     pub fn run(&self) -> std::io::Result<()> {
         self.names.as_ref().map_or(Ok(()), NamesWork::run_for_io)?;
         for file in &self.files {
@@ -46,11 +50,11 @@ impl DeleteWork {
     }
 }
 
-/// Segments that retention took out of the log.
+/// The remaining file operations for segments that retention removed from the log.
 pub struct Retired {
-    /// Gives their files names that say so; to be run first, without the partition's lock.
+    /// Renames the segments' files to `.deleted`. Run this first, without the partition lock.
     pub names: NamesWork,
-    /// Removes the files later.
+    /// Deletes the renamed files after `file.delete.delay.ms`.
     pub files: DeleteWork,
 }
 
@@ -89,17 +93,19 @@ pub(crate) enum Urgency {
 }
 
 impl Log {
-    /// Removes all records at or above `end`. A batch that contains it goes as a whole, and the log
-    /// then ends where that batch began. What is left is synced, so that the removed records cannot
-    /// come back behind other ones; the caller writes the recovery point before it appends again.
+    /// Removes all records at or above `end`. A batch that contains `end` is removed entirely, and
+    /// the log then ends at that batch's base offset. The truncation is synced, so that a crash
+    /// cannot restore the removed records. The caller must checkpoint the recovery point before it
+    /// appends again.
     ///
     /// # Errors
-    /// What the disk says; any error but a full disk takes the log offline. After a full disk the records are
-    /// gone, and the next change of the log finishes this one first.
+    /// An I/O error. After a retriable one, such as a full disk, the next modification of the log
+    /// first completes the truncation. Any other error takes the log offline.
     pub fn truncate_to(&mut self, end: Offset) -> Result<(), StorageError> {
         self.begin_change()?;
         if end >= self.next_offset {
-            // An epoch without records that another leader does not know may begin here.
+            // A former leader may have an epoch without records at its log end, which the new
+            // leader does not know.
             if self.epochs.truncate_from_end(end) {
                 self.unsynced.epochs.change();
             }
@@ -107,7 +113,7 @@ impl Log {
         }
         match self.restart_offset(end) {
             Some(start) => self.truncate_fully_and_start_at(start, Timestamp::NONE),
-            None => self.finish_cut(Truncation::To(end)),
+            None => self.run_truncation(Truncation::To(end)),
         }
     }
 
@@ -123,21 +129,21 @@ impl Log {
         (end < first || lacks_producers).then_some(end.min(self.log_start))
     }
 
-    /// Does all of a truncation, once more if a part was done before.
-    pub(crate) fn finish_cut(&mut self, cut: Truncation) -> Result<(), StorageError> {
-        self.cut = Some(cut);
-        let done = match cut {
+    /// Runs a truncation, or repeats an interrupted one. It stays pending until it succeeds.
+    pub(crate) fn run_truncation(&mut self, truncation: Truncation) -> Result<(), StorageError> {
+        self.pending_truncation = Some(truncation);
+        let done = match truncation {
             Truncation::To(end) => self.try_truncate(end),
             Truncation::Fully(start, created) => self.try_truncate_fully(start, created),
         };
         if done.is_ok() {
-            self.cut = None;
+            self.pending_truncation = None;
         }
-        self.watch(done)
+        self.offline_if_fatal(done)
     }
 
     fn try_truncate(&mut self, end: Offset) -> Result<(), StorageError> {
-        self.settle_names()?;
+        self.finish_renames()?;
         self.begin_truncation(end);
         let keep = self.segment_at(end) + 1;
         while let Some(segment) = self.segments.get(keep..).and_then(<[Segment]>::last) {
@@ -149,8 +155,9 @@ impl Log {
             let found = segment.find(&self.loc, end)?;
             let size = found.map_or(segment.size, |(position, _)| position);
             end = found.map_or(end, |(_, entry)| end.min(entry.base_offset));
-            // A second try does not find the batch any more.
-            self.cut = Some(Truncation::To(end));
+            // Save the batch-aligned offset, because a retry would no longer find the removed
+            // batch.
+            self.pending_truncation = Some(Truncation::To(end));
             truncate_segment(segment, &self.loc, size, end)?;
         }
         self.next_offset = end;
@@ -159,17 +166,17 @@ impl Log {
         self.finish_truncation(end)
     }
 
-    /// Removes everything; the next record gets offset `start`.
+    /// Deletes all segments, and restarts the log at offset `start`.
     ///
     /// # Errors
-    /// As [`Log::truncate_to`].
+    /// See [`Log::truncate_to`].
     pub fn truncate_fully_and_start_at(
         &mut self,
         start: Offset,
         created: Timestamp,
     ) -> Result<(), StorageError> {
         self.begin_change()?;
-        self.finish_cut(Truncation::Fully(start, created))
+        self.run_truncation(Truncation::Fully(start, created))
     }
 
     fn try_truncate_fully(
@@ -177,7 +184,7 @@ impl Log {
         start: Offset,
         created: Timestamp,
     ) -> Result<(), StorageError> {
-        self.settle_names()?;
+        self.finish_renames()?;
         self.begin_truncation(start);
         self.log_start = start;
         if self.is_tiered() {
@@ -188,7 +195,7 @@ impl Log {
             self.remove_segments()?;
         }
         self.segments.push(Segment::create(&self.loc, start, &self.config, created)?);
-        self.unsynced.names.change();
+        self.unsynced.dir_entries.change();
         self.epochs.clear();
         self.unsynced.epochs.change();
         self.unsynced.flushed = start;
@@ -231,8 +238,8 @@ impl Log {
         self.load_producers(None)
     }
 
-    /// Raises the first offset that is served (DeleteRecords, or a leader's log start). Segments
-    /// below it go with the next [`Log::enforce_retention`]. Returns whether it moved.
+    /// Raises the log start offset, for DeleteRecords or to follow the leader, and returns whether
+    /// it changed. The next [`Log::enforce_retention`] deletes the segments below it.
     pub fn increase_log_start_offset(&mut self, start: Offset) -> bool {
         let start = start.min(self.next_offset);
         if start <= self.log_start {
@@ -245,15 +252,15 @@ impl Log {
         true
     }
 
-    /// Takes out the segments that retention does not keep, oldest first: those wholly below the log
-    /// start always, the others by age and size if `cleanup.policy` has `delete`. Nothing above the
-    /// high watermark goes. `None` if all are kept.
+    /// Removes the oldest segments that lie below the log start offset or, if `cleanup.policy` has
+    /// `delete`, exceed the retention time or size. Never removes records at or above the high
+    /// watermark. Returns `None` if no segment is removed.
     ///
-    /// A tiered log deletes only copied segments by age and size, and keeps its log start offset. Call
-    /// [`Log::retention_wait`] afterwards.
+    /// A tiered log deletes only copied segments by age and size, and keeps its log start offset.
+    /// Call [`Log::retention_wait`] afterwards.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn enforce_retention(
         &mut self,
         high_watermark: Offset,
@@ -261,7 +268,7 @@ impl Log {
     ) -> Result<Option<Retired>, StorageError> {
         self.begin_change()?;
         let done = self.try_retention(high_watermark, now, Urgency::Normal);
-        self.watch(done)
+        self.offline_if_fatal(done)
     }
 
     /// Like [`Log::enforce_retention`], but a tiered log deletes the segments below its log start offset
@@ -276,7 +283,7 @@ impl Log {
     ) -> Result<Option<Retired>, StorageError> {
         self.begin_change()?;
         let done = self.try_retention(high_watermark, now, Urgency::DiskFull);
-        self.watch(done)
+        self.offline_if_fatal(done)
     }
 
     fn try_retention(
@@ -292,40 +299,42 @@ impl Log {
         if count == 0 {
             return Ok(None);
         }
-        self.settle_names()?;
+        self.finish_renames()?;
         if count == self.segments.len() {
             self.roll_at(self.next_offset, now)?;
         }
         let mut changes = Vec::new();
-        if self.unsynced.names.pending() {
-            // What stays must be there before what goes is gone.
+        if self.unsynced.dir_entries.pending() {
+            // The remaining segments' directory entries must be durable before older segments are
+            // deleted.
             changes.push(Change::Sync);
         }
         let mut files = Vec::new();
-        let doomed: Vec<Segment> = self.segments.drain(..count).collect();
+        let deleted: Vec<Segment> = self.segments.drain(..count).collect();
         let first = self.segments.first().map_or(self.next_offset, |segment| segment.base);
         if !self.is_tiered() {
             self.increase_log_start_offset(first);
         }
-        for (at, segment) in doomed.iter().enumerate() {
-            let next = doomed.get(at + 1).map_or(first, |next| next.base);
-            let paths = self.forget(segment, next);
-            files.extend(paths.iter().map(|path| retired(path)));
-            // The log file is first. If a crash keeps it in a tiered log, its records are served again, and
-            // need their producer snapshot and transaction index.
+        for (at, segment) in deleted.iter().enumerate() {
+            let next = deleted.get(at + 1).map_or(first, |next| next.base);
+            let paths = self.take_deleted_files(segment, next);
+            files.extend(paths.iter().map(|path| deleted_path(path)));
+            // The `.log` file is renamed first. A tiered log syncs that rename before the others,
+            // because a segment that survives a crash needs its producer snapshot and transaction
+            // index.
             let before_sync = if self.is_tiered() { 1 } else { paths.len() };
             let mut renames = paths.into_iter().map(Change::Retire);
             changes.extend(renames.by_ref().take(before_sync));
-            // Before the next one goes: a crash must not leave an older segment behind a gap, where
-            // recovery would take all that follows for lost.
+            // Sync after each segment. Otherwise a crash could leave an older segment followed by a
+            // gap, and recovery would truncate the log there.
             changes.push(Change::Sync);
             changes.extend(renames);
         }
         let names = NamesWork::new(&self.loc, changes);
-        self.retiring = Some(names.clone());
+        self.retention_renames = Some(names.clone());
         let due = now.monotonic.plus_millis(self.config.file_delete_delay_ms);
-        let (disk, late) = (Arc::clone(&self.loc.disk), Some(names.clone()));
-        Ok(Some(Retired { names, files: DeleteWork { disk, names: late, due, files } }))
+        let (disk, renames) = (Arc::clone(&self.loc.disk), Some(names.clone()));
+        Ok(Some(Retired { names, files: DeleteWork { disk, names: renames, due, files } }))
     }
 
     /// Counts the leading segments that exceed `limits` or lie below the log start offset.
@@ -344,8 +353,8 @@ impl Log {
                 return Ok(at);
             }
             let below_start = next.is_some_and(|next| next <= self.log_start);
-            let too_much = surplus > 0 && surplus >= u64::from(segment.size);
-            if !(below_start || too_much || self.too_old(segment, limits, now)?) {
+            let exceeds_size = surplus > 0 && surplus >= u64::from(segment.size);
+            if !(below_start || exceeds_size || self.is_expired(segment, limits, now)?) {
                 return Ok(at);
             }
             surplus = surplus.saturating_sub(u64::from(segment.size));
@@ -353,17 +362,22 @@ impl Log {
         Ok(self.segments.len())
     }
 
-    fn too_old(&self, segment: &Segment, limits: Limits, now: Now) -> Result<bool, StorageError> {
+    fn is_expired(
+        &self,
+        segment: &Segment,
+        limits: Limits,
+        now: Now,
+    ) -> Result<bool, StorageError> {
         if limits.ms < 0 {
             return Ok(false);
         }
-        let newest = segment.newest(&self.loc)?;
+        let newest = segment.retention_timestamp(&self.loc)?;
         Ok(now.wall.0.saturating_sub(newest.0) > limits.ms)
     }
 
-    /// The files of a segment that is gone, and the producer snapshots before the `next` one: they do
-    /// not know of records that are gone then.
-    fn forget(&mut self, segment: &Segment, next: Offset) -> Vec<PathBuf> {
+    /// Returns the files to delete with `segment`. These include the producer snapshots below
+    /// offset `next`, which are unusable without the segment and are unregistered here.
+    fn take_deleted_files(&mut self, segment: &Segment, next: Offset) -> Vec<PathBuf> {
         let mut paths = self.segment_files(segment);
         let old = self.snapshots.partition_point(|&snapshot| snapshot < next);
         let old = self.snapshots.drain(..old);
@@ -379,30 +393,31 @@ impl Log {
             .collect()
     }
 
-    /// Removes a producer snapshot; the next flush makes it durable. One that came back later, when
-    /// the log has grown beyond its offset again, would tell of other records.
+    /// Deletes a producer snapshot. The next flush makes the deletion durable, so that a crash
+    /// cannot restore a stale snapshot after the log has grown past its offset again.
     pub(crate) fn remove_snapshot(&mut self, offset: Offset) -> Result<(), StorageError> {
-        self.unsynced.names.change();
+        self.unsynced.dir_entries.change();
         self.loc.remove(&self.loc.path(offset, ext::SNAPSHOT))
     }
 
-    /// Removes the last segment. Its records are durably gone before its indexes, which recovery
-    /// would miss, before the segment before it, which would leave a gap, and before anything is
-    /// written where they would continue.
+    /// Deletes the last segment's files, and syncs the deletion of its `.log` file first. Otherwise
+    /// a crash could restore the records without their indexes, after a gap, or after newer
+    /// appends.
     fn drop_segment(&self, segment: &Segment) -> Result<(), StorageError> {
         self.loc.remove(&self.loc.path(segment.base, ext::LOG))?;
         self.loc.sync_dir()?;
         self.remove_segment_files(segment)
     }
 
-    /// Removes a segment's files at once.
+    /// Deletes a segment's files immediately, without `file.delete.delay.ms`.
     pub(crate) fn remove_segment_files(&self, segment: &Segment) -> Result<(), StorageError> {
         self.segment_files(segment).iter().try_for_each(|path| self.loc.remove(path))
     }
 }
 
-/// Cuts one segment and syncs its records. Its indexes are synced with the next producer snapshot: a
-/// start after a crash makes entries above the newest one below the recovery point anew.
+/// Truncates a segment to `size` bytes and offset `end`, and syncs its `.log` file. The offset and
+/// time indexes are synced with the next producer snapshot, since recovery rebuilds the entries
+/// above the latest usable one.
 fn truncate_segment(
     segment: &mut Segment,
     loc: &crate::location::LogLocation,
@@ -424,10 +439,10 @@ fn truncate_segment(
     segment.set_largest(None);
     let mut largest: Option<TimeEntry> = None;
     let start = segment.index.last(loc)?.map_or(0, |entry| entry.position);
-    let mut scanner = Scanner::new(file.as_ref(), start, size, WALK_CHUNK);
+    let mut scanner = Scanner::new(file.as_ref(), start, size, SCAN_CHUNK);
     let mut next = segment.base;
     while let Step::Entry { entry, .. } = scanner.step().context("read", &path)? {
-        if let Some(what) = entry.misplaced(segment.base, next) {
+        if let Some(what) = entry.offset_error(segment.base, next) {
             return Err(StorageError::Corrupt { path, what });
         }
         next = entry.next_offset();
@@ -443,6 +458,6 @@ fn truncate_segment(
     if size == 0 {
         segment.set_largest(None);
     }
-    segment.forget_first_timestamp();
+    segment.reset_first_timestamp();
     Ok(())
 }

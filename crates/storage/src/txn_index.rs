@@ -1,4 +1,5 @@
-//! `.txnindex`: the aborted transactions that ended in a segment.
+//! The `.txnindex` file, like Kafka's `TransactionIndex`. It lists the aborted transactions whose
+//! markers are in the segment, in marker order.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -10,21 +11,21 @@ use crate::disk::OpenMode;
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
 
-/// Bytes of an entry.
+/// The encoded size of an index entry in bytes.
 pub(crate) const ENTRY_LEN: u32 = 34;
 const ENTRY_BYTES: usize = ENTRY_LEN as usize;
 
-/// An aborted transaction, as read-committed consumers need it.
+/// An aborted transaction, whose records `read_committed` consumers must skip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTxn {
-    /// Whose records are to be skipped.
+    /// The producer of the aborted transaction.
     pub producer_id: ProducerId,
     /// First offset of the transaction.
     pub first_offset: Offset,
     /// Offset of the abort marker.
     pub last_offset: Offset,
-    /// Last stable offset when the marker was written: a search for a range that ends at or below
-    /// it is complete with this entry.
+    /// The last stable offset when the marker was written. A search for a range that ends at or
+    /// below this offset can stop at this entry.
     pub last_stable_offset: Offset,
 }
 
@@ -63,7 +64,7 @@ impl AbortedTxn {
     }
 }
 
-/// Adds `txn` after the `len` bytes that segment `base` has already.
+/// Writes `txn` at position `len`, the end of the valid entries in segment `base`'s index.
 pub(crate) fn append(
     loc: &LogLocation,
     base: Offset,
@@ -75,8 +76,9 @@ pub(crate) fn append(
     file.write_at(&[IoSlice::new(&txn.encode())], len.into()).context("write", &path)
 }
 
-/// Cuts what was written behind the `len` bytes of segment `base` and did not come to count.
-pub(crate) fn cut(loc: &LogLocation, base: Offset, len: u32) -> Result<(), StorageError> {
+/// Trims segment `base`'s index to `len` bytes, which removes an entry whose marker was never
+/// appended.
+pub(crate) fn trim(loc: &LogLocation, base: Offset, len: u32) -> Result<(), StorageError> {
     let path = loc.path(base, ext::TXN_INDEX);
     let file = loc.open(&path, OpenMode::Create)?;
     file.set_len(len.into()).context("truncate", &path)
@@ -125,7 +127,7 @@ pub(crate) fn scan(
     Ok(true)
 }
 
-/// The whole entries of a file; `path` is for the error.
+/// Decodes all complete entries of an index file. `path` is used only in error messages.
 pub(crate) fn decode_all(bytes: &[u8], path: &Path) -> Result<Vec<AbortedTxn>, StorageError> {
     let entries = bytes.chunks_exact(ENTRY_BYTES).map(|entry| {
         AbortedTxn::decode(entry).ok_or_else(|| StorageError::Corrupt {
@@ -142,8 +144,8 @@ pub(crate) fn read(loc: &LogLocation, base: Offset) -> Result<Vec<AbortedTxn>, S
     decode_all(&loc.read(&path)?, &path)
 }
 
-/// Keeps the entries of markers below `end`, up to the first that is none: what a crash left of an
-/// entry may be zeros. Returns the new length.
+/// Truncates the index at the first entry that is at or above `end`, or is invalid, such as zeros
+/// left by a crash. Returns the new size in bytes.
 pub(crate) fn truncate(loc: &LogLocation, base: Offset, end: Offset) -> Result<u32, StorageError> {
     let entries = match read(loc, base) {
         Ok(entries) => entries,

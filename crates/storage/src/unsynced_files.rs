@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::StorageError;
-use crate::flush::never_full;
+use crate::flush::fatal_sync_error;
 use crate::location::{LogLocation, ext};
 use crate::log::Log;
 use crate::segment::Segment;
@@ -20,10 +20,10 @@ const OPEN_SEGMENTS_MAX: usize = 16;
 pub(crate) struct UnsyncedFiles {
     /// The files of the newest segments.
     open: Vec<Arc<dyn DiskFile>>,
-    /// The files that the older segments may have.
+    /// The paths of the older unsynced segments' files, some of which may not exist.
     older: Vec<PathBuf>,
     /// Whether a file was closed since it was written: see [`crate::OpenFiles`].
-    was_closed: bool,
+    was_evicted: bool,
 }
 
 impl UnsyncedFiles {
@@ -39,20 +39,20 @@ impl UnsyncedFiles {
 
     pub(crate) fn make_durable(&self, loc: &LogLocation) -> io::Result<()> {
         for file in &self.open {
-            file.sync().map_err(never_full)?;
+            file.sync().map_err(fatal_sync_error)?;
         }
-        if !self.was_closed && self.older.is_empty() {
+        if !self.was_evicted && self.older.is_empty() {
             return Ok(());
         }
-        let is_synced = loc.disk.sync_tree(&loc.dir, usize::MAX).map_err(never_full)?;
+        let is_synced = loc.disk.sync_tree(&loc.dir, usize::MAX).map_err(fatal_sync_error)?;
         if is_synced { Ok(()) } else { self.sync_older(loc) }
     }
 
-    /// Opens one file at a time.
+    /// Syncs the older segments' files, with only one open at a time.
     fn sync_older(&self, loc: &LogLocation) -> io::Result<()> {
         for path in &self.older {
             match loc.disk.open(path, OpenMode::ReadWrite) {
-                Ok(file) => file.sync().map_err(never_full)?,
+                Ok(file) => file.sync().map_err(fatal_sync_error)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -62,7 +62,8 @@ impl UnsyncedFiles {
 }
 
 impl Log {
-    /// Collects the files that a flush must sync. `indexes` adds those of the active segment.
+    /// Collects the files that a flush must sync. With `indexes`, this includes the active
+    /// segment's offset and time indexes.
     pub(crate) fn unsynced_files(&self, indexes: bool) -> Result<UnsyncedFiles, StorageError> {
         let mut files = UnsyncedFiles::default();
         let Some((active, sealed)) = self.segments.split_last() else { return Ok(files) };
@@ -76,9 +77,9 @@ impl Log {
             let extensions = ext::SEGMENT.into_iter().chain([ext::SNAPSHOT]);
             files.older.extend(extensions.map(|ext| self.loc.path(segment.base, ext)));
         }
-        // Clear the marks last, so that the retry after a failed open still finds them.
+        // Clear the eviction flags last, so that a retry after a failed open still sees them.
         for segment in sealed.chain([active]) {
-            files.was_closed |= segment.take_closed();
+            files.was_evicted |= segment.take_evicted();
         }
         Ok(files)
     }

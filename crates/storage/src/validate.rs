@@ -1,4 +1,5 @@
-//! What a client's batch must be before it may be appended. Runs before the partition's lock.
+//! Validates and converts produced batches, like Kafka's `LogValidator`. Runs without the partition
+//! lock.
 
 use std::borrow::Cow;
 
@@ -10,31 +11,31 @@ use ottla_protocol::records::{
     entry_bounds, patch_log_append_time, patch_max_timestamp, recompress, records, walk, walk_each,
 };
 
-/// Rejected records that an answer names at most; each takes some hundred bytes there.
+/// The maximum number of record errors in a response. Each takes about a hundred bytes.
 const RECORD_ERRORS_MAX: usize = 100;
 /// First Produce version that may carry zstd (KIP-110).
 const ZSTD_FROM_VERSION: i16 = 7;
 
-/// What a topic accepts.
+/// The topic settings and request version against which a produced batch is validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProduceRules {
     /// Version of the Produce request.
     pub version: i16,
-    /// `max.message.bytes`.
+    /// `max.message.bytes`: the largest accepted batch.
     pub max_message_bytes: u32,
     /// `cleanup.policy` contains `compact`: every record needs a key.
     pub compact: bool,
-    /// `message.timestamp.type`.
+    /// `message.timestamp.type`: whether records keep their create time or get the log append time.
     pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`.
+    /// `message.timestamp.before.max.ms`: how far a timestamp may lie in the past.
     pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`.
+    /// `message.timestamp.after.max.ms`: how far a timestamp may lie in the future.
     pub timestamp_after_max_ms: i64,
-    /// `compression.type`; `None` is `producer`.
+    /// `compression.type`; `None` keeps the producer's codec.
     pub compression: Option<Compression>,
     /// `compression.*.level`; `None` is the codec's default.
     pub compression_level: Option<i32>,
-    /// Most bytes the records of one batch may inflate to.
+    /// The maximum decompressed size of a batch's records.
     pub inflated_bytes_max: u64,
 }
 
@@ -57,65 +58,65 @@ impl Default for ProduceRules {
 /// A record that was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RejectedRecord {
-    /// Its place in the batch, from 0.
+    /// The record's zero-based index in the batch.
     pub index: u32,
-    /// Why.
+    /// The reason for the rejection.
     pub message: String,
 }
 
-/// Why a client's records are refused.
+/// The reason why a produced batch is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProduceError {
-    /// Not one whole batch.
+    /// The records contain no complete batch.
     #[error("the partition's records contain no complete batch")]
     NoBatch,
-    /// More than one batch.
+    /// The records contain more than one batch.
     #[error("the partition's records contain more than one batch; Produce requires exactly one")]
     SeveralBatches,
-    /// Format 0 or 1.
+    /// The records use message format 0 or 1.
     #[error("message format {0} is no longer accepted; send record batches (magic 2)")]
     OldMagic(i8),
-    /// No record format at all.
+    /// The batch header cannot be parsed.
     #[error("corrupt records: {0}")]
     Malformed(BatchError),
     /// The checksum is wrong.
     #[error("corrupt batch: {0}")]
     Crc(BatchError),
-    /// zstd in a version that may not have it.
+    /// The batch uses zstd, which this Produce version does not support.
     #[error("zstd requires Produce version 7 or later, but the request has version {0}")]
     ZstdVersion(i16),
-    /// The batch is too large.
+    /// The batch exceeds `max.message.bytes`.
     #[error("the batch has {size} bytes; max.message.bytes is {max}")]
     TooLarge {
-        /// Its bytes.
+        /// The size of the batch in bytes.
         size: usize,
-        /// The limit.
+        /// The topic's `max.message.bytes`.
         max: u32,
     },
-    /// The base offset is the broker's to give.
+    /// The base offset is not 0. Only the broker assigns offsets.
     #[error("the base offset of the batch is {0}, but must be 0")]
     BaseOffset(Offset),
-    /// Count and offsets do not agree.
+    /// The record count is not positive, or does not match the last offset delta.
     #[error("the batch declares {count} records but has last offset delta {last_offset_delta}")]
     Count {
-        /// The claimed count.
+        /// The record count in the batch header.
         count: i32,
-        /// The claimed delta.
+        /// The last offset delta in the batch header.
         last_offset_delta: i32,
     },
-    /// Control records are the broker's to write.
+    /// The batch is a control batch, which only brokers may write.
     #[error("clients may not write control records")]
     Control,
-    /// Producer id without sequence.
+    /// The batch has a producer id but a negative sequence number.
     #[error("the batch has a producer ID but the invalid sequence {0}")]
     Sequence(i32),
-    /// The records cannot be read.
+    /// The records cannot be decompressed or parsed.
     #[error("invalid records: {0}")]
     Records(RecordError),
-    /// The records cannot be encoded as the topic wants them.
+    /// The records cannot be re-encoded with the topic's codec.
     #[error("failed to convert the records: {0}")]
     Convert(String),
-    /// Timestamps out of range.
+    /// At least one record has a timestamp outside the allowed range.
     #[error("records with invalid timestamps were rejected")]
     Timestamps(Vec<RejectedRecord>),
     /// Records without a key for a compacted topic.
@@ -124,7 +125,7 @@ pub enum ProduceError {
 }
 
 impl ProduceError {
-    /// The wire error.
+    /// Returns the Kafka error code for the response.
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         match self {
@@ -145,7 +146,8 @@ impl ProduceError {
         }
     }
 
-    /// Whether the answer carries the partition's log start offset; -1 otherwise (error matrix).
+    /// Whether the Produce response for this error includes the log start offset, instead of -1, as
+    /// observed on Kafka.
     #[must_use]
     pub const fn reports_log_start(&self) -> bool {
         match self {
@@ -167,14 +169,14 @@ impl ProduceError {
         }
     }
 
-    /// The answer's error message, where Kafka sends one.
+    /// Returns the error message for the response, in the cases where Kafka sends one.
     #[must_use]
     pub fn message(&self) -> Option<String> {
         matches!(self, Self::Malformed(_) | Self::Timestamps(_) | Self::Keys(_))
             .then(|| self.to_string())
     }
 
-    /// The answer's record errors.
+    /// Returns the per-record errors for the response.
     #[must_use]
     pub fn record_errors(&self) -> &[RejectedRecord] {
         match self {
@@ -184,7 +186,7 @@ impl ProduceError {
     }
 }
 
-/// A batch that may be appended: header as the topic wants it, records untouched or converted.
+/// A validated batch, converted to the topic's timestamp type and codec, and ready to append.
 #[derive(Debug, Clone)]
 pub struct ValidatedBatch<'a> {
     header: BatchHeader,
@@ -206,25 +208,26 @@ impl ValidatedBatch<'_> {
         &self.header
     }
 
-    /// The header's bytes.
+    /// Returns the encoded batch header.
     #[must_use]
     pub const fn header_bytes(&self) -> &[u8; BATCH_HEADER_LEN] {
         &self.header_bytes
     }
 
-    /// What follows the header.
+    /// Returns the encoded records that follow the header.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
         &self.payload
     }
 
-    /// Bytes of the batch.
+    /// Returns the size of the batch in bytes, including its header.
     #[must_use]
     pub fn size(&self) -> usize {
         BATCH_HEADER_LEN + self.payload.len()
     }
 
-    /// Whether this is the batch that the producer of `before` sends next, outside of a transaction.
+    /// Whether this batch directly follows `before` in the same producer's sequence, and neither is
+    /// transactional.
     #[must_use]
     pub fn continues(&self, before: &Self) -> bool {
         let (next, before) = (&self.header, &before.header);
@@ -236,8 +239,8 @@ impl ValidatedBatch<'_> {
     }
 }
 
-/// Checks the records that a Produce request has for one partition, as Kafka's request check and
-/// its log validator do together. Bytes after the batch that are no whole batch are ignored.
+/// Validates one partition's records in a Produce request, with the checks of Kafka's
+/// `ProduceRequest` and `LogValidator`. Ignores an incomplete batch after the first one.
 ///
 /// # Errors
 /// See [`ProduceError`].
@@ -357,14 +360,16 @@ fn check_records(
     summary: &WalkSummary,
     now: Now,
 ) -> Result<(), ProduceError> {
-    // The records of a batch with the append's time all have its maximum timestamp.
+    // In a LogAppendTime batch, every record has the batch's maximum timestamp.
     let header = batch.header();
     let fixed =
         (header.timestamp_type() == TimestampType::LogAppendTime).then_some(header.max_timestamp);
-    let (least, most) =
+    let (earliest, latest) =
         fixed.map_or((summary.min_timestamp, summary.max_timestamp), |time| (time, time));
     let are_times_valid = rules.timestamp_type == TimestampType::LogAppendTime
-        || (in_range(least, rules, now) && in_range(most, rules, now) && least != Timestamp::NONE);
+        || (in_range(earliest, rules, now)
+            && in_range(latest, rules, now)
+            && earliest != Timestamp::NONE);
     if are_times_valid && !(rules.compact && summary.first_null_key.is_some()) {
         return Ok(());
     }
@@ -400,8 +405,8 @@ fn in_range(timestamp: Timestamp, rules: &ProduceRules, now: Now) -> bool {
             && timestamp.0.saturating_sub(now.wall.0) <= rules.timestamp_after_max_ms)
 }
 
-/// The batch in another encoding, if the topic wants one. As Kafka does, offset deltas with gaps
-/// are closed in compressed batches and left alone in others.
+/// Re-encodes the batch if the topic requires another codec; `None` if no conversion is needed. As
+/// in Kafka, non-consecutive offset deltas are renumbered only in compressed batches.
 fn convert(
     batch: &BatchView<'_>,
     rules: &ProduceRules,

@@ -1,4 +1,5 @@
-//! Appends a leader's entries, which may have any record format.
+//! Appends the batches that a follower has fetched, in any record format, like Kafka's
+//! `UnifiedLog.appendAsFollower`.
 
 use std::io::IoSlice;
 
@@ -31,12 +32,12 @@ impl Log {
         let Some(run) = self.check_run(records)? else { return Ok(None) };
         let records = correct_empty_batches(records.get(..run.len).unwrap_or_default());
         // No size check: the leader may have accepted these batches under a larger `segment.bytes`.
-        let rolled = self.roll_for(&run, now)?;
+        let rolled = self.maybe_roll(&run, now)?;
         let mut rest = &*records;
         while let Some((part, after)) = rest.split_at_checked(len_until_abort(rest))
             && !part.is_empty()
         {
-            self.append_followed(part, now)?;
+            self.append_replicated(part, now)?;
             self.increase_log_start_offset(log_start);
             rest = after;
         }
@@ -50,8 +51,9 @@ impl Log {
         }))
     }
 
-    /// Whether [`Log::append_as_follower`] may sync to append `records`: it completes a truncation, restarts
-    /// the log, or rolls a segment before the names of the previous one are durable.
+    /// Whether [`Log::append_as_follower`] may block on an fsync to append `records`. That happens
+    /// if it completes a pending truncation, restarts an empty log, or rolls while the previous
+    /// segment's directory entries are not yet durable.
     #[must_use]
     pub fn may_sync_as_follower(&self, records: &[u8], now: Now) -> bool {
         let rewinds = self.log_start == self.next_offset
@@ -62,7 +64,9 @@ impl Log {
             let run = parsed(records).fold(None, |run, (entry, _)| Some(Run::with(run, &entry)));
             run.is_some_and(|run| self.must_roll(&run, 1, now).unwrap_or(true))
         };
-        self.cut.is_some() || rewinds || (self.unsynced.names.pending() && rolls())
+        self.pending_truncation.is_some()
+            || rewinds
+            || (self.unsynced.dir_entries.pending() && rolls())
     }
 
     /// Restarts an empty log at the base offset of the first batch, if the log starts inside that batch.
@@ -102,13 +106,13 @@ impl Log {
     }
 
     /// Appends entries of which only the first may be an abort marker.
-    fn append_followed(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
+    fn append_replicated(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
         if let Some((Entry { header: Some(header), .. }, payload)) = parsed(records).next() {
             self.prewrite_abort_entry(&header, payload)?;
         }
         let mut position = self.write(&[IoSlice::new(records)], records.len())?;
         for (entry, payload) in parsed(records) {
-            self.settle(position, &entry, payload, now)?;
+            self.apply_batch(position, &entry, payload, now)?;
             position += entry.size;
         }
         Ok(())

@@ -1,4 +1,6 @@
-//! What compaction leaves of one batch (KIP-534 for tombstones and markers).
+//! Decides which records of a batch compaction retains, like Kafka's `Cleaner.cleanInto` and
+//! `MemoryRecords.filterTo`. Tombstones and transaction markers stay until their delete horizon
+//! (KIP-534).
 
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{
@@ -10,17 +12,19 @@ use super::offset_map::OffsetMap;
 use super::transactions::{Control, Transactions};
 use crate::txn_index::AbortedTxn;
 
-/// Most bytes a batch may inflate to. It was accepted once, so this only bounds what damage can do.
+/// The decompression limit for stored batches. They were validated when produced, so this only
+/// bounds the memory that a corrupt batch can consume.
 pub(crate) const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 30 };
 
-/// What is known for all batches of a cleaning.
+/// The record filter of one compaction pass.
 pub(crate) struct Filter<'a> {
     pub(crate) map: &'a OffsetMap,
-    /// Newest offset that the map knows of.
+    /// The highest offset that the offset map covers.
     pub(crate) latest: Offset,
-    /// When the cleaning began.
+    /// The start time of the compaction pass.
     pub(crate) now: Timestamp,
-    /// Until when a tombstone or needless marker stays that is seen for the first time; `None` is forever.
+    /// The delete horizon for tombstones and obsolete markers that have none yet; `None` retains
+    /// them forever.
     pub(crate) horizon: Option<Timestamp>,
 }
 
@@ -35,17 +39,19 @@ pub(crate) enum Retained {
     Nothing,
 }
 
-/// What is left of a batch, and the entry of the transaction index that its marker keeps.
+/// The result of filtering a batch: the retained part and, for an abort marker that is still
+/// needed, its transaction index entry.
 pub(crate) struct Filtered {
-    pub(crate) left: Retained,
+    pub(crate) retained: Retained,
     pub(crate) aborted: Option<AbortedTxn>,
 }
 
 impl Filter<'_> {
-    /// Filters the next batch of the walk. `producer_end` is the last offset that its producer has written.
+    /// Filters the next batch in offset order. `producer_end` is the last data offset of the
+    /// batch's producer.
     ///
-    /// The batch that ends a segment always leaves its offsets. After a crash they tell which segments a swap
-    /// replaces, and that no tail was lost.
+    /// The last batch of an output segment is retained at least as an empty placeholder. Recovery
+    /// uses its offsets to find the segments that a swap replaces, and to rule out a lost tail.
     pub(crate) fn batch(
         &self,
         batch: &BatchView<'_>,
@@ -55,34 +61,39 @@ impl Filter<'_> {
     ) -> Result<Filtered, BuildError> {
         let header = batch.header();
         let mut aborted = None;
-        let (discard, needless_marker) = if header.is_control() {
-            let needless = match transactions.on_control(batch) {
+        let (discard, is_obsolete_marker) = if header.is_control() {
+            let is_obsolete = match transactions.on_control(batch) {
                 Control::Needed(txn) => {
                     aborted = txn;
                     false
                 }
-                Control::Needless => true,
+                Control::Obsolete => true,
             };
             let expired = header.delete_horizon().is_some_and(|horizon| horizon <= self.now);
-            // A marker that was emptied has no horizon and nothing to wait for.
-            (needless && (expired || header.records_count == 0), needless)
+            // An empty control batch has no delete horizon, and can be removed at once.
+            (is_obsolete && (expired || header.records_count == 0), is_obsolete)
         } else {
             (transactions.on_data(header), false)
         };
-        let left = if discard { Retained::Nothing } else { self.retain(batch, needless_marker)? };
-        let left = match left {
+        let retained =
+            if discard { Retained::Nothing } else { self.retain(batch, is_obsolete_marker)? };
+        let retained = match retained {
             // A new replica learns the producer's last sequence number from this header.
             Retained::Nothing if producer_end == Some(header.last_offset()) => emptied(header)?,
             Retained::Nothing if ends_segment => match placeholder(header) {
                 same if same == batch.bytes() => Retained::Same,
                 changed => Retained::Changed(changed.to_vec()),
             },
-            left => left,
+            retained => retained,
         };
-        Ok(Filtered { left, aborted })
+        Ok(Filtered { retained, aborted })
     }
 
-    fn retain(&self, batch: &BatchView<'_>, needless_marker: bool) -> Result<Retained, BuildError> {
+    fn retain(
+        &self,
+        batch: &BatchView<'_>,
+        is_obsolete_marker: bool,
+    ) -> Result<Retained, BuildError> {
         let header = batch.header();
         let (mut all, mut tombstone, mut any) = (true, false, false);
         for record in records(batch, &LIMITS)? {
@@ -98,7 +109,7 @@ impl Filter<'_> {
             return Ok(Retained::Nothing);
         }
         let horizon =
-            header.delete_horizon().or(self.horizon.filter(|_| tombstone || needless_marker));
+            header.delete_horizon().or(self.horizon.filter(|_| tombstone || is_obsolete_marker));
         if all && horizon == header.delete_horizon() {
             return Ok(Retained::Same);
         }
@@ -109,14 +120,14 @@ impl Filter<'_> {
         if header.is_control() || record.offset > self.latest {
             return true;
         }
-        // A compacted log has no use for records without a key.
+        // As in Kafka, compaction discards records without a key.
         let Some(key) = &record.key else { return false };
         let newest = self.map.get(key).is_none_or(|newest| record.offset >= newest);
         let expired = header.delete_horizon().is_some_and(|horizon| horizon <= self.now);
         newest && (record.value.is_some() || !expired)
     }
 
-    /// The batch with the records that stay. They keep their offsets and timestamps.
+    /// Rebuilds the batch from its retained records, preserving their offsets and timestamps.
     fn rebuild(
         &self,
         batch: &BatchView<'_>,

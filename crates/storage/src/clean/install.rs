@@ -1,12 +1,16 @@
-//! A compacted segment takes the place of those it was made of.
+//! Replaces source segments with their compacted segment, like Kafka's `LocalLog.replaceSegments`.
 //!
-//! Three syncs of the directory order the renames: the `.swap` names are durable before a source goes,
-//! the sources are gone before a file loses its `.swap`, and nothing else happens to the names before
-//! that is durable. A start after a crash undoes the swap before the first sync and finishes it after
-//! that. Renames and syncs, which wait for the file system's journal, are done without the partition's
-//! lock ([`crate::names`]); meanwhile the log uses the new segment under its `.swap` names
-//! ([`crate::location::LogLocation::path`]). Whatever else removes or replaces segments settles the swap
-//! first.
+//! The swap has three stages, each ending with a directory sync:
+//!
+//! 1. The new files are renamed from `.cleaned` to `.swap`.
+//! 2. The source files are renamed to `.deleted`.
+//! 3. The new files lose the `.swap` suffix.
+//!
+//! Recovery rolls back a swap that crashed before the first sync, and completes any other. Renames
+//! and syncs block on the file system's journal, so they run without the partition lock
+//! ([`crate::renames`]). Meanwhile the log reads the new segment under its `.swap` names
+//! ([`crate::location::LogLocation::path`]). Any other operation that removes or replaces segments
+//! first completes or rolls back the swap.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,51 +22,53 @@ use super::work::{CleanWork, Source};
 use crate::error::StorageError;
 use crate::location::{SWAP, ext, file_name};
 use crate::log::Log;
-use crate::names::{Change, NamesWork, full_is_fatal, retired};
+use crate::renames::{Change, NamesWork, deleted_path, full_is_fatal};
 use crate::segment::Segment;
 use crate::truncate::DeleteWork;
 
-/// How far [`Log::install_step`] came.
+/// The outcome of one [`Log::install_step`].
 pub enum Installing {
-    /// Names are to be changed, without the partition's lock, before the next step.
+    /// The caller must run these renames, without the partition lock, before the next step.
     Names(NamesWork),
-    /// The new segment is in place; the replaced files are to be removed later.
+    /// The compacted segment is installed. The caller deletes the replaced files later.
     Done(DeleteWork),
-    /// The log was truncated or lost those segments meanwhile: abandon the cleaning.
+    /// The log was truncated or the source segments were deleted, so the caller must abandon the
+    /// compaction.
     Abandoned,
 }
 
-/// A swap that is under way.
+/// A segment swap in progress.
 pub(crate) struct Swap {
     stage: Stage,
-    /// What leads to the stage. It may not have been done yet.
+    /// The renames that complete `stage`. They may not have run yet.
     names: NamesWork,
     base: Offset,
     sources: Vec<Source>,
     output: Output,
-    /// Sources that were renamed.
+    /// The `.deleted` paths of the source segments' files.
     replaced: Vec<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// The new files have `.swap` names.
-    Named,
-    /// The log will not use them, and some may be removed already.
+    Staged,
+    /// The swap is being rolled back, and some `.swap` files may already be deleted.
     Undoing,
-    /// The log uses them, and the sources are renamed.
+    /// The log reads from the new segment, and the source files are renamed to `.deleted`.
     Switched,
-    /// They have their final names.
+    /// The new files have their final names.
     Renamed,
 }
 
 impl Log {
-    /// One step of putting a segment that [`CleanWork::step`] called ready where its sources are. Names
-    /// of the last step that were not changed yet are changed first.
+    /// Advances the swap of a segment that [`CleanWork::step`] reported as ready by one stage.
+    /// First runs the previous stage's renames, if the caller has not.
     ///
     /// # Errors
-    /// What the disk says. Too many open files, or a full disk while the sources get other names, stop the
-    /// swap until names are settled. Any other error takes the log offline, because names are half changed.
+    /// An I/O error. Running out of descriptors, or of disk space while renaming the source
+    /// segments, only pauses the swap. Any other error takes the log offline, because the renames
+    /// are incomplete.
     pub fn install_step(
         &mut self,
         work: &mut CleanWork,
@@ -70,10 +76,10 @@ impl Log {
     ) -> Result<Installing, StorageError> {
         self.begin_change()?;
         if work.is_ready() {
-            self.settle_names()?; // One that nobody went on with.
+            self.finish_renames()?; // Finish the swap of an abandoned compaction.
         }
         let done = self.next_install_step(work, now);
-        self.watch(done)
+        self.offline_if_fatal(done)
     }
 
     fn next_install_step(
@@ -81,23 +87,24 @@ impl Log {
         work: &mut CleanWork,
         now: Now,
     ) -> Result<Installing, StorageError> {
-        let Some(swap) = &self.swap else { return self.name_swap(work) };
+        let Some(swap) = &self.swap else { return self.begin_swap(work) };
         swap.names.run()?;
         match swap.stage {
-            Stage::Named if work.is_stale() || !self.can_switch() => {
-                self.settle_names().map(|()| Installing::Abandoned)
+            Stage::Staged if work.is_stale() || !self.can_switch() => {
+                self.finish_renames().map(|()| Installing::Abandoned)
             }
-            Stage::Undoing => self.settle_names().map(|()| Installing::Abandoned),
-            Stage::Named => Ok(self.switch()),
+            Stage::Undoing => self.finish_renames().map(|()| Installing::Abandoned),
+            Stage::Staged => Ok(self.switch()),
             Stage::Switched => Ok(self.rename_swap()),
             Stage::Renamed => Ok(self.end_swap(now)),
         }
     }
 
-    /// As [`Log::install_step`] to the end, with its changes of names. `None` if it was abandoned.
+    /// Runs all stages of [`Log::install_step`], including the renames, on this thread. Returns
+    /// `None` if the swap was abandoned.
     ///
     /// # Errors
-    /// As [`Log::install_step`].
+    /// See [`Log::install_step`].
     pub fn install_cleaned(
         &mut self,
         work: &mut CleanWork,
@@ -107,7 +114,7 @@ impl Log {
             match self.install_step(work, now)? {
                 Installing::Names(names) => {
                     let changed = names.run();
-                    self.watch(changed)?;
+                    self.offline_if_fatal(changed)?;
                 }
                 Installing::Done(replaced) => return Ok(Some(replaced)),
                 Installing::Abandoned => return Ok(None),
@@ -115,22 +122,23 @@ impl Log {
         }
     }
 
-    /// Changes the names that are to be changed and ends a swap that is under way, before anything else
-    /// happens to the names: a swap that the log does not use yet is undone.
-    pub(crate) fn settle_names(&mut self) -> Result<(), StorageError> {
-        let settled = self.try_settle_names();
-        self.watch(settled)
+    /// Runs the pending renames of retention and compaction, so that the caller can change the
+    /// segment files. A swap is completed if the log already uses the new segment, and rolled back
+    /// otherwise.
+    pub(crate) fn finish_renames(&mut self) -> Result<(), StorageError> {
+        let result = self.try_finish_renames();
+        self.offline_if_fatal(result)
     }
 
-    fn try_settle_names(&mut self) -> Result<(), StorageError> {
-        if let Some(names) = &self.retiring {
+    fn try_finish_renames(&mut self) -> Result<(), StorageError> {
+        if let Some(names) = &self.retention_renames {
             names.run()?;
-            self.retiring = None;
+            self.retention_renames = None;
         }
         while let Some(swap) = &self.swap {
             swap.names.run()?;
             match swap.stage {
-                Stage::Named | Stage::Undoing => return self.undo_swap().map_err(full_is_fatal),
+                Stage::Staged | Stage::Undoing => return self.undo_swap().map_err(full_is_fatal),
                 Stage::Switched => drop(self.rename_swap()),
                 Stage::Renamed => {
                     self.loc.set_swapping(None);
@@ -141,8 +149,9 @@ impl Log {
         Ok(())
     }
 
-    /// The log goes first: without it a start removes the others, which would not fit that of the
-    /// source. It does not matter when the last name is gone.
+    /// Rolls back a swap. The `.log.swap` file is durably deleted first, or recovery could install
+    /// it with the source segment's indexes. Recovery deletes orphaned `.swap` indexes, so their
+    /// deletion needs no sync.
     fn undo_swap(&mut self) -> Result<(), StorageError> {
         let Some(swap) = &mut self.swap else { return Ok(()) };
         swap.stage = Stage::Undoing;
@@ -156,9 +165,9 @@ impl Log {
         Ok(())
     }
 
-    fn name_swap(&mut self, work: &mut CleanWork) -> Result<Installing, StorageError> {
+    fn begin_swap(&mut self, work: &mut CleanWork) -> Result<Installing, StorageError> {
         let Some((sources, output)) = work.take_ready() else { return Ok(Installing::Abandoned) };
-        if work.is_stale() || self.still_there(&sources).is_none() {
+        if work.is_stale() || self.find_sources(&sources).is_none() {
             output.remove();
             return Ok(Installing::Abandoned);
         }
@@ -166,18 +175,19 @@ impl Log {
         let name = |ext, suffix| Output::name(&self.loc, base, ext, suffix);
         let renames = output.files().map(|ext| Change::Rename(name(ext, CLEANED), name(ext, SWAP)));
         let names = NamesWork::new(&self.loc, renames.chain([Change::Sync]).collect());
-        let (stage, replaced) = (Stage::Named, Vec::new());
+        let (stage, replaced) = (Stage::Staged, Vec::new());
         let swap = Swap { stage, names: names.clone(), base, sources, output, replaced };
         self.swap = Some(Box::new(swap));
         Ok(Installing::Names(names))
     }
 
     fn can_switch(&self) -> bool {
-        self.swap.as_ref().is_some_and(|swap| self.still_there(&swap.sources).is_some())
+        self.swap.as_ref().is_some_and(|swap| self.find_sources(&swap.sources).is_some())
     }
 
-    /// Where the sources begin in the log, if they are all there as they were, and sealed.
-    fn still_there(&self, sources: &[Source]) -> Option<usize> {
+    /// Returns the index of the first source segment, if all sources are still in the log,
+    /// unchanged and sealed.
+    fn find_sources(&self, sources: &[Source]) -> Option<usize> {
         let base = sources.first()?.base;
         let first = self.segments.binary_search_by_key(&base, |segment| segment.base).ok()?;
         let here = self.segments.get(first..first + sources.len())?;
@@ -187,23 +197,24 @@ impl Log {
 
     fn switch(&mut self) -> Installing {
         let Some(mut swap) = self.swap.take() else { return Installing::Abandoned };
-        let Some(first) = self.still_there(&swap.sources) else { return Installing::Abandoned };
+        let Some(first) = self.find_sources(&swap.sources) else { return Installing::Abandoned };
         let created = swap.sources.last().map_or(Timestamp::NONE, |source| source.created);
         let newest = self.segments.get(first + swap.sources.len() - 1);
         let written = newest.and_then(|last| last.file(&self.loc).ok()?.modified().ok()?);
         let size = u32::try_from(swap.output.size()).unwrap_or(0);
-        let mut segment = Segment::cold(swap.base, size, created);
+        let mut segment = Segment::existing(swap.base, size, created);
         segment.txn_len = swap.output.txn_len();
         let end = first + swap.sources.len();
         let replaced: Vec<Segment> = self.segments.splice(first..end, [segment]).collect();
-        let paths = self.forget_replaced(&replaced);
-        swap.replaced = paths.iter().map(|path| retired(path)).collect();
+        let paths = self.take_replaced_files(&replaced);
+        swap.replaced = paths.iter().map(|path| deleted_path(path)).collect();
         let renames = paths.into_iter().map(Change::Retire).chain([Change::Sync]);
         swap.names = NamesWork::new(&self.loc, renames.collect());
         swap.stage = Stage::Switched;
         let names = swap.names.clone();
         self.loc.set_swapping(Some(swap.base));
-        // As Kafka: records without timestamps do not become younger.
+        // Preserve the modification time, as Kafka does: retention uses it for records without
+        // timestamps.
         if let (Some(written), Some(segment)) = (written, self.segments.get(first))
             && let Ok(file) = segment.file(&self.loc)
         {
@@ -213,9 +224,9 @@ impl Log {
         Installing::Names(names)
     }
 
-    /// The files of replaced segments. The producer snapshot of the first one stays, because the new
-    /// segment begins there.
-    fn forget_replaced(&mut self, replaced: &[Segment]) -> Vec<PathBuf> {
+    /// Returns the files of the replaced segments, and unregisters their producer snapshots. The
+    /// first segment's snapshot stays, because the new segment has the same base offset.
+    fn take_replaced_files(&mut self, replaced: &[Segment]) -> Vec<PathBuf> {
         let mut all = Vec::new();
         for (at, segment) in replaced.iter().enumerate() {
             all.extend(self.segment_files(segment));
@@ -229,9 +240,10 @@ impl Log {
         all
     }
 
-    /// The log comes last: while it has the suffix, a start after a crash does this again. What has the
-    /// suffix without it is removed by a start, which makes lost indexes anew; a transaction index may be
-    /// lost, since the records of aborted transactions are gone.
+    /// Plans the removal of the `.swap` suffixes. The `.log.swap` file is renamed last, because
+    /// recovery completes the swap as long as that file exists. Without it, recovery deletes the
+    /// `.swap` indexes and rebuilds the missing ones. Losing the transaction index is safe, since
+    /// compaction has removed the aborted records.
     fn rename_swap(&mut self) -> Installing {
         let Some(swap) = &mut self.swap else { return Installing::Abandoned };
         let swapped = |ext| Output::name(&self.loc, swap.base, ext, SWAP);
@@ -239,7 +251,7 @@ impl Log {
         let renames = swap.output.files().map(|ext| Change::Rename(swapped(ext), own(ext)));
         let mut changes: Vec<Change> = renames.collect();
         if swap.output.txn_len() == 0 && swap.output.files().any(|ext| ext == ext::TXN_INDEX) {
-            // It had to replace the old one; a log without aborted transactions has none.
+            // The empty transaction index existed only to overwrite the source segment's.
             changes.push(Change::Remove(own(ext::TXN_INDEX)));
         }
         changes.push(Change::Sync);

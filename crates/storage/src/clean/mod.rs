@@ -1,17 +1,17 @@
-//! Log compaction: of every key the newest record stays, deleted keys and ended transactions go in
-//! time (`cleanup.policy=compact`, KIP-58, KIP-280's plain offset strategy, KIP-354, KIP-534).
+//! Log compaction, like Kafka's `Cleaner`: retains the latest record of each key, and eventually
+//! removes tombstones and obsolete transaction markers (KIP-58, KIP-354, KIP-534).
 //!
-//! One cleaning is a value that goes through three places:
+//! A compaction pass has three phases:
 //!
-//! 1. [`Log::cleanable`] and [`Log::start_cleaning`], under the partition's lock, say what is worth
-//!    it and take a snapshot of what may be read: sealed segments below everything undecided.
-//! 2. [`CleanWork::step`], without the lock and some bytes at a time, first maps the keys of the
-//!    dirty part to their newest offsets, then copies group after group of segments into one new
-//!    segment each (`.cleaned` files).
-//! 3. [`Log::install_step`], some times under the lock, puts a new segment where its group was, unless
-//!    the log was truncated or the group deleted meanwhile.
+//! 1. [`Log::cleanable`] and [`Log::start_cleaning`] run under the partition lock. They decide
+//!    whether the log is dirty enough, and capture the sealed segments below the last stable
+//!    offset.
+//! 2. [`CleanWork::step`] runs without the lock, in bounded steps. It builds the offset map of the
+//!    dirty range, then filters each group of segments into one `.cleaned` segment.
+//! 3. [`Log::install_step`] runs under the lock. It swaps the new segment in, unless the log was
+//!    truncated or the group was deleted meanwhile.
 //!
-//! Readers that hold a slice of a replaced segment keep its open file.
+//! A reader's slice of a replaced segment stays valid, because the slice holds the file open.
 
 mod filter;
 mod install;

@@ -1,4 +1,4 @@
-//! The newest offset of every key, in a fixed number of bytes.
+//! The cleaner's bounded map from each key to its latest offset, like Kafka's `SkimpyOffsetMap`.
 
 use ottla_protocol::ids::Offset;
 use sha2::{Digest, Sha256};
@@ -6,11 +6,12 @@ use sha2::{Digest, Sha256};
 /// Bytes of one entry: 128 bits of the key's hash and an offset, as in Kafka's map.
 pub(crate) const SLOT_BYTES: u64 = 24;
 
-/// Hash and offset; an offset of 0 stands for an empty slot, so one more is stored.
+/// The two halves of a key's hash, and its offset plus one. Zero in the third field marks an empty
+/// slot.
 type Slot = (u64, u64, i64);
 
-/// Keys are known by 128 bits of their SHA-256 only: keys that collide cannot be made, so no key's
-/// record is ever taken for another's. Open addressing with linear probing.
+/// A hash table with open addressing and linear probing. It stores 128 bits of each key's SHA-256
+/// instead of the key, so collisions are negligible.
 pub(crate) struct OffsetMap {
     slots: Vec<Slot>,
     used: usize,
@@ -18,7 +19,7 @@ pub(crate) struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// A map of at most `bytes`, and no larger than `records` different keys need.
+    /// Creates a map of at most `bytes`, and no larger than `records` distinct keys require.
     pub(crate) fn new(bytes: u64, load_factor: f64, records: u64) -> Self {
         let load_factor = load_factor.clamp(0.1, 0.95);
         let needed = (records as f64 / load_factor).ceil() as u64 + 1;
@@ -26,22 +27,22 @@ impl OffsetMap {
         Self { slots: vec![(0, 0, 0); slots], used: 0, load_factor }
     }
 
-    /// Keys that fit beside those that are there.
-    pub(crate) fn room(&self) -> usize {
-        self.most().saturating_sub(self.used)
+    /// Returns how many more keys fit within the load factor.
+    pub(crate) fn remaining_capacity(&self) -> usize {
+        self.capacity().saturating_sub(self.used)
     }
 
     pub(crate) const fn used_bytes(&self) -> u64 {
         self.used as u64 * SLOT_BYTES
     }
 
-    /// Whether no key is there yet.
+    /// Whether the map has no keys.
     pub(crate) const fn is_empty(&self) -> bool {
         self.used == 0
     }
 
-    /// Notes that `key` was written at `offset`. A map that is full grows: the caller asks
-    /// [`Self::room`] before every batch but the first.
+    /// Records that `key` occurs at `offset`. A full map grows, so that a pass can always map its
+    /// first batch. The caller checks [`Self::remaining_capacity`] before each later batch.
     pub(crate) fn put(&mut self, key: &[u8], offset: Offset) {
         let hash = hash(key);
         let at = self.slot_of(hash);
@@ -50,18 +51,19 @@ impl OffsetMap {
             *slot = (hash.0, hash.1, offset.0.max(slot.2 - 1) + 1);
             self.used += usize::from(fresh);
         }
-        if self.used > self.most() {
+        if self.used > self.capacity() {
             self.grow();
         }
     }
 
-    /// The newest offset of `key`.
+    /// Returns the latest offset of `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         let slot = self.slots.get(self.slot_of(hash(key)))?;
         (slot.2 > 0).then(|| Offset(slot.2 - 1))
     }
 
-    /// The slot of a hash, or the empty one where it belongs. One slot at least is always empty.
+    /// Returns the slot that holds `hash`, or the empty slot in which to insert it. Probing
+    /// terminates because at least one slot is always empty.
     fn slot_of(&self, hash: (u64, u64)) -> usize {
         let len = self.slots.len();
         let mut at = (hash.0 % len as u64) as usize;
@@ -75,9 +77,9 @@ impl OffsetMap {
         }
     }
 
-    fn most(&self) -> usize {
-        let most = (self.slots.len() as f64 * self.load_factor) as usize;
-        most.min(self.slots.len() - 1)
+    fn capacity(&self) -> usize {
+        let capacity = (self.slots.len() as f64 * self.load_factor) as usize;
+        capacity.min(self.slots.len() - 1)
     }
 
     fn grow(&mut self) {
@@ -106,16 +108,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_has_its_newest_offset_and_a_full_map_says_so() {
+    fn the_map_keeps_latest_offsets_and_reports_its_capacity() {
         let mut map = OffsetMap::new(24 * 100, 0.9, 1_000_000);
         assert!(map.is_empty());
-        assert_eq!(map.room(), 90);
+        assert_eq!(map.remaining_capacity(), 90);
         for round in 0..3 {
             for key in 0..90_i64 {
                 map.put(&key.to_be_bytes(), Offset(round * 1000 + key));
             }
         }
-        assert_eq!(map.room(), 0);
+        assert_eq!(map.remaining_capacity(), 0);
         for key in 0..90_i64 {
             assert_eq!(map.get(&key.to_be_bytes()), Some(Offset(2000 + key)), "{key}");
         }
@@ -125,9 +127,9 @@ mod tests {
     }
 
     #[test]
-    fn a_map_is_as_small_as_its_records_and_grows_for_one_that_must_go_in() {
+    fn the_map_is_sized_by_record_count_and_grows_when_full() {
         let mut map = OffsetMap::new(128 << 20, 0.9, 9);
-        assert_eq!((map.slots.len(), map.room()), (11, 9));
+        assert_eq!((map.slots.len(), map.remaining_capacity()), (11, 9));
         for key in 0..500_i64 {
             map.put(&key.to_be_bytes(), Offset(key));
         }

@@ -1,4 +1,5 @@
-//! A segment that compaction writes: its files have the suffix `.cleaned` until it is complete.
+//! Writes the output segment of a compaction. As in Kafka, its files have the suffix `.cleaned`
+//! until they are complete.
 
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -14,77 +15,77 @@ use crate::location::{LogLocation, ext, file_name};
 use crate::scan::Entry;
 use crate::txn_index::AbortedTxn;
 
-/// Bytes gathered before they are written.
-const GATHER: usize = 256 << 10;
+/// The size of each output file's write buffer.
+const BUFFER_BYTES: usize = 256 << 10;
 
-/// One file that only grows.
-struct Part {
+/// An append-only output file with a write buffer.
+struct OutputFile {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     written: u64,
-    gathered: Vec<u8>,
+    buffered: Vec<u8>,
 }
 
-impl Part {
+impl OutputFile {
     fn create(path: PathBuf, loc: &LogLocation) -> Result<Self, StorageError> {
         let file = loc.open(&path, OpenMode::Create)?;
-        // One of an earlier attempt may be there.
+        // An earlier, failed compaction may have left a file with this name.
         file.set_len(0).context("empty", &path)?;
-        Ok(Self { path, file, written: 0, gathered: Vec::new() })
+        Ok(Self { path, file, written: 0, buffered: Vec::new() })
     }
 
     fn len(&self) -> u64 {
-        self.written + self.gathered.len() as u64
+        self.written + self.buffered.len() as u64
     }
 
-    fn flush_beyond(&mut self, most: usize) -> Result<(), StorageError> {
-        if self.gathered.len() > most {
+    fn flush_beyond(&mut self, threshold: usize) -> Result<(), StorageError> {
+        if self.buffered.len() > threshold {
             self.file
-                .write_at(&[IoSlice::new(&self.gathered)], self.written)
+                .write_at(&[IoSlice::new(&self.buffered)], self.written)
                 .context("write", &self.path)?;
-            self.written += self.gathered.len() as u64;
-            self.gathered.clear();
+            self.written += self.buffered.len() as u64;
+            self.buffered.clear();
         }
         Ok(())
     }
 
     fn finish(&mut self) -> Result<(), StorageError> {
         self.flush_beyond(0)?;
-        self.gathered = Vec::new();
+        self.buffered = Vec::new();
         self.file.sync().context("sync", &self.path)
     }
 }
 
-/// A segment being written. Entries come in order of their offsets.
+/// The segment that a compaction is writing. Batches must be added in offset order.
 pub(crate) struct Output {
     pub(crate) base: Offset,
-    /// A batch was left out or changed.
+    /// Whether any batch was removed or rewritten.
     pub(crate) changed: bool,
     loc: LogLocation,
     interval: u32,
     index_bytes: u32,
-    log: Part,
-    index: Part,
-    time_index: Part,
-    txn_index: Option<Part>,
+    log: OutputFile,
+    index: OutputFile,
+    time_index: OutputFile,
+    txn_index: Option<OutputFile>,
     since_index: u32,
     largest: Option<TimeEntry>,
     indexed: Timestamp,
 }
 
-/// Ends the names of the files until all of them are complete.
+/// The suffix of output files until the whole segment is written and synced.
 pub(crate) const CLEANED: &str = ".cleaned";
 
 impl Output {
-    /// Creates the files. `txn_index` creates that one, too, because one that exists is to be
-    /// replaced even if no entry stays.
+    /// Creates the output files. `txn_index` forces a transaction index, which must overwrite the
+    /// source segment's even if no entry is retained.
     pub(crate) fn create(
         loc: &LogLocation,
         base: Offset,
         settings: &Settings,
         txn_index: bool,
     ) -> Result<Self, StorageError> {
-        let part = |ext| Part::create(Self::name(loc, base, ext, CLEANED), loc);
+        let part = |ext| OutputFile::create(Self::name(loc, base, ext, CLEANED), loc);
         Ok(Self {
             base,
             changed: false,
@@ -101,28 +102,28 @@ impl Output {
         })
     }
 
-    /// The path of one of the files while it has `suffix`.
+    /// Returns the path of the segment file with extension `ext` and the temporary `suffix`.
     pub(crate) fn name(loc: &LogLocation, base: Offset, ext: &str, suffix: &str) -> PathBuf {
         loc.dir.join(format!("{}{suffix}", file_name(base, ext)))
     }
 
-    /// The suffixes of the files there are, the log last.
+    /// Returns the extensions of the output files, with the `.log` file last.
     pub(crate) fn files(&self) -> impl Iterator<Item = &'static str> + use<> {
         let txn_index = self.txn_index.is_some().then_some(ext::TXN_INDEX);
         [ext::INDEX, ext::TIME_INDEX].into_iter().chain(txn_index).chain([ext::LOG])
     }
 
-    /// Bytes of the log file.
+    /// Returns the size of the `.log` file in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.log.len()
     }
 
-    /// Bytes of the transaction index.
+    /// Returns the size of the transaction index in bytes.
     pub(crate) fn txn_len(&self) -> u32 {
         self.txn_index.as_ref().map_or(0, |part| u32::try_from(part.len()).unwrap_or(u32::MAX))
     }
 
-    /// Adds a batch; the indexes get the entries they would have got if it had been appended.
+    /// Appends a batch, and indexes it by the same rules as a normal append.
     pub(crate) fn push(&mut self, entry: &Entry, bytes: &[u8]) -> Result<(), StorageError> {
         let position = self.log.len();
         if position + bytes.len() as u64 > i32::MAX as u64 {
@@ -136,39 +137,39 @@ impl Output {
             self.largest =
                 Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });
         }
-        // The time index needs one more entry at the end.
-        let room =
+        // Reserve one time index slot for the final entry that `finish` adds.
+        let has_capacity =
             (self.index.len() + 8).max(self.time_index.len() + 24) <= u64::from(self.index_bytes);
-        if self.since_index > self.interval && position > 0 && room {
+        if self.since_index > self.interval && position > 0 && has_capacity {
             let position = u32::try_from(position).unwrap_or(u32::MAX);
             let indexed = OffsetEntry { offset: entry.last_offset, position };
-            indexed.encode(self.base, &mut self.index.gathered);
+            indexed.encode(self.base, &mut self.index.buffered);
             self.index_time();
             self.since_index = 0;
         }
         let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         self.since_index = self.since_index.saturating_add(len);
-        self.log.gathered.extend_from_slice(bytes);
-        self.log.flush_beyond(GATHER)?;
-        self.index.flush_beyond(GATHER)?;
-        self.time_index.flush_beyond(GATHER)
+        self.log.buffered.extend_from_slice(bytes);
+        self.log.flush_beyond(BUFFER_BYTES)?;
+        self.index.flush_beyond(BUFFER_BYTES)?;
+        self.time_index.flush_beyond(BUFFER_BYTES)
     }
 
     /// Adds an entry to the transaction index.
     pub(crate) fn push_aborted(&mut self, txn: &AbortedTxn) -> Result<(), StorageError> {
         if self.txn_index.is_none() {
             let path = Self::name(&self.loc, self.base, ext::TXN_INDEX, CLEANED);
-            self.txn_index = Some(Part::create(path, &self.loc)?);
+            self.txn_index = Some(OutputFile::create(path, &self.loc)?);
         }
         if let Some(part) = &mut self.txn_index {
-            part.gathered.extend_from_slice(&txn.encode());
-            part.flush_beyond(GATHER)?;
+            part.buffered.extend_from_slice(&txn.encode());
+            part.flush_beyond(BUFFER_BYTES)?;
         }
         Ok(())
     }
 
-    /// Makes the contents durable, so that the files may replace others. Their names are made durable
-    /// when they have the suffix `.swap`.
+    /// Writes and syncs the output files, so that they can replace the source segments. The
+    /// directory is synced later, after the rename to `.swap`.
     pub(crate) fn finish(&mut self) -> Result<(), StorageError> {
         self.index_time();
         let parts = [&mut self.log, &mut self.index, &mut self.time_index];
@@ -178,7 +179,7 @@ impl Output {
         Ok(())
     }
 
-    /// Removes the files. What cannot be removed goes at the next start.
+    /// Deletes the output files. Errors are ignored, because the next startup deletes leftovers.
     pub(crate) fn remove(&self) {
         for ext in self.files() {
             let _ = self.loc.remove(&Self::name(&self.loc, self.base, ext, CLEANED));
@@ -187,7 +188,7 @@ impl Output {
 
     fn index_time(&mut self) {
         if let Some(largest) = self.largest.filter(|largest| largest.timestamp > self.indexed) {
-            largest.encode(self.base, &mut self.time_index.gathered);
+            largest.encode(self.base, &mut self.time_index.buffered);
             self.indexed = largest.timestamp;
         }
     }

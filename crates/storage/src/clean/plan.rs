@@ -1,4 +1,5 @@
-//! What of a log may be compacted, and whether it is worth it.
+//! Computes the cleanable range and dirty ratio of a log, like Kafka's
+//! `LogCleanerManager.cleanableOffsets` and `LogToClean`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,21 +10,21 @@ use super::work::{CleanWork, Settings, Snapshot, Source};
 use crate::error::StorageError;
 use crate::log::Log;
 
-/// The settings of compaction that the log itself does not have.
+/// The compaction settings that are not part of [`LogConfig`](crate::LogConfig).
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct CleanRules {
-    /// `min.cleanable.dirty.ratio`: a log is left alone while less of it is dirty.
+    /// `min.cleanable.dirty.ratio`: a log is compacted once its dirty ratio exceeds this.
     pub min_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`: younger records stay.
+    /// `min.compaction.lag.ms`: records younger than this are not compacted.
     pub min_lag_ms: i64,
     /// `max.compaction.lag.ms`: a log with older dirty records is cleaned whatever the ratio.
     pub max_lag_ms: i64,
-    /// `delete.retention.ms`: how long tombstones and needless markers stay after their first
-    /// cleaning.
+    /// `delete.retention.ms`: how long tombstones and obsolete markers are retained after their
+    /// first compaction.
     pub delete_retention_ms: i64,
-    /// `log.cleaner.dedupe.buffer.size`: bytes of the map of keys.
+    /// `log.cleaner.dedupe.buffer.size`: the maximum size of the offset map in bytes.
     pub buffer_bytes: u64,
-    /// `log.cleaner.io.buffer.load.factor`: how full the map may be.
+    /// `log.cleaner.io.buffer.load.factor`: the maximum load factor of the offset map.
     pub load_factor: f64,
 }
 
@@ -43,30 +44,31 @@ impl Default for CleanRules {
 /// How far a log is compacted (`cleaner-offset-checkpoint`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanProgress {
-    /// Below it no key is there twice.
+    /// The first offset that is not compacted yet. Keys are unique below it.
     pub first_dirty: Offset,
-    /// Truncations of the log until then.
+    /// The log's truncation count when the compaction started. A later truncation invalidates
+    /// `first_dirty`.
     pub(super) truncations: u32,
 }
 
 impl CleanProgress {
-    /// As a checkpoint told it, for a log that was opened just now.
+    /// Restores the progress of a freshly opened log from `cleaner-offset-checkpoint`.
     #[must_use]
     pub const fn from_checkpoint(first_dirty: Offset) -> Self {
         Self { first_dirty, truncations: 0 }
     }
 }
 
-/// A log that is to be compacted.
+/// The dirty range of a log that can be compacted.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Cleanable {
-    /// Where the dirty part begins.
+    /// The first offset of the dirty range.
     pub first_dirty: Offset,
-    /// Where it ends: the base offset of a segment.
+    /// The first uncleanable offset, which is always a segment's base offset.
     pub upper_bound: Offset,
-    /// Bytes of the dirty part over all bytes below its end.
+    /// The size of the dirty range divided by the size of the log below `upper_bound`.
     pub dirty_ratio: f64,
-    /// Records wait for longer than `max.compaction.lag.ms`.
+    /// Whether a dirty record is older than `max.compaction.lag.ms`.
     pub overdue: bool,
 }
 
@@ -77,7 +79,7 @@ pub struct Cleanable {
 pub struct CleanBacklog {
     /// The dirty range.
     pub range: Cleanable,
-    /// The size of that range.
+    /// The size of the dirty range in bytes.
     pub dirty_bytes: u64,
     /// The time by which the oldest dirty segment exceeds `max.compaction.lag.ms`.
     pub delay_ms: i64,
@@ -86,12 +88,12 @@ pub struct CleanBacklog {
 }
 
 impl Log {
-    /// Whether the log is to be compacted now. Only sealed segments count, and of them only those
-    /// wholly below the last stable offset, the recovery point, and the first record that is younger
-    /// than `min.compaction.lag.ms`.
+    /// Returns the dirty range if the log is due for compaction. The range has only sealed segments
+    /// that lie entirely below the last stable offset, the recovery point, and the first record
+    /// younger than `min.compaction.lag.ms`.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn cleanable(
         &self,
         rules: &CleanRules,
@@ -123,7 +125,7 @@ impl Log {
             .last_stable_offset(high_watermark)
             .min(self.flushed_offset())
             .min(self.active_segment_base())
-            .min(self.first_young(rules, first_dirty, now)?);
+            .min(self.first_within_min_lag(rules, first_dirty, now)?);
         let end = self.segment_at(bound);
         let start = self.segment_at(first_dirty);
         let Some(upper_bound) = self.segments.get(end).map(|segment| segment.base) else {
@@ -145,18 +147,19 @@ impl Log {
         Ok(Some(CleanBacklog { range, dirty_bytes, delay_ms, is_due }))
     }
 
-    /// Takes the snapshot from which the log is compacted. A swap that nobody went on with is ended
-    /// first: a start takes `.swap` files beside `.cleaned` ones for incomplete.
+    /// Starts a compaction pass by capturing the segments and producer state that it needs. First
+    /// finishes any interrupted swap, because recovery discards `.swap` files that it finds beside
+    /// `.cleaned` files.
     ///
     /// # Errors
-    /// What the disk says.
+    /// An I/O error.
     pub fn start_cleaning(
         &mut self,
         rules: &CleanRules,
         cleanable: &Cleanable,
         now: Now,
     ) -> Result<CleanWork, StorageError> {
-        self.settle_names()?;
+        self.finish_renames()?;
         let upper = cleanable.upper_bound;
         let end = self.segments.partition_point(|segment| segment.base < upper);
         let mut sources = Vec::with_capacity(end);
@@ -211,8 +214,9 @@ impl Log {
         valid.map_or(self.log_start, |progress| progress.first_dirty.max(self.log_start))
     }
 
-    /// Where the records begin that `min.compaction.lag.ms` protects.
-    fn first_young(
+    /// Returns the base offset of the first dirty segment with a record younger than
+    /// `min.compaction.lag.ms`, or the log end offset if there is none.
+    fn first_within_min_lag(
         &self,
         rules: &CleanRules,
         first_dirty: Offset,
@@ -222,7 +226,9 @@ impl Log {
             return Ok(self.next_offset);
         }
         for segment in self.segments.iter().skip(self.segment_at(first_dirty)) {
-            if segment.newest(&self.loc)?.0 > now.wall.0.saturating_sub(rules.min_lag_ms) {
+            if segment.retention_timestamp(&self.loc)?.0
+                > now.wall.0.saturating_sub(rules.min_lag_ms)
+            {
                 return Ok(segment.base);
             }
         }

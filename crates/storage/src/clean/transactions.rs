@@ -1,5 +1,5 @@
-//! Which batches belong to aborted transactions, and which markers still have any batch, while a
-//! log is walked from its start.
+//! Tracks transactions while compaction scans a log, to identify aborted batches and obsolete
+//! markers, like Kafka's `CleanedTransactionMetadata`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,45 +10,46 @@ use crate::marker::marker_of;
 use crate::producers::TxnEnd;
 use crate::txn_index::AbortedTxn;
 
-/// Transactions along a walk. Everything walked over lies below the last stable offset, so every
-/// transaction in it has ended.
+/// The transaction state at the current position of a scan. The scan stays below the last stable
+/// offset, so the outcome of every transaction is known.
 #[derive(Default)]
 pub(crate) struct Transactions {
-    /// By first offset; those that began are taken out.
-    coming: VecDeque<AbortedTxn>,
-    /// Began, and their marker was not met; whether a batch of theirs was.
+    /// The aborted transactions that the scan has not reached yet, sorted by first offset.
+    upcoming: VecDeque<AbortedTxn>,
+    /// The aborted transactions that span the scan position, each with whether the scan has seen
+    /// one of its batches.
     aborted: BTreeMap<ProducerId, (AbortedTxn, bool)>,
-    /// A batch of a committed transaction was met, and its marker was not.
+    /// The producers with a committed batch whose marker the scan has not reached yet.
     committed: BTreeSet<ProducerId>,
 }
 
-/// What [`Transactions::on_control`] says about a control batch.
+/// Whether compaction must retain a control batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Control {
-    /// It has a meaning still. An abort marker with batches keeps its entry in the index.
+    /// The batch must be retained. An abort marker also keeps this transaction index entry.
     Needed(Option<AbortedTxn>),
-    /// Nothing of its transaction is left, or it has no record any more.
-    Needless,
+    /// No batch of the marker's transaction remains, or the control batch is empty.
+    Obsolete,
 }
 
 impl Transactions {
-    /// For a walk that begins at `from`.
+    /// Creates the state for a scan that starts at offset `from`.
     pub(crate) fn new(aborted: &[AbortedTxn], from: Offset) -> Self {
-        let mut coming: Vec<AbortedTxn> =
+        let mut upcoming: Vec<AbortedTxn> =
             aborted.iter().filter(|txn| txn.last_offset >= from).copied().collect();
-        coming.sort_by_key(|txn| (txn.first_offset, txn.last_offset));
-        Self { coming: coming.into(), ..Self::default() }
+        upcoming.sort_by_key(|txn| (txn.first_offset, txn.last_offset));
+        Self { upcoming: upcoming.into(), ..Self::default() }
     }
 
-    /// Takes in a data batch. Returns whether its transaction was aborted.
+    /// Observes a data batch, and returns whether its transaction was aborted.
     pub(crate) fn on_data(&mut self, header: &BatchHeader) -> bool {
         self.begin_up_to(header.last_offset());
         if !header.is_transactional() {
             return false;
         }
         match self.aborted.get_mut(&header.producer_id) {
-            Some((txn, met)) if txn.last_offset > header.last_offset() => {
-                *met = true;
+            Some((txn, has_batch)) if txn.last_offset > header.last_offset() => {
+                *has_batch = true;
                 true
             }
             _ => {
@@ -58,29 +59,30 @@ impl Transactions {
         }
     }
 
-    /// Takes in a control batch.
+    /// Observes a control batch, and returns whether it must be retained.
     pub(crate) fn on_control(&mut self, batch: &BatchView<'_>) -> Control {
         let header = batch.header();
         self.begin_up_to(header.last_offset());
         if header.records_count == 0 {
-            return Control::Needless;
+            return Control::Obsolete;
         }
         match marker_of(batch).map(|marker| marker.end) {
             None => Control::Needed(None),
             Some(TxnEnd::Abort) => match self.aborted.remove(&header.producer_id) {
                 Some((txn, true)) => Control::Needed(Some(txn)),
-                _ => Control::Needless,
+                _ => Control::Obsolete,
             },
             Some(TxnEnd::Commit) if self.committed.remove(&header.producer_id) => {
                 Control::Needed(None)
             }
-            Some(TxnEnd::Commit) => Control::Needless,
+            Some(TxnEnd::Commit) => Control::Obsolete,
         }
     }
 
     fn begin_up_to(&mut self, offset: Offset) {
-        while let Some(txn) = self.coming.pop_front_if(|txn| txn.first_offset <= offset) {
-            // One whose marker was passed unseen is over.
+        while let Some(txn) = self.upcoming.pop_front_if(|txn| txn.first_offset <= offset) {
+            // Replace the producer's previous aborted transaction if it has ended, even if the scan
+            // did not see its marker.
             match self.aborted.get(&txn.producer_id) {
                 Some((open, _)) if open.last_offset >= txn.first_offset => {}
                 _ => drop(self.aborted.insert(txn.producer_id, (txn, false))),

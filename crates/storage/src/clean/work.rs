@@ -1,4 +1,5 @@
-//! The part of a cleaning that needs no lock: reading the dirty part, writing new segments.
+//! The part of compaction that runs without the partition lock: builds the offset map and writes
+//! the new segments, like Kafka's `Cleaner.doClean`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -19,26 +20,28 @@ use super::transactions::Transactions;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
-use crate::scan::{Entry, Scanner, Step, WALK_CHUNK};
+use crate::scan::{Entry, SCAN_CHUNK, Scanner, Step};
 use crate::txn_index::AbortedTxn;
 
-/// Why a cleaning stopped. The log is what it was before, or cleaned up to some segment.
+/// The reason why a compaction pass failed. The log stays valid, and keeps the segments that were
+/// already swapped in.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
-    /// A file is gone: the log was truncated or deleted meanwhile. Nothing is wrong.
+    /// A segment file disappeared because the log was truncated or deleted during the pass. This is
+    /// harmless.
     #[error("the log changed during compaction")]
     Changed,
-    /// A batch cannot be read. The log is served as it is, but not compacted.
+    /// A batch is unreadable. The log stays online, but cannot be compacted.
     #[error("failed to compact {path} at position {position}: {what}")]
     Unreadable {
         /// The log file.
         path: PathBuf,
-        /// Where the batch starts.
+        /// The file position of the batch.
         position: u32,
-        /// What is wrong with it.
+        /// The reason why the batch is unreadable.
         what: String,
     },
-    /// The disk.
+    /// An I/O error.
     #[error(transparent)]
     Storage(StorageError),
 }
@@ -57,18 +60,18 @@ impl From<StorageError> for CleanError {
     }
 }
 
-/// Where a cleaning stands.
+/// The state of a compaction pass after [`CleanWork::step`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cleaning {
-    /// Call [`CleanWork::step`] again.
+    /// More work remains: call [`CleanWork::step`] again.
     Working,
     /// A new segment is complete: call [`crate::Log::install_cleaned`] under the lock.
     Ready,
-    /// Everything is done: note [`CleanWork::progress`].
+    /// The pass is complete: checkpoint [`CleanWork::progress`].
     Finished,
 }
 
-/// A segment as it was when the cleaning began.
+/// A source segment, as captured at the start of the compaction pass.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Source {
     pub(super) base: Offset,
@@ -112,7 +115,7 @@ pub(super) struct Snapshot {
     pub(super) truncations_seen: u32,
 }
 
-/// Where the next batch is read.
+/// The source segment and file position of the next batch to read.
 #[derive(Debug, Clone, Copy)]
 struct Cursor {
     source: usize,
@@ -120,23 +123,23 @@ struct Cursor {
 }
 
 enum Phase {
-    /// The dirty part is read into the map.
+    /// Building the offset map from the dirty range.
     Map(Cursor),
-    /// The sources of a group are copied.
+    /// Copying the retained records of a segment group to the output segment.
     Copy { group: Range<usize>, at: Cursor, output: Output },
-    /// The output of a group is complete.
+    /// The group's output segment is complete and waits to be swapped in.
     Ready { group: Range<usize>, output: Output },
-    /// The next group is to be begun, if there is one.
+    /// Between segment groups: the next step starts a group or finishes the pass.
     Next,
 }
 
-/// One cleaning of one log.
+/// One compaction pass over a log.
 pub struct CleanWork {
     loc: LogLocation,
     settings: Settings,
     pub(super) snapshot: Snapshot,
     map: OffsetMap,
-    /// Newest offset that the map covers.
+    /// The highest offset that the offset map covers.
     latest: Offset,
     transactions: Transactions,
     phase: Phase,
@@ -167,17 +170,17 @@ impl CleanWork {
         }
     }
 
-    /// Goes on until about `budget` bytes were read, or a segment is complete. Blocks on the disk;
-    /// without the partition's lock.
+    /// Continues the pass until about `budget` bytes are read and written, or an output segment is
+    /// complete. Blocks on the disk, so call it without the partition lock.
     ///
     /// # Errors
-    /// See [`CleanError`]; call [`Self::abandon`] then.
+    /// See [`CleanError`]. The caller must then call [`Self::abandon`].
     pub fn step(&mut self, budget: u64) -> Result<Cleaning, CleanError> {
         let until = self.moved_bytes.saturating_add(budget.max(1));
         while self.moved_bytes < until {
             match std::mem::replace(&mut self.phase, Phase::Next) {
-                Phase::Map(at) => self.map_some(at, until)?,
-                Phase::Copy { group, at, output } => self.copy_some(group, at, output, until)?,
+                Phase::Map(at) => self.map_step(at, until)?,
+                Phase::Copy { group, at, output } => self.copy_step(group, at, output, until)?,
                 Phase::Ready { group, output } => {
                     self.phase = Phase::Ready { group, output };
                     return Ok(Cleaning::Ready);
@@ -194,7 +197,7 @@ impl CleanWork {
         })
     }
 
-    /// Bytes read and written since the last call, for the limit on I/O.
+    /// Returns the bytes read and written since the last call, for the cleaner's I/O throttle.
     pub fn take_moved_bytes(&mut self) -> u64 {
         std::mem::take(&mut self.moved_bytes)
     }
@@ -207,7 +210,7 @@ impl CleanWork {
         CleanStats { buffer_utilization: used.min(1.0), ..self.stats }
     }
 
-    /// How far the log is compacted once the cleaning has finished.
+    /// Returns the first dirty offset to checkpoint once the pass has finished.
     #[must_use]
     pub fn progress(&self) -> CleanProgress {
         CleanProgress {
@@ -216,14 +219,14 @@ impl CleanWork {
         }
     }
 
-    /// Removes what was not installed.
+    /// Aborts the pass, and deletes the output segment that is not installed yet.
     pub fn abandon(self) {
         if let Phase::Copy { output, .. } | Phase::Ready { output, .. } = &self.phase {
             output.remove();
         }
     }
 
-    /// Whether the log was truncated since the cleaning began.
+    /// Whether the log was truncated since the pass started.
     #[must_use]
     pub fn is_stale(&self) -> bool {
         self.snapshot.truncations.load(Ordering::Acquire) != self.snapshot.truncations_seen
@@ -247,13 +250,13 @@ impl CleanWork {
         }
     }
 
-    fn map_some(&mut self, mut at: Cursor, until: u64) -> Result<(), CleanError> {
+    fn map_step(&mut self, mut at: Cursor, until: u64) -> Result<(), CleanError> {
         let Some(source) = self.snapshot.sources.get(at.source).copied() else {
             self.plan_groups();
             return Ok(());
         };
         let file = self.open(at.source)?;
-        let mut scanner = Scanner::new(file.as_ref(), at.position, source.size, WALK_CHUNK);
+        let mut scanner = Scanner::new(file.as_ref(), at.position, source.size, SCAN_CHUNK);
         while self.moved_bytes < until {
             let Some((position, entry)) = self.next_entry(&mut scanner, &source)? else {
                 self.latest = self.latest.max(source.next_base.plus(-1));
@@ -265,7 +268,7 @@ impl CleanWork {
             if entry.last_offset < self.snapshot.first_dirty {
                 continue;
             }
-            let bytes = scanner.whole(position, &entry).at("read", || self.path(&source))?;
+            let bytes = scanner.read_entry(position, &entry).at("read", || self.path(&source))?;
             let full = self
                 .map_batch(bytes, &source)
                 .map_err(|what| self.unreadable(&source, position, what))?;
@@ -279,17 +282,18 @@ impl CleanWork {
         Ok(())
     }
 
-    /// Puts the keys of a batch into the map. Returns whether there is no room for them.
+    /// Adds the keys of a batch to the offset map. Returns true, without adding any, if the map is
+    /// too full for the batch.
     fn map_batch(&mut self, bytes: &[u8], source: &Source) -> Result<bool, String> {
         let bytes = as_batch(bytes, source)?;
-        let batch = checked(&bytes)?;
+        let batch = parse_verified(&bytes)?;
         let header = batch.header();
         if header.is_control() {
             self.transactions.on_control(&batch);
             return Ok(false);
         }
         let count = usize::try_from(header.records_count).unwrap_or(0);
-        if count > self.map.room() && !self.map.is_empty() {
+        if count > self.map.remaining_capacity() && !self.map.is_empty() {
             return Ok(true);
         }
         if self.transactions.on_data(header) {
@@ -304,7 +308,8 @@ impl CleanWork {
         Ok(false)
     }
 
-    /// Groups the segments that the map covers, as many into one as fit.
+    /// Splits the segments up to the end of the offset map into groups, each of which fits into one
+    /// output segment.
     fn plan_groups(&mut self) {
         let sources = &self.snapshot.sources;
         let end = sources.partition_point(|source| source.base <= self.latest);
@@ -347,7 +352,7 @@ impl CleanWork {
         Ok(())
     }
 
-    fn copy_some(
+    fn copy_step(
         &mut self,
         group: Range<usize>,
         mut at: Cursor,
@@ -359,7 +364,7 @@ impl CleanWork {
         } else {
             self.end_group(&group, &mut output)
         };
-        // The output stays with the work in any case: whoever abandons it removes the files.
+        // Keep the output after an error too, so that `abandon` can delete its files.
         match copied {
             Ok(Copied::Same) => output.remove(),
             Ok(Copied::Changed) => self.phase = Phase::Ready { group, output },
@@ -381,7 +386,7 @@ impl CleanWork {
         let rest = self.snapshot.sources.get(at.source + 1..group.end).unwrap_or_default();
         let last = rest.iter().all(|later| later.size == 0);
         let file = self.open(at.source)?;
-        let mut scanner = Scanner::new(file.as_ref(), at.position, source.size, WALK_CHUNK);
+        let mut scanner = Scanner::new(file.as_ref(), at.position, source.size, SCAN_CHUNK);
         while self.moved_bytes < until {
             let Some((position, entry)) = self.next_entry(&mut scanner, &source)? else {
                 *at = Cursor { source: at.source + 1, position: 0 };
@@ -391,11 +396,11 @@ impl CleanWork {
             at.position = position + entry.size;
             self.stats.read_bytes += u64::from(entry.size);
             let ends_segment = last && at.position == source.size;
-            let bytes = scanner.whole(position, &entry).at("read", || self.path(&source))?;
-            let Filtered { left, aborted } = self
+            let bytes = scanner.read_entry(position, &entry).at("read", || self.path(&source))?;
+            let Filtered { retained, aborted } = self
                 .filter_batch(bytes, &source, ends_segment)
                 .map_err(|what| self.unreadable(&source, position, what))?;
-            match left {
+            match retained {
                 Retained::Nothing => output.changed = true,
                 Retained::Same => self.write(output, &entry, bytes)?,
                 Retained::Changed(bytes) => {
@@ -423,7 +428,8 @@ impl CleanWork {
         Ok(output.push(entry, bytes)?)
     }
 
-    /// Every source is copied: what equals its only source need not replace it.
+    /// Finishes the output of a group. No swap is needed if the output is identical to the group's
+    /// only source segment.
     fn end_group(&self, group: &Range<usize>, output: &mut Output) -> Result<Copied, CleanError> {
         let sources = self.snapshot.sources.get(group.clone()).unwrap_or_default();
         if let [only] = sources
@@ -443,7 +449,7 @@ impl CleanWork {
         ends_segment: bool,
     ) -> Result<Filtered, String> {
         let bytes = as_batch(bytes, source)?;
-        let batch = checked(&bytes)?;
+        let batch = parse_verified(&bytes)?;
         let producer_end = self.snapshot.producer_ends.get(&batch.header().producer_id).copied();
         let filter = Filter {
             map: &self.map,
@@ -453,8 +459,8 @@ impl CleanWork {
         };
         let filtered = filter.batch(&batch, &mut self.transactions, producer_end, ends_segment);
         let mut filtered = filtered.map_err(|error| error.to_string())?;
-        if let (Retained::Same, Cow::Owned(converted)) = (&filtered.left, bytes) {
-            filtered.left = Retained::Changed(converted);
+        if let (Retained::Same, Cow::Owned(converted)) = (&filtered.retained, bytes) {
+            filtered.retained = Retained::Changed(converted);
         }
         Ok(filtered)
     }
@@ -467,7 +473,7 @@ impl CleanWork {
         match scanner.step().at("read", || self.path(source))? {
             Step::Entry { position, entry } => Ok(Some((position, entry))),
             Step::End => Ok(None),
-            Step::Bad(what) => Err(self.unreadable(source, 0, what)),
+            Step::Invalid(what) => Err(self.unreadable(source, 0, what)),
         }
     }
 
@@ -492,13 +498,13 @@ impl CleanWork {
     }
 }
 
-/// What became of a group.
+/// The outcome of one copy step for a segment group.
 enum Copied {
-    /// There is more to copy.
+    /// The group has more batches to copy.
     More,
     /// The new segment is complete.
     Changed,
-    /// It is what its only source is.
+    /// The output is identical to the group's only source segment.
     Same,
 }
 
@@ -508,7 +514,7 @@ fn as_batch<'a>(bytes: &'a [u8], source: &Source) -> Result<Cow<'a, [u8]>, Strin
 }
 
 /// Parses a batch and verifies its checksum.
-fn checked(bytes: &[u8]) -> Result<BatchView<'_>, String> {
+fn parse_verified(bytes: &[u8]) -> Result<BatchView<'_>, String> {
     let batch = BatchView::parse(bytes).map_err(|error| error.to_string())?;
     batch.verify_crc().map_err(|error| error.to_string())?;
     Ok(batch)

@@ -1,4 +1,4 @@
-//! Small files that are read and replaced as a whole.
+//! Reads and atomically replaces small files, such as checkpoints and `meta.properties`.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice};
@@ -7,20 +7,18 @@ use std::path::{Path, PathBuf};
 use super::{At, DirsError};
 use crate::disk::{Disk, OpenMode};
 
-/// No small file of a data directory is larger: a checkpoint of a million partitions fits.
+/// The largest file that [`read`] accepts. A checkpoint of a million partitions fits.
 const BYTES_MAX: u64 = 512 << 20;
 
-/// Puts `bytes` in place of the file at `path`: after a crash it is the old or the new file as a
-/// whole, and after success the new one. Writes `<path>.tmp`, syncs it, renames it, and syncs the
-/// directory.
+/// Atomically and durably replaces the file at `path` with `bytes`: writes `<path>.tmp`, syncs it,
+/// renames it, and syncs the directory.
 ///
 /// # Errors
-/// The first of these steps that failed; the old file is then still in place, or the new one without
-/// being durable.
+/// An I/O error. The file then has its old content, or new content that may not be durable.
 pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), DirsError> {
     let temporary = temporary(path);
     let file = disk.open(&temporary, OpenMode::Create).at("create", &temporary)?;
-    file.set_len(0).at("truncate", &temporary)?; // What a crash left.
+    file.set_len(0).at("truncate", &temporary)?; // A crash may have left this file.
     file.write_at(&[IoSlice::new(bytes)], 0).at("write", &temporary)?;
     file.sync().at("sync", &temporary)?;
     drop(file);
@@ -38,10 +36,10 @@ pub fn write_unsynced(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), 
     file.write_at(&[IoSlice::new(bytes)], 0).at("write", path)
 }
 
-/// The bytes of a small file; `None` when there is no such file.
+/// Reads a whole file. Returns `None` if it does not exist.
 ///
 /// # Errors
-/// It cannot be read, or is larger than any file of this kind.
+/// An I/O error, or the file exceeds the size limit.
 pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, DirsError> {
     let file = match disk.open(path, OpenMode::Read) {
         Ok(file) => file,
@@ -71,10 +69,10 @@ pub fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, DirsErr
     })
 }
 
-/// Removes a file durably. Returns whether it was there.
+/// Deletes a file durably, and returns whether it existed.
 ///
 /// # Errors
-/// The removal or the sync of the directory failed.
+/// The deletion or the directory sync failed.
 pub fn remove(disk: &dyn Disk, path: &Path) -> Result<bool, DirsError> {
     match disk.remove_file(path) {
         Ok(()) => sync_parent(disk, path).map(|()| true),
@@ -83,12 +81,12 @@ pub fn remove(disk: &dyn Disk, path: &Path) -> Result<bool, DirsError> {
     }
 }
 
-/// Creates a directory and its parents durably; fine if it exists.
+/// Durably creates a directory and its parents. Succeeds if the directory exists.
 ///
 /// # Errors
-/// The creation failed, or the sync of a directory that holds a new one.
+/// Creating a directory or syncing its parent failed.
 pub fn create_dir(disk: &dyn Disk, path: &Path) -> Result<(), DirsError> {
-    let mut new = vec![path]; // Synced even if it exists: a killed process may not have done it.
+    let mut new = vec![path]; // An existing directory may be unsynced after a crash.
     for ancestor in path.ancestors().filter(|ancestor| !ancestor.as_os_str().is_empty()) {
         if disk.exists(ancestor).at("look for", ancestor)? {
             break;

@@ -1,4 +1,5 @@
-//! Formatting: giving directories their identity, once.
+//! Formats log directories by writing `meta.properties` and the bootstrap snapshot, like Kafka's
+//! `Formatter`.
 
 use std::path::{Path, PathBuf};
 
@@ -12,45 +13,46 @@ use crate::disk::Disk;
 /// The snapshot in the metadata log's directory that holds the cluster's first records.
 pub const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
 
-/// What to format.
+/// The arguments of [`format_dirs`].
 #[derive(Debug, Clone, Copy)]
 pub struct FormatParams<'a> {
     /// The cluster's id: a [`Uuid`] in its text form.
     pub cluster_id: &'a str,
-    /// The node.
+    /// The `node.id` to write to `meta.properties`.
     pub node_id: BrokerId,
-    /// `log.dirs` and `metadata.log.dir`, each once, with the id it gets if it is not formatted.
+    /// The distinct paths of `log.dirs` and `metadata.log.dir`, each with the directory id to
+    /// assign if it is unformatted.
     pub dirs: &'a [(PathBuf, Uuid)],
-    /// On a controller, or for a voter-less broker `None`.
+    /// The metadata directory to bootstrap; `None` on a node that is only a broker.
     pub metadata: Option<MetadataDir<'a>>,
-    /// Leave formatted directories as they are, instead of refusing.
+    /// Whether to skip formatted directories instead of failing.
     pub ignore_formatted: bool,
 }
 
-/// Where the metadata log will be, and what it begins with.
+/// The location and initial snapshot of the metadata log.
 #[derive(Debug, Clone, Copy)]
 pub struct MetadataDir<'a> {
-    /// `metadata.log.dir`, one of the directories.
+    /// `metadata.log.dir`, which must be one of [`FormatParams::dirs`].
     pub path: &'a Path,
     /// The bytes of [`BOOTSTRAP_SNAPSHOT`].
     pub snapshot: &'a [u8],
 }
 
-/// What was done.
+/// The result of [`format_dirs`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Formatted {
-    /// Directories that are formatted now, sorted.
+    /// The directories that this call formatted, sorted.
     pub new: Vec<PathBuf>,
     /// Directories that were formatted before and were left as they are, sorted.
     pub old: Vec<PathBuf>,
 }
 
-/// Formats the directories that are not formatted, with the refusals of `kafka-storage format`. A
-/// directory counts as formatted once `meta.properties` is there; it is written last.
+/// Formats the unformatted directories, with the same checks as `kafka-storage format`.
+/// `meta.properties` is written last, because its presence marks a directory as formatted.
 ///
 /// # Errors
-/// A formatted directory without `ignore_formatted`, one of another cluster or node, an id that may
-/// not be used, or a failed disk operation. Nothing was written if an identity is refused.
+/// A directory is already formatted (without `ignore_formatted`) or belongs to another cluster or
+/// node, an id is invalid, or I/O failed. All checks precede the first write.
 pub fn format_dirs(disk: &dyn Disk, params: &FormatParams<'_>) -> Result<Formatted, DirsError> {
     let FormatParams { cluster_id, node_id, metadata, .. } = *params;
     if cluster_id.parse::<Uuid>().is_err() {
@@ -108,7 +110,7 @@ fn check_formatted(
     Ok(())
 }
 
-/// Notes a directory's id; two must not share one.
+/// Adds a directory's id to `seen`, and rejects a reserved or duplicate id.
 pub(super) fn check_id(
     seen: &mut Vec<(PathBuf, Uuid)>,
     path: &Path,

@@ -1,4 +1,5 @@
-//! The data directories of a running node: identity, lock, and whether each is usable.
+//! Validates and locks a node's log directories, like Kafka's `MetaPropertiesEnsemble` and
+//! `LogManager.lockLogDirs`, and tracks which are offline.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,16 +12,16 @@ use super::format::check_id;
 use super::{At, CleanShutdown, DirsError, LOCK, Listing, METADATA_LOG, MetaProperties, list_logs};
 use crate::disk::Disk;
 
-/// Whether a data directory is used.
+/// Whether a log directory is online.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DirState {
-    /// It is.
+    /// The directory is usable.
     Online,
-    /// It is not until the next start, for this reason.
+    /// The directory failed for the given reason, and stays offline until a restart.
     Offline(String),
 }
 
-/// One data directory.
+/// One log directory, with its id, state and lock.
 pub struct LogDir {
     path: PathBuf,
     directory_id: Option<Uuid>,
@@ -31,7 +32,7 @@ pub struct LogDir {
 /// A directory with its `meta.properties`; `None` if the directory is offline.
 type Identified = (LogDir, Option<MetaProperties>);
 
-/// All data directories of a node.
+/// All log directories of a node.
 pub struct LogDirs {
     disk: Arc<dyn Disk>,
     dirs: Vec<LogDir>,
@@ -39,27 +40,27 @@ pub struct LogDirs {
     node_id: BrokerId,
 }
 
-/// How the directories are opened.
+/// The arguments of [`LogDirs::open`].
 #[derive(Debug, Clone, Copy)]
 pub struct OpenDirs<'a> {
-    /// `log.dirs`, and `metadata.log.dir` if it is not among them; each once.
+    /// The distinct paths of `log.dirs` and `metadata.log.dir`.
     pub paths: &'a [PathBuf],
     /// `metadata.log.dir`, by default the first of `log.dirs`.
     pub metadata_dir: &'a Path,
-    /// `node.id`.
+    /// The configured `node.id`.
     pub node_id: BrokerId,
-    /// The cluster's id where it is known; otherwise the directories only have to agree.
+    /// The expected cluster id. If `None`, the directories only have to agree with each other.
     pub cluster_id: Option<&'a str>,
 }
 
 impl LogDirs {
-    /// Checks the identity of all directories and locks them. A directory that cannot be read is
-    /// offline, as in Kafka, unless it is the metadata log's or the last. A directory without id
-    /// (older than KIP-858) gets one from `fresh_id`.
+    /// Validates each directory's `meta.properties` and locks the directory. As in Kafka, an
+    /// unreadable directory goes offline, unless it holds the metadata log or is the last one. A
+    /// directory without an id (from before KIP-858) gets one from `fresh_id`.
     ///
     /// # Errors
-    /// A directory that is not formatted, is of another cluster or node, is a copy of another one,
-    /// is in use, or holds a metadata log it must not hold; or no usable directory.
+    /// A directory is unformatted, belongs to another cluster or node, duplicates a directory id,
+    /// is locked, or holds an unexpected metadata log; or no directory is usable.
     pub fn open(
         disk: Arc<dyn Disk>,
         plan: &OpenDirs<'_>,
@@ -127,7 +128,7 @@ impl LogDirs {
         &self.cluster_id
     }
 
-    /// This node.
+    /// Returns the id of this node.
     #[must_use]
     pub const fn node_id(&self) -> BrokerId {
         self.node_id
@@ -139,7 +140,7 @@ impl LogDirs {
         &self.dirs
     }
 
-    /// The directories in use.
+    /// Returns the online directories.
     pub fn online(&self) -> impl Iterator<Item = &LogDir> {
         self.dirs.iter().filter(|dir| dir.is_online())
     }
@@ -150,21 +151,22 @@ impl LogDirs {
         self.dirs.iter().find(|dir| dir.path == path)
     }
 
-    /// The directory with this id, if it could be read.
+    /// Returns the directory with the given id. A directory with an unreadable `meta.properties`
+    /// has no id.
     #[must_use]
     pub fn by_id(&self, id: Uuid) -> Option<&LogDir> {
         self.dirs.iter().find(|dir| dir.directory_id == Some(id))
     }
 
-    /// Takes a directory out of use until the next start. Returns whether it was in use; the first
-    /// reason is kept. Its lock stays, since files in it may still be open.
+    /// Takes a directory offline until a restart, and returns whether it was online. An offline
+    /// directory keeps its first reason. It also stays locked, since its files may still be open.
     pub fn set_offline(&mut self, path: &Path, reason: String) -> bool {
         let dir = self.dirs.iter_mut().find(|dir| dir.path == path && dir.is_online());
         dir.map(|dir| dir.state = DirState::Offline(reason)).is_some()
     }
 
-    /// The broker epoch of the last run, if all directories were closed cleanly by it (KIP-966);
-    /// otherwise the node may have lost records that it had acknowledged. To be asked before
+    /// Returns the previous broker epoch if all directories were shut down cleanly in that epoch
+    /// (KIP-966). `None` means that the node may have lost acknowledged records. Call this before
     /// [`LogDirs::take_clean_shutdown`].
     #[must_use]
     pub fn previous_broker_epoch(&self) -> Option<i64> {
@@ -176,11 +178,11 @@ impl LogDirs {
         epochs.all(|epoch| epoch == Some(first)).then_some(first)
     }
 
-    /// Reads the mark of a clean stop and removes it, before the first log of directory `path` is
-    /// opened.
+    /// Reads and deletes the clean shutdown file of directory `path`. Call this before opening any
+    /// log in the directory.
     ///
     /// # Errors
-    /// A disk operation failed.
+    /// An I/O error.
     pub fn take_clean_shutdown(&self, path: &Path) -> Result<Option<CleanShutdown>, DirsError> {
         let found = CleanShutdown::read(&*self.disk, path)?;
         if found.is_some() {
@@ -189,17 +191,17 @@ impl LogDirs {
         Ok(found)
     }
 
-    /// The logs in a directory.
+    /// Lists the partition logs in directory `path`.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// An I/O error.
     pub fn logs(&self, path: &Path) -> Result<Listing, DirsError> {
         list_logs(&*self.disk, path)
     }
 
-    /// Ends the use of all directories: writes the mark of a clean stop into those still online and
-    /// removes the lock files. Every log must have been closed and every checkpoint written. Returns
-    /// the directories where that failed; their logs are recovered at the next start.
+    /// Writes the clean shutdown file to each online directory, and deletes the lock files. All
+    /// logs must be closed and all checkpoints written. Returns the directories where the write
+    /// failed; the next startup recovers their logs.
     pub fn close(self, clean: CleanShutdown) -> Vec<(PathBuf, DirsError)> {
         let mut failed = Vec::new();
         for dir in self.dirs {
@@ -209,7 +211,8 @@ impl LogDirs {
                 failed.push((dir.path.clone(), error));
             }
             if dir.lock.is_some() {
-                // As Kafka: the file goes. Without an effect if it fails, the lock is what counts.
+                // Delete the lock file, as Kafka does. A failure is harmless, because an unlocked
+                // file blocks no one.
                 let _ = self.disk.remove_file(&dir.path.join(LOCK));
             }
         }
@@ -229,31 +232,31 @@ impl LogDirs {
 }
 
 impl LogDir {
-    /// Where it is.
+    /// Returns the path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its id; `None` when it could not be read.
+    /// Returns the directory id; `None` if `meta.properties` was unreadable.
     #[must_use]
     pub const fn directory_id(&self) -> Option<Uuid> {
         self.directory_id
     }
 
-    /// Whether it is used.
+    /// Returns whether the directory is online, or why it is offline.
     #[must_use]
     pub const fn state(&self) -> &DirState {
         &self.state
     }
 
-    /// Whether it is used.
+    /// Whether the directory is online.
     #[must_use]
     pub fn is_online(&self) -> bool {
         self.state == DirState::Online
     }
 
-    /// Locks the directory and completes its identity.
+    /// Locks the directory, and assigns it a directory id if it has none.
     fn claim(
         &mut self,
         disk: &dyn Disk,
@@ -268,7 +271,7 @@ impl LogDir {
             Err(error) => Err(error).at("lock", &self.path.join(LOCK)),
             Ok(lock) => {
                 self.lock = Some(lock);
-                self.complete(disk, meta, fresh_id)
+                self.ensure_directory_id(disk, meta, fresh_id)
             }
         };
         match claimed {
@@ -281,7 +284,7 @@ impl LogDir {
         }
     }
 
-    fn complete(
+    fn ensure_directory_id(
         &mut self,
         disk: &dyn Disk,
         mut meta: MetaProperties,
@@ -296,7 +299,7 @@ impl LogDir {
     }
 }
 
-/// Reads and checks what a directory says it is.
+/// Reads a directory's `meta.properties`, and checks it against the expected node and cluster ids.
 fn identify(
     disk: &dyn Disk,
     path: &Path,

@@ -1,4 +1,5 @@
-//! `meta.properties`: which cluster, node and directory this is.
+//! The `meta.properties` file, which holds a log directory's cluster, node and directory ids, like
+//! Kafka's `MetaProperties`.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -10,44 +11,43 @@ use ottla_protocol::ids::BrokerId;
 use super::{DirsError, files};
 use crate::disk::Disk;
 
-/// The file's name.
+/// The name of the file that identifies a log directory.
 pub const META_PROPERTIES: &str = "meta.properties";
 
 /// The only version a KRaft node writes; 0 was ZooKeeper's.
 const VERSION: &str = "1";
 
-/// Directory ids below this value have a meaning of their own (KIP-858).
+/// Directory ids below this value are reserved (KIP-858).
 const RESERVED_IDS: u128 = 100;
 
-/// The identity of a data directory.
+/// The content of a log directory's `meta.properties`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// `cluster.id`.
+    /// The id of the cluster that owns the directory.
     pub cluster_id: String,
-    /// `node.id`.
+    /// The id of the node that owns the directory.
     pub node_id: BrokerId,
     /// `directory.id`; directories older than KIP-858 have none.
     pub directory_id: Option<Uuid>,
-    /// Keys that are not known here; they are written back.
+    /// Unrecognized properties, which are preserved when the file is rewritten.
     pub unknown: Vec<(String, String)>,
 }
 
 impl MetaProperties {
-    /// Reads the file of directory `dir`; `None` when there is none, which means that the directory
-    /// is not formatted.
+    /// Reads `meta.properties` in `dir`. Returns `None` if the directory is unformatted.
     ///
     /// # Errors
-    /// The file cannot be read, or does not hold the identity.
+    /// The file is unreadable or invalid.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, DirsError> {
         let path = dir.join(META_PROPERTIES);
         let Some(text) = files::read_text(disk, &path)? else { return Ok(None) };
         Self::parse(&text).map(Some).map_err(|what| malformed(path, &what))
     }
 
-    /// Writes the file of directory `dir`, replacing one that is there.
+    /// Atomically creates or replaces `meta.properties` in `dir`.
     ///
     /// # Errors
-    /// A disk operation failed.
+    /// An I/O error.
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DirsError> {
         files::replace(disk, &dir.join(META_PROPERTIES), self.to_string().as_bytes())
     }
@@ -81,7 +81,7 @@ impl MetaProperties {
 }
 
 impl fmt::Display for MetaProperties {
-    /// The file's text: Kafka's order, without the date of its second line.
+    /// Formats the properties in Kafka's order, without Kafka's timestamp comment.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node_id = self.node_id.to_string();
         let directory_id = self.directory_id.map(|id| id.to_string());
@@ -93,7 +93,7 @@ impl fmt::Display for MetaProperties {
     }
 }
 
-/// Whether a directory must not have this id.
+/// Whether `id` is a reserved directory id.
 pub(super) fn is_reserved(id: Uuid) -> bool {
     u128::from_be_bytes(id.0) < RESERVED_IDS
 }

@@ -1,4 +1,5 @@
-//! Names of the logs' directories, and what becomes of a log by renaming it.
+//! Builds and parses the names of partition directories, including the `-delete`, `-future` and
+//! `-stray` suffixes, as Kafka's `LocalLog` does.
 
 use std::path::Path;
 
@@ -14,55 +15,56 @@ pub const METADATA_LOG: &str = "__cluster_metadata-0";
 /// The directories of tiered storage in a log directory: Kafka's index cache, and the default object store.
 const TIERED_STORAGE: [&str; 2] = ["remote-log-index-cache", "remote-storage"];
 
-/// No file name is longer.
+/// The file system's limit on the length of a file name.
 const NAME_BYTES_MAX: usize = 255;
 
 pub(super) const DELETE: &str = "-delete";
 const FUTURE: &str = "-future";
 pub(super) const STRAY: &str = "-stray";
 
-/// What a log's directory is for.
+/// The role of a partition directory, as given by its suffix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogKind {
-    /// A replica.
+    /// The current log of a replica.
     Normal,
-    /// To be removed. The topic's name may be cut.
+    /// A log that awaits deletion. The topic name may be truncated.
     Delete,
     /// Copy target of a move between directories; becomes the replica when it has caught up.
     Future,
-    /// A replica that the metadata did not assign here at an earlier start: kept, not loaded. The
-    /// topic's name may be cut.
+    /// A log that an earlier startup found not to be assigned to this broker. It is kept but not
+    /// loaded. The topic name may be truncated.
     Stray,
 }
 
-/// A log's directory.
+/// A partition directory, parsed from its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundLog {
     /// The topic's name.
     pub topic: String,
-    /// The partition.
+    /// The partition index.
     pub partition: PartitionIndex,
     /// The directory's name.
     pub dir_name: String,
-    /// What it is for.
+    /// The role of the directory.
     pub kind: LogKind,
 }
 
-/// What a data directory holds.
+/// The subdirectories of a log directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
     /// Logs, sorted by directory name, without the metadata log.
     pub logs: Vec<FoundLog>,
-    /// Whether the metadata log is here.
+    /// Whether the directory contains the metadata log.
     pub has_metadata_log: bool,
-    /// Directories whose names no log has (`lost+found`). To be reported and left alone.
+    /// Subdirectories that are not partition directories, such as `lost+found`. The caller reports
+    /// and ignores them.
     pub odd: Vec<String>,
 }
 
-/// The logs in data directory `dir`.
+/// Lists the partition logs in the log directory `dir`.
 ///
 /// # Errors
-/// The directory cannot be read.
+/// An I/O error.
 pub fn list_logs(disk: &dyn Disk, dir: &Path) -> Result<Listing, DirsError> {
     let mut listing = Listing::default();
     for entry in disk.list(dir).at("list", dir)?.into_iter().filter(|entry| entry.is_dir) {
@@ -76,7 +78,8 @@ pub fn list_logs(disk: &dyn Disk, dir: &Path) -> Result<Listing, DirsError> {
     Ok(listing)
 }
 
-/// Reads a log's directory name: the last `-` separates topic and partition.
+/// Parses the name of a partition directory. The last `-` before any suffix separates topic and
+/// partition.
 #[must_use]
 pub fn parse_dir_name(name: &str) -> Option<FoundLog> {
     let (plain, kind) =
@@ -98,34 +101,37 @@ pub fn parse_dir_name(name: &str) -> Option<FoundLog> {
     Some(FoundLog { topic: topic.to_owned(), partition, dir_name: name.to_owned(), kind })
 }
 
-/// The directory of a replica.
+/// Returns the directory name of a replica's current log.
 #[must_use]
 pub fn log_dir_name(topic: &str, partition: PartitionIndex) -> String {
     format!("{topic}-{partition}")
 }
 
-/// The directory of a replica to be removed; `unique` is random.
+/// Returns the directory name of a log that awaits deletion. `unique` is a random id.
 #[must_use]
 pub fn delete_dir_name(topic: &str, partition: PartitionIndex, unique: Uuid) -> String {
-    marked(topic, partition, unique, DELETE)
+    with_suffix(topic, partition, unique, DELETE)
 }
 
-/// The copy target of a move between directories; `unique` is random.
+/// Returns the directory name of a future log, the target of a move between log directories.
+/// `unique` is a random id.
 #[must_use]
 pub fn future_dir_name(topic: &str, partition: PartitionIndex, unique: Uuid) -> String {
-    marked(topic, partition, unique, FUTURE)
+    with_suffix(topic, partition, unique, FUTURE)
 }
 
-/// The directory of a replica that the metadata does not assign here; `unique` is random.
+/// Returns the directory name of a stray log, which is not assigned to this broker. `unique` is a
+/// random id.
 #[must_use]
 pub fn stray_dir_name(topic: &str, partition: PartitionIndex, unique: Uuid) -> String {
-    marked(topic, partition, unique, STRAY)
+    with_suffix(topic, partition, unique, STRAY)
 }
 
-/// Removes the directory of a log that was renamed by [`delete_dir_name`]. Slow: for a worker.
+/// Deletes a partition directory that was renamed to a [`delete_dir_name`]. This is slow, so run it
+/// on a worker thread.
 ///
 /// # Errors
-/// The removal failed, or the name is not marked for deletion.
+/// An I/O error, or the name lacks the `-delete` suffix.
 pub fn remove_log(disk: &dyn Disk, dir: &Path, name: &str) -> Result<(), DirsError> {
     let path = dir.join(name);
     if parse_dir_name(name).is_none_or(|log| log.kind != LogKind::Delete) {
@@ -135,10 +141,10 @@ pub fn remove_log(disk: &dyn Disk, dir: &Path, name: &str) -> Result<(), DirsErr
     disk.sync_dir(dir).at("sync", dir)
 }
 
-fn marked(topic: &str, partition: PartitionIndex, unique: Uuid, suffix: &str) -> String {
+fn with_suffix(topic: &str, partition: PartitionIndex, unique: Uuid, suffix: &str) -> String {
     let tail = format!("-{partition}.{:032x}{suffix}", u128::from_be_bytes(unique.0));
-    let room = NAME_BYTES_MAX.saturating_sub(tail.len());
-    // Topic names are ASCII, so every cut is at a character.
-    let topic = topic.get(..room).unwrap_or(topic);
+    let topic_len_max = NAME_BYTES_MAX.saturating_sub(tail.len());
+    // Topic names are ASCII, so any length is a character boundary.
+    let topic = topic.get(..topic_len_max).unwrap_or(topic);
     format!("{topic}{tail}")
 }

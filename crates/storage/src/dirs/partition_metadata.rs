@@ -1,4 +1,5 @@
-//! `partition.metadata`: the topic id of the replica in this directory (KIP-516).
+//! The `partition.metadata` file, which holds a replica's topic id (KIP-516), like Kafka's
+//! `PartitionMetadataFile`.
 
 use std::path::Path;
 
@@ -7,10 +8,10 @@ use ottla_protocol::Uuid;
 use super::{DirsError, files};
 use crate::disk::Disk;
 
-/// The file's name.
+/// The name of the topic id file in a partition directory.
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
-/// The file's content.
+/// The content of `partition.metadata`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionMetadata {
     /// The topic's id.
@@ -18,10 +19,10 @@ pub struct PartitionMetadata {
 }
 
 impl PartitionMetadata {
-    /// Reads the file in a log's directory; `None` when there is none.
+    /// Reads `partition.metadata` in `log_dir`. Returns `None` if it does not exist.
     ///
     /// # Errors
-    /// The file cannot be read, or holds no topic id.
+    /// The file is unreadable or has no valid topic id.
     pub fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<Self>, DirsError> {
         let path = log_dir.join(PARTITION_METADATA);
         let Some(text) = files::read_text(disk, &path)? else { return Ok(None) };
@@ -29,10 +30,10 @@ impl PartitionMetadata {
         Ok(Some(found))
     }
 
-    /// Writes the file.
+    /// Atomically and durably writes `partition.metadata` in `log_dir`.
     ///
     /// # Errors
-    /// A disk operation failed.
+    /// An I/O error.
     pub fn write(&self, disk: &dyn Disk, log_dir: &Path) -> Result<(), DirsError> {
         let text = format!("version: 0\ntopic_id: {}", self.topic_id);
         files::replace(disk, &log_dir.join(PARTITION_METADATA), text.as_bytes())

@@ -1,7 +1,7 @@
-//! Gives the directory of a log another name, also where the file system cannot.
+//! Renames partition directories, with a fallback for file systems that cannot.
 //!
-//! On overlayfs a directory of a lower layer, such as data that is part of an image, cannot be renamed
-//! (EXDEV): whoever wants it elsewhere has to copy it.
+//! On overlayfs, renaming a directory of a lower layer, such as data in a container image, fails
+//! with EXDEV. Such a directory is copied or deleted in place instead.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -10,15 +10,15 @@ use super::names::{DELETE, STRAY, parse_dir_name};
 use super::{At, DirsError, LogKind, PARTITION_METADATA};
 use crate::disk::{Disk, OpenMode};
 
-/// Bytes that are copied at once.
+/// The size of the copy buffer.
 const COPY_BYTES: usize = 1 << 20;
 
-/// Gives a log's directory another name, durably. Where that cannot be done, the files of a log to be
-/// deleted are removed at once, and the new name is an empty directory's; those of one to be kept are
-/// copied.
+/// Durably renames a partition directory in the log directory `dir`. If the rename fails with
+/// EXDEV, a stray log is copied instead, and a deleted log is removed at once, leaving an empty
+/// directory with the new name.
 ///
 /// # Errors
-/// The rename or the sync of the data directory `dir` failed.
+/// The rename or the sync of `dir` failed.
 pub fn rename_log(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(), DirsError> {
     rename_log_unsynced(disk, dir, from, to)?;
     sync_names(disk, dir)
@@ -38,7 +38,8 @@ pub fn rename_log_unsynced(
     match disk.rename(&old, &new) {
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
             match to.strip_suffix(STRAY) {
-                // A start removes what a crash leaves under this name.
+                // Copy under a `-delete` name, so that startup removes a partial copy after a
+                // crash.
                 Some(plain) => copy_log(disk, dir, &old, &format!("{plain}{DELETE}"), to)?,
                 None if parse_dir_name(to).is_some_and(|log| log.kind == LogKind::Delete) => {
                     disk.create_dir_all(&new).at("create", &new)?;
@@ -52,15 +53,16 @@ pub fn rename_log_unsynced(
     Ok(())
 }
 
-/// Makes the names of the logs in a data directory durable.
+/// Syncs the log directory `dir`, which makes the renames of its partition directories durable.
 ///
 /// # Errors
-/// What the disk says.
+/// An I/O error.
 pub fn sync_names(disk: &dyn Disk, dir: &Path) -> Result<(), DirsError> {
     disk.sync_dir(dir).at("sync", dir)
 }
 
-/// Copies the files of `old` to `part`, which then is renamed to `to`.
+/// Copies the files of `old` into the temporary directory `part`, and renames that directory to
+/// `to`.
 fn copy_log(
     disk: &dyn Disk,
     dir: &Path,
@@ -92,8 +94,8 @@ fn copy_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the directory of a log under its own name. The file that says whose it is goes last: what a
-/// crash leaves is not taken for the log of a later topic of that name.
+/// Deletes a partition directory without renaming it first. `partition.metadata` is deleted last,
+/// so that segments left by a crash cannot be attributed to a re-created topic.
 fn remove_in_place(disk: &dyn Disk, old: &Path) -> Result<(), DirsError> {
     let entries = disk.list(old).at("list", old)?;
     let records = entries.iter().filter(|entry| !entry.is_dir && entry.name != PARTITION_METADATA);

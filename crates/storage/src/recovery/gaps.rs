@@ -11,11 +11,12 @@ use ottla_protocol::ids::Offset;
 use crate::error::{Context, StorageError};
 use crate::location::ext;
 use crate::log::Log;
-use crate::scan::{Scanner, Step, WALK_CHUNK};
+use crate::scan::{SCAN_CHUNK, Scanner, Step};
 
-/// The evidence that one recovery has gathered.
+/// Classifies the offset gaps between segments during one recovery, and caches whether the log was
+/// ever compacted.
 pub(super) struct Gaps {
-    /// The first segment that is recovered.
+    /// The index of the first segment that recovery scans.
     first: usize,
     recovery_point: Offset,
     was_compacted: bool,
@@ -26,8 +27,9 @@ impl Gaps {
         Self { first, recovery_point, was_compacted: log.config.cleanup_compact }
     }
 
-    /// Describes why the next segment does not continue segment `at`, up to whose end the log is recovered.
-    /// `last_indexed` is from before its indexes were rebuilt.
+    /// Returns a reason to truncate if the next segment overlaps the just-recovered segment `at`,
+    /// or if records were lost between the two. `last_indexed` is the segment's highest indexed
+    /// offset from before recovery.
     pub(super) fn discontinuity(
         &mut self,
         log: &Log,
@@ -44,7 +46,7 @@ impl Gaps {
         }
         let may_be_loss = !gap.is_empty()
             && gap.end > self.recovery_point
-            // No segment can hold more offsets.
+            // A gap beyond the segment's maximum offset range cannot be that segment's lost tail.
             && gap.end.0 - segment.base.0 - 1 <= i64::from(i32::MAX);
         let is_loss = may_be_loss && (gap.contains(&last_indexed) || !self.was_compacted(log)?);
         Ok(is_loss.then(|| {
@@ -63,14 +65,14 @@ impl Gaps {
             && let Some(segment) = segments.next()
         {
             let (file, path) = (segment.file(&log.loc)?, log.loc.path(segment.base, ext::LOG));
-            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, WALK_CHUNK);
+            let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
             let mut next = segment.base;
             while let Step::Entry { position, entry } =
                 scanner.step_headers().context("read", &path)?
-                && entry.misplaced(segment.base, next).is_none()
+                && entry.offset_error(segment.base, next).is_none()
             {
                 if entry.base_offset > next || entry.is_compacted() {
-                    // A torn header proves nothing.
+                    // Verify the CRC, because a torn header can look like a compacted batch.
                     self.was_compacted =
                         scanner.verify(position, &entry).context("read", &path)?.is_ok();
                     break;

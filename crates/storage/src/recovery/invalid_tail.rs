@@ -9,7 +9,7 @@ use ottla_protocol::records::{BATCH_HEADER_LEN, magic_of};
 use crate::disk::DiskFile;
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
-use crate::scan::{Entry, SEEK_CHUNK, Scanner, WALK_CHUNK};
+use crate::scan::{Entry, SCAN_CHUNK, SEEK_CHUNK, Scanner};
 use crate::segment::Segment;
 
 pub(super) struct InvalidTail {
@@ -34,7 +34,7 @@ impl InvalidTail {
 
     pub(super) fn is_zero(&self) -> Result<bool, StorageError> {
         for position in self.chunks() {
-            if !is_zero(&self.read(position, WALK_CHUNK)?) {
+            if !is_zero(&self.read(position, SCAN_CHUNK)?) {
                 return Ok(false);
             }
         }
@@ -45,7 +45,7 @@ impl InvalidTail {
     pub(super) fn has_valid_batch(&self) -> Result<bool, StorageError> {
         let mut scanner = Scanner::new(&*self.file, self.start, self.file_size, SEEK_CHUNK);
         for start in self.chunks() {
-            let chunk = self.read(start, WALK_CHUNK + BATCH_HEADER_LEN - 1)?;
+            let chunk = self.read(start, SCAN_CHUNK + BATCH_HEADER_LEN - 1)?;
             if is_zero(&chunk) {
                 continue;
             }
@@ -64,10 +64,11 @@ impl InvalidTail {
         Ok(false)
     }
 
-    /// Makes the tail the content of `copy`, which has the path `path`.
+    /// Copies the invalid tail into the file `copy`. `path` is that file's path, for error
+    /// messages.
     pub(super) fn copy_to(&self, copy: &dyn DiskFile, path: &Path) -> Result<(), StorageError> {
         for position in self.chunks() {
-            let chunk = self.read(position, WALK_CHUNK)?;
+            let chunk = self.read(position, SCAN_CHUNK)?;
             copy.write_at(&[IoSlice::new(&chunk)], (position - self.start).into())
                 .context("write", path)?;
         }
@@ -75,7 +76,7 @@ impl InvalidTail {
     }
 
     fn chunks(&self) -> impl Iterator<Item = u32> {
-        (self.start..self.data_end).step_by(WALK_CHUNK)
+        (self.start..self.data_end).step_by(SCAN_CHUNK)
     }
 
     fn read(&self, position: u32, len: usize) -> Result<Vec<u8>, StorageError> {
@@ -86,7 +87,7 @@ impl InvalidTail {
     }
 }
 
-/// A fold vectorizes, unlike `all`.
+/// Whether all bytes are zero. Uses `fold` because it vectorizes, unlike `all`.
 fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().fold(0, |bits, byte| bits | byte) == 0
 }

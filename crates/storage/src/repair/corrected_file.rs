@@ -9,18 +9,19 @@ use parking_lot::Mutex;
 
 use crate::cold::{CachedFile, Prefetch};
 use crate::disk::DiskFile;
-use crate::scan::{SEEK_CHUNK, Scanner, Step, WALK_CHUNK};
+use crate::scan::{SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 
-/// A read-only view. It has no descriptor, because `sendfile` would bypass the corrections.
+/// A read-only view of a segment file that corrects empty batches on the fly. It exposes no
+/// descriptor, because `sendfile` would bypass the corrections.
 pub(crate) struct CorrectedFile {
     file: Arc<dyn DiskFile>,
     corrections: Mutex<Corrections>,
 }
 
 struct Corrections {
-    /// The batches that no read has reached yet.
+    /// The file range that has not been scanned for unreadable batches yet.
     unscanned: Range<u32>,
-    /// The replacements, in the order of their positions.
+    /// The corrected batches with their file positions, in position order.
     batches: Vec<(u64, [u8; BATCH_HEADER_LEN])>,
 }
 
@@ -59,7 +60,7 @@ impl Corrections {
     fn scan_to(&mut self, file: &dyn DiskFile, end: u64) -> io::Result<()> {
         let unscanned = &mut self.unscanned;
         let chunk =
-            (end.saturating_sub(unscanned.start.into()) as usize).clamp(SEEK_CHUNK, WALK_CHUNK);
+            (end.saturating_sub(unscanned.start.into()) as usize).clamp(SEEK_CHUNK, SCAN_CHUNK);
         let mut scanner = Scanner::new(file, unscanned.start, unscanned.end, chunk);
         while u64::from(unscanned.start) < end
             && let Step::Entry { position, entry } = scanner.step()?
@@ -88,7 +89,7 @@ impl DiskFile for CorrectedFile {
 
     fn fetch(&self, position: u64, len: u64) -> io::Result<()> {
         // The scan reads up to a chunk beyond the range.
-        self.file.fetch(position, len.saturating_add(WALK_CHUNK as u64))
+        self.file.fetch(position, len.saturating_add(SCAN_CHUNK as u64))
     }
 
     fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {

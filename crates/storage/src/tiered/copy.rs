@@ -17,7 +17,7 @@ use crate::location::{LogLocation, ext};
 use crate::log::Log;
 use crate::marker::parse_marker;
 use crate::producers::Producers;
-use crate::scan::{Scanner, Step, WALK_CHUNK};
+use crate::scan::{SCAN_CHUNK, Scanner, Step};
 
 /// The files that accompany a segment in remote storage, in Kafka's formats and without padding.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,7 +28,8 @@ pub struct SegmentIndexes {
     pub time: Bytes,
     /// The producer snapshot at the next segment's base offset.
     pub producer_snapshot: Bytes,
-    /// The whole lineage below that offset, as the text of `leader-epoch-checkpoint`.
+    /// All leader epochs below the next segment's base offset, as the text of
+    /// `leader-epoch-checkpoint`.
     pub leader_epochs: Bytes,
     /// The transaction index, unless it is empty.
     pub transactions: Option<Bytes>,
@@ -83,7 +84,8 @@ impl Log {
         self.check_online()?;
         let at = self.segment_at(base);
         let segment = self.segments.get(at).filter(|found| found.base == base);
-        let (Some(segment), Some(next), None) = (segment, self.segments.get(at + 1), self.cut)
+        let (Some(segment), Some(next), None) =
+            (segment, self.segments.get(at + 1), self.pending_truncation)
         else {
             return Ok(None);
         };
@@ -112,7 +114,7 @@ impl Log {
             base,
             next,
             size_bytes: segment.size,
-            max_timestamp: segment.newest(&self.loc)?,
+            max_timestamp: segment.retention_timestamp(&self.loc)?,
             has_aborts,
             files,
             txn_index_bytes: segment.txn_len,
@@ -241,12 +243,12 @@ impl SegmentCopy {
         let Some(file) = unless_missing(self.loc.open(&path, OpenMode::Read))? else {
             return Err(StorageError::Changed { path });
         };
-        let mut scanner = Scanner::new(file.as_ref(), 0, segment.size_bytes, WALK_CHUNK);
+        let mut scanner = Scanner::new(file.as_ref(), 0, segment.size_bytes, SCAN_CHUNK);
         loop {
             let (position, entry) = match scanner.step_headers().context("read", &path)? {
                 Step::Entry { position, entry } => (position, entry),
                 Step::End => return Ok(()),
-                Step::Bad(what) => return Err(StorageError::Corrupt { path, what }),
+                Step::Invalid(what) => return Err(StorageError::Corrupt { path, what }),
             };
             let Some(header) = entry.header.filter(|header| header.base_offset >= from) else {
                 continue;
@@ -254,14 +256,14 @@ impl SegmentCopy {
             if !header.is_control() {
                 producers.on_batch(&header);
             } else if header.has_producer_id() {
-                let bytes = scanner.whole(position, &entry).context("read", &path)?;
+                let bytes = scanner.read_entry(position, &entry).context("read", &path)?;
                 let payload = bytes.get(BATCH_HEADER_LEN..).unwrap_or_default();
                 if let Some(marker) = parse_marker(&header, payload) {
                     producers.on_marker(&marker, header.base_offset);
                     producers.on_high_watermark(self.next);
                 }
             }
-            producers.bound(self.history.producers_max, Timestamp::NONE, i64::MAX);
+            producers.evict_excess(self.history.producers_max, Timestamp::NONE, i64::MAX);
         }
     }
 }

@@ -71,7 +71,7 @@ impl Log {
             return Ok(());
         }
         let written = self.write_synced_snapshot(segment.next, snapshot);
-        self.watch(written)
+        self.offline_if_fatal(written)
     }
 
     /// Rolls an expired active segment, so that it can be copied. Returns the number of segments to delete.
@@ -85,7 +85,8 @@ impl Log {
         let expired = self.deletable(self.limits(local), high_watermark, now)?;
         if local.is_copy_disabled && self.local_log_start_offset() == self.log_start && expired > 0
         {
-            // No record is only remote and none will be copied, so expired records leave the log.
+            // Nothing is stored only remotely and copying is disabled, so retention advances the
+            // log start offset.
             let start = self.segments.get(expired).map_or(self.next_offset, |first| first.base);
             self.increase_log_start_offset(start);
         }
@@ -122,8 +123,8 @@ impl Log {
     }
 
     fn missing_for(&self, first: &Segment, urgency: Urgency) -> Option<Missing> {
-        // Records below the log start offset may never have been copied. If a restart found a lineage that still
-        // covers them, it would claim offsets that neither tier has.
+        // Records below the log start offset may never have been copied. If a restart found leader
+        // epochs that still cover them, the log would claim offsets that neither tier has.
         let start = first.base.min(self.log_start);
         let is_start_unsynced = self.unsynced.epochs.pending()
             && start > self.tier.synced_start
@@ -134,7 +135,8 @@ impl Log {
         if first.base <= self.log_start {
             return None;
         }
-        // A flush covers the lineage of its records, and the snapshot of each segment that existed.
+        // A flush makes its records' leader epochs durable, and the producer snapshot of each
+        // existing segment.
         let flushed = self.unsynced.flushed;
         if first.base > flushed || (first.base == flushed && !first.snapshot_durable) {
             return Some(Missing::Flush);

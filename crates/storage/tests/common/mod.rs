@@ -1,4 +1,4 @@
-//! What the tests of the log share.
+//! Shared helpers for the log tests.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,4 +1,4 @@
-//! Log entries that today's writers do not produce, encoded field by field.
+//! Encodes legacy and malformed log entries that the batch builder cannot produce.
 #![allow(dead_code, reason = "the tests of each crate use a part")]
 
 use ottla_protocol::records::{crc32_append, crc32c};

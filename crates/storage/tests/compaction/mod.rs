@@ -1,4 +1,5 @@
-//! A log with keys and transactions, and what must be true of it after compaction.
+//! A model of a compacted log with keys and transactions, and the invariants that compaction must
+//! preserve.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -27,27 +28,27 @@ pub(crate) fn small_compacted() -> LogConfig {
     LogConfig { cleanup_delete: false, cleanup_compact: true, ..small() }
 }
 
-/// A record as a reader sees it.
+/// A record as a consumer reads it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct ReadRecord {
     pub(crate) offset: i64,
     pub(crate) timestamp: i64,
     pub(crate) key: String,
     pub(crate) value: Option<String>,
 }
 
-/// What was written.
+/// The history of appended records, against which the compacted log is checked.
 #[derive(Default)]
 pub(crate) struct Model {
-    pub(crate) written: Vec<Seen>,
-    /// Whose it is, by offset.
+    pub(crate) written: Vec<ReadRecord>,
+    /// The producer id of each transactional record, by offset.
     owner: BTreeMap<i64, u8>,
-    /// Transactions that are open: pid and first offset.
+    /// The first offset of each open transaction, by producer id.
     pub(crate) open: BTreeMap<u8, i64>,
     aborted: BTreeSet<i64>,
     pub(crate) now: i64,
     pub(crate) progress: Option<CleanProgress>,
-    /// High watermark of the last cleaning.
+    /// The high watermark at the last compaction.
     pub(crate) committed: i64,
     count: u32,
 }
@@ -59,7 +60,7 @@ impl Model {
             self.count += 1;
             let (key, value) = (format!("k{key}"), format!("v{}{}", self.count, "x".repeat(60)));
             let value = (!tombstone).then_some(value);
-            // Timestamps go back and forth a little.
+            // Make the timestamps slightly non-monotonic.
             let timestamp = T0 + self.now - i64::from(self.count * 7 % 5);
             builder
                 .append(
@@ -69,7 +70,7 @@ impl Model {
                 )
                 .unwrap();
             let offset = log.log_end_offset().0 + i as i64;
-            self.written.push(Seen { offset, timestamp, key, value });
+            self.written.push(ReadRecord { offset, timestamp, key, value });
         }
         builder.build().unwrap()
     }
@@ -83,7 +84,7 @@ impl Model {
         append_at(log, &bytes, self.now);
     }
 
-    /// Appends a record whose key no other one has, of 100 such keys.
+    /// Appends a record with a unique key. Supports 100 calls per model.
     pub(crate) fn unique(&mut self, log: &mut Log) {
         let others = self.written.iter().filter(|record| record.key.len() == 4).count() as u8;
         let bytes = self.build(log, BatchOptions::default(), &[(100 + others, false)]);
@@ -120,13 +121,13 @@ impl Model {
     pub(crate) fn end(&mut self, log: &mut Log, pid: u8, commit: bool) {
         let Some(first) = self.open.remove(&pid) else { return };
         if !commit {
-            let its = self.owner.range(first..).filter(|(_, owner)| **owner == pid);
-            self.aborted.extend(its.map(|(offset, _)| *offset));
+            let owned = self.owner.range(first..).filter(|(_, owner)| **owner == pid);
+            self.aborted.extend(owned.map(|(offset, _)| *offset));
         }
         append_marker(log, pid, commit, self.now);
     }
 
-    /// Forgets what is beyond the log's end; the test's producers lose what they had open there.
+    /// Truncates the model to the log end offset, and reloads the open transactions from the log.
     pub(crate) fn truncate(&mut self, log: &Log) {
         let end = log.log_end_offset().0;
         self.written.retain(|record| record.offset < end);
@@ -136,16 +137,16 @@ impl Model {
             .filter_map(|p| Some((u8::try_from(p.producer_id.0).ok()?, p.txn_first_offset?.0)));
         self.open = open.collect();
         for (pid, first) in &self.open {
-            // Its marker may be gone.
-            let its = self.owner.range(first..).filter(|(_, owner)| *owner == pid);
-            for (offset, _) in its {
+            // The truncation may have removed an abort marker, which reopens its transaction.
+            let owned = self.owner.range(first..).filter(|(_, owner)| *owner == pid);
+            for (offset, _) in owned {
                 self.aborted.remove(offset);
             }
         }
         self.aborted.retain(|offset| *offset < end);
     }
 
-    /// Cleans as often as there is something to clean.
+    /// Compacts the log until nothing is dirty, and returns the number of passes.
     pub(crate) fn clean(&mut self, log: &mut Log, rules: &CleanRules) -> usize {
         let mut times = 0;
         while let Some(work) = start(log, rules, self.progress, self.now) {
@@ -160,8 +161,8 @@ impl Model {
         times
     }
 
-    /// Begins to clean and stops after `steps` half steps of putting the first new segment in place:
-    /// one changes the log, the next one changes names.
+    /// Starts a compaction, and abandons it after `steps` steps of the first segment swap. The
+    /// steps alternate between updating the log and running the renames.
     pub(crate) fn clean_partly(&mut self, log: &mut Log, rules: &CleanRules, steps: u8) {
         let Some(mut work) = start(log, rules, self.progress, self.now) else { return };
         loop {
@@ -187,11 +188,12 @@ impl Model {
         work.abandon();
     }
 
-    /// Whether the log says still what was written.
+    /// Asserts that the log has only written records, in order, including the latest committed
+    /// value of each key.
     pub(crate) fn check(&self, log: &Log, context: &impl Debug) {
         let (visible, _) = committed(log);
         let stable = log.last_stable_offset(log.log_end_offset()).0;
-        let expected: Vec<&Seen> = self
+        let expected: Vec<&ReadRecord> = self
             .written
             .iter()
             .filter(|r| r.offset < stable && !self.aborted.contains(&r.offset))
@@ -203,7 +205,7 @@ impl Model {
                 "{context:?}: {record:?} was not written or is out of order"
             );
         }
-        let mut newest: BTreeMap<&str, &Seen> = BTreeMap::new();
+        let mut newest: BTreeMap<&str, &ReadRecord> = BTreeMap::new();
         for record in &expected {
             newest.insert(&record.key, record);
         }
@@ -247,7 +249,7 @@ pub(crate) fn try_start(
     cleanable.map(|cleanable| log.start_cleaning(rules, &cleanable, at(now))).transpose()
 }
 
-/// Runs a cleaning to its end, in small steps.
+/// Runs a compaction pass to completion, in small steps.
 pub(crate) fn finish(log: &mut Log, mut work: CleanWork, now: i64) -> CleanProgress {
     loop {
         match work.step(500).unwrap() {
@@ -294,7 +296,8 @@ pub(crate) fn raw_from(log: &Log, from: Offset) -> Vec<Vec<u8>> {
         let batch = batches(&bytes).next().unwrap().unwrap();
         batch.verify_crc().unwrap();
         if batch.header().records_count == 0 {
-            // Ottla's reader accepts both, but Kafka's clients do not.
+            // Kafka's clients fail on an empty batch with a codec or the control flag, although
+            // Ottla's reader does not.
             assert_eq!(batch.header().compression(), Ok(Compression::None), "empty batch");
             assert!(!batch.header().is_control(), "control batch without a record");
         }
@@ -304,9 +307,10 @@ pub(crate) fn raw_from(log: &Log, from: Offset) -> Vec<Vec<u8>> {
     found
 }
 
-/// What a read-committed consumer sees: as the Java client, it begins to skip a producer at the first
-/// offset of an aborted transaction and stops at the abort marker. Also the control batches it met.
-pub(crate) fn committed(log: &Log) -> (Vec<Seen>, Vec<(i64, ControlType)>) {
+/// Returns the records that a `read_committed` consumer reads, and the markers that it passes. Like
+/// the Java client, it skips a producer's records from an aborted transaction's first offset to the
+/// abort marker.
+pub(crate) fn committed(log: &Log) -> (Vec<ReadRecord>, Vec<(i64, ControlType)>) {
     let bound = log.last_stable_offset(log.log_end_offset());
     let mut aborted = log.aborted_transactions(log.log_start_offset(), bound).unwrap();
     aborted.sort_by_key(|txn| txn.first_offset);
@@ -334,7 +338,7 @@ pub(crate) fn committed(log: &Log) -> (Vec<Seen>, Vec<(i64, ControlType)>) {
                 controls.push((record.offset.0, control));
             } else if !(header.is_transactional() && skipped.contains(&header.producer_id)) {
                 let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
-                seen.push(Seen {
+                seen.push(ReadRecord {
                     offset: record.offset.0,
                     timestamp: record.timestamp.0,
                     key: text(&key),

@@ -1,4 +1,5 @@
-//! A machine that goes down at every write and rename of a compaction: every key keeps its value.
+//! Crashes at every write and rename of a compaction, and checks that every key keeps its latest
+//! value.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -18,7 +19,7 @@ const RULES: CleanRules = CleanRules {
     load_factor: 0.9,
 };
 
-/// A log whose first part was compacted, with tombstones and markers whose time has come.
+/// Builds a partly compacted log with tombstones and markers that are past their delete horizon.
 fn prepared(seed: u64, disk: &MemDisk) -> (Log, Model) {
     let (mut log, _) = open(disk, &small_compacted(), unclean(Offset(0))).unwrap();
     let mut model = Model::default();
@@ -52,7 +53,7 @@ fn prepared(seed: u64, disk: &MemDisk) -> (Log, Model) {
 
 type Done = Result<(), Box<dyn std::error::Error>>;
 
-/// Cleans until the disk dies or everything is done.
+/// Compacts the log until the pass finishes or the disk crashes.
 fn clean(log: &mut Log, model: &Model) -> Done {
     let started = try_start(log, &RULES, model.progress, model.now)?;
     let Some(mut work) = started else { return Ok(()) };
@@ -67,8 +68,8 @@ fn clean(log: &mut Log, model: &Model) -> Done {
     }
 }
 
-/// As [`clean`], after a cleaning that nobody went on with when the log had switched to its segment,
-/// before that was synced.
+/// Like [`clean`], after a compaction that was abandoned once the log used the new segment, but
+/// before the source segments were renamed.
 fn clean_twice(log: &mut Log, model: &Model) -> Done {
     let started = try_start(log, &RULES, model.progress, model.now)?;
     let Some(mut work) = started else { return Ok(()) };
@@ -80,8 +81,8 @@ fn clean_twice(log: &mut Log, model: &Model) -> Done {
     clean(log, model)
 }
 
-/// As [`clean`], after a cleaning that nobody went on with when its segment had its `.swap` names.
-fn clean_after_one_undone(log: &mut Log, model: &Model) -> Done {
+/// Like [`clean`], after a compaction that was abandoned once its files were renamed to `.swap`.
+fn clean_after_rollback(log: &mut Log, model: &Model) -> Done {
     let started = try_start(log, &RULES, model.progress, model.now)?;
     let Some(mut work) = started else { return Ok(()) };
     while work.step(1 << 20)? == Cleaning::Working {}
@@ -109,7 +110,8 @@ fn check(disk: &MemDisk, model: &Model, recovery_point: Offset, end: Offset, con
     model.check(&log, &context);
 }
 
-/// Every record is in one segment: whoever begins to read in an older copy would see what is gone.
+/// Asserts that no segments overlap. A leftover source segment would expose records that compaction
+/// removed.
 fn check_order(disk: &MemDisk, context: &str) {
     let mut end = 0;
     for name in disk.tree().iter().filter(|name| name.ends_with(".log")) {
@@ -122,7 +124,8 @@ fn check_order(disk: &MemDisk, context: &str) {
     }
 }
 
-/// Lets the disk die in the `ops`th change of a compaction; whether it died.
+/// Crashes the disk after `ops` operations of a compaction, and checks recovery. Returns whether
+/// the crash happened before the compaction finished.
 fn crash_at(
     seed: u64,
     ops: u64,
@@ -135,8 +138,8 @@ fn crash_at(
     prepare(&disk);
     disk.crash_after_ops(ops);
     let done = clean(&mut log, &model);
-    let died = disk.is_dead();
-    assert!(died || done.is_ok(), "{done:?}");
+    let crashed = disk.is_dead();
+    assert!(crashed || done.is_ok(), "{done:?}");
     disk.kill();
     let context = format!("seed {seed}, operation {ops}");
     for recovery_point in [Offset(0), point] {
@@ -148,35 +151,36 @@ fn crash_at(
         let recovery_point = if crash % 2 == 0 { point } else { Offset(0) };
         check(&left, &model, recovery_point, end, &format!("{context} crash {crash}"));
     }
-    died
+    crashed
 }
 
 #[test]
 fn a_crash_at_any_write_of_a_compaction_loses_nothing() {
     for seed in 0..2 {
-        let died = (0..500).take_while(|ops| crash_at(seed, *ops, clean, |_| {})).count();
-        assert!((20..500).contains(&died), "seed {seed}: {died} operations");
+        let crashed = (0..500).take_while(|ops| crash_at(seed, *ops, clean, |_| {})).count();
+        assert!((20..500).contains(&crashed), "seed {seed}: {crashed} operations");
     }
 }
 
 #[test]
-fn a_crash_while_a_swap_is_ended_by_the_next_one_loses_nothing() {
+fn a_crash_while_completing_an_abandoned_swap_loses_nothing() {
     for seed in 0..2 {
-        let died = (0..500).take_while(|ops| crash_at(seed, *ops, clean_twice, |_| {})).count();
-        assert!((20..500).contains(&died), "seed {seed}: {died} operations");
+        let crashed = (0..500).take_while(|ops| crash_at(seed, *ops, clean_twice, |_| {})).count();
+        assert!((20..500).contains(&crashed), "seed {seed}: {crashed} operations");
     }
 }
 
 #[test]
 fn a_crash_while_a_swap_is_undone_loses_nothing() {
     for seed in 0..6 {
-        let crash = |ops: &u64| crash_at(seed, *ops, clean_after_one_undone, |_| {});
-        let died = (0..60).take_while(crash).count();
-        assert!((20..=60).contains(&died), "seed {seed}: {died} operations");
+        let crash = |ops: &u64| crash_at(seed, *ops, clean_after_rollback, |_| {});
+        let crashed = (0..60).take_while(crash).count();
+        assert!((20..=60).contains(&crashed), "seed {seed}: {crashed} operations");
     }
 }
 
-/// A disk on which a compacted segment came some steps far, and what is in the log, up to where.
+/// Crashes after `steps` stages of a segment swap. Returns the disk, the model and the log end
+/// offset.
 fn in_the_middle_of_a_swap(seed: u64, steps: usize) -> (MemDisk, Model, Offset) {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, model) = prepared(seed, &disk);
@@ -193,7 +197,7 @@ fn in_the_middle_of_a_swap(seed: u64, steps: usize) -> (MemDisk, Model, Offset) 
 }
 
 #[test]
-fn a_crash_while_a_start_finishes_a_swap_loses_nothing() {
+fn a_crash_while_recovery_completes_a_swap_loses_nothing() {
     for (seed, steps) in (0..4).flat_map(|seed| (1..=3).map(move |steps| (seed, steps))) {
         let (disk, model, end) = in_the_middle_of_a_swap(seed, steps);
         for ops in 0..30 {
@@ -210,11 +214,11 @@ fn a_crash_while_a_start_finishes_a_swap_loses_nothing() {
 }
 
 #[test]
-fn a_crash_in_the_compaction_after_a_start_that_finished_a_swap_loses_nothing() {
+fn a_crash_in_the_compaction_after_a_recovered_swap_loses_nothing() {
     for (seed, ops) in (0..3).flat_map(|seed| (0..25).map(move |ops| (seed, ops))) {
         let (disk, model, end) = in_the_middle_of_a_swap(seed, 2);
         let started = disk.crash_keep_all();
-        // Nothing else is synced by this start.
+        // Open as after a clean shutdown, so that only completing the swap syncs the directory.
         let options = OpenLog { recovery_point: end, clean: true, ..unclean(Offset(0)) };
         let (mut log, _) = open(&started, &small_compacted(), options).unwrap();
         started.crash_after_ops(ops);
@@ -252,7 +256,7 @@ fn leaving_out_any_sync_of_a_compaction_loses_something() {
 }
 
 #[test]
-fn a_full_disk_stops_a_compaction_and_the_log_goes_on() {
+fn a_full_disk_aborts_compaction_and_keeps_the_log_online() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, model) = prepared(3, &disk);
     let pages: u64 = disk

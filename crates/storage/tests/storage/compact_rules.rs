@@ -1,5 +1,5 @@
-//! Compaction rule by rule: what is worth cleaning, tombstones, markers, empty batches, and what
-//! happens to a log meanwhile.
+//! Tests of the individual compaction rules: the cleanable range, tombstones, markers, empty
+//! batches and concurrent log changes.
 
 use std::path::Path;
 
@@ -32,7 +32,7 @@ fn put(log: &mut Log, key: &str, value: Option<&str>, now: i64) {
     append_at(log, &builder.build().unwrap(), now);
 }
 
-/// Seals what there is, so that all of it can be cleaned.
+/// Rolls and flushes the log, so that all of its records are cleanable.
 fn seal(log: &mut Log, now: i64) {
     log.roll(at(now)).unwrap();
     flush(log);
@@ -49,7 +49,7 @@ fn headers(log: &Log) -> Vec<BatchHeader> {
 }
 
 #[test]
-fn a_tombstone_gets_its_horizon_first_and_goes_after_it() {
+fn a_tombstone_is_removed_only_after_its_delete_horizon() {
     let (_disk, mut log) = new_log();
     put(&mut log, "a", Some("1"), 0);
     put(&mut log, "a", None, 5);
@@ -70,18 +70,19 @@ fn a_tombstone_gets_its_horizon_first_and_goes_after_it() {
 }
 
 #[test]
-fn markers_outlive_their_records_and_aborted_records_go_at_once() {
+fn aborted_records_are_removed_before_their_markers() {
     let (disk, mut log) = new_log();
     let mut model = Model::default();
-    model.transactional(&mut log, 1, 0); // 0, 1
-    model.end(&mut log, 1, false); // 2
-    model.transactional(&mut log, 2, 0); // 3, 4
-    model.end(&mut log, 2, true); // 5
-    put(&mut log, "k0", Some("new"), 0); // 6
-    put(&mut log, "k1", Some("new"), 0); // 7
-    // Both producers go on in plain batches, so nothing of theirs must stay for their sake.
-    model.produce(&mut log, 1, false, &[(8, false)]); // 8
-    model.produce(&mut log, 2, false, &[(9, false)]); // 9
+    model.transactional(&mut log, 1, 0); // Offsets 0 and 1.
+    model.end(&mut log, 1, false); // Offset 2.
+    model.transactional(&mut log, 2, 0); // Offsets 3 and 4.
+    model.end(&mut log, 2, true); // Offset 5.
+    put(&mut log, "k0", Some("new"), 0); // Offset 6.
+    put(&mut log, "k1", Some("new"), 0); // Offset 7.
+    // Both producers write again, so their transactional batches are not retained for their last
+    // sequence numbers.
+    model.produce(&mut log, 1, false, &[(8, false)]); // Offset 8.
+    model.produce(&mut log, 2, false, &[(9, false)]); // Offset 9.
     seal(&mut log, 0);
     clean(&mut log, 0);
     use ControlType::{Abort, Commit};
@@ -106,12 +107,12 @@ fn markers_outlive_their_records_and_aborted_records_go_at_once() {
 fn the_last_batch_of_a_producer_and_of_a_segment_stays_without_records() {
     let (disk, mut log) = new_log();
     let mut model = Model::default();
-    model.idempotent(&mut log, 1); // 0
-    model.idempotent(&mut log, 1); // 1
-    put(&mut log, "k1", Some("x"), 0); // 2
-    put(&mut log, "z", Some("x"), 0); // 3
+    model.idempotent(&mut log, 1); // Offset 0.
+    model.idempotent(&mut log, 1); // Offset 1.
+    put(&mut log, "k1", Some("x"), 0); // Offset 2.
+    put(&mut log, "z", Some("x"), 0); // Offset 3.
     seal(&mut log, 0);
-    put(&mut log, "z", Some("y"), 0); // 4
+    put(&mut log, "z", Some("y"), 0); // Offset 4.
     seal(&mut log, 0);
     let before = headers(&log);
     let mut work = start(&mut log, &ALWAYS, None, 0).unwrap();
@@ -130,7 +131,7 @@ fn the_last_batch_of_a_producer_and_of_a_segment_stays_without_records() {
 }
 
 #[test]
-fn a_range_whose_records_all_go_keeps_its_end() {
+fn a_fully_compacted_segment_keeps_its_last_offset() {
     let (_disk, mut log) = new_log();
     for i in 0..4 {
         put(&mut log, "k", Some(&i.to_string()), 0);
@@ -148,7 +149,7 @@ fn a_range_whose_records_all_go_keeps_its_end() {
 }
 
 #[test]
-fn what_is_worth_cleaning() {
+fn the_cleanable_range_follows_dirty_ratio_lag_and_high_watermark() {
     let (_disk, mut log) = new_log();
     for i in 0..3 {
         put(&mut log, "k", Some("x"), i * HOUR);
@@ -181,7 +182,7 @@ fn what_is_worth_cleaning() {
 }
 
 #[test]
-fn what_is_not_flushed_or_undecided_is_left_alone() {
+fn unflushed_records_and_open_transactions_are_not_compacted() {
     let (_disk, mut log) = new_log();
     let mut model = Model::default();
     put(&mut log, "k", Some("x"), 0);
@@ -203,7 +204,7 @@ fn what_is_not_flushed_or_undecided_is_left_alone() {
 }
 
 #[test]
-fn a_log_that_changes_meanwhile_is_left_as_it_is() {
+fn concurrent_truncation_or_retention_aborts_compaction() {
     type Change = fn(&mut Log);
     let changes: [(&str, Change); 3] = [
         ("truncation", |log| log.truncate_to(Offset(2)).unwrap()),
@@ -253,7 +254,7 @@ fn a_log_that_changes_meanwhile_is_left_as_it_is() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_while_a_compacted_segment_takes_its_place_is_no_error() {
+fn deleting_a_topic_during_a_swap_is_not_an_error() {
     for steps in 0..3 {
         let (disk, mut log) = new_log();
         for i in 0..4 {
@@ -294,7 +295,7 @@ fn a_slice_of_a_replaced_segment_stays_readable() {
 }
 
 #[test]
-fn small_segments_become_one() {
+fn small_segments_are_merged() {
     let (disk, mut log) = new_log();
     for i in 0..40 {
         put(&mut log, &format!("k{}", i % 5), Some("some value"), i);
@@ -314,7 +315,7 @@ fn small_segments_become_one() {
 }
 
 #[test]
-fn a_damaged_batch_stops_the_cleaning_and_nothing_is_lost() {
+fn a_corrupt_batch_aborts_compaction_without_loss() {
     let (disk, mut log) = new_log();
     put(&mut log, "a", Some("1"), 0);
     put(&mut log, "a", Some("2"), 0);

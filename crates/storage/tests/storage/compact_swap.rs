@@ -1,4 +1,5 @@
-//! A log that is used while the names of a compacted segment change, without its lock.
+//! Tests of reads and modifications of a log while a segment swap renames files without the
+//! partition lock.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ struct Hooked {
 
 impl Hooked {
     fn call(&self, path: &Path) {
-        // Not under the lock: what it does may use the disk.
+        // Release the mutex before calling the hook, which may use the disk.
         let hook = self.hook.lock().take();
         if let Some(mut hook) = hook {
             hook(path);
@@ -102,7 +103,7 @@ fn written<D: Disk>(disk: Arc<D>) -> (Log, Model) {
     (log, model)
 }
 
-/// A cleaning whose first new segment is complete.
+/// Runs a compaction until its first output segment is ready.
 fn ready(log: &mut Log, model: &Model) -> CleanWork {
     let mut work = start(log, &RULES, None, model.now).unwrap();
     while work.step(1 << 20).unwrap() == Cleaning::Working {}
@@ -154,7 +155,7 @@ fn a_reader_finds_every_record_between_any_two_renames() {
 }
 
 #[test]
-fn a_change_of_the_log_ends_a_swap_whose_names_were_not_changed() {
+fn modifying_the_log_resolves_a_swap_with_pending_renames() {
     type Change = fn(&mut Log);
     let changes: [Change; 4] = [
         |log| {
@@ -183,7 +184,7 @@ fn a_change_of_the_log_ends_a_swap_whose_names_were_not_changed() {
             let context = format!("{steps} steps, change {which}");
             change(&mut log);
             let (names, start) = (disk.tree(), log.log_start_offset());
-            // Whoever was to change them comes too late, and does nothing.
+            // The log has already run these renames, so the late worker must change nothing.
             late.unwrap().run().unwrap();
             assert_eq!(disk.tree(), names, "{context}");
             assert!(!names.iter().any(|name| name.ends_with(".swap")), "{context}: {names:?}");

@@ -1,4 +1,5 @@
-//! A machine that goes down at every write: what was flushed is there, nothing else is invented.
+//! Crashes at every write, and checks that recovery keeps all flushed records and returns only
+//! written ones.
 
 mod tiered;
 
@@ -12,7 +13,7 @@ use ottla_storage::dirs::PartitionMetadata;
 use ottla_storage::{AppendError, Disk, Log, LogConfig, SharedFlush, StorageError, is_temporary};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind, Rng};
 
-/// What the log must hold: the value at every offset, and up to where it was flushed.
+/// The expected value at each offset, and the number of flushed records.
 #[derive(Clone, Default)]
 struct Model {
     values: Vec<String>,
@@ -34,8 +35,8 @@ fn config() -> LogConfig {
     }
 }
 
-/// Does one random thing to log and model. The model follows first what may be there, and after the
-/// operation succeeded what must be there.
+/// Applies a random operation to the log and the model. The model records what a crash may leave
+/// before the operation, and what must be durable after it succeeds.
 fn act(log: &mut Log, model: &mut Model, rng: &mut Rng) -> Result<(), AppendError> {
     match rng.below(20) {
         0..12 => {
@@ -63,10 +64,12 @@ fn act(log: &mut Log, model: &mut Model, rng: &mut Rng) -> Result<(), AppendErro
         17 => {
             let back = rng.below(8) as usize;
             let end = model.values.len().saturating_sub(back);
-            // The batch that contains it may be two records longer.
+            // Truncation removes the whole batch that contains `end`, which may start two records
+            // earlier.
             model.flushed = model.flushed.min(end.saturating_sub(2));
             log.truncate_to(Offset(end as i64))?;
-            // A batch that contains the new end went as a whole; the producer goes on from there.
+            // Adopt the batch-aligned log end offset, and continue the producer's sequence from
+            // there.
             let left = log.log_end_offset().0;
             model.values.truncate(left as usize);
             model.flushed = model.flushed.min(left as usize);
@@ -79,7 +82,7 @@ fn act(log: &mut Log, model: &mut Model, rng: &mut Rng) -> Result<(), AppendErro
     Ok(())
 }
 
-/// Opens what a crash left and compares it with the model.
+/// Recovers the log from a crashed disk, and compares it with the model.
 fn check(disk: &MemDisk, model: &Model, context: &str) {
     let opened = open(disk, &config(), unclean(Offset(model.checkpoint)));
     let (mut log, report) = opened.unwrap_or_else(|e| panic!("{context}: {e}"));
@@ -95,11 +98,11 @@ fn check(disk: &MemDisk, model: &Model, context: &str) {
         let found = read_all(&log, Offset(at as i64));
         assert_eq!(found.first().map(|f| &f.1), Some(value), "{context}: read at {at}");
     }
-    check_goes_on(disk, &mut log, read.len(), &context);
+    check_appends_resume(disk, &mut log, read.len(), &context);
 }
 
-/// The opened log goes on as if nothing had happened, and what it had is durable now.
-fn check_goes_on(disk: &MemDisk, log: &mut Log, end: usize, context: &str) {
+/// Asserts that the recovered records are durable, and that the producer can continue its sequence.
+fn check_appends_resume(disk: &MemDisk, log: &mut Log, end: usize, context: &str) {
     let again = disk.crash_drop_all();
     let reopened = open(&again, &config(), unclean(log.flushed_offset())).unwrap();
     assert_eq!(reopened.0.log_end_offset(), Offset(end as i64), "{context}: durable once served");
@@ -148,7 +151,7 @@ fn a_crash_at_any_write_loses_nothing_that_was_flushed() {
 }
 
 #[test]
-fn a_tail_torn_at_any_byte_is_cut_at_the_last_whole_batch() {
+fn a_torn_tail_is_truncated_after_the_last_complete_batch() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &small(), unclean(Offset(0))).unwrap();
     append(&mut log, &batch(0, &["first"])).unwrap();
@@ -157,7 +160,7 @@ fn a_tail_torn_at_any_byte_is_cut_at_the_last_whole_batch() {
     let path = format!("{DIR}/00000000000000000000.log");
     let bytes = disk.get(&path).unwrap();
     for cut in whole..bytes.len() {
-        // The batch ends with a zero, so zeroes could make it whole again.
+        // Use nonzero garbage: the batch's last byte is zero, so zero padding could complete it.
         for garbage in [&[][..], &[255_u8; 40], &[2; 90]] {
             let torn = disk.crash_keep_all();
             torn.put(&path, &[&bytes[..cut], garbage].concat());
@@ -172,7 +175,7 @@ fn a_tail_torn_at_any_byte_is_cut_at_the_last_whole_batch() {
 }
 
 #[test]
-fn valid_batches_behind_damage_are_kept_under_another_name() {
+fn valid_batches_after_corruption_are_kept_in_corrupt_files() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &small(), unclean(Offset(0))).unwrap();
     for i in 0..30 {
@@ -183,22 +186,22 @@ fn valid_batches_behind_damage_are_kept_under_another_name() {
     let path = format!("{DIR}/00000000000000000000.log");
     let mut bytes = disk.get(&path).unwrap();
     bytes[150] ^= 1;
-    let damaged = disk.crash_keep_all();
-    damaged.put(&path, &bytes);
-    let (log, report) = open(&damaged, &small(), unclean(Offset(0))).unwrap();
+    let corrupted = disk.crash_keep_all();
+    corrupted.put(&path, &bytes);
+    let (log, report) = open(&corrupted, &small(), unclean(Offset(0))).unwrap();
     let cut = report.cut.expect("a cut");
     assert_eq!(cut.end_offset, log.log_end_offset());
     assert_eq!(read_all(&log, Offset(0)).len() as i64, log.log_end_offset().0);
     assert_eq!(cut.kept.len(), bases.len(), "{cut:?}");
     for kept in &cut.kept {
-        assert!(damaged.get(kept).is_some_and(|bytes| !bytes.is_empty()), "{kept:?}");
+        assert!(corrupted.get(kept).is_some_and(|bytes| !bytes.is_empty()), "{kept:?}");
     }
-    let (_, report) = open(&damaged, &small(), unclean(Offset(0))).unwrap();
+    let (_, report) = open(&corrupted, &small(), unclean(Offset(0))).unwrap();
     assert_eq!(report.cut, None, "a second start finds nothing wrong");
 }
 
 #[test]
-fn a_full_disk_refuses_appends_and_resumes_by_itself() {
+fn appends_fail_on_a_full_disk_and_resume_when_space_is_freed() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &config(), unclean(Offset(0))).unwrap();
     append(&mut log, &batch(0, &["first"])).unwrap();
@@ -224,7 +227,7 @@ fn a_full_disk_refuses_appends_and_resumes_by_itself() {
 }
 
 #[test]
-fn leaving_out_any_sync_of_log_or_names_loses_something() {
+fn skipping_segment_or_directory_syncs_loses_records() {
     type Ignore = fn(&MemDisk);
     let ignored: [(&str, Ignore); 2] = [
         ("log files", |disk| disk.ignore_file_syncs("*.log")),
@@ -270,14 +273,15 @@ fn a_log_whose_directory_was_renamed_is_found_there_once_it_is_flushed() {
 #[test]
 fn a_crash_while_retention_deletes_keeps_the_end_of_the_log() {
     for (records, retention_bytes) in [(40, 0), (40, 2500), (5, 0)] {
-        let died = |ops: &u64| delete_until_dead(records, retention_bytes, *ops);
-        let died = (0..60).take_while(died).count();
-        assert!((4..60).contains(&died), "{died} operations");
+        let crashed = |ops: &u64| crash_during_retention(records, retention_bytes, *ops);
+        let crashed = (0..60).take_while(crashed).count();
+        assert!((4..60).contains(&crashed), "{crashed} operations");
     }
 }
 
-/// Lets the disk die in the `ops`th change of a retention; whether it died.
-fn delete_until_dead(records: i32, retention_bytes: i64, ops: u64) -> bool {
+/// Crashes the disk after `ops` operations of retention, and checks recovery. Returns whether the
+/// crash happened before retention finished.
+fn crash_during_retention(records: i32, retention_bytes: i64, ops: u64) -> bool {
     let disk = MemDisk::with_dirs(&["/data"]);
     let config = LogConfig { retention_ms: -1, ..small() };
     let (mut log, _) = open(&disk, &config, unclean(Offset(0))).unwrap();
@@ -290,8 +294,8 @@ fn delete_until_dead(records: i32, retention_bytes: i64, ops: u64) -> bool {
     disk.crash_after_ops(ops);
     let done = log.enforce_retention(end, at(0));
     let done = done.map(|retired| retired.expect("something to delete").names.run());
-    let died = disk.is_dead();
-    assert!(died || done.is_ok_and(|names| names.is_ok()));
+    let crashed = disk.is_dead();
+    assert!(crashed || done.is_ok_and(|names| names.is_ok()));
     disk.kill();
     for crash in 0..12 {
         let left = disk.crash(ops * 100 + crash);
@@ -303,13 +307,13 @@ fn delete_until_dead(records: i32, retention_bytes: i64, ops: u64) -> bool {
         let want: Vec<i64> = (log.log_start_offset().0..end.0).collect();
         assert_eq!(offsets, want, "{context}");
     }
-    died
+    crashed
 }
 
-/// Retention may take out segments that were never synced. A start that found them would cut the log
-/// there, so that what is flushed above them counts only once they have other names.
+/// Retention may remove segments that were never synced. Recovery would truncate the log at such a
+/// segment, so a flush must rename them before it reports later records as durable.
 #[test]
-fn what_is_flushed_above_retired_segments_is_not_lost_with_them() {
+fn flushed_records_survive_the_deletion_of_unsynced_segments() {
     for shared in [false, true] {
         let disk = MemDisk::with_dirs(&["/data"]);
         let config = LogConfig { retention_bytes: 2500, retention_ms: -1, ..small() };
@@ -360,13 +364,14 @@ fn retention_on_a_full_disk_is_tried_again() {
 }
 
 #[test]
-fn a_crash_while_a_damaged_log_is_cut_keeps_the_records_behind_the_damage() {
-    let died = (0..60).take_while(|ops| cut_until_dead(*ops)).count();
-    assert!((3..60).contains(&died), "{died} operations");
+fn a_crash_during_recovery_preserves_records_after_the_corruption() {
+    let crashed = (0..60).take_while(|ops| crash_during_recovery(*ops)).count();
+    assert!((3..60).contains(&crashed), "{crashed} operations");
 }
 
-/// Lets the disk die in the `ops`th change of a recovery that cuts the log; whether it died.
-fn cut_until_dead(ops: u64) -> bool {
+/// Crashes the disk after `ops` operations of a recovery that truncates a corrupt log. Returns
+/// whether the crash happened before recovery finished.
+fn crash_during_recovery(ops: u64) -> bool {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &config(), unclean(Offset(0))).unwrap();
     for i in 0..4 {
@@ -382,19 +387,19 @@ fn cut_until_dead(ops: u64) -> bool {
     disk.put(&path, &bytes);
     disk.crash_after_ops(ops);
     let opened = open(&disk, &config(), unclean(Offset(0))).map(|_| ());
-    let died = disk.is_dead();
-    assert!(died || opened.is_ok());
+    let crashed = disk.is_dead();
+    assert!(crashed || opened.is_ok());
     disk.kill();
     for crash in 0..12 {
         let left = disk.crash(ops * 100 + crash);
         open(&left, &config(), unclean(Offset(0))).unwrap();
         let kept = left.tree().into_iter().filter(|name| name.ends_with(".corrupt"));
         let kept: Vec<Vec<u8>> = kept.filter_map(|name| left.get(&name)).collect();
-        // The record's value: its offset is the broker's.
+        // Search for the record's value only, because the append changed the batch header.
         let whole = |kept: &Vec<u8>| kept.windows(17).any(|part| part == b"behind the damage");
         assert!(kept.iter().any(whole), "operation {ops}, crash {crash}: {:?}", left.tree());
     }
-    died
+    crashed
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Data directories: identity, lock, checkpoints and names, against files that Kafka 4.4.0 wrote,
-//! and under crashes.
+//! Tests of log directories (`meta.properties`, locks, checkpoints and directory names) against
+//! files that Kafka 4.4.0 wrote, and under crashes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn open_error(disk: &MemDisk, names: &[&str]) -> String {
 }
 
 #[test]
-fn meta_properties_are_kafkas() {
+fn meta_properties_match_kafkas_format() {
     let disk = MemDisk::new();
     disk.put("/a/meta.properties", KAFKA_META.as_bytes());
     let meta = MetaProperties::read(&disk, Path::new("/a")).unwrap().unwrap();
@@ -83,7 +83,7 @@ fn meta_properties_keep_unknown_keys_and_escapes() {
 }
 
 #[test]
-fn unusable_meta_properties_say_what_is_wrong() {
+fn invalid_meta_properties_report_the_cause() {
     for (text, want) in [
         ("", "version is missing"),
         ("version=0\nbroker.id=1\n", "ZooKeeper"),
@@ -130,12 +130,12 @@ fn formatted_directories_open() {
 }
 
 #[test]
-fn formatting_refuses_what_kafka_refuses() {
+fn formatting_rejects_formatted_and_foreign_directories() {
     let disk = MemDisk::new();
     format(&disk, &["/b"], false).unwrap();
     let error = format(&disk, &["/b"], false).unwrap_err();
     assert!(matches!(error, DirsError::AlreadyFormatted { .. }), "{error}");
-    // The mixture: only the others are formatted.
+    // A mix of formatted and unformatted directories requires `ignore_formatted`.
     let error = format(&disk, &["/a", "/b"], false).unwrap_err();
     assert!(matches!(error, DirsError::AlreadyFormatted { .. }), "{error}");
     assert_eq!(disk.get("/a/meta.properties"), None);
@@ -177,7 +177,7 @@ fn formatting_checks_its_ids() {
 }
 
 #[test]
-fn a_crash_in_formatting_leaves_formatted_or_formattable() {
+fn formatting_can_be_repeated_after_a_crash() {
     let disk = MemDisk::new();
     format(&disk, &["/a", "/b"], false).unwrap();
     let total = disk.mutations();
@@ -201,7 +201,7 @@ fn a_crash_in_formatting_leaves_formatted_or_formattable() {
 }
 
 #[test]
-fn directories_that_do_not_belong_here_are_refused() {
+fn unformatted_foreign_and_duplicate_directories_are_rejected() {
     let disk = MemDisk::new();
     format(&disk, &["/a", "/b"], false).unwrap();
     assert!(open_error(&disk, &["/a", "/c"]).starts_with("/c is not formatted"));
@@ -218,7 +218,7 @@ fn directories_that_do_not_belong_here_are_refused() {
 }
 
 #[test]
-fn a_directory_in_use_is_refused_and_free_after_a_crash() {
+fn the_directory_lock_is_exclusive_and_released_by_a_crash() {
     let disk = MemDisk::new();
     format(&disk, &["/a"], false).unwrap();
     let held = open(&disk, &["/a"]).unwrap();
@@ -257,7 +257,7 @@ fn a_directory_without_an_id_gets_one() {
 }
 
 #[test]
-fn a_clean_stop_is_forgotten_durably_before_the_logs_change() {
+fn the_clean_shutdown_file_is_deleted_durably_at_startup() {
     let disk = MemDisk::new();
     format(&disk, &["/a", "/b"], false).unwrap();
     let clean = CleanShutdown { broker_epoch: Some(5) };
@@ -268,7 +268,7 @@ fn a_clean_stop_is_forgotten_durably_before_the_logs_change() {
     assert_eq!(dirs.take_clean_shutdown(Path::new("/a")).unwrap(), Some(clean));
     assert_eq!(disk.crash_drop_all().get("/a/.kafka_cleanshutdown"), None);
     assert_eq!(dirs.take_clean_shutdown(Path::new("/a")).unwrap(), None);
-    // One directory was not closed cleanly: the epoch does not count.
+    // The previous broker epoch is unknown if any directory lacks its clean shutdown file.
     assert_eq!(dirs.previous_broker_epoch(), None);
     // Kafka before 3.7 wrote an empty file.
     disk.put("/a/.kafka_cleanshutdown", b"");
@@ -277,7 +277,7 @@ fn a_clean_stop_is_forgotten_durably_before_the_logs_change() {
 }
 
 #[test]
-fn checkpoints_are_kafkas() {
+fn checkpoints_match_kafkas_format() {
     let text = "0\n2\na.b-c 0 3\na.b-c 1 0\n";
     let disk = MemDisk::new();
     disk.put("/a/recovery-point-offset-checkpoint", text.as_bytes());
@@ -295,7 +295,7 @@ fn checkpoints_are_kafkas() {
 }
 
 #[test]
-fn a_damaged_checkpoint_counts_as_absent_and_says_so() {
+fn a_corrupt_checkpoint_is_reported_and_ignored() {
     for (text, want) in [
         ("1\n0\n", "version"),
         ("0\n", "line 2"),
@@ -318,7 +318,7 @@ fn a_damaged_checkpoint_counts_as_absent_and_says_so() {
         let damage = damage.unwrap_or_else(|| panic!("{text:?} passed"));
         assert!(damage.contains(want), "{text:?}: {damage}");
     }
-    // Every strict prefix of a good file, but the empty one.
+    // Every non-empty, truncated prefix of a valid file is rejected.
     let good = checkpoint::render([("topic", PartitionIndex(3), Offset(1234))]);
     for end in 1..good.len() {
         assert!(checkpoint::parse(&good[..end]).is_err(), "{:?}", &good[..end]);
@@ -331,7 +331,7 @@ fn a_crash_leaves_the_old_or_the_new_file() {
     let start = || {
         let disk = MemDisk::new();
         disk.put("/a/quorum-state", &[1; 5000]);
-        disk.put("/a/quorum-state.tmp", &[3; 20_000]); // An earlier crash left it.
+        disk.put("/a/quorum-state.tmp", &[3; 20_000]); // Left by an earlier crash.
         disk
     };
     let disk = start();
@@ -365,7 +365,7 @@ fn each_sync_of_a_replacement_is_needed() {
 }
 
 #[test]
-fn a_full_disk_keeps_the_old_file_and_is_told_apart() {
+fn a_full_disk_keeps_the_old_file_and_is_retriable() {
     let disk = MemDisk::new();
     disk.put("/a/quorum-state", b"old");
     let path = Path::new("/a").join(QUORUM_STATE);
@@ -380,7 +380,7 @@ fn a_full_disk_keeps_the_old_file_and_is_told_apart() {
 }
 
 #[test]
-fn partition_metadata_is_kafkas() {
+fn partition_metadata_matches_kafkas_format() {
     let disk = MemDisk::new();
     let text = "version: 0\ntopic_id: Ig8byFx1SNqhfcDjTA5gPw";
     disk.put("/a/t-0/partition.metadata", text.as_bytes());
@@ -403,7 +403,7 @@ fn partition_metadata_is_kafkas() {
 }
 
 #[test]
-fn directory_names_tell_topic_partition_and_purpose() {
+fn directory_names_parse_into_topic_partition_and_kind() {
     let hex = "d997501ab5c948e4ac1f65196b7a4ecb";
     for (name, want) in [
         ("t-0".to_owned(), Some(("t", 0, LogKind::Normal))),
@@ -430,7 +430,7 @@ fn directory_names_tell_topic_partition_and_purpose() {
 }
 
 #[test]
-fn names_are_kafkas_and_not_too_long() {
+fn directory_names_match_kafkas_and_fit_the_length_limit() {
     let unique = Uuid(*b"\xd9\x97\x50\x1a\xb5\xc9\x48\xe4\xac\x1f\x65\x19\x6b\x7a\x4e\xcb");
     let p = PartitionIndex(7);
     assert_eq!(log_dir_name("d", p), "d-7");
@@ -484,7 +484,7 @@ fn with_log_of_lower_layer() -> MemDisk {
     disk
 }
 
-/// What `change` leaves on the disk wherever it is interrupted.
+/// Crashes `change` at each of its disk operations, and runs `check` on the resulting disks.
 fn interrupted(change: impl Fn(&MemDisk) -> Result<(), DirsError>, check: impl Fn(&MemDisk)) {
     for ops in 0.. {
         let disk = with_log_of_lower_layer();
@@ -499,7 +499,7 @@ fn interrupted(change: impl Fn(&MemDisk) -> Result<(), DirsError>, check: impl F
 }
 
 #[test]
-fn a_deleted_log_that_cannot_be_renamed_is_removed_and_never_taken_for_another() {
+fn a_log_deleted_in_place_loses_its_topic_id_last() {
     let marked = delete_dir_name("t", PartitionIndex(0), id(5));
     let delete = |disk: &MemDisk| rename_log(disk, Path::new("/a"), "t-0", &marked);
     let disk = with_log_of_lower_layer();

@@ -1,4 +1,4 @@
-//! The log over a disk in memory, as the broker uses it.
+//! Tests of appends, reads, flushes and restarts of a log on an in-memory disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ fn timestamps_are_found_at_their_first_record() {
 }
 
 #[test]
-fn a_follower_takes_the_leaders_bytes_and_refuses_what_does_not_continue_them() {
+fn a_follower_copies_batches_and_rejects_overlapping_or_corrupt_ones() {
     let disk = MemDisk::with_dirs(&["/data", "/data/f"]);
     let (mut leader, _) = open(&disk, &small(), clean()).unwrap();
     for i in 0..40 {
@@ -81,10 +81,10 @@ fn a_follower_takes_the_leaders_bytes_and_refuses_what_does_not_continue_them() 
         assert_eq!(appended.base_offset, from);
         let again = follower.append_as_follower(&bytes, at(0));
         assert!(matches!(again, Err(AppendError::UnexpectedOffset { .. })), "{again:?}");
-        let mut damaged = bytes.clone();
-        damaged[70] ^= 1;
+        let mut corrupted = bytes.clone();
+        corrupted[70] ^= 1;
         assert!(matches!(
-            follower.append_as_follower(&damaged, at(0)),
+            follower.append_as_follower(&corrupted, at(0)),
             Err(AppendError::Corrupt(_))
         ));
     }
@@ -137,7 +137,7 @@ fn a_finished_compaction_is_swapped_in_and_an_unfinished_one_dropped() {
 }
 
 #[test]
-fn the_largest_timestamp_survives_every_kind_of_stop() {
+fn the_largest_timestamp_survives_clean_and_unclean_shutdowns() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &small(), clean()).unwrap();
     append(&mut log, &batch(0, &["a"])).unwrap();
@@ -160,9 +160,9 @@ fn the_largest_timestamp_survives_every_kind_of_stop() {
 }
 
 #[test]
-fn a_clean_stop_is_not_trusted_where_the_end_contradicts_it() {
-    type Damage = fn(&mut Vec<u8>, usize);
-    let cases: [(&str, &str, Damage, i64); 4] = [
+fn an_inconsistent_tail_is_recovered_after_a_clean_shutdown() {
+    type Corruption = fn(&mut Vec<u8>, usize);
+    let cases: [(&str, &str, Corruption, i64); 4] = [
         ("the last offset is too far away", "log", |log, last| log[last + 2] = 1, 4),
         ("the last offset comes again", "log", |log, last| log[last + 7] = 1, 4),
         (
@@ -209,7 +209,7 @@ fn a_truncation_that_meets_a_wrong_offset_takes_the_log_offline() {
     }
     let name = format!("{DIR}/00000000000000000000.log");
     let mut bytes = disk.get(&name).unwrap();
-    bytes[2] = 1; // The first offset is beyond 2^32 now, and no CRC tells.
+    bytes[2] = 1; // Raise the base offset beyond 2^32. The CRC does not cover it.
     disk.put(&name, &bytes);
     let error = log.truncate_to(Offset(4)).unwrap_err();
     assert!(
@@ -221,7 +221,7 @@ fn a_truncation_that_meets_a_wrong_offset_takes_the_log_offline() {
 }
 
 #[test]
-fn records_without_timestamps_are_as_old_as_their_file_also_after_a_start() {
+fn records_without_timestamps_expire_by_file_modification_time() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let config = LogConfig { cleanup_delete: true, retention_ms: 60_000, ..small() };
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
@@ -242,7 +242,7 @@ fn records_without_timestamps_are_as_old_as_their_file_also_after_a_start() {
 }
 
 #[test]
-fn a_flush_tells_what_was_lost_while_the_file_was_closed() {
+fn a_flush_reports_writeback_errors_of_an_evicted_file() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let open_files = OpenFiles::new(1);
     let open = |name: &str| {
@@ -299,7 +299,7 @@ fn a_flush_that_was_captured_before_a_truncation_brings_no_old_epochs_back() {
 }
 
 #[test]
-fn an_epoch_without_records_goes_with_a_truncation_to_the_end() {
+fn truncating_to_the_log_end_removes_an_empty_epoch() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &small(), clean()).unwrap();
     append(&mut log, &batch(0, &["a"])).unwrap();
@@ -311,7 +311,7 @@ fn an_epoch_without_records_goes_with_a_truncation_to_the_end() {
 }
 
 #[test]
-fn a_leader_without_records_knows_where_epochs_end_that_it_did_not_note() {
+fn an_empty_leader_returns_end_offsets_for_unrecorded_epochs() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &small(), clean()).unwrap();
     let ends = |log: &ottla_storage::Log| {
@@ -320,13 +320,13 @@ fn a_leader_without_records_knows_where_epochs_end_that_it_did_not_note() {
     let unknown = (LeaderEpoch(-1), Offset(-1));
     let none = |epoch| (LeaderEpoch(epoch), Offset(0));
     assert_eq!(ends(&log), [none(0), none(1), none(2), unknown]);
-    // Kafka notes each epoch in which it leads, also without records.
+    // Kafka records every epoch in which it leads, even if the log is empty.
     log.assign_epoch_start(LeaderEpoch(0));
     assert_eq!(ends(&log), [none(0), none(1), none(2), unknown]);
 }
 
 #[test]
-fn flushes_and_truncations_at_once_do_not_take_each_others_files() {
+fn concurrent_flushes_and_truncations_do_not_conflict_on_files() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (log, _) = open(&disk, &small(), clean()).unwrap();
     let log = parking_lot::Mutex::new(log);
@@ -350,7 +350,7 @@ fn flushes_and_truncations_at_once_do_not_take_each_others_files() {
             std::thread::yield_now();
             let mut log = log.lock();
             log.append_own(&bytes, None, LeaderEpoch(epoch), at(0)).unwrap();
-            // Now and then everything, to keep the list of epochs short.
+            // Occasionally truncate the whole log, to keep the leader epoch cache small.
             let end = if epoch % 50 == 0 { Offset(1) } else { log.log_end_offset() };
             log.truncate_to(end.plus(-1)).unwrap();
         }
@@ -359,7 +359,7 @@ fn flushes_and_truncations_at_once_do_not_take_each_others_files() {
 }
 
 #[test]
-fn bytes_from_memory_are_those_of_the_file_across_rolls_truncations_and_failed_writes() {
+fn the_tail_cache_matches_the_file_across_rolls_truncations_and_failed_writes() {
     let (mut reads, mut hits) = (0, 0);
     for seed in 0..20 {
         let mut rng = Rng::new(seed);
@@ -377,7 +377,7 @@ fn bytes_from_memory_are_those_of_the_file_across_rolls_truncations_and_failed_w
             }
             let most = if rng.below(20) == 0 { 6000 } else { 600 };
             let value = format!("{step:03} ").repeat(rng.below(most) as usize);
-            let _refused = append(&mut log, &batch(step, &[&value]));
+            let _rejected = append(&mut log, &batch(step, &[&value]));
             let (from, bytes_max) = (back(&log, 1 + rng.below(3)), 1 + rng.below(9000) as u32);
             let slice = log.read(from, bytes_max, log.log_end_offset(), false).unwrap();
             reads += 1;

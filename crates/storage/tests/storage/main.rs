@@ -12,15 +12,15 @@ mod common;
 #[path = "../compaction/mod.rs"]
 mod compaction;
 
-mod compact;
 mod compact_crash;
+mod compact_model;
 mod compact_rules;
 mod compact_swap;
 mod crash;
+mod crash_recovery;
 mod dirs;
 mod gaps;
-mod lives;
+mod kafka_semantics;
 mod log;
-mod model;
+mod log_model;
 mod repair;
-mod rules;

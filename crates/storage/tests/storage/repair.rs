@@ -13,7 +13,7 @@ fn segment(base: i64, codec: i16) -> Vec<u8> {
     [empty(0), placed(base + 1, "a"), placed(base + 2, "b"), empty(3)].concat()
 }
 
-fn damaged() -> MemDisk {
+fn corrupted() -> MemDisk {
     let disk = MemDisk::with_dirs(&["/data", DIR]);
     BASES.into_iter().for_each(|base| disk.put(segment_path(base), &segment(base, 2)));
     disk
@@ -41,7 +41,7 @@ fn is_repaired(disk: &MemDisk) -> bool {
 
 #[test]
 fn every_range_of_a_marked_segment_is_read_corrected() {
-    let (log, expected) = (open_marked(&damaged()), segment(0, 0));
+    let (log, expected) = (open_marked(&corrupted()), segment(0, 0));
     for len in [1, 7, 61, 200] {
         for (position, window) in expected.windows(len).enumerate() {
             let slice = log.read(Offset(0), 1000, log.log_end_offset(), true).unwrap();
@@ -54,7 +54,7 @@ fn every_range_of_a_marked_segment_is_read_corrected() {
 
 #[test]
 fn a_repair_is_durable_and_idempotent_and_leaves_the_old_file_unchanged() {
-    let disk = damaged();
+    let disk = corrupted();
     let hard_link = disk.open(segment_path(0).as_ref(), OpenMode::Read).unwrap();
     let mut log = open_marked(&disk);
     repair(&mut log).unwrap();
@@ -74,7 +74,7 @@ fn a_repair_is_durable_and_idempotent_and_leaves_the_old_file_unchanged() {
 #[test]
 fn a_crash_at_any_write_of_a_repair_loses_nothing() {
     for ops in 0.. {
-        let disk = damaged();
+        let disk = corrupted();
         let mut log = open_marked(&disk);
         disk.crash_after_ops(ops);
         let is_finished = repair(&mut log).is_ok();
@@ -93,7 +93,7 @@ fn a_crash_at_any_write_of_a_repair_loses_nothing() {
 #[test]
 fn a_repair_does_not_undo_a_truncation() {
     for steps in 0..4 {
-        let disk = damaged();
+        let disk = corrupted();
         let mut log = open_marked(&disk);
         let mut stale = log.begin_repair().unwrap().unwrap();
         stale.step(100).unwrap();
@@ -113,7 +113,7 @@ fn a_repair_does_not_undo_a_truncation() {
 
 #[test]
 fn a_full_disk_postpones_the_repair() {
-    let disk = damaged();
+    let disk = corrupted();
     let mut log = open_marked(&disk);
     disk.set_capacity(Some(0));
     assert!(!repair(&mut log).unwrap_err().is_fatal() && log.needs_repair());

@@ -67,7 +67,7 @@ fn producers(log: &Log) -> Vec<i64> {
     log.producers().map(|producer| producer.producer_id.0).collect()
 }
 
-/// Applies retention as the broker does, until it waits for nothing.
+/// Applies retention as the broker does, with the flushes and producer snapshots that it waits for.
 fn retain(log: &mut Log) -> Result<(), StorageError> {
     let (end, now) = (log.log_end_offset(), at(LATE_MS));
     for _ in 0..10 {

@@ -1,48 +1,49 @@
-//! Crashes at every operation of a log's life, with every mixture of what reached the disk: nothing
-//! that was told to be durable is lost, and what is found is a prefix of what was written. The same
-//! runs prove that each fsync is needed: without it one of them fails.
+//! Crashes random workloads at random disk operations, keeping random subsets of the unsynced
+//! writes. Recovery must return a prefix of the written records that includes all flushed ones. The
+//! same runs show that each fsync is needed, by failing when it is disabled.
 
 mod model;
-mod world;
+mod workload;
 
 use ottla_testkit::{MemDisk, OpKind, Rng};
 
-use crate::lives::world::{Stop, World, append_durably, open};
+use crate::crash_recovery::workload::{Stop, Workload, append_durably, open};
 
-/// Switches syncs of a disk off.
-type Switch<'a> = &'a dyn Fn(&MemDisk);
+/// A function that configures a disk, typically to ignore certain syncs.
+type DiskSetup<'a> = &'a dyn Fn(&MemDisk);
 
-/// Lives of a log that are crashed.
-const LIVES: u64 = 60;
-/// Crashes of each life.
+/// The number of random workloads to run.
+const SEEDS: u64 = 60;
+/// The number of crash points to test in each workload.
 const CRASHES: u64 = 40;
 
-/// One life, one crash, one recovery. `Err` says what was lost.
-fn crash_once(seed: u64, die_at: u64, prepare: Switch<'_>) -> Result<(), String> {
-    let mut world = World::new(seed, prepare);
-    world.disk.crash_after_ops(die_at);
-    match world.run() {
-        Err(Stop(what)) if !world.disk.is_dead() => {
+/// Runs the workload of `seed`, crashes it at operation `crash_at`, and checks recovery. An error
+/// describes the violation.
+fn crash_once(seed: u64, crash_at: u64, prepare: DiskSetup<'_>) -> Result<(), String> {
+    let mut workload = Workload::new(seed, prepare);
+    workload.disk.crash_after_ops(crash_at);
+    match workload.run() {
+        Err(Stop(what)) if !workload.disk.is_dead() => {
             return Err(format!("before the crash: {what}"));
         }
-        _ => world.disk.kill(),
+        _ => workload.disk.kill(),
     }
-    let mut rng = Rng::new(seed ^ (die_at << 32));
-    let mut disk = world.disk.crash(rng.next_u64());
+    let mut rng = Rng::new(seed ^ (crash_at << 32));
+    let mut disk = workload.disk.crash(rng.next_u64());
     prepare(&disk);
     if rng.chance(1, 2) {
-        // It crashes again while it recovers.
+        // Crash again during recovery.
         disk.crash_after_ops(rng.below(20));
-        let _ = open(&disk, world.config(), world.now());
+        let _ = open(&disk, workload.config(), workload.now());
         disk = disk.crash(rng.next_u64());
         prepare(&disk);
     }
-    let (config, now) = (world.config().clone(), world.now());
-    let mut model = world.model.clone();
+    let (config, now) = (workload.config().clone(), workload.now());
+    let mut model = workload.model.clone();
     let log = open(&disk, &config, now).map_err(|Stop(what)| format!("recovery: {what}"))?;
     model.check(&log).map_err(|what| format!("after recovery: {what}"))?;
 
-    // What was recovered may have been served: it must stay.
+    // Consumers may have read the recovered records, so they must survive the next crash.
     model.durable = log.log_end_offset().0;
     drop(log);
     let disk = disk.crash(rng.next_u64());
@@ -57,43 +58,43 @@ fn crash_once(seed: u64, die_at: u64, prepare: Switch<'_>) -> Result<(), String>
     model.check(&log).map_err(|what| format!("after the third start: {what}"))
 }
 
-/// Mutations of a whole life, or what went wrong in it without a crash.
-fn life(seed: u64, prepare: Switch<'_>) -> Result<u64, String> {
-    let mut world = World::new(seed, prepare);
-    let before = world.disk.mutations();
-    world.run().map_err(|Stop(what)| format!("seed {seed}, no crash: {what}"))?;
-    Ok(world.disk.mutations() - before)
+/// Runs the workload of `seed` without a crash, and returns its number of disk mutations.
+fn count_mutations(seed: u64, prepare: DiskSetup<'_>) -> Result<u64, String> {
+    let mut workload = Workload::new(seed, prepare);
+    let before = workload.disk.mutations();
+    workload.run().map_err(|Stop(what)| format!("seed {seed}, no crash: {what}"))?;
+    Ok(workload.disk.mutations() - before)
 }
 
-/// Many lives and crashes; the first failure.
-fn crash_often(lives: std::ops::Range<u64>, prepare: Switch<'_>) -> Result<(), String> {
-    for seed in lives {
-        let mutations = life(seed, prepare)?;
+/// Crashes the workload of each seed at random operations, and returns the first failure.
+fn crash_workloads(seeds: std::ops::Range<u64>, prepare: DiskSetup<'_>) -> Result<(), String> {
+    for seed in seeds {
+        let mutations = count_mutations(seed, prepare)?;
         let mut rng = Rng::new(!seed);
         for _ in 0..CRASHES {
-            let die_at = rng.below(mutations + 1);
-            crash_once(seed, die_at, prepare).map_err(|what| {
-                format!("seed {seed}, operation {die_at} of {mutations}: {what}")
+            let crash_at = rng.below(mutations + 1);
+            crash_once(seed, crash_at, prepare).map_err(|what| {
+                format!("seed {seed}, operation {crash_at} of {mutations}: {what}")
             })?;
         }
     }
     Ok(())
 }
 
-/// `OTTLA_SEED` and `OTTLA_LIVES` choose other lives; with `OTTLA_OP` only that crash happens, and the
-/// operations before it are shown.
+/// `OTTLA_SEED` and `OTTLA_SEEDS` set the first seed and the number of seeds. `OTTLA_OP` runs only
+/// the crash at that operation, and prints the operations before it.
 #[test]
 fn a_crash_loses_nothing_that_was_durable() {
     let number = |name| std::env::var(name).ok().and_then(|n| n.parse::<u64>().ok());
     let from = number("OTTLA_SEED").unwrap_or(0);
     let done = match number("OTTLA_OP") {
-        None => crash_often(from..from + number("OTTLA_LIVES").unwrap_or(LIVES), &|_| {}),
-        Some(die_at) => {
-            let mut world = World::new(from, &|disk| disk.record_ops());
-            world.disk.crash_after_ops(die_at);
-            let _ = world.run();
-            world.disk.take_ops().iter().for_each(|op| println!("{op}"));
-            crash_once(from, die_at, &|_| {})
+        None => crash_workloads(from..from + number("OTTLA_SEEDS").unwrap_or(SEEDS), &|_| {}),
+        Some(crash_at) => {
+            let mut workload = Workload::new(from, &|disk| disk.record_ops());
+            workload.disk.crash_after_ops(crash_at);
+            let _ = workload.run();
+            workload.disk.take_ops().iter().for_each(|op| println!("{op}"));
+            crash_once(from, crash_at, &|_| {})
         }
     };
     if let Err(what) = done {
@@ -101,11 +102,11 @@ fn a_crash_loses_nothing_that_was_durable() {
     }
 }
 
-/// Without the syncs that `prepare` switches off, one of many crashes must lose something.
-fn assert_needed(rows: &[(&str, Switch<'_>)]) {
+/// Asserts for each row that disabling its syncs makes at least one crash test fail.
+fn assert_needed(rows: &[(&str, DiskSetup<'_>)]) {
     let mut unneeded = Vec::new();
     for (name, prepare) in rows {
-        if crash_often(0..2 * LIVES, prepare).is_ok() {
+        if crash_workloads(0..2 * SEEDS, prepare).is_ok() {
             unneeded.push(name);
         }
     }
@@ -130,7 +131,7 @@ fn the_sync_of_each_file_is_needed() {
 fn each_part_of_a_sync_of_many_logs_is_needed() {
     assert_needed(&[
         ("records", &|disk| disk.ignore_tree_syncs("*.log")),
-        // Not the offset index: a lost entry costs a read time, and nothing else.
+        // The offset index is omitted, because a lost entry only slows down reads.
         ("time index", &|disk| disk.ignore_tree_syncs("*.timeindex")),
         ("names in the log's directory", &|disk| disk.ignore_tree_syncs("/data/t-0")),
         ("the log's directory", &|disk| disk.ignore_tree_syncs("/data")),
@@ -146,7 +147,7 @@ fn each_part_of_a_sync_of_many_logs_is_needed() {
 }
 
 #[test]
-fn the_sync_at_each_place_is_needed() {
+fn the_sync_of_each_operation_is_needed() {
     use OpKind::{RemoveFile, Rename, SetLen, Sync, SyncDir};
     let names = (SyncDir, "/data/t-0");
     assert_needed(&[

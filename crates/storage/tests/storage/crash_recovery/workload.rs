@@ -1,4 +1,5 @@
-//! A broker's use of one log, drawn from a seed, on a disk that dies at some operation.
+//! A seeded random workload that uses one log as a broker does, on a disk that can crash at any
+//! operation.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,15 +16,15 @@ use ottla_storage::{
 };
 use ottla_testkit::{MemDisk, Rng};
 
-use crate::lives::model::Model;
+use crate::crash_recovery::model::Model;
 
 const ROOT: &str = "/data";
 const TOPIC: &str = "t";
 const STEPS: u64 = 60;
 const T0: i64 = 1_700_000_000_000;
 
-/// One log and what is known of it.
-pub(crate) struct World {
+/// The log under test, with its model and the state of the workload.
+pub(crate) struct Workload {
     pub(crate) disk: MemDisk,
     pub(crate) model: Model,
     log: Option<Log>,
@@ -34,11 +35,11 @@ pub(crate) struct World {
     producers: Vec<Client>,
     flush: Option<Flush>,
     deletions: Vec<DeleteWork>,
-    /// The disk can sync a tree.
-    shares: bool,
+    /// Whether the disk supports `sync_tree`, which shared flushes need.
+    has_tree_sync: bool,
 }
 
-/// A flush that was begun.
+/// A flush that is captured but has not run yet.
 enum Flush {
     Alone(FlushWork),
     Shared(SharedFlush),
@@ -60,7 +61,7 @@ impl Flush {
     }
 }
 
-/// What a producer would send next.
+/// The client-side state of a producer.
 #[derive(Debug, Clone, Copy)]
 struct Client {
     id: i64,
@@ -94,7 +95,7 @@ pub(crate) fn config(rng: &mut Rng) -> LogConfig {
     }
 }
 
-/// Opens the log as a broker does: with the checkpoints and the mark of a clean stop.
+/// Opens the log as a broker does, using the checkpoints and the clean shutdown file.
 pub(crate) fn open(disk: &MemDisk, config: &LogConfig, now: Now) -> Result<Log, Stop> {
     let root = Path::new(ROOT);
     let offset = |name| -> Result<Offset, Stop> {
@@ -118,7 +119,8 @@ pub(crate) fn open(disk: &MemDisk, config: &LogConfig, now: Now) -> Result<Log, 
     Ok(log)
 }
 
-/// As a start does it: all logs together where the disk can, else one by one.
+/// Flushes a recovered log as startup does: with a shared flush if the disk supports it, and
+/// individually otherwise.
 fn sync_recovered(disk: &MemDisk, log: &mut Log, now: Now) -> Result<(), Stop> {
     let flush = log.shared_flush()?;
     let covers = flush.covers;
@@ -129,14 +131,14 @@ fn sync_recovered(disk: &MemDisk, log: &mut Log, now: Now) -> Result<(), Stop> {
     Ok(())
 }
 
-impl World {
+impl Workload {
     pub(crate) fn new(seed: u64, prepare: &dyn Fn(&MemDisk)) -> Self {
         let disk = MemDisk::with_dirs(&[ROOT]);
         prepare(&disk);
         let mut rng = Rng::new(seed);
         let config = config(&mut rng);
-        let shares = rng.chance(1, 2);
-        if !shares {
+        let has_tree_sync = rng.chance(1, 2);
+        if !has_tree_sync {
             disk.refuse_tree_syncs();
         }
         let producers = (0..3).map(|id| Client { id, epoch: 0, sequence: 0, in_txn: false });
@@ -151,7 +153,7 @@ impl World {
             producers: producers.collect(),
             flush: None,
             deletions: Vec::new(),
-            shares,
+            has_tree_sync,
         }
     }
 
@@ -183,7 +185,7 @@ impl World {
             74..80 => self.end_flush(),
             80..84 => self.checkpoint(),
             84..87 => self.truncate(),
-            87..88 => self.start_over(),
+            87..88 => self.truncate_fully(),
             88..92 => self.delete_records(),
             92..94 => {
                 let now = self.now();
@@ -195,7 +197,7 @@ impl World {
                 self.log()?.assign_epoch_start(epoch);
                 Ok(())
             }
-            _ => self.stop_and_start(),
+            _ => self.restart(),
         }
     }
 
@@ -208,7 +210,7 @@ impl World {
         Ok(())
     }
 
-    /// A batch that no other equals.
+    /// Builds a batch of random values, and returns it with its record count.
     fn records(&mut self, options: BatchOptions) -> (Vec<u8>, i32) {
         let mut builder = BatchBuilder::new(options);
         let count = self.rng.between(1, 3);
@@ -264,7 +266,8 @@ impl World {
         }
     }
 
-    /// The bytes may be on the disk even if the append fails in the crash.
+    /// Adds batches to the model before their append, because they may reach the disk even if the
+    /// append crashes.
     fn written(&mut self, bytes: &[u8]) {
         self.model.append(bytes);
     }
@@ -274,7 +277,7 @@ impl World {
             return Ok(());
         };
         let client = self.producers[at];
-        // With transaction.version 2 the marker's epoch is the data's plus one, sometimes not.
+        // Half of the markers bump the producer epoch, as under `transaction.version` 2.
         let committed = self.rng.chance(1, 3);
         let bump = i16::from(self.rng.chance(1, 2));
         let now = self.now();
@@ -304,7 +307,7 @@ impl World {
         Ok(())
     }
 
-    /// Batches of another leader, with its offsets and epochs.
+    /// Appends batches as a follower, with the leader's offsets and epochs.
     fn follow(&mut self) -> Result<(), Stop> {
         let (mut all, mut next) = (Vec::new(), Offset(self.model.end));
         if self.rng.chance(1, 3) {
@@ -328,7 +331,7 @@ impl World {
     fn begin_flush(&mut self) -> Result<(), Stop> {
         self.flush = Some(match self.rng.below(4) {
             0 => Flush::Alone(self.log()?.background_flush_work()?),
-            1 if self.shares => Flush::Shared(self.log()?.shared_flush()?),
+            1 if self.has_tree_sync => Flush::Shared(self.log()?.shared_flush()?),
             _ => Flush::Alone(self.log()?.flush_work()?),
         });
         if self.rng.chance(2, 3) { self.end_flush() } else { Ok(()) }
@@ -356,8 +359,8 @@ impl World {
         Ok(())
     }
 
-    /// A truncation is followed by a checkpoint before anything is appended: otherwise new records
-    /// could lie below the recovery point of old ones.
+    /// Truncates the log, and checkpoints before the next append. Otherwise new, unsynced records
+    /// could lie below the old recovery point.
     fn truncate(&mut self) -> Result<(), Stop> {
         let start = self.model.log_start;
         let bases: Vec<i64> =
@@ -371,11 +374,11 @@ impl World {
         self.model.begin_truncation(end);
         self.log()?.truncate_to(Offset(end))?;
         self.model.truncate(end);
-        self.forget_clients();
+        self.replace_producers();
         self.checkpoint()
     }
 
-    fn start_over(&mut self) -> Result<(), Stop> {
+    fn truncate_fully(&mut self) -> Result<(), Stop> {
         let start = self.model.end + self.rng.below(5) as i64;
         self.model.begin_truncation(0);
         self.model.may_be_empty = true;
@@ -385,12 +388,13 @@ impl World {
         self.flush = None;
         self.checkpoint()?;
         self.model = Model { log_start: start, end: start, durable: start, ..Model::default() };
-        self.forget_clients();
+        self.replace_producers();
         Ok(())
     }
 
-    /// After a truncation producers go on under new ids, as nothing is known of their state here.
-    fn forget_clients(&mut self) {
+    /// Gives the producers new ids after a truncation, because the workload does not track their
+    /// remaining state.
+    fn replace_producers(&mut self) {
         for client in &mut self.producers {
             *client = Client { id: client.id + 10, epoch: 0, sequence: 0, in_txn: false };
         }
@@ -406,12 +410,13 @@ impl World {
             self.log()?.increase_log_start_offset(Offset(to));
         }
         let (now, end) = (self.now(), Offset(self.model.end));
-        // Retention may delete everything: all of it is replicated here.
+        // The high watermark is at the log end, so retention may delete every record.
         let before = std::mem::replace(&mut self.model.log_start, self.model.end);
         let durable = self.model.durable;
         let retired = self.log()?.enforce_retention(end, now)?;
         if let Some(retired) = retired {
-            // If nobody changes the names, the log itself does before it changes others.
+            // Sometimes skip the renames, which the log must then run before its next segment
+            // change.
             if self.rng.chance(3, 4) {
                 retired.names.run()?;
                 self.deletions.push(retired.files);
@@ -427,7 +432,7 @@ impl World {
         Ok(())
     }
 
-    fn stop_and_start(&mut self) -> Result<(), Stop> {
+    fn restart(&mut self) -> Result<(), Stop> {
         (self.flush, self.deletions) = (None, Vec::new());
         let now = self.now();
         self.log()?.close(now)?;
@@ -441,7 +446,7 @@ impl World {
     }
 }
 
-/// `bytes` with the place the leader gives them.
+/// Returns the batch `bytes` with the given base offset and leader epoch.
 fn placed(bytes: &[u8], base: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     let view = BatchView::parse(bytes).unwrap();
     let mut placed = patch_header(view.header_bytes(), base, epoch).to_vec();
@@ -449,7 +454,7 @@ fn placed(bytes: &[u8], base: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     placed
 }
 
-/// What a broker does after a restart: it appends, flushes, and tells the client.
+/// Appends and flushes one record after a restart, and marks it as durable in the model.
 pub(crate) fn append_durably(log: &mut Log, model: &mut Model, now: Now) -> Result<(), Stop> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(now.wall, None, Some(b"after the crash")).unwrap();

@@ -1,4 +1,5 @@
-//! The log against a vector: any order of operations gives the same records.
+//! Property test: after any sequence of operations, the log has the same records as an in-memory
+//! model.
 
 use crate::common::*;
 use ottla_protocol::ids::Offset;
@@ -34,7 +35,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..60)
 }
 
-/// The records from `start` on, in batches.
+/// The expected records, batch boundaries and offset range of the log.
 #[derive(Debug, Default)]
 struct Model {
     start: i64,
@@ -105,7 +106,7 @@ fn run(steps: &[Step]) {
             Step::Retain { bytes } => {
                 log.update_config(LogConfig { retention_bytes: *bytes, ..config.clone() });
                 if let Some(retired) = log.enforce_retention(log.log_end_offset(), at(0)).unwrap() {
-                    // The log itself does it if nobody else does.
+                    // Sometimes skip the renames, which the log must then run itself.
                     if bytes % 2 == 0 {
                         retired.names.run().unwrap();
                         retired.files.run().unwrap();
@@ -152,7 +153,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_log_is_a_vector_of_records(steps in steps()) {
+    fn the_log_matches_the_model(steps in steps()) {
         run(&steps);
     }
 }

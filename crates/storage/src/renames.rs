@@ -1,8 +1,8 @@
-//! Changes of names in a log's directory that are made without the partition's lock.
+//! Deferred renames in a partition directory, which run without the partition lock.
 //!
-//! A rename waits for a commit of the file system's journal, some ten milliseconds on a busy disk, and
-//! whoever produces would wait with it. So the log decides under its lock what is to be called how, and
-//! somebody else does it.
+//! A rename waits for a commit of the file system's journal, which takes tens of milliseconds on a
+//! busy disk and would stall producers. The log therefore plans renames under the lock, and a
+//! worker runs them.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 use crate::error::{Context, StorageError};
 use crate::location::LogLocation;
 
-/// Changes of names in a log's directory, and their syncs. Whoever comes first makes them; the others
-/// wait for that. If nobody does, the log does before it removes or replaces other segments, or a flush
-/// before it counts records as durable.
+/// A planned sequence of renames, deletions and directory syncs. The first caller of
+/// [`NamesWork::run`] executes it, and concurrent callers wait. If it is still pending, the log
+/// runs it before changing other segments, and a flush runs it before advancing the recovery point.
 #[derive(Clone)]
-pub struct NamesWork(Arc<Names>);
+pub struct NamesWork(Arc<Plan>);
 
-struct Names {
+struct Plan {
     loc: LogLocation,
     changes: Vec<Change>,
     progress: Mutex<Progress>,
@@ -33,59 +33,60 @@ enum Progress {
     Failed,
 }
 
-/// One step.
+/// One file system operation of a [`NamesWork`].
 pub(crate) enum Change {
-    /// From one name to another.
+    /// Renames the first path to the second.
     Rename(PathBuf, PathBuf),
-    /// To the name of a file that is to be removed later, [`retired`]. It may be gone already.
+    /// Adds the `.deleted` suffix to a file, if the file exists.
     Retire(PathBuf),
-    /// Away.
+    /// Deletes a file.
     Remove(PathBuf),
-    /// Makes the steps before it durable.
+    /// Syncs the directory, which makes the preceding operations durable.
     Sync,
 }
 
 impl NamesWork {
     pub(crate) fn new(loc: &LogLocation, changes: Vec<Change>) -> Self {
-        Self(Arc::new(Names { loc: loc.clone(), changes, progress: Mutex::new(Progress::From(0)) }))
+        Self(Arc::new(Plan { loc: loc.clone(), changes, progress: Mutex::new(Progress::From(0)) }))
     }
 
-    /// Whether it was done, and succeeded.
+    /// Whether all operations have completed successfully.
     pub(crate) fn is_done(&self) -> bool {
-        // Not while somebody does it: that may take long.
+        // Do not wait for the lock: its holder may be blocked on the disk.
         self.0.progress.try_lock().is_some_and(|progress| *progress == Progress::Done)
     }
 
-    /// Changes the names, durably, unless that was done already. Nothing happens if the directory got
-    /// another name meanwhile: nobody starts from these then.
+    /// Runs the operations, unless they have already run. Does nothing if the log has left its
+    /// directory, because no startup will load these files.
     ///
     /// # Errors
-    /// What the disk says. After too many open files the next call resumes at the change that failed. A full
-    /// disk stops retention, which the next call repeats. After any other error nothing may be assumed of
-    /// the names.
+    /// An I/O error. After running out of descriptors, the next call resumes at the failed
+    /// operation. After a full disk, the renames of deleted segments can be retried. After any
+    /// other error, the state of the directory is unknown.
     pub fn run(&self) -> Result<(), StorageError> {
-        let names = &*self.0;
-        let mut progress = names.progress.lock();
+        let plan = &*self.0;
+        let mut progress = plan.progress.lock();
         let mut next = match *progress {
             Progress::From(next) => next,
             Progress::Done => return Ok(()),
             Progress::Failed => {
-                return Err(StorageError::AlreadyOffline { path: names.loc.dir.to_path_buf() });
+                return Err(StorageError::AlreadyOffline { path: plan.loc.dir.to_path_buf() });
             }
         };
-        let changed = match names.change(&mut next) {
+        let changed = match plan.change(&mut next) {
             Err(error @ StorageError::TooManyFiles { .. }) => {
                 *progress = Progress::From(next);
                 return Err(error);
             }
-            Err(error) if !error.is_fatal() && names.is_repeatable() => return Err(error),
+            Err(error) if !error.is_fatal() && plan.is_repeatable() => return Err(error),
             changed => changed.map_err(full_is_fatal),
         };
         *progress = if changed.is_ok() { Progress::Done } else { Progress::Failed };
         changed
     }
 
-    /// As [`NamesWork::run`], with the disk's own error where it may be tried again.
+    /// Like [`NamesWork::run`], but returns an [`io::Error`]. A retriable error keeps its original
+    /// kind.
     pub(crate) fn run_for_io(&self) -> io::Result<()> {
         match self.run() {
             Ok(()) => Ok(()),
@@ -97,23 +98,24 @@ impl NamesWork {
     }
 }
 
-impl Names {
-    /// Whether all may be done again after some were.
+impl Plan {
+    /// Whether all operations are idempotent, so that the sequence can restart after a partial run.
     fn is_repeatable(&self) -> bool {
         self.changes.iter().all(|change| matches!(change, Change::Retire(_) | Change::Sync))
     }
 
-    /// Makes the changes from `next` on, and leaves it at the one that fails.
+    /// Runs the operations from index `next`. After an error, `next` is the index of the failed
+    /// one.
     fn change(&self, next: &mut usize) -> Result<(), StorageError> {
         let loc = &self.loc;
         let directory = loc.directory.lock();
-        if !directory.ours {
+        if !directory.is_owned {
             return Ok(());
         }
         for change in self.changes.iter().skip(*next) {
             match change {
                 Change::Rename(from, to) => loc.rename(from, to)?,
-                Change::Retire(path) => match loc.disk.rename(path, &retired(path)) {
+                Change::Retire(path) => match loc.disk.rename(path, &deleted_path(path)) {
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     renamed => renamed.context("rename", path)?,
                 },
@@ -126,14 +128,14 @@ impl Names {
     }
 }
 
-/// The name of a file that is to be removed later.
-pub(crate) fn retired(path: &Path) -> PathBuf {
+/// Returns `path` with the `.deleted` suffix.
+pub(crate) fn deleted_path(path: &Path) -> PathBuf {
     let mut to = path.as_os_str().to_owned();
     to.push(".deleted");
     PathBuf::from(to)
 }
 
-/// A disk that is full in the middle of the renames is as bad as a broken one.
+/// Makes a disk-full error fatal, for a sequence of renames that cannot be retried.
 pub(crate) fn full_is_fatal(error: StorageError) -> StorageError {
     match error {
         StorageError::Full { action, path, source } => {

@@ -1,4 +1,5 @@
-//! Files that a crash left half-way: deletions, compaction output, temporary files.
+//! Deletes temporary files and completes interrupted segment swaps at startup, like the first
+//! passes of Kafka's `LogLoader.load`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -8,13 +9,14 @@ use ottla_protocol::ids::Offset;
 use crate::disk::{DirEntry, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext, parse_name};
-use crate::scan::{Scanner, Step, WALK_CHUNK};
+use crate::scan::{SCAN_CHUNK, Scanner, Step};
 
-/// Removes `.deleted`, `.cleaned` and `.tmp` files and finishes a swap: a `.log.swap` is complete
-/// when it exists under that name, unless `.cleaned` files say that its siblings never were. Without it
-/// they are removed: after a swap that was undone they would not fit the log that is there, and what a
-/// swap that was finished lacks then is made anew.
-pub(crate) fn tidy(loc: &LogLocation, entries: &[DirEntry]) -> Result<(), StorageError> {
+/// Deletes `.deleted`, `.cleaned` and `.tmp` files, and completes interrupted swaps.
+///
+/// A `.log.swap` file is installed unless a `.cleaned` file at the same or a lower offset shows
+/// that the swap was incomplete. A `.swap` index without its `.log.swap` is deleted, because it may
+/// not match the current segment. Missing indexes are rebuilt later.
+pub(crate) fn resolve(loc: &LogLocation, entries: &[DirEntry]) -> Result<(), StorageError> {
     let names = || entries.iter().filter(|entry| !entry.is_dir).map(|entry| entry.name.as_str());
     let first_cleaned = names()
         .filter_map(|name| parse_name(name.strip_suffix(".cleaned")?))
@@ -47,14 +49,14 @@ pub(crate) fn tidy(loc: &LogLocation, entries: &[DirEntry]) -> Result<(), Storag
         }
     }
     loc.sync_dir()?;
-    // The log comes last: while it has the suffix, this is done again after another crash.
+    // Rename the `.log.swap` files last, so that recovery repeats these steps after another crash.
     for base in swapped {
         loc.rename(&swap_path(loc, base, ext::LOG), &loc.path(base, ext::LOG))?;
     }
     loc.sync_dir()
 }
 
-/// Removes the segments whose range the swapped one covers.
+/// Deletes the source segments that the `.swap` segment at `base` replaces.
 fn drop_replaced(
     loc: &LogLocation,
     entries: &[DirEntry],
@@ -76,7 +78,7 @@ fn end_of(loc: &LogLocation, base: Offset) -> Result<Offset, StorageError> {
     let path = swap_path(loc, base, ext::LOG);
     let file = loc.open(&path, OpenMode::Read)?;
     let size = u32::try_from(file.len().context("stat", &path)?).unwrap_or(u32::MAX);
-    let mut scanner = Scanner::new(file.as_ref(), 0, size, WALK_CHUNK);
+    let mut scanner = Scanner::new(file.as_ref(), 0, size, SCAN_CHUNK);
     let mut end = base;
     while let Step::Entry { entry, .. } = scanner.step_headers().context("read", &path)? {
         end = entry.next_offset();

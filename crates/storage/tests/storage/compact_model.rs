@@ -1,4 +1,5 @@
-//! Compaction against a model: what may go goes, nothing else does, whatever happens meanwhile.
+//! Property test of compaction against a model: only obsolete records are removed, across
+//! truncations, restarts and interrupted swaps.
 
 use crate::common::*;
 use crate::compaction::*;
@@ -8,7 +9,7 @@ use ottla_testkit::MemDisk;
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Operation {
     Append {
         key: u8,
         count: u8,
@@ -31,7 +32,7 @@ enum Act {
         buffer: u8,
         hours: u8,
     },
-    /// A cleaning that somebody else gets in the way of.
+    /// A compaction that is abandoned during its segment swap.
     CleanPartly {
         steps: u8,
     },
@@ -43,37 +44,37 @@ enum Act {
     },
 }
 
-fn acts() -> impl Strategy<Value = Vec<Act>> {
+fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let act = prop_oneof![
         10 => (0_u8..6, 1_u8..5, any::<bool>(), 0_u8..5).prop_map(|(key, count, tombstone, codec)| {
-            Act::Append { key, count, tombstone, codec }
+            Operation::Append { key, count, tombstone, codec }
         }),
-        5 => (0_u8..3, 0_u8..6).prop_map(|(pid, key)| Act::Transaction { pid, key }),
-        4 => (0_u8..3, any::<bool>()).prop_map(|(pid, commit)| Act::End { pid, commit }),
-        2 => (0_u8..6).prop_map(|key| Act::Idempotent { key }),
-        3 => Just(Act::Roll),
-        4 => (0_u8..9, 0_u8..40).prop_map(|(buffer, hours)| Act::Clean { buffer, hours }),
-        4 => (0_u8..8).prop_map(|steps| Act::CleanPartly { steps }),
-        2 => any::<bool>().prop_map(|clean| Act::Reopen { clean }),
-        1 => (0_u8..20).prop_map(|back| Act::Truncate { back }),
+        5 => (0_u8..3, 0_u8..6).prop_map(|(pid, key)| Operation::Transaction { pid, key }),
+        4 => (0_u8..3, any::<bool>()).prop_map(|(pid, commit)| Operation::End { pid, commit }),
+        2 => (0_u8..6).prop_map(|key| Operation::Idempotent { key }),
+        3 => Just(Operation::Roll),
+        4 => (0_u8..9, 0_u8..40).prop_map(|(buffer, hours)| Operation::Clean { buffer, hours }),
+        4 => (0_u8..8).prop_map(|steps| Operation::CleanPartly { steps }),
+        2 => any::<bool>().prop_map(|clean| Operation::Reopen { clean }),
+        1 => (0_u8..20).prop_map(|back| Operation::Truncate { back }),
     ];
     proptest::collection::vec(act, 1..80)
 }
 
-fn run(acts: &[Act]) {
+fn run(operations: &[Operation]) {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &small_compacted(), unclean(Offset(0))).unwrap();
     let mut model = Model::default();
-    for act in acts {
+    for act in operations {
         match *act {
-            Act::Append { key, count, tombstone, codec } => {
+            Operation::Append { key, count, tombstone, codec } => {
                 model.append(&mut log, (key, count), tombstone, codec);
             }
-            Act::Transaction { pid, key } => model.transactional(&mut log, pid, key),
-            Act::End { pid, commit } => model.end(&mut log, pid, commit),
-            Act::Idempotent { key } => model.idempotent(&mut log, key),
-            Act::Roll => log.roll(at(model.now)).unwrap(),
-            Act::Clean { buffer, hours } => {
+            Operation::Transaction { pid, key } => model.transactional(&mut log, pid, key),
+            Operation::End { pid, commit } => model.end(&mut log, pid, commit),
+            Operation::Idempotent { key } => model.idempotent(&mut log, key),
+            Operation::Roll => log.roll(at(model.now)).unwrap(),
+            Operation::Clean { buffer, hours } => {
                 model.now += i64::from(hours) * 3_600_000;
                 flush(&mut log);
                 let rules = CleanRules {
@@ -83,12 +84,12 @@ fn run(acts: &[Act]) {
                 };
                 model.clean(&mut log, &rules);
             }
-            Act::CleanPartly { steps } => {
+            Operation::CleanPartly { steps } => {
                 flush(&mut log);
                 let rules = CleanRules { min_dirty_ratio: 0.0, ..CleanRules::default() };
                 model.clean_partly(&mut log, &rules, steps);
             }
-            Act::Reopen { clean: stop } => {
+            Operation::Reopen { clean: stop } => {
                 if stop {
                     log.close(at(model.now)).unwrap();
                 } else {
@@ -106,8 +107,8 @@ fn run(acts: &[Act]) {
                     .progress
                     .map(|p| ottla_storage::CleanProgress::from_checkpoint(p.first_dirty));
             }
-            Act::Truncate { back } => {
-                // What was committed when it was compacted is never truncated.
+            Operation::Truncate { back } => {
+                // Never truncate below the high watermark of the last compaction.
                 let end = (log.log_end_offset().0 - i64::from(back)).max(model.committed);
                 log.truncate_to(Offset(end)).unwrap();
                 model.truncate(&log);
@@ -115,11 +116,12 @@ fn run(acts: &[Act]) {
         }
         model.check(&log, act);
     }
-    settle(&mut log, &mut model);
+    compact_fully(&mut log, &mut model);
 }
 
-/// With every transaction ended and time gone by, each key is there once and tombstones are not.
-fn settle(log: &mut Log, model: &mut Model) {
+/// Commits all transactions and compacts past the delete horizon, then asserts that keys are unique
+/// and no tombstone remains.
+fn compact_fully(log: &mut Log, model: &mut Model) {
     for pid in 0..3 {
         model.end(log, pid, true);
     }
@@ -136,7 +138,7 @@ fn settle(log: &mut Log, model: &mut Model) {
     model.append(log, (9, 1), false, 0);
     let (visible, _) = committed(log);
     let mut keys: Vec<&str> = visible.iter().map(|record| record.key.as_str()).collect();
-    keys.pop(); // It was not cleaned yet.
+    keys.pop(); // The last record is not compacted yet.
     keys.sort_unstable();
     assert!(keys.windows(2).all(|pair| pair[0] != pair[1]), "{keys:?}");
     assert!(visible.iter().all(|record| record.value.is_some()), "{visible:?}");
@@ -146,7 +148,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_compacted_log_says_what_it_said_before(acts in acts()) {
-        run(&acts);
+    fn compaction_keeps_the_latest_value_of_each_key(operations in operations()) {
+        run(&operations);
     }
 }

@@ -1,4 +1,5 @@
-//! The rules of Produce, idempotence, transactions, retention: what a client or an operator notices.
+//! Tests of the Kafka semantics that clients and operators observe: batch validation, idempotence,
+//! transactions and retention.
 
 use std::path::Path;
 
@@ -12,7 +13,8 @@ use ottla_storage::{
 };
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
-/// A batch of one record with some header bytes changed and the CRC made right again.
+/// Builds a one-record batch, overwrites its header at position `at` with `bytes`, and recomputes
+/// the CRC.
 fn patched(at: usize, bytes: &[u8]) -> Vec<u8> {
     let mut batch = batch(0, &["v"]);
     batch[at..at + bytes.len()].copy_from_slice(bytes);
@@ -22,7 +24,7 @@ fn patched(at: usize, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn bad_batches_get_the_errors_of_the_matrix() {
+fn invalid_batches_get_kafkas_error_codes() {
     let good = || batch(0, &["v"]);
     let wrong_crc = || {
         let mut bytes = good();
@@ -76,7 +78,7 @@ fn bad_batches_get_the_errors_of_the_matrix() {
 }
 
 #[test]
-fn only_what_is_compressed_has_to_keep_to_the_limit_of_decompressed_bytes() {
+fn the_decompression_limit_applies_only_to_compressed_batches() {
     let rules = ProduceRules { inflated_bytes_max: 1, ..ProduceRules::default() };
     for compression in Compression::ALL {
         let options = BatchOptions { compression, ..BatchOptions::default() };
@@ -89,7 +91,7 @@ fn only_what_is_compressed_has_to_keep_to_the_limit_of_decompressed_bytes() {
 }
 
 #[test]
-fn rejected_records_are_named() {
+fn record_errors_have_the_indexes_of_rejected_records() {
     let rules = ProduceRules::default();
     let strict =
         ProduceRules { timestamp_before_max_ms: 1000, timestamp_after_max_ms: 1000, ..rules };
@@ -157,23 +159,23 @@ fn the_topic_decides_timestamps_and_codec() {
 }
 
 #[test]
-fn sequences_are_judged_as_in_the_matrix() {
-    use ErrorCode::{InvalidProducerEpoch, None as Fine, OutOfOrderSequenceNumber};
+fn sequence_validation_matches_kafkas() {
+    use ErrorCode::{InvalidProducerEpoch, None as Accepted, OutOfOrderSequenceNumber};
     let first = &[(0, 0)][..];
     let eight: Vec<(i16, i32)> = (0..8).map(|n| (0, n)).collect();
     let bumped = &[(0, 0), (1, 0)][..];
     for (row, before, epoch, sequence, count, want, base) in [
-        (57, &[][..], 0, 0, 1, Fine, 0),
-        (58, first, 0, 0, 1, Fine, 0),
+        (57, &[][..], 0, 0, 1, Accepted, 0),
+        (58, first, 0, 0, 1, Accepted, 0),
         (59, first, 0, 5, 1, OutOfOrderSequenceNumber, -1),
         (60, &eight, 0, 0, 1, OutOfOrderSequenceNumber, -1),
-        (61, &eight, 0, 4, 1, Fine, 4),
+        (61, &eight, 0, 4, 1, Accepted, 4),
         (62, &eight, 0, 7, 2, OutOfOrderSequenceNumber, -1),
         (63, first, 1, 3, 1, OutOfOrderSequenceNumber, -1),
-        (64, first, 1, 0, 1, Fine, 1),
+        (64, first, 1, 0, 1, Accepted, 1),
         (65, bumped, 0, 8, 1, InvalidProducerEpoch, -1),
-        (68, &[], 0, 10, 1, Fine, 0),
-        (0, &[(0, i32::MAX)], 0, 0, 1, Fine, 1),
+        (68, &[], 0, 10, 1, Accepted, 0),
+        (0, &[(0, i32::MAX)], 0, 0, 1, Accepted, 1),
     ] {
         let disk = MemDisk::with_dirs(&["/data"]);
         let (mut log, _) = open(&disk, &small(), clean()).unwrap();
@@ -185,7 +187,7 @@ fn sequences_are_judged_as_in_the_matrix() {
         let end = log.log_end_offset();
         match append(&mut log, &bytes) {
             Ok(appended) => {
-                assert_eq!(want, Fine, "row {row}");
+                assert_eq!(want, Accepted, "row {row}");
                 assert_eq!(appended.base_offset, Offset(base), "row {row}");
                 assert_eq!(appended.duplicate, base < end.0, "row {row}");
                 assert_eq!(appended.log_append_time.is_some(), appended.duplicate, "row {row}");
@@ -213,9 +215,10 @@ fn marker(pid: i64, committed: bool) -> TxnMarker {
     }
 }
 
-/// The marker without the entry would make the aborted records visible to readers of committed ones.
+/// An abort marker without its index entry would expose the aborted records to `read_committed`
+/// consumers.
 #[test]
-fn a_full_disk_takes_an_abort_with_its_index_entry_or_not_at_all() {
+fn an_abort_marker_and_its_index_entry_are_atomic_on_a_full_disk() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let config = LogConfig { segment_bytes: 1 << 20, ..small() };
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
@@ -236,9 +239,10 @@ fn a_full_disk_takes_an_abort_with_its_index_entry_or_not_at_all() {
     assert_eq!(aborted(&log), 1, "after a clean start");
 }
 
-/// The same where the marker comes from the leader, in one piece with what is around it.
+/// A follower must also keep an abort marker and its index entry atomic when one fetch has several
+/// batches.
 #[test]
-fn a_followers_full_disk_takes_an_abort_with_its_index_entry_or_not_at_all() {
+fn a_replicated_abort_marker_and_its_index_entry_are_atomic_on_a_full_disk() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let config = LogConfig { segment_bytes: 1 << 20, ..small() };
     let (mut leader, _) = open(&disk, &config, clean()).unwrap();
@@ -258,9 +262,9 @@ fn a_followers_full_disk_takes_an_abort_with_its_index_entry_or_not_at_all() {
     assert_eq!(log.aborted_transactions(Offset(0), Offset(3)).unwrap().len(), 1);
 }
 
-/// What was written for an abort that did not come about is not taken for the abort of a later one.
+/// The index entry of a failed abort must not make a later commit look like an abort.
 #[test]
-fn an_abort_that_was_refused_leaves_nothing_in_the_index() {
+fn a_failed_abort_leaves_no_index_entry() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let config = LogConfig { segment_bytes: 1 << 20, ..small() };
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
@@ -273,9 +277,9 @@ fn an_abort_that_was_refused_leaves_nothing_in_the_index() {
     assert_eq!(log.aborted_transactions(Offset(0), Offset(2)).unwrap(), []);
 }
 
-/// A producer that sends again what was cut off is not told that it is there already.
+/// A producer's retry of a truncated batch must not be treated as a duplicate.
 #[test]
-fn a_truncation_that_a_full_disk_stops_is_finished_before_anything_else() {
+fn an_interrupted_truncation_completes_before_the_next_append() {
     let fill = || {
         let disk = MemDisk::with_dirs(&["/data"]);
         let config = LogConfig { segment_bytes: 200, ..small() };
@@ -286,15 +290,15 @@ fn a_truncation_that_a_full_disk_stops_is_finished_before_anything_else() {
         flush(&mut log);
         (disk, config, log)
     };
-    type Cut = fn(&mut Log) -> Result<(), StorageError>;
-    let cuts: [(Cut, i64, i32); 2] = [
+    type Truncate = fn(&mut Log) -> Result<(), StorageError>;
+    let truncations: [(Truncate, i64, i32); 2] = [
         (|log| log.truncate_to(Offset(4)), 4, 4),
         (|log| log.truncate_fully_and_start_at(Offset(7), Timestamp(T0)), 7, 0),
     ];
     let kinds = [OpKind::Create, OpKind::Rename, OpKind::Write, OpKind::SetLen, OpKind::Sync];
     let others = [OpKind::SyncDir, OpKind::RemoveFile];
     let mut stopped = 0;
-    for (cut, end, sequence) in cuts {
+    for (cut, end, sequence) in truncations {
         for kind in kinds.into_iter().chain(others) {
             for after in 0..4 {
                 let (disk, config, mut log) = fill();
@@ -308,13 +312,13 @@ fn a_truncation_that_a_full_disk_stops_is_finished_before_anything_else() {
                 }
                 disk.clear_faults();
                 if after % 2 == 0 {
-                    // It must keep nothing of the producers of removed records.
+                    // A flush must not persist the producer state of truncated records.
                     flush(&mut log);
                 }
                 let again = |log: &mut Log, sequence| {
                     append(log, &build(idempotent(1, 0, sequence), 0, &["again"])).expect(&what)
                 };
-                // Another leadership: nobody cuts it again.
+                // The replica becomes the leader and appends without retrying the truncation.
                 let appended = again(&mut log, sequence);
                 assert_eq!(
                     (appended.base_offset, appended.duplicate),
@@ -404,23 +408,23 @@ fn append_guarded(
 }
 
 #[test]
-fn the_first_batch_of_a_transaction_is_taken_only_with_a_guard() {
+fn the_first_batch_of_a_transaction_requires_a_guard() {
     let (_disk, mut log) = verifying();
-    let refused = Err(ErrorCode::InvalidTxnState);
-    assert_eq!(append_guarded(&mut log, (0, 0), None), refused);
+    let rejected = Err(ErrorCode::InvalidTxnState);
+    assert_eq!(append_guarded(&mut log, (0, 0), None), rejected);
     let guard = log.begin_verification(&FIRST, Timestamp(T0));
     assert!(guard.is_some());
     append_guarded(&mut log, (0, 0), guard).unwrap();
     assert_eq!(log.begin_verification(&FIRST, Timestamp(T0)), None, "it is open");
     append_guarded(&mut log, (0, 1), None).unwrap();
     log.append_marker(&marker(7, true), false, EPOCH, at(0)).unwrap();
-    assert_eq!(append_guarded(&mut log, (0, 2), None), refused, "it has ended");
-    assert_eq!(append_guarded(&mut log, (0, 2), guard), refused, "a guard is good once");
+    assert_eq!(append_guarded(&mut log, (0, 2), None), rejected, "it has ended");
+    assert_eq!(append_guarded(&mut log, (0, 2), guard), rejected, "a guard is good once");
     assert!(append_guarded(&mut log, (0, 1), None).unwrap().duplicate, "a retry needs no guard");
 }
 
 #[test]
-fn a_marker_between_verification_and_append_keeps_the_late_batch_out() {
+fn a_marker_between_verification_and_append_invalidates_the_guard() {
     let (_disk, mut log) = verifying();
     let guard = log.begin_verification(&FIRST, Timestamp(T0));
     log.append_marker(&marker(7, false), false, EPOCH, at(0)).unwrap();
@@ -440,7 +444,7 @@ fn a_coordinators_records_in_a_transaction_need_a_guard_too() {
     assert_eq!(error.code(), ErrorCode::InvalidTxnState);
     let guard = log.begin_verification(&FIRST, Timestamp(T0));
     log.append_own(&bytes, guard, EPOCH, at(0)).unwrap();
-    log.append_own(&bytes, None, EPOCH, at(0)).unwrap(); // Its sequence numbers mean nothing.
+    log.append_own(&bytes, None, EPOCH, at(0)).unwrap(); // Sequence numbers are not checked.
     let plain = build(BatchOptions::default(), 0, &["an offset"]);
     log.append_own(&plain, None, EPOCH, at(0)).unwrap();
     log.append_marker(
@@ -465,7 +469,7 @@ fn batches_in_flight_do_not_overtake_each_other_while_they_are_verified() {
     assert_eq!(append_guarded(&mut log, (0, 1), guard), gap, "the batch before it is not there");
     append_guarded(&mut log, (0, 0), guard).unwrap();
     append_guarded(&mut log, (0, 1), guard).unwrap();
-    // A producer whose state was lost may go on anywhere, but not with transaction.version 2.
+    // An unknown producer may start at any sequence number, except under `transaction.version` 2.
     for (implicit, want) in [(false, None), (true, Some(ErrorCode::OutOfOrderSequenceNumber))] {
         let (_disk, mut log) = verifying();
         let late = Unverified { first_sequence: 5, implicit, ..FIRST };
@@ -483,17 +487,18 @@ fn a_late_batch_of_an_earlier_epoch_does_not_hold_up_the_open_transaction() {
     let late = log.begin_verification(&FIRST, Timestamp(T0));
     assert_eq!(append_guarded(&mut log, (0, 0), late), Err(ErrorCode::InvalidProducerEpoch));
     append_guarded(&mut log, (1, 1), None).unwrap();
-    // Nor does it let the next transaction begin in the middle.
+    // A verification from an earlier epoch must not let the next transaction start at a nonzero
+    // sequence.
     let (_disk, mut log) = verifying();
     log.begin_verification(&FIRST, Timestamp(T0));
     let gap = Unverified { first_sequence: 5, implicit: true, ..current };
     let guard = log.begin_verification(&gap, Timestamp(T0));
-    let refused = Err(ErrorCode::OutOfOrderSequenceNumber);
-    assert_eq!(append_guarded(&mut log, (1, 5), guard), refused);
+    let rejected = Err(ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(append_guarded(&mut log, (1, 5), guard), rejected);
 }
 
 #[test]
-fn a_verification_that_nobody_came_back_with_is_forgotten() {
+fn an_abandoned_verification_expires() {
     let (_disk, mut log) = verifying();
     let guard = log.begin_verification(&FIRST, Timestamp(T0));
     log.expire_producers(Timestamp(T0 + 86_400_000));
@@ -502,14 +507,20 @@ fn a_verification_that_nobody_came_back_with_is_forgotten() {
 
 #[test]
 fn markers_of_transaction_version_2_have_a_later_epoch() {
-    use ErrorCode::{InvalidProducerEpoch, None as Fine, TransactionCoordinatorFenced};
-    // Epoch and coordinator epoch of markers after a transaction that was written with epoch 0, as
-    // Kafka 4.4.0 answers WriteTxnMarkers.
+    use ErrorCode::{InvalidProducerEpoch, None as Accepted, TransactionCoordinatorFenced};
+    // Each row has a marker's producer epoch, its coordinator epoch, and Kafka 4.4.0's response.
+    // The transaction was written with producer epoch 0.
     for (bumped, rows) in [
-        (true, [(0, 0, InvalidProducerEpoch), (1, 0, Fine), (1, 0, Fine)]),
-        (false, [(0, 0, Fine), (1, 0, Fine), (1, 0, Fine)]),
-        (true, [(1, 5, Fine), (1, 4, TransactionCoordinatorFenced), (0, 6, InvalidProducerEpoch)]),
-        (false, [(1, 5, Fine), (2, 4, TransactionCoordinatorFenced), (0, 6, InvalidProducerEpoch)]),
+        (true, [(0, 0, InvalidProducerEpoch), (1, 0, Accepted), (1, 0, Accepted)]),
+        (false, [(0, 0, Accepted), (1, 0, Accepted), (1, 0, Accepted)]),
+        (
+            true,
+            [(1, 5, Accepted), (1, 4, TransactionCoordinatorFenced), (0, 6, InvalidProducerEpoch)],
+        ),
+        (
+            false,
+            [(1, 5, Accepted), (2, 4, TransactionCoordinatorFenced), (0, 6, InvalidProducerEpoch)],
+        ),
     ] {
         let disk = MemDisk::with_dirs(&["/data"]);
         let (mut log, _) = open(&disk, &small(), clean()).unwrap();
@@ -519,15 +530,15 @@ fn markers_of_transaction_version_2_have_a_later_epoch() {
             let marker = TxnMarker { epoch, coordinator_epoch, ..marker(7, true) };
             let end = log.log_end_offset();
             let result = log.append_marker(&marker, bumped, EPOCH, at(0));
-            let code = result.map_or_else(|error| error.code(), |_| Fine);
+            let code = result.map_or_else(|error| error.code(), |_| Accepted);
             assert_eq!(code, want, "bumped {bumped}: {marker:?}");
-            assert_eq!(log.log_end_offset() > end, want == Fine, "{marker:?}");
+            assert_eq!(log.log_end_offset() > end, want == Accepted, "{marker:?}");
         }
     }
 }
 
 #[test]
-fn a_fetch_is_told_of_the_aborted_transactions_it_needs_and_few_others() {
+fn a_fetch_lists_all_overlapping_aborted_transactions_and_few_others() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let config = LogConfig { index_interval_bytes: 100, segment_bytes: 1 << 20, ..small() };
     let (mut log, _) = open(&disk, &config, clean()).unwrap();
@@ -542,8 +553,8 @@ fn a_fetch_is_told_of_the_aborted_transactions_it_needs_and_few_others() {
         let bytes = slice.read().unwrap();
         let last = ottla_protocol::records::batches(&bytes).flatten().last().unwrap();
         let last = last.header().last_offset();
-        let told = log.reader().aborted_in(&slice, end).unwrap();
-        let firsts: Vec<_> = told.iter().map(|txn| txn.first_offset.0).collect();
+        let listed = log.reader().aborted_in(&slice, end).unwrap();
+        let firsts: Vec<_> = listed.iter().map(|txn| txn.first_offset.0).collect();
         let needed = (0..400).map(|n| n * 2).filter(|n| (from - 1..=last.0).contains(n));
         let needed: Vec<_> = needed.collect();
         assert!(firsts.starts_with(&needed), "from {from}: {firsts:?}");
@@ -552,7 +563,7 @@ fn a_fetch_is_told_of_the_aborted_transactions_it_needs_and_few_others() {
 }
 
 #[test]
-fn retention_keeps_what_age_size_and_high_watermark_protect() {
+fn retention_respects_age_size_and_high_watermark() {
     let fill = |config: &LogConfig| {
         let disk = MemDisk::with_dirs(&["/data"]);
         let (mut log, _) = open(&disk, config, clean()).unwrap();
@@ -615,7 +626,7 @@ fn a_reader_sees_nothing_at_or_above_its_bound() {
 }
 
 #[test]
-fn segment_files_are_those_of_kafka() {
+fn segment_files_match_kafkas_format() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &LogConfig::default(), clean()).unwrap();
     let file = |name: &str| disk.get(format!("{DIR}/{name}"));

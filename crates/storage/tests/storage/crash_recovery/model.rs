@@ -1,4 +1,4 @@
-//! What a log must hold after a crash, kept beside it in plain vectors.
+//! An in-memory model of the state that a log must have after crash recovery.
 
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchView, EndTxnMarker, WalkLimits, batches, records};
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 pub(crate) const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 20 };
 
-/// A batch as the log must give it back.
+/// An appended batch, with the exact bytes that a read must return.
 #[derive(Debug, Clone)]
 pub(crate) struct Batch {
     pub(crate) base: i64,
@@ -22,9 +22,9 @@ pub(crate) struct Model {
     pub(crate) batches: Vec<Batch>,
     pub(crate) log_start: i64,
     pub(crate) end: i64,
-    /// Acknowledged as durable: must survive.
+    /// The offset below which records were reported as durable, and must survive a crash.
     pub(crate) durable: i64,
-    /// The log was being emptied when the machine went down.
+    /// Whether a full truncation was in progress at the crash.
     pub(crate) may_be_empty: bool,
 }
 
@@ -39,7 +39,8 @@ impl Model {
         }
     }
 
-    /// Nothing at or above `end` is promised any more; the batches may still be there.
+    /// Marks the records at or above `end` as no longer durable. A crash during the truncation may
+    /// keep or lose them.
     pub(crate) fn begin_truncation(&mut self, end: i64) {
         self.durable = self.durable.min(end);
     }
@@ -63,7 +64,8 @@ impl Model {
         if start > self.log_start {
             return Err(format!("log start {start}, it was {}", self.log_start));
         }
-        // What was deleted on purpose may come back in part; the rest must be whole.
+        // A crash may restore some records below the log start offset. The records above it must be
+        // complete.
         let from = start.max(self.log_start);
         let kept: Vec<&Batch> =
             self.batches.iter().filter(|b| b.last >= from && b.base < end).collect();
@@ -108,7 +110,7 @@ impl Model {
             let want: Vec<_> = kept.iter().map(|b| (b.base, b.last)).collect();
             return Err(format!("batches {:?}, want {want:?}", places(new)));
         }
-        // Every offset leads to its batch, through the index.
+        // An index lookup of each batch's first and last offset must find that batch.
         for batch in kept {
             for offset in [batch.base.max(from), batch.last] {
                 let slice = log.read(Offset(offset), 1, end, true).map_err(|e| e.to_string())?;
@@ -123,12 +125,12 @@ impl Model {
     fn check_producers(&self, log: &Log, from: i64, end: i64) -> Result<(), String> {
         let found: BTreeMap<ProducerId, _> = log.producers().map(|p| (p.producer_id, p)).collect();
         let want = self.producers(0, end);
-        // If retention took records before the snapshot behind them was durable, what is known
-        // begins with the records that are left: enough for those.
-        let least = self.producers(from, end);
+        // If retention deleted records before the following snapshot was durable, the producer
+        // state reflects only the remaining records.
+        let minimal = self.producers(from, end);
         for (id, want) in &want {
             let Some(found) = found.get(id) else {
-                // Where its records were deleted, what was known of it may be, too.
+                // A producer's state may be lost only if all of its records were deleted.
                 if want.last_offset >= from {
                     return Err(format!("producer {id} is forgotten, want {want:?}"));
                 }
@@ -140,10 +142,11 @@ impl Model {
                 txn: found.txn_first_offset.map(|offset| offset.0),
                 last_offset: want.last_offset,
             };
-            // Where its transaction began, and its sequence, may be gone with the records.
+            // A producer whose records were deleted may lose its sequence number and transaction
+            // start offset.
             let sequence = [-1, want.last_sequence].contains(&got.last_sequence);
-            let told = sequence && got.epoch == want.epoch && want.last_offset < from;
-            if got != *want && least.get(id) != Some(&got) && !told {
+            let is_partial = sequence && got.epoch == want.epoch && want.last_offset < from;
+            if got != *want && minimal.get(id) != Some(&got) && !is_partial {
                 return Err(format!("producer {id} is {got:?}, want {want:?}"));
             }
         }
@@ -160,10 +163,10 @@ impl Model {
             found.iter().map(|t| (t.producer_id.0, t.first_offset.0, t.last_offset.0)).collect();
         let want: Vec<_> =
             self.aborted(0, end).into_iter().filter(|&(_, _, last)| last >= from).collect();
-        let least = self.aborted(from, end);
-        let known = found.iter().all(|txn| want.contains(txn) || least.contains(txn));
+        let minimal = self.aborted(from, end);
+        let known = found.iter().all(|txn| want.contains(txn) || minimal.contains(txn));
         let whole = |txn: &(i64, i64, i64)| found.iter().any(|f| (f.0, f.2) == (txn.0, txn.2));
-        if known && found.len() <= want.len() && least.iter().all(whole) {
+        if known && found.len() <= want.len() && minimal.iter().all(whole) {
             Ok(())
         } else {
             Err(format!("aborted {found:?}, want {want:?}"))
@@ -275,7 +278,7 @@ fn check_epochs(log: &Log, kept: &[&Batch]) -> Result<(), String> {
 
 fn check_timestamps(log: &Log, from: i64, kept: &[&Batch]) -> Result<(), String> {
     if log.log_start_offset().0 < from {
-        return Ok(()); // Deleted records that came back would be found first.
+        return Ok(()); // Lookups would return deleted records that the crash restored.
     }
     let mut all = Vec::new();
     for batch in kept {
