@@ -17,6 +17,7 @@ use crate::location::ext;
 use crate::log::{Active, Log, PendingAbortEntry};
 use crate::marker::build_marker;
 use crate::producers::{CompletedTxn, Sequenced, TxnEnd, TxnMarker, Unverified, VerificationGuard};
+use crate::renames::full_is_fatal;
 use crate::scan::Entry;
 use crate::segment::{Indexing, Segment};
 use crate::txn_index::{self, AbortedTxn};
@@ -320,8 +321,15 @@ impl Log {
             self.unsynced.dir_entries.synced = self.unsynced.dir_entries.made;
         }
         self.write_snapshot(base)?;
-        let segment = Segment::create(&self.loc, base, &self.config, now.wall)?;
         self.unsynced.dir_entries.change();
+        let segment =
+            Segment::create(&self.loc, base, &self.config, now.wall).or_else(|error| {
+                // Smaller batches may still go to the old segment. After a restart, a leftover
+                // `.log` file at `base` would hide them.
+                self.remove_segment_files(&Segment::existing(base, 0, now.wall))
+                    .map_err(full_is_fatal)?;
+                Err(error)
+            })?;
         if self.segments.last().is_some_and(|active| active.size == 0) {
             // The new segment replaces an empty active segment.
             if let Some(empty) = self.segments.pop() {

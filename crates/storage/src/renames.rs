@@ -135,7 +135,7 @@ pub(crate) fn deleted_path(path: &Path) -> PathBuf {
     PathBuf::from(to)
 }
 
-/// Makes a disk-full error fatal, for a sequence of renames that cannot be retried.
+/// Makes a disk-full error fatal, for directory changes that cannot be retried.
 pub(crate) fn full_is_fatal(error: StorageError) -> StorageError {
     match error {
         StorageError::Full { action, path, source } => {

@@ -405,3 +405,19 @@ fn a_follower_accepts_a_batch_from_before_segment_bytes_was_lowered() {
     follower.append_as_follower(&batch(0, &[&value]), at(0)).unwrap();
     assert_eq!(follower.log_end_offset(), Offset(1));
 }
+
+#[test]
+fn records_appended_after_a_failed_roll_survive_a_restart() {
+    for errno in [Errno::TooManyOpenFiles, Errno::NoSpace] {
+        let disk = MemDisk::with_dirs(&["/data"]);
+        let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+        let large = batch(0, &[&"x".repeat(700)]);
+        append(&mut log, &large).unwrap();
+        disk.fail(Fault::on(OpKind::Create).path("*1.index").error(errno).times(1));
+        append(&mut log, &large).unwrap_err();
+        append(&mut log, &batch(0, &["fits the old segment"])).unwrap();
+        log.close(at(0)).unwrap();
+        let (log, _) = open(&disk.crash_drop_all(), &small(), clean()).unwrap();
+        assert_eq!(read_all(&log, Offset(0)).len(), 2, "{errno:?}");
+    }
+}
