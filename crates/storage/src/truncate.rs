@@ -292,7 +292,7 @@ impl Log {
         now: Now,
         urgency: Urgency,
     ) -> Result<Option<Retired>, StorageError> {
-        let count = match self.config.local_retention {
+        let mut count = match self.config.local_retention {
             Some(local) => self.begin_local_retention(local, high_watermark, now, urgency)?,
             None => self.deletable(Limits::total(&self.config), high_watermark, now)?,
         };
@@ -301,7 +301,8 @@ impl Log {
         }
         self.finish_renames()?;
         if count == self.segments.len() {
-            self.roll_at(self.next_offset, now)?;
+            self.roll_expired(now)?;
+            count = count.min(self.segments.len() - 1);
         }
         let mut changes = Vec::new();
         if self.unsynced.dir_entries.pending() {
@@ -335,6 +336,15 @@ impl Log {
         let due = now.monotonic.plus_millis(self.config.file_delete_delay_ms);
         let (disk, renames) = (Arc::clone(&self.loc.disk), Some(names.clone()));
         Ok(Some(Retired { names, files: DeleteWork { disk, names: renames, due, files } }))
+    }
+
+    /// Rolls an expired active segment. Ignores a full disk if the log has sealed segments, because
+    /// deleting those frees the space for the next attempt.
+    pub(crate) fn roll_expired(&mut self, now: Now) -> Result<(), StorageError> {
+        match self.roll_at(self.next_offset, now) {
+            Err(error) if !error.is_fatal() && self.segments.len() > 1 => Ok(()),
+            rolled => rolled,
+        }
     }
 
     /// Counts the leading segments that exceed `limits` or lie below the log start offset.

@@ -92,11 +92,7 @@ impl Log {
         }
         let sealed = self.segments.len().saturating_sub(1);
         if expired > sealed && self.expendable(expired) == sealed {
-            match self.roll_at(self.next_offset, now) {
-                // On a full disk, deleting the sealed segments makes space for the next attempt.
-                Err(error) if error.is_fatal() || sealed == 0 => return Err(error),
-                Ok(()) | Err(_) => {}
-            }
+            self.roll_expired(now)?;
         }
         let is_ready = |count: &usize| {
             let first = self.segments.get(*count);

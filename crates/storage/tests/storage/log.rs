@@ -421,3 +421,19 @@ fn records_appended_after_a_failed_roll_survive_a_restart() {
         assert_eq!(read_all(&log, Offset(0)).len(), 2, "{errno:?}");
     }
 }
+
+#[test]
+fn retention_frees_a_full_disk_when_every_segment_has_expired() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &LogConfig { retention_ms: 1, ..small() }, clean()).unwrap();
+    for _ in 0..3 {
+        append(&mut log, &batch(0, &[&"x".repeat(700)])).unwrap();
+    }
+    let space = disk.space(Path::new(DIR)).unwrap();
+    disk.set_capacity(Some(space.total - space.available));
+    for start in [2, 3] {
+        let retired = log.enforce_retention_on_full_disk(Offset(3), at(1000)).unwrap().unwrap();
+        retired.files.run().unwrap();
+        assert_eq!(log.log_start_offset(), Offset(start));
+    }
+}
