@@ -271,10 +271,13 @@ impl Producers {
         verified: bool,
     ) -> Result<(), ProducerStateError> {
         let (producer_id, epoch) = (batch.producer_id, batch.producer_epoch);
+        // Check the epoch first: clients recover from INVALID_PRODUCER_EPOCH by aborting, but treat
+        // INVALID_TXN_STATE as fatal.
+        self.get(producer_id).map_or(Ok(()), |state| check_epoch(state, epoch))?;
         if batch.is_transactional() && !verified && !self.is_open(producer_id, epoch) {
             return Err(ProducerStateError::NotVerified { producer_id });
         }
-        self.get(producer_id).map_or(Ok(()), |state| check_epoch(state, epoch))
+        Ok(())
     }
 
     fn check_sequence(&self, batch: &BatchHeader) -> Result<(), ProducerStateError> {

@@ -707,3 +707,15 @@ fn the_largest_timestamp_may_be_absent_or_below_the_log_start_offset() {
     log.increase_log_start_offset(Offset(2));
     assert_eq!(largest(&log), Some(1));
 }
+
+#[test]
+fn a_batch_that_races_with_a_fencing_abort_gets_a_recoverable_error() {
+    let (_disk, mut log) = verifying();
+    let guard = log.begin_verification(&FIRST, Timestamp(T0));
+    append_guarded(&mut log, (0, 0), guard).unwrap();
+    let abort = TxnMarker { epoch: ProducerEpoch(1), ..marker(7, false) };
+    log.append_marker(&abort, true, EPOCH, at(0)).unwrap();
+    for guard in [guard, None] {
+        assert_eq!(append_guarded(&mut log, (0, 1), guard), Err(ErrorCode::InvalidProducerEpoch));
+    }
+}
