@@ -20,7 +20,7 @@ use crate::producers::{CompletedTxn, Sequenced, TxnEnd, TxnMarker, Unverified, V
 use crate::renames::full_is_fatal;
 use crate::scan::Entry;
 use crate::segment::{Indexing, Segment};
-use crate::txn_index::{self, AbortedTxn};
+use crate::txn_index;
 use crate::validate::ValidatedBatch;
 
 /// The result of an append, like Kafka's `LogAppendInfo`.
@@ -433,7 +433,7 @@ impl Log {
         let Some(txn) = self.producers.ended_by(&marker, header.base_offset) else {
             return Ok(());
         };
-        let aborted = self.aborted(&txn);
+        let aborted = self.producers.index_entry(&txn);
         let Some(segment) = self.segments.last() else { return Ok(()) };
         self.active.pending_abort = PendingAbortEntry::Maybe;
         let written = txn_index::append(&self.loc, segment.base, segment.txn_len, &aborted);
@@ -442,21 +442,12 @@ impl Log {
         Ok(())
     }
 
-    fn aborted(&self, txn: &CompletedTxn) -> AbortedTxn {
-        AbortedTxn {
-            producer_id: txn.producer_id,
-            first_offset: txn.first_offset,
-            last_offset: txn.last_offset,
-            last_stable_offset: self.producers.last_stable_after(txn),
-        }
-    }
-
     /// If `txn` was aborted, adds it to the transaction index of the segment that holds its marker.
     pub(crate) fn on_completed(&mut self, txn: &CompletedTxn) -> Result<(), StorageError> {
         if txn.end != TxnEnd::Abort {
             return Ok(());
         }
-        let aborted = self.aborted(txn);
+        let aborted = self.producers.index_entry(txn);
         let is_written =
             std::mem::take(&mut self.active.pending_abort) == PendingAbortEntry::Written(aborted);
         let at = self.segment_at(txn.last_offset);

@@ -10,6 +10,7 @@ use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchHeader, crc32c, sequence_plus};
 
 use crate::error::ProducerStateError;
+use crate::txn_index::AbortedTxn;
 
 /// The number of batches retained per producer to detect duplicates. A client has at most this many
 /// in flight (KIP-98).
@@ -459,12 +460,17 @@ impl Producers {
         open.into_iter().chain(unreplicated).min()
     }
 
-    /// Returns the last stable offset right after `txn` completes, for its transaction index entry.
-    pub(crate) fn last_stable_after(&self, txn: &CompletedTxn) -> Offset {
-        let others = self.unreplicated.keys().find(|&&first| first != txn.first_offset).copied();
+    /// Returns the transaction index entry for the aborted `txn`. As in Kafka, only open
+    /// transactions hold back its last stable offset, because completed ones are already indexed.
+    pub(crate) fn index_entry(&self, txn: &CompletedTxn) -> AbortedTxn {
         let open =
             self.open.iter().map(|&(first, _)| first).find(|&first| first != txn.first_offset);
-        open.into_iter().chain(others).min().unwrap_or(txn.last_offset.plus(1))
+        AbortedTxn {
+            producer_id: txn.producer_id,
+            first_offset: txn.first_offset,
+            last_offset: txn.last_offset,
+            last_stable_offset: open.unwrap_or(txn.last_offset.plus(1)),
+        }
     }
 
     /// Stops tracking the completed transactions whose markers are below the high watermark.

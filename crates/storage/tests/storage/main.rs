@@ -24,3 +24,4 @@ mod kafka_semantics;
 mod log;
 mod log_model;
 mod repair;
+mod txn_index;
