@@ -6,6 +6,7 @@
 mod gaps;
 mod invalid_tail;
 mod leftovers;
+mod txn_indexes;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -98,6 +99,7 @@ impl Log {
             report.must_sync = log.log_start > Offset::ZERO;
             return Ok((log, report));
         }
+        log.restore_txn_indexes(&files, options)?;
         log.check_index_files(&files, &mut report)?;
         let rebuilt_from = if options.clean && log.find_clean_end()? {
             log.unsynced.flushed = log.next_offset;
@@ -211,9 +213,7 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), StorageError> {
         for (at, found) in files.segments.values().enumerate() {
-            let is_valid = found.index.is_some_and(|len| len % 8 == 0)
-                && found.time_index.is_some_and(|len| len % 12 == 0);
-            if is_valid {
+            if found.has_valid_indexes() {
                 continue;
             }
             let config = Arc::clone(&self.config);
@@ -487,18 +487,8 @@ impl Log {
         let file = segment.file(&self.loc)?;
         let mut scanner = Scanner::new(file.as_ref(), position, size, SCAN_CHUNK);
         while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
-            let Some(header) = entry.header.filter(|header| header.has_producer_id()) else {
-                continue;
-            };
-            if !header.is_control() {
-                self.producers.on_batch(&header);
-                continue;
-            }
-            let bytes = scanner.read_entry(position, &entry).context("read", &path)?;
-            let payload =
-                bytes.get(ottla_protocol::records::BATCH_HEADER_LEN..).unwrap_or_default();
-            let Some(marker) = crate::marker::parse_marker(&header, payload) else { continue };
-            let Some(txn) = self.producers.on_marker(&marker, header.base_offset) else { continue };
+            let completed = scanner.replay(position, &entry, &mut self.producers);
+            let Some(txn) = completed.context("read", &path)? else { continue };
             let rebuild = rebuilt_from.is_some_and(|from| txn.last_offset >= from);
             if rebuild && txn.end == TxnEnd::Abort {
                 self.on_completed(&txn)?;
@@ -685,6 +675,14 @@ struct FileSizes {
     index: Option<u64>,
     time_index: Option<u64>,
     txn_index: Option<u64>,
+}
+
+impl FileSizes {
+    /// Whether the offset and time indexes exist and consist of whole entries.
+    fn has_valid_indexes(&self) -> bool {
+        self.index.is_some_and(|len| len % 8 == 0)
+            && self.time_index.is_some_and(|len| len % 12 == 0)
+    }
 }
 
 /// The files of a log's directory.

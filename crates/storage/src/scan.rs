@@ -10,6 +10,8 @@ use ottla_protocol::records::{
 };
 
 use crate::disk::DiskFile;
+use crate::marker::parse_marker;
+use crate::producers::{CompletedTxn, Producers};
 
 /// The read size for finding a batch near an index entry.
 pub(crate) const SEEK_CHUNK: usize = 4096;
@@ -211,6 +213,26 @@ impl<'f> Scanner<'f> {
     /// All bytes of the entry at `position`.
     pub(crate) fn read_entry(&mut self, position: u32, entry: &Entry) -> io::Result<&[u8]> {
         self.bytes(position, entry.size as usize)
+    }
+
+    /// Applies the entry at `position` to `producers`. Returns the transaction that it completes,
+    /// if it is a marker.
+    pub(crate) fn replay(
+        &mut self,
+        position: u32,
+        entry: &Entry,
+        producers: &mut Producers,
+    ) -> io::Result<Option<CompletedTxn>> {
+        let Some(header) = entry.header.filter(|header| header.has_producer_id()) else {
+            return Ok(None);
+        };
+        if !header.is_control() {
+            producers.on_batch(&header);
+            return Ok(None);
+        }
+        let payload = self.read_entry(position, entry)?.get(BATCH_HEADER_LEN..).unwrap_or_default();
+        let marker = parse_marker(&header, payload);
+        Ok(marker.and_then(|marker| producers.on_marker(&marker, header.base_offset)))
     }
 
     /// Verifies the checksum of the entry at `position`.

@@ -147,13 +147,10 @@ pub(crate) fn read(loc: &LogLocation, base: Offset) -> Result<Vec<AbortedTxn>, S
 /// Truncates the index at the first entry that is at or above `end`, or is invalid, such as zeros
 /// left by a crash. Returns the new size in bytes.
 pub(crate) fn truncate(loc: &LogLocation, base: Offset, end: Offset) -> Result<u32, StorageError> {
-    let entries = match read(loc, base) {
-        Ok(entries) => entries,
-        Err(StorageError::Corrupt { .. }) => Vec::new(),
-        Err(error) => return Err(error),
-    };
+    let bytes = loc.read(&loc.path(base, ext::TXN_INDEX))?;
+    let entries = bytes.chunks_exact(ENTRY_BYTES).map_while(AbortedTxn::decode);
     let mut previous = base.plus(-1);
-    let keep = entries.iter().take_while(|txn| {
+    let keep = entries.take_while(|txn| {
         let follows = txn.last_offset > previous.max(txn.first_offset);
         previous = txn.last_offset;
         follows && txn.last_offset < end

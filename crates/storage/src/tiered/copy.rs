@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use ottla_protocol::ids::{Offset, Timestamp};
-use ottla_protocol::records::BATCH_HEADER_LEN;
 
 use super::SegmentSummary;
 use crate::disk::{DiskFile, OpenMode};
@@ -15,7 +14,6 @@ use crate::error::{Context, StorageError};
 use crate::index_file::{Entry, OffsetEntry, TimeEntry};
 use crate::location::{LogLocation, ext};
 use crate::log::Log;
-use crate::marker::parse_marker;
 use crate::producers::Producers;
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 
@@ -250,19 +248,11 @@ impl SegmentCopy {
                 Step::End => return Ok(()),
                 Step::Invalid(what) => return Err(StorageError::Corrupt { path, what }),
             };
-            let Some(header) = entry.header.filter(|header| header.base_offset >= from) else {
+            if entry.base_offset < from {
                 continue;
-            };
-            if !header.is_control() {
-                producers.on_batch(&header);
-            } else if header.has_producer_id() {
-                let bytes = scanner.read_entry(position, &entry).context("read", &path)?;
-                let payload = bytes.get(BATCH_HEADER_LEN..).unwrap_or_default();
-                if let Some(marker) = parse_marker(&header, payload) {
-                    producers.on_marker(&marker, header.base_offset);
-                    producers.on_high_watermark(self.next);
-                }
             }
+            scanner.replay(position, &entry, producers).context("read", &path)?;
+            producers.on_high_watermark(self.next);
             producers.evict_excess(self.history.producers_max, Timestamp::NONE, i64::MAX);
         }
     }

@@ -1,7 +1,7 @@
 //! Tests of the transaction index across replication, truncation and recovery.
 
 use ottla_protocol::ids::Offset;
-use ottla_storage::{AbortedTxn, Log};
+use ottla_storage::{AbortedTxn, Disk, Log};
 use ottla_testkit::MemDisk;
 
 use crate::common::*;
@@ -32,4 +32,49 @@ fn entries_do_not_depend_on_the_high_watermark() {
     let (disk, log) = with_aborts();
     let (recovered, _) = open(&disk, &small(), unclean(Offset(0))).unwrap();
     assert_eq!(aborted(&recovered), aborted(&log));
+}
+
+#[test]
+fn deleted_indexes_are_rebuilt_even_if_the_rebuild_crashes() {
+    let (original, log) = with_aborts();
+    // The second pattern leaves the earlier segments intact, so the replay starts at a snapshot.
+    for pattern in [".", "11."] {
+        for ops in 0.. {
+            let disk = original.crash_keep_all();
+            for name in
+                disk.tree().iter().filter(|it| it.ends_with("index") && it.contains(pattern))
+            {
+                disk.remove_file(name.as_ref()).unwrap();
+            }
+            let disk = disk.crash_keep_all();
+            disk.crash_after_ops(ops);
+            let opened = open(&disk, &small(), clean());
+            for seed in 0..8 {
+                let (found, _) =
+                    open(&disk.crash(seed), &small(), unclean(log.log_end_offset())).unwrap();
+                assert_eq!(
+                    aborted(&found),
+                    aborted(&log),
+                    "{pattern}: {ops} operations, seed {seed}"
+                );
+            }
+            if let Ok((found, _)) = opened {
+                assert_eq!(aborted(&found), aborted(&log), "{pattern}");
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_malformed_index_loses_no_flushed_entry() {
+    for (len, options) in [(20, clean()), (68, unclean(Offset(12)))] {
+        let (disk, log) = with_aborts();
+        let path = segment_path(11).replace(".log", ".txnindex");
+        let mut bytes = disk.get(&path).unwrap();
+        bytes.resize(len, 0xff);
+        disk.put(&path, &bytes);
+        let (found, _) = open(&disk, &small(), options).unwrap();
+        assert_eq!(aborted(&found), aborted(&log), "{len} bytes");
+    }
 }

@@ -1,0 +1,95 @@
+//! Rebuilds lost transaction indexes, as Kafka's `LogLoader.recoverSegment` does.
+//!
+//! A segment without aborted transactions has no `.txnindex`, so that file counts as lost only if
+//! the segment's offset or time index is lost too. It must therefore be durable again before those
+//! are rebuilt.
+
+use ottla_protocol::ids::Offset;
+
+use super::Files;
+use crate::config::OpenLog;
+use crate::error::{Context, StorageError};
+use crate::flush::replace;
+use crate::location::ext;
+use crate::log::Log;
+use crate::producers::{Producers, TxnEnd};
+use crate::scan::{SCAN_CHUNK, Scanner, Step};
+use crate::segment::Segment;
+use crate::txn_index::ENTRY_LEN;
+
+impl Log {
+    /// Rebuilds each transaction index that is lost, or has an invalid size after a clean shutdown.
+    /// Skips the segments that crash recovery replays in full.
+    pub(super) fn restore_txn_indexes(
+        &mut self,
+        files: &Files,
+        options: OpenLog,
+    ) -> Result<(), StorageError> {
+        // `producers` is the state after the first `replayed` segments.
+        let (mut producers, mut replayed) = (Producers::default(), 0);
+        for (at, (&base, found)) in files.segments.iter().enumerate() {
+            let is_lost = match found.txn_index {
+                Some(len) => options.clean && len % u64::from(ENTRY_LEN) != 0,
+                None => {
+                    !found.has_valid_indexes() && (options.clean || base < options.recovery_point)
+                }
+            };
+            if !is_lost {
+                continue;
+            }
+            for (start, segment) in
+                self.segments.iter().enumerate().take(at + 1).skip(replayed).rev()
+            {
+                if let Some(snapshot) = self.read_snapshot(segment.base)? {
+                    (producers, replayed) = (snapshot, start);
+                    break;
+                }
+            }
+            let mut index = Vec::new();
+            for segment in self.segments.get(replayed..=at).unwrap_or_default() {
+                index = self.replay_aborts(segment, &mut producers)?;
+            }
+            replayed = at + 1;
+            if !index.is_empty() || found.txn_index.is_some() {
+                let path = self.loc.path(base, ext::TXN_INDEX);
+                replace(self.loc.disk.as_ref(), &path, &index).context("write", &path)?;
+                self.loc.sync_dir()?;
+            }
+            if let Some(segment) = self.segments.get_mut(at) {
+                segment.txn_len = u32::try_from(index.len()).unwrap_or(u32::MAX);
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads the producer snapshot at `offset`; `None` if it is missing or corrupt.
+    fn read_snapshot(&self, offset: Offset) -> Result<Option<Producers>, StorageError> {
+        if !self.has_snapshot(offset) {
+            return Ok(None);
+        }
+        Ok(Producers::from_snapshot(&self.loc.read(&self.loc.path(offset, ext::SNAPSHOT))?).ok())
+    }
+
+    /// Applies the batches of `segment` to `producers`, and returns its encoded transaction index.
+    fn replay_aborts(
+        &self,
+        segment: &Segment,
+        producers: &mut Producers,
+    ) -> Result<Vec<u8>, StorageError> {
+        let (file, path) = (segment.file(&self.loc)?, self.loc.path(segment.base, ext::LOG));
+        let mut scanner = Scanner::new(file.as_ref(), 0, segment.size, SCAN_CHUNK);
+        let mut index = Vec::new();
+        while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
+            if entry.header.is_some_and(|header| header.is_transactional())
+                && let Some(txn) =
+                    scanner.replay(position, &entry, producers).context("read", &path)?
+            {
+                producers.on_high_watermark(entry.next_offset());
+                if txn.end == TxnEnd::Abort {
+                    index.extend(producers.index_entry(&txn).encode());
+                }
+            }
+        }
+        Ok(index)
+    }
+}
