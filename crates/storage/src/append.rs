@@ -309,11 +309,9 @@ impl Log {
                 return Ok(());
             }
             active.seal(&self.loc, &self.config)?;
-            if self.active.pending_abort != PendingAbortEntry::Nothing {
-                txn_index::trim(&self.loc, active.base, active.txn_len)?;
-            }
             active.durable = false; // A segment that was loaded from disk starts out as durable.
         }
+        self.discard_pending_abort()?;
         if self.unsynced.dir_entries.pending() {
             // Sync the directory, so that a crash cannot keep the new segment and lose the previous
             // one.
@@ -439,6 +437,19 @@ impl Log {
         let written = txn_index::append(&self.loc, segment.base, segment.txn_len, &aborted);
         self.offline_if_fatal(written)?;
         self.active.pending_abort = PendingAbortEntry::Written(aborted);
+        Ok(())
+    }
+
+    /// Removes the transaction index entry of an abort marker whose append failed. A restart would
+    /// otherwise load the entry as valid.
+    pub(crate) fn discard_pending_abort(&mut self) -> Result<(), StorageError> {
+        if self.active.pending_abort != PendingAbortEntry::Nothing
+            && let Some(active) = self.segments.last()
+        {
+            txn_index::trim(&self.loc, active.base, active.txn_len)?;
+            self.unsynced.dir_entries.change();
+            self.active.pending_abort = PendingAbortEntry::Nothing;
+        }
         Ok(())
     }
 

@@ -13,9 +13,8 @@ use crate::dirs::PARTITION_METADATA;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{Context, StorageError, is_full};
 use crate::location::{Directory, LogLocation, ext};
-use crate::log::{Log, PendingAbortEntry};
+use crate::log::Log;
 use crate::renames::NamesWork;
-use crate::txn_index;
 use crate::unsynced_files::UnsyncedFiles;
 
 /// A background flush writes a producer snapshot once
@@ -395,6 +394,7 @@ impl Log {
 
     fn trim_active_segment(&mut self) -> Result<Closing, StorageError> {
         self.finish_renames()?;
+        self.discard_pending_abort()?;
         let config = Arc::clone(&self.config);
         let mut indexes = false;
         if let Some(active) = self.segments.last_mut() {
@@ -402,10 +402,6 @@ impl Log {
                 active.seal(&self.loc, &config)?;
             } else if self.active.has_partial_write {
                 active.trim_log(&self.loc)?;
-            }
-            if self.active.pending_abort != PendingAbortEntry::Nothing {
-                txn_index::trim(&self.loc, active.base, active.txn_len)?;
-                self.active.pending_abort = PendingAbortEntry::Nothing;
             }
             // The indexes of an empty segment need no sync.
             indexes = active.size > 0 && active.has_changed_indexes();

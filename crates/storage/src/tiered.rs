@@ -243,7 +243,7 @@ impl Log {
         created: Timestamp,
     ) -> Result<(), StorageError> {
         let next = state.next_offset;
-        self.begin_truncation(state.log_start);
+        self.begin_truncation(state.log_start)?;
         self.log_start = state.log_start;
         self.remove_tiered_files()?;
         self.write_synced_snapshot(next, &state.producer_snapshot)?;

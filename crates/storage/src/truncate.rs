@@ -144,7 +144,7 @@ impl Log {
 
     fn try_truncate(&mut self, end: Offset) -> Result<(), StorageError> {
         self.finish_renames()?;
-        self.begin_truncation(end);
+        self.begin_truncation(end)?;
         let keep = self.segment_at(end) + 1;
         while let Some(segment) = self.segments.get(keep..).and_then(<[Segment]>::last) {
             self.drop_segment(segment)?;
@@ -185,7 +185,7 @@ impl Log {
         created: Timestamp,
     ) -> Result<(), StorageError> {
         self.finish_renames()?;
-        self.begin_truncation(start);
+        self.begin_truncation(start)?;
         self.log_start = start;
         if self.is_tiered() {
             self.remove_tiered_files()?;
@@ -218,12 +218,14 @@ impl Log {
         Ok(())
     }
 
-    pub(crate) fn begin_truncation(&mut self, end: Offset) {
+    pub(crate) fn begin_truncation(&mut self, end: Offset) -> Result<(), StorageError> {
+        self.discard_pending_abort()?;
         self.tier = Tier::default();
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.active = Active::default();
         self.unsynced.cap(end);
         self.next_offset = end;
+        Ok(())
     }
 
     fn finish_truncation(&mut self, end: Offset) -> Result<(), StorageError> {

@@ -80,7 +80,11 @@ pub(crate) fn append(
 /// appended.
 pub(crate) fn trim(loc: &LogLocation, base: Offset, len: u32) -> Result<(), StorageError> {
     let path = loc.path(base, ext::TXN_INDEX);
-    let file = loc.open(&path, OpenMode::Create)?;
+    if len == 0 {
+        // The file may not exist, and creating it would fail on a full disk.
+        return loc.remove(&path);
+    }
+    let file = loc.open(&path, OpenMode::ReadWrite)?;
     file.set_len(len.into()).context("truncate", &path)
 }
 

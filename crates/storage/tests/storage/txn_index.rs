@@ -1,8 +1,8 @@
 //! Tests of the transaction index across replication, truncation and recovery.
 
-use ottla_protocol::ids::Offset;
-use ottla_storage::{AbortedTxn, Disk, Log};
-use ottla_testkit::MemDisk;
+use ottla_protocol::ids::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use ottla_storage::{AbortedTxn, Disk, Log, TxnEnd, TxnMarker};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use crate::common::*;
 use crate::compaction::Model;
@@ -76,5 +76,36 @@ fn a_malformed_index_loses_no_flushed_entry() {
         disk.put(&path, &bytes);
         let (found, _) = open(&disk, &small(), options).unwrap();
         assert_eq!(aborted(&found), aborted(&log), "{len} bytes");
+    }
+}
+
+#[test]
+fn a_truncation_removes_the_entry_of_a_failed_abort() {
+    for is_full in [false, true] {
+        let disk = MemDisk::with_dirs(&["/data"]);
+        let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+        let mut model = Model::default();
+        model.transactional(&mut log, 1, 0);
+        let abort = TxnMarker {
+            producer_id: ProducerId(1),
+            epoch: ProducerEpoch(0),
+            end: TxnEnd::Abort,
+            coordinator_epoch: 1,
+            timestamp: Timestamp(T0),
+        };
+        disk.fail(Fault::on(OpKind::Write).path("*.log").error(Errno::NoSpace).times(1));
+        log.append_marker(&abort, false, EPOCH, at(0)).unwrap_err();
+        if is_full {
+            log.truncate_fully_and_start_at(Offset(0), Timestamp(T0)).unwrap();
+        } else {
+            log.truncate_to(Offset(0)).unwrap();
+        }
+        model.transactional(&mut log, 1, 0);
+        model.end(&mut log, 1, true);
+        log.close(at(0)).unwrap();
+        let (log, _) = open(&disk.crash_drop_all(), &small(), clean()).unwrap();
+        assert_eq!(aborted(&log), [], "full truncation: {is_full}");
+        let (log, _) = open(&disk, &small(), clean()).unwrap();
+        assert_eq!(aborted(&log), [], "full truncation: {is_full}");
     }
 }
