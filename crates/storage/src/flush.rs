@@ -425,9 +425,10 @@ impl Log {
         Ok(())
     }
 
-    fn register_snapshot(&mut self, offset: Offset) {
-        if self.snapshots.last().is_none_or(|&last| last < offset) {
-            self.snapshots.push(offset);
+    /// Adds a written snapshot to the sorted list. A roll during a flush may have added a later one.
+    pub(crate) fn register_snapshot(&mut self, offset: Offset) {
+        if let Err(at) = self.snapshots.binary_search(&offset) {
+            self.snapshots.insert(at, offset);
         }
     }
 

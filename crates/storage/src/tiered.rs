@@ -283,9 +283,7 @@ impl Log {
         let path = self.loc.path(offset, ext::SNAPSHOT);
         replace(self.loc.disk.as_ref(), &path, bytes).context("write", &path)?;
         self.unsynced.dir_entries.change();
-        if let Err(at) = self.snapshots.binary_search(&offset) {
-            self.snapshots.insert(at, offset);
-        }
+        self.register_snapshot(offset);
         Ok(())
     }
 

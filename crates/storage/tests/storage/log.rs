@@ -437,3 +437,23 @@ fn retention_frees_a_full_disk_when_every_segment_has_expired() {
         assert_eq!(log.log_start_offset(), Offset(start));
     }
 }
+
+#[test]
+fn a_truncation_deletes_the_snapshot_of_a_flush_that_overlapped_a_roll() {
+    let (disk, config) =
+        (MemDisk::with_dirs(&["/data"]), LogConfig { snapshot_bytes: 1, ..small() });
+    let (mut log, _) = open(&disk, &config, clean()).unwrap();
+    append(&mut log, &build(idempotent(7, 0, 0), 0, &["truncated"])).unwrap();
+    let work = log.flush_work().unwrap();
+    append(&mut log, &batch(0, &["truncated"])).unwrap();
+    log.roll(at(0)).unwrap();
+    work.run().unwrap();
+    log.flushed(work.covers, at(0));
+    log.truncate_to(Offset(0)).unwrap();
+    log.update_config(small());
+    append(&mut log, &batch(0, &["a", "b"])).unwrap();
+    flush(&mut log);
+    let (mut log, _) = open(&disk.crash_keep_all(), &small(), unclean(Offset(2))).unwrap();
+    let retry = append(&mut log, &build(idempotent(7, 0, 0), 0, &["truncated"])).unwrap();
+    assert!(!retry.duplicate);
+}
