@@ -328,12 +328,6 @@ impl Log {
                     .map_err(full_is_fatal)?;
                 Err(error)
             })?;
-        if self.segments.last().is_some_and(|active| active.size == 0) {
-            // The new segment replaces an empty active segment.
-            if let Some(empty) = self.segments.pop() {
-                self.remove_segment_files(&empty)?;
-            }
-        }
         self.segments.push(segment);
         self.active = Active::default();
         Ok(())

@@ -110,3 +110,15 @@ fn preallocated_space_is_not_corruption_unless_batches_follow_it() {
         assert!(kept[at - used..].starts_with(&stray), "at {at}");
     }
 }
+
+#[test]
+fn a_new_replica_keeps_its_log_start_offset_before_a_gap_wider_than_a_segment() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    log.append_as_follower(&placed(1 << 33, "v"), at(0)).unwrap();
+    log.close(at(0)).unwrap();
+    for options in [clean(), unclean(Offset(0))] {
+        let (log, _) = open(&disk.crash_drop_all(), &small(), options).unwrap();
+        assert_eq!(read_all(&log, Offset(0)), [(1 << 33, "v".to_owned())]);
+    }
+}
