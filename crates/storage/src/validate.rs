@@ -406,7 +406,8 @@ fn in_range(timestamp: Timestamp, rules: &ProduceRules, now: Now) -> bool {
 }
 
 /// Re-encodes the batch if the topic requires another codec; `None` if no conversion is needed. As
-/// in Kafka, non-consecutive offset deltas are renumbered only in compressed batches.
+/// in Kafka, non-consecutive offset deltas are renumbered if either the producer or the topic uses
+/// compression.
 fn convert(
     batch: &BatchView<'_>,
     rules: &ProduceRules,
@@ -416,7 +417,8 @@ fn convert(
     let source = batch.header().compression().map_err(|e| ProduceError::Records(e.into()))?;
     let target = rules.compression.unwrap_or(source);
     let convert_error = |error: BuildError| ProduceError::Convert(error.to_string());
-    if source != Compression::None && !summary.deltas_consecutive {
+    let is_compressed = source != Compression::None || target != Compression::None;
+    if is_compressed && !summary.deltas_consecutive {
         return renumber(batch, target, rules, limits).map(Some).map_err(convert_error);
     }
     if source == target {

@@ -719,3 +719,13 @@ fn a_batch_that_races_with_a_fencing_abort_gets_a_recoverable_error() {
         assert_eq!(append_guarded(&mut log, (0, 1), guard), Err(ErrorCode::InvalidProducerEpoch));
     }
 }
+
+#[test]
+fn compressing_a_batch_renumbers_its_offset_deltas() {
+    // Byte 64 is the first record's offset delta, as a zigzag varint.
+    let bytes = patched(64, &[10]);
+    let rules = ProduceRules { compression: Some(Compression::Gzip), ..ProduceRules::default() };
+    let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
+    log.append_as_leader(&validate(&bytes, &rules, at(0)).unwrap(), None, EPOCH, at(0)).unwrap();
+    assert_eq!(read_all(&log, Offset(0)), [(0, "v".to_owned())]);
+}
