@@ -249,10 +249,25 @@ pub fn validate<'a>(
     rules: &ProduceRules,
     now: Now,
 ) -> Result<ValidatedBatch<'a>, ProduceError> {
+    validate_with_record_limit(bytes, rules, u64::MAX, now)
+}
+
+/// Like [`validate`], but also limits the decompressed size of each record of a compressed batch.
+///
+/// # Errors
+/// See [`ProduceError`].
+#[doc(hidden)]
+pub fn validate_with_record_limit<'a>(
+    bytes: &'a [u8],
+    rules: &ProduceRules,
+    record_bytes_max: u64,
+    now: Now,
+) -> Result<ValidatedBatch<'a>, ProduceError> {
     let batch = only_batch(bytes, rules)?;
     check_header(&batch, rules)?;
     let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
-    let summary = walk(&batch, &limits).map_err(ProduceError::Records)?;
+    let summary =
+        walk_with_record_limit(&batch, &limits, record_bytes_max).map_err(ProduceError::Records)?;
     check_records(&batch, rules, &summary, now)?;
     let converted = convert(&batch, rules, &summary, &limits)?;
     let (mut header_bytes, payload) = match converted {
@@ -288,24 +303,26 @@ pub fn is_single_batch(bytes: &[u8], version: i16) -> bool {
     only_batch(bytes, &ProduceRules { version, ..ProduceRules::default() }).is_ok()
 }
 
-/// As [`validate`], but also limits the decompressed size of each record of a compressed batch.
-///
-/// # Errors
-/// See [`ProduceError`].
-#[doc(hidden)]
-pub fn validate_with_record_limit<'a>(
-    bytes: &'a [u8],
-    rules: &ProduceRules,
+/// Parses all records, and checks their sizes. Decompresses a second time only if the first pass
+/// cannot rule out a record above `record_bytes_max`.
+fn walk_with_record_limit(
+    batch: &BatchView<'_>,
+    limits: &WalkLimits,
     record_bytes_max: u64,
-    now: Now,
-) -> Result<ValidatedBatch<'a>, ProduceError> {
-    if record_bytes_max < rules.inflated_bytes_max {
-        let batch = only_batch(bytes, rules)?;
-        check_header(&batch, rules)?;
-        let limits = WalkLimits { inflated_bytes_max: rules.inflated_bytes_max };
-        check_record_sizes(&batch, &limits, record_bytes_max).map_err(ProduceError::Records)?;
+) -> Result<WalkSummary, RecordError> {
+    if record_bytes_max >= limits.inflated_bytes_max {
+        return walk(batch, limits);
     }
-    validate(bytes, rules, now)
+    let (mut total, mut largest) = (0_u64, 0_u64);
+    let summary = walk_each(batch, limits, |record| {
+        let len = u64::from(record.key_len.unwrap_or(0)) + u64::from(record.value_len.unwrap_or(0));
+        (total, largest) = (total + len, largest.max(len));
+    })?;
+    // No record is larger than the batch without the other records' keys and values.
+    if summary.inflated_bytes.saturating_sub(total - largest) > record_bytes_max {
+        check_record_sizes(batch, limits, record_bytes_max)?;
+    }
+    Ok(summary)
 }
 
 fn only_batch<'a>(bytes: &'a [u8], rules: &ProduceRules) -> Result<BatchView<'a>, ProduceError> {

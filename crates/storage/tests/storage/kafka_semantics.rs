@@ -729,3 +729,12 @@ fn compressing_a_batch_renumbers_its_offset_deltas() {
     log.append_as_leader(&validate(&bytes, &rules, at(0)).unwrap(), None, EPOCH, at(0)).unwrap();
     assert_eq!(read_all(&log, Offset(0)), [(0, "v".to_owned())]);
 }
+
+#[test]
+fn the_record_limit_applies_to_each_record_of_a_compressed_batch() {
+    let options = BatchOptions { compression: Compression::Gzip, ..BatchOptions::default() };
+    let (bytes, rules) = (build(options, 0, &["value", "value"]), ProduceRules::default());
+    let accepts =
+        |limit| ottla_storage::validate_with_record_limit(&bytes, &rules, limit, at(0)).is_ok();
+    assert_eq!([11, 12, 1000].map(accepts), [false, true, true]);
+}
