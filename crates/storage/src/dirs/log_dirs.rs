@@ -9,8 +9,12 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
 use super::format::check_id;
-use super::{At, CleanShutdown, DirsError, LOCK, Listing, METADATA_LOG, MetaProperties, list_logs};
+use super::{
+    At, CleanShutdown, DirsError, LOCK, Listing, META_PROPERTIES, METADATA_LOG, MetaProperties,
+    list_logs,
+};
 use crate::disk::Disk;
+use crate::location::{ext, parse_name};
 
 /// Whether a log directory is online.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -310,6 +314,9 @@ fn identify(
     let Some(meta) = MetaProperties::read(disk, path)? else {
         return Err(DirsError::Unformatted { path: path_buf() });
     };
+    if meta.predates_kraft() {
+        check_migrated(disk, path, plan.metadata_dir)?;
+    }
     if meta.node_id != plan.node_id {
         let (found, expected) = (meta.node_id, plan.node_id);
         return Err(DirsError::NodeId { path: path_buf(), found, expected });
@@ -325,4 +332,23 @@ fn identify(
         return Err(DirsError::MetadataElsewhere { path: path_buf(), expected });
     }
     Ok(meta)
+}
+
+/// Rejects the directory `path` of a ZooKeeper-based broker, unless the node has a metadata log
+/// segment. Without migrated metadata, all of the broker's partitions would become stray.
+fn check_migrated(disk: &dyn Disk, path: &Path, metadata_dir: &Path) -> Result<(), DirsError> {
+    let log = metadata_dir.join(METADATA_LOG);
+    if disk.exists(&log).at("look for", &log)?
+        && disk
+            .list(&log)
+            .at("list", &log)?
+            .iter()
+            .any(|entry| matches!(parse_name(&entry.name), Some((_, ext::LOG))))
+    {
+        return Ok(());
+    }
+    let what = "version 0 was written by a ZooKeeper-based broker, and the node has no metadata \
+                log; migrate that cluster to KRaft with Kafka 3.9 first or, if it is migrated, \
+                set version=1 and rename broker.id to node.id";
+    Err(DirsError::Malformed { path: path.join(META_PROPERTIES), what: what.to_owned() })
 }

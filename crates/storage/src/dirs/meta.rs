@@ -14,8 +14,11 @@ use crate::disk::Disk;
 /// The name of the file that identifies a log directory.
 pub const META_PROPERTIES: &str = "meta.properties";
 
-/// The only version a KRaft node writes; 0 was ZooKeeper's.
+/// The version that formatting writes.
 const VERSION: &str = "1";
+/// The version of a ZooKeeper-based broker, which has `broker.id` instead of `node.id`. Kafka keeps
+/// it after the migration to KRaft.
+const ZOOKEEPER_VERSION: &str = "0";
 
 /// Directory ids below this value are reserved (KIP-858).
 const RESERVED_IDS: u128 = 100;
@@ -29,7 +32,8 @@ pub struct MetaProperties {
     pub node_id: BrokerId,
     /// `directory.id`; directories older than KIP-858 have none.
     pub directory_id: Option<Uuid>,
-    /// Unrecognized properties, which are preserved when the file is rewritten.
+    /// Other properties that are preserved when the file is rewritten: unrecognized ones, and
+    /// `version` if it is 0.
     pub unknown: Vec<(String, String)>,
 }
 
@@ -52,28 +56,36 @@ impl MetaProperties {
         files::replace(disk, &dir.join(META_PROPERTIES), self.to_string().as_bytes())
     }
 
+    /// Whether a ZooKeeper-based broker created the directory.
+    pub(super) fn predates_kraft(&self) -> bool {
+        self.unknown.iter().any(|(key, value)| key == "version" && value == ZOOKEEPER_VERSION)
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
-        let (mut version, mut cluster_id) = (None, None);
-        let (mut node_id, mut directory_id, mut unknown) = (None, None, Vec::new());
-        for property in properties::parse(text).map_err(|error| error.to_string())? {
+        let properties = properties::parse(text).map_err(|error| error.to_string())?;
+        let version = properties.iter().rfind(|property| property.key == "version");
+        let (id_key, mut unknown) = match version.map(|property| property.value.trim()) {
+            Some(VERSION) => ("node.id", Vec::new()),
+            Some(ZOOKEEPER_VERSION) => {
+                ("broker.id", vec![("version".to_owned(), ZOOKEEPER_VERSION.to_owned())])
+            }
+            Some(other) => return Err(format!("unsupported version {other:?}, expected 0 or 1")),
+            None => return Err("version is missing".into()),
+        };
+        let (mut cluster_id, mut node_id, mut directory_id) = (None, None, None);
+        for property in properties {
             let value = property.value.trim().to_owned();
             match property.key.as_str() {
-                "version" => version = Some(value),
+                "version" => {}
                 "cluster.id" => cluster_id = Some(value).filter(|value| !value.is_empty()),
-                "node.id" => node_id = Some(parse_node_id(&value)?),
+                key if key == id_key => node_id = Some(parse_node_id(key, &value)?),
                 "directory.id" => directory_id = Some(parse_directory_id(&value)?),
                 _ => unknown.push((property.key, property.value)),
             }
         }
-        match version.as_deref() {
-            Some(VERSION) => {}
-            Some("0") => return Err("version 0 was written by a ZooKeeper-based broker; migrate that cluster to KRaft with Kafka 3.9 first".into()),
-            Some(other) => return Err(format!("unsupported version {other:?}, expected 1")),
-            None => return Err("version is missing".into()),
-        }
         Ok(Self {
             cluster_id: cluster_id.ok_or("cluster.id is missing")?,
-            node_id: node_id.ok_or("node.id is missing")?,
+            node_id: node_id.ok_or_else(|| format!("{id_key} is missing"))?,
             directory_id,
             unknown,
         })
@@ -85,9 +97,11 @@ impl fmt::Display for MetaProperties {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let node_id = self.node_id.to_string();
         let directory_id = self.directory_id.map(|id| id.to_string());
-        let mut pairs = vec![("node.id", node_id.as_str())];
+        let id_key = if self.predates_kraft() { "broker.id" } else { "node.id" };
+        let mut pairs = vec![(id_key, node_id.as_str())];
         pairs.extend(directory_id.as_deref().map(|id| ("directory.id", id)));
-        pairs.extend([("version", VERSION), ("cluster.id", &self.cluster_id)]);
+        pairs.extend((!self.predates_kraft()).then_some(("version", VERSION)));
+        pairs.push(("cluster.id", &self.cluster_id));
         pairs.extend(self.unknown.iter().map(|(key, value)| (key.as_str(), value.as_str())));
         write!(f, "#\n{}", properties::render(pairs))
     }
@@ -98,9 +112,9 @@ pub(super) fn is_reserved(id: Uuid) -> bool {
     u128::from_be_bytes(id.0) < RESERVED_IDS
 }
 
-fn parse_node_id(text: &str) -> Result<BrokerId, String> {
+fn parse_node_id(key: &str, text: &str) -> Result<BrokerId, String> {
     let id = text.parse().ok().filter(|&id: &i32| id >= 0);
-    id.map(BrokerId).ok_or_else(|| format!("node.id is {text:?}, expected a non-negative integer"))
+    id.map(BrokerId).ok_or_else(|| format!("{key} is {text:?}, expected a non-negative integer"))
 }
 
 fn parse_directory_id(text: &str) -> Result<Uuid, String> {

@@ -86,7 +86,7 @@ fn meta_properties_keep_unknown_keys_and_escapes() {
 fn invalid_meta_properties_report_the_cause() {
     for (text, want) in [
         ("", "version is missing"),
-        ("version=0\nbroker.id=1\n", "ZooKeeper"),
+        ("version=0\ncluster.id=x\nnode.id=1\n", "broker.id is missing"),
         ("version=2\n", "unsupported version \"2\""),
         ("version=1\nnode.id=1\n", "cluster.id is missing"),
         ("version=1\ncluster.id=x\n", "node.id is missing"),
@@ -526,4 +526,19 @@ fn a_stray_log_that_cannot_be_renamed_is_copied_and_never_lost() {
     interrupted(set_aside, |disk| {
         assert!(holds(disk, "t-0") || holds(disk, &stray), "{:?}", disk.tree());
     });
+}
+
+#[test]
+fn version_0_directories_open_once_the_broker_has_migrated_from_zookeeper() {
+    let (disk, text) = (MemDisk::new(), format!("version=0\nbroker.id=1\ncluster.id={CLUSTER}\n"));
+    disk.put("/a/meta.properties", text.as_bytes());
+    disk.put("/b/meta.properties", format!("{text}directory.id={}\n", id(1)).as_bytes());
+    assert!(open_error(&disk, &["/b", "/a"]).contains("ZooKeeper"));
+    disk.put("/a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint", b"");
+    assert!(open_error(&disk, &["/b", "/a"]).contains("ZooKeeper"), "only formatted");
+    disk.put("/a/__cluster_metadata-0/00000000000000000000.log", b"");
+    assert_eq!(open(&disk, &["/b", "/a"]).unwrap().online().count(), 2);
+    let rewritten =
+        format!("#\nbroker.id=1\ndirectory.id={}\ncluster.id={CLUSTER}\nversion=0\n", id(99));
+    assert_eq!(disk.get("/a/meta.properties").unwrap(), rewritten.as_bytes());
 }
