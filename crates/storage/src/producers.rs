@@ -115,7 +115,8 @@ impl ProducerState {
     fn check_sequence(&self, epoch: ProducerEpoch, first: i32) -> Result<(), ProducerStateError> {
         let last = if epoch == self.epoch { self.last_sequence() } else { -1 };
         let follows = first.checked_sub(1) == Some(last) || (first == 0 && last == i32::MAX);
-        if follows {
+        // As in Kafka, a producer without an epoch may continue at any sequence number.
+        if follows || self.epoch == ProducerEpoch::NONE {
             return Ok(());
         }
         Err(ProducerStateError::OutOfOrderSequence {
@@ -323,7 +324,9 @@ impl Producers {
         let Some(state) = self.get(marker.producer_id) else { return Ok(()) };
         check_epoch(state, marker.epoch)?;
         // An equal epoch without an open transaction is a retried marker, which is accepted.
-        if bumped && marker.epoch == state.epoch && state.txn_first_offset.is_some() {
+        // The largest epoch cannot be bumped, so rejecting it would leave the transaction hanging.
+        let must_exceed = bumped && state.epoch != ProducerEpoch(i16::MAX);
+        if must_exceed && marker.epoch == state.epoch && state.txn_first_offset.is_some() {
             return Err(ProducerStateError::MarkerNotBumped {
                 producer_id: marker.producer_id,
                 epoch: marker.epoch,

@@ -738,3 +738,20 @@ fn the_record_limit_applies_to_each_record_of_a_compressed_batch() {
         |limit| ottla_storage::validate_with_record_limit(&bytes, &rules, limit, at(0)).is_ok();
     assert_eq!([11, 12, 1000].map(accepts), [false, true, true]);
 }
+
+#[test]
+fn a_transaction_at_the_largest_producer_epoch_can_end() {
+    let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
+    append_guarded(&mut log, (i16::MAX, 0), None).unwrap();
+    let abort = TxnMarker { epoch: ProducerEpoch(i16::MAX), ..marker(7, false) };
+    log.append_marker(&abort, true, EPOCH, at(0)).unwrap();
+    assert_eq!(log.last_stable_offset(Offset(2)), Offset(2));
+}
+
+#[test]
+fn a_producer_without_an_epoch_may_skip_sequence_numbers() {
+    let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
+    for (epoch, sequence) in [(-1, 0), (-1, 5), (0, 9)] {
+        append(&mut log, &build(idempotent(7, epoch, sequence), 0, &["v"])).unwrap();
+    }
+}
