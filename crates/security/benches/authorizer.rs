@@ -1,4 +1,6 @@
-//! What a decision costs with many access rules: `cargo bench -p ottla-security --bench authorizer`.
+//! Measures the cost of authorization with many ACLs.
+//!
+//! Run it with `cargo bench -p ottla-security --bench authorizer`.
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 use std::hint::black_box;
@@ -14,22 +16,22 @@ const DECISIONS: u32 = 1_000_000;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let authorizer = Authorizer::new("User:admin", false)?;
-    println!("rules  ns per decision: allowed by name  by prefix  refused  super user");
+    println!("rules  ns per decision: allowed by name  by prefix   denied  super user");
     for count in [10, 1_000, 10_000, 100_000] {
         let rules = rules(count);
         let nanoseconds = |principal: &str, topic: &str, allowed: bool| {
-            let ask = Ask {
+            let action = Ask {
                 principal,
                 host: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)),
                 operation: Operation::Write,
                 resource: Resource::Topic(topic),
             };
-            let begun = Instant::now();
+            let start = Instant::now();
             for _ in 0..DECISIONS {
-                let decision = authorizer.decide(black_box(&rules), black_box(&ask));
+                let decision = authorizer.decide(black_box(&rules), black_box(&action));
                 assert_eq!(decision.allowed, allowed, "{principal} writes to {topic}");
             }
-            begun.elapsed().as_secs_f64() / f64::from(DECISIONS) * 1e9
+            start.elapsed().as_secs_f64() / f64::from(DECISIONS) * 1e9
         };
         println!(
             "{count:6} {:32.0} {:10.0} {:8.0} {:11.0}",
@@ -42,7 +44,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Every application may write to a topic of its own, or to all with its prefix.
+/// Builds ACLs that let each application write to one topic, or to the topics with its prefix.
 fn rules(count: u32) -> Rules {
     let mut rules = Rules::default();
     for number in 0..count {

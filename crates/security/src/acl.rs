@@ -1,4 +1,5 @@
-//! The parts of an access rule (KIP-11, 290), with the numbers that they have on the wire and on disk.
+//! ACLs and their components (KIP-11, KIP-290), with the codes used in requests and in the metadata
+//! log. Kafka's counterpart is `StandardAcl`.
 
 use ottla_protocol::Uuid;
 
@@ -11,16 +12,16 @@ macro_rules! codes {
         pub enum $name { $($variant = $code,)* }
 
         impl $name {
-            /// All of them, by number.
+            /// All variants, ordered by code.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Its number.
+            /// The code used in requests and metadata records.
             #[must_use]
             pub const fn code(self) -> i8 {
                 self as i8
             }
 
-            /// The one with this number.
+            /// The variant with this code, or `None` if the code is unknown.
             #[must_use]
             pub const fn from_code(code: i8) -> Option<Self> {
                 match code {
@@ -29,7 +30,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Its name as Kafka's tools print and take it.
+            /// The name that Kafka's tools print and accept.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -37,7 +38,7 @@ macro_rules! codes {
                 }
             }
 
-            /// The one with this name, in any case and with or without its underscores.
+            /// Parses a name, ignoring case, underscores and hyphens.
             #[must_use]
             pub fn from_name(name: &str) -> Option<Self> {
                 let plain = |text: &str| text.replace(['_', '-'], "").to_ascii_uppercase();
@@ -54,7 +55,7 @@ macro_rules! codes {
 }
 
 codes! {
-    /// What somebody wants to do.
+    /// An operation that an ACL allows or denies; Kafka's `AclOperation`.
     Operation {
         All = 2 "ALL",
         Read = 3 "READ",
@@ -74,7 +75,7 @@ codes! {
 }
 
 codes! {
-    /// The kind of thing that an operation is about.
+    /// The type of resource that an ACL protects.
     ResourceType {
         Topic = 2 "TOPIC",
         Group = 3 "GROUP",
@@ -86,7 +87,7 @@ codes! {
 }
 
 codes! {
-    /// How the name in a rule stands for names.
+    /// How an ACL's resource name is matched: exactly or as a prefix.
     PatternType {
         Literal = 3 "LITERAL",
         Prefixed = 4 "PREFIXED",
@@ -94,37 +95,37 @@ codes! {
 }
 
 codes! {
-    /// What a rule says.
+    /// Whether an ACL allows or denies its operation.
     Permission {
         Deny = 2 "DENY",
         Allow = 3 "ALLOW",
     }
 }
 
-/// The only name of a resource of type cluster.
+/// The fixed name of the cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// In a literal pattern: every name.
+/// The wildcard: a literal pattern with this name matches every resource.
 pub const EVERY_NAME: &str = "*";
 
-/// One access rule, as the metadata log has it. Numbers that are not known here are kept.
+/// An ACL as stored in the metadata log. The fields hold raw codes, so unknown ones are preserved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Acl {
-    /// Its id.
+    /// The id of the ACL in the metadata log.
     pub id: Uuid,
-    /// A [`ResourceType`].
+    /// The code of a [`ResourceType`].
     pub resource_type: i8,
     /// Name or prefix of the resource.
     pub resource_name: String,
-    /// A [`PatternType`].
+    /// The code of a [`PatternType`].
     pub pattern_type: i8,
-    /// Such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: String,
-    /// Address, `*`, or from metadata.version 32 a CIDR block.
+    /// The client host: an IP address, `*`, or a CIDR block from `metadata.version` level 32 on.
     pub host: String,
-    /// An [`Operation`].
+    /// The code of an [`Operation`].
     pub operation: i8,
-    /// A [`Permission`].
+    /// The code of a [`Permission`].
     pub permission: i8,
 }
 
@@ -145,25 +146,25 @@ impl std::fmt::Display for Acl {
     }
 }
 
-/// Something that an operation is about.
+/// A resource on which an operation is authorized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
-    /// A topic by its name.
+    /// A topic, by name.
     Topic(&'a str),
-    /// A group of any kind by its id.
+    /// A group of any type, by id.
     Group(&'a str),
     /// The cluster.
     Cluster,
     /// A transactional id.
     TransactionalId(&'a str),
-    /// A delegation token by its id.
+    /// A delegation token, by id.
     DelegationToken(&'a str),
-    /// A user, such as `User:alice`, whose tokens are asked for.
+    /// The owner of delegation tokens, such as `User:alice`.
     User(&'a str),
 }
 
 impl<'a> Resource<'a> {
-    /// Its kind.
+    /// The resource type.
     #[must_use]
     pub const fn kind(self) -> ResourceType {
         match self {
@@ -176,7 +177,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// Its name.
+    /// The name that ACL patterns are matched against.
     #[must_use]
     pub const fn name(self) -> &'a str {
         match self {
@@ -189,7 +190,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// The one of this kind with this name.
+    /// Builds a resource from its type and name. The name of a cluster resource is ignored.
     #[must_use]
     pub const fn new(kind: ResourceType, name: &'a str) -> Self {
         match kind {

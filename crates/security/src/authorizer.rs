@@ -1,4 +1,6 @@
-//! The decision whether somebody may do something, as Kafka's `StandardAuthorizer` makes it.
+//! Authorization decisions, as in Kafka's `StandardAuthorizer`.
+//!
+//! Super users are always allowed. For other principals, a DENY ACL overrides any ALLOW ACL.
 
 use std::collections::BTreeSet;
 
@@ -6,37 +8,37 @@ use crate::acl::{Acl, Resource};
 use crate::principal;
 use crate::rules::{AclMatch, Ask, Rules};
 
-/// Decides. The rules come with every question: they are part of the metadata of that moment.
+/// Authorizes operations. It holds no ACLs: each call passes those of the current metadata image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Authorizer {
     super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`.
-    allows_without_rules: bool,
+    allow_if_no_acl: bool,
 }
 
-/// Whether it is allowed, and why.
+/// The result of an authorization check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Decision<'a> {
-    /// Whether it is.
+    /// Whether the operation is allowed.
     pub allowed: bool,
-    /// What decided.
+    /// Why the operation is allowed or denied.
     pub reason: Reason<'a>,
 }
 
-/// What decided.
+/// The reason for an authorization decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason<'a> {
-    /// `super.users` has the principal.
+    /// The principal is listed in `super.users`.
     SuperUser,
-    /// This rule.
+    /// This ACL matched.
     Rule(&'a Acl),
-    /// No rule is for this principal, host and operation.
+    /// The resource has ACLs, but none matches the principal, host and operation.
     NoMatch,
-    /// No rule at all is about the resource: `allow.everyone.if.no.acl.found` decides.
+    /// The resource has no ACLs, so `allow.everyone.if.no.acl.found` applies.
     NoRule,
 }
 
-/// `super.users` has an entry that is no principal.
+/// An entry of `super.users` is not a valid principal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "super.users contains {0}: expected TYPE:NAME, such as User:admin; separate multiple \
@@ -45,48 +47,47 @@ pub enum Reason<'a> {
 pub struct SuperUsersError(String);
 
 impl Authorizer {
-    /// From `super.users` and `allow.everyone.if.no.acl.found`.
+    /// Creates an authorizer from `super.users` and `allow.everyone.if.no.acl.found`.
     ///
     /// # Errors
-    /// An entry of `super.users` has no type.
-    pub fn new(super_users: &str, allows_without_rules: bool) -> Result<Self, SuperUsersError> {
+    /// An entry of `super.users` has no principal type.
+    pub fn new(super_users: &str, allow_if_no_acl: bool) -> Result<Self, SuperUsersError> {
         let entries = super_users.split(';').map(str::trim).filter(|entry| !entry.is_empty());
         let checked = entries.map(|entry| match principal::split(entry) {
             Some(_) => Ok(entry.to_owned()),
             None => Err(SuperUsersError(entry.to_owned())),
         });
-        Ok(Self { super_users: checked.collect::<Result<_, _>>()?, allows_without_rules })
+        Ok(Self { super_users: checked.collect::<Result<_, _>>()?, allow_if_no_acl })
     }
 
-    /// Whether `super.users` has the principal.
+    /// Whether the principal is listed in `super.users`.
     #[must_use]
     pub fn is_super(&self, principal: &str) -> bool {
         self.super_users.contains(principal)
     }
 
-    /// Whether the principal may do that.
+    /// Authorizes one operation of a principal on a resource.
     #[must_use]
-    pub fn decide<'a>(&self, rules: &'a Rules, ask: &Ask<'_>) -> Decision<'a> {
-        if self.is_super(ask.principal) {
+    pub fn decide<'a>(&self, rules: &'a Rules, action: &Ask<'_>) -> Decision<'a> {
+        if self.is_super(action.principal) {
             return Decision { allowed: true, reason: Reason::SuperUser };
         }
-        match rules.find(ask) {
+        match rules.find(action) {
             AclMatch::Denied(acl) => Decision { allowed: false, reason: Reason::Rule(acl) },
             AclMatch::Allowed(acl) => Decision { allowed: true, reason: Reason::Rule(acl) },
-            AclMatch::Nothing => Decision { allowed: false, reason: Reason::NoMatch },
-            AclMatch::NoRule => {
-                Decision { allowed: self.allows_without_rules, reason: Reason::NoRule }
-            }
+            AclMatch::NoMatch => Decision { allowed: false, reason: Reason::NoMatch },
+            AclMatch::NoRule => Decision { allowed: self.allow_if_no_acl, reason: Reason::NoRule },
         }
     }
 
-    /// Whether there may be a resource of this kind, whatever its name, with which the principal may do
-    /// that: who may write to some topic may have an idempotent producer.
+    /// Whether the operation is allowed on at least one resource of the action's type, like Kafka's
+    /// `authorizeByResourceType`. InitProducerId uses this: Write on any topic permits idempotence.
     #[must_use]
-    pub fn may_some(&self, rules: &Rules, ask: &Ask<'_>) -> bool {
-        // As in Kafka: a name that hardly anybody has a rule for.
-        let resource = Resource::new(ask.resource.kind(), "hardcode");
-        self.decide(rules, &Ask { resource, ..*ask }).allowed || rules.may_some(ask)
+    pub fn may_some(&self, rules: &Rules, action: &Ask<'_>) -> bool {
+        // Kafka checks the same arbitrary name first. That covers super users, wildcard ACLs and
+        // `allow.everyone.if.no.acl.found`.
+        let resource = Resource::new(action.resource.kind(), "hardcode");
+        self.decide(rules, &Ask { resource, ..*action }).allowed || rules.may_some(action)
     }
 }
 
@@ -97,7 +98,8 @@ mod tests {
     use super::*;
     use crate::acl::{Operation, PatternType, Permission, ResourceType};
 
-    /// `allow|deny PRINCIPAL OPERATION NAME[HOST]`, a name that ends in `-*` being a prefix.
+    /// Parses lines of `allow|deny USER OPERATION TOPIC [HOST]`. A topic ending in `-*` is a
+    /// prefix.
     fn rules(lines: &[&str]) -> Rules {
         let mut rules = Rules::default();
         for (number, line) in lines.iter().enumerate() {
@@ -125,14 +127,14 @@ mod tests {
         rules
     }
 
-    fn ask<'a>(principal: &'a str, operation: &str, topic: &'a str) -> Ask<'a> {
+    fn action<'a>(principal: &'a str, operation: &str, topic: &'a str) -> Ask<'a> {
         let operation = Operation::from_name(operation).unwrap();
         let host = "10.0.0.1".parse().unwrap();
         Ask { principal, host, operation, resource: Resource::Topic(topic) }
     }
 
     #[test]
-    fn rules_decide_as_kafkas_do() {
+    fn acls_authorize_as_in_kafka() {
         let all = [
             "allow alice read t",
             "deny alice write t",
@@ -165,17 +167,17 @@ mod tests {
             ("zoe", "describe", "public", true),
             ("zoe", "read", "public", false),
             ("bob", "read", "anything", true),
-            ("bob", "read", "secret", false), // A deny is not overtaken by an allow.
+            ("bob", "read", "secret", false), // DENY overrides ALLOW.
             ("bob", "describe", "secret", true),
             ("carol", "write", "x", true),
             ("carol", "write", "y", false),
-            ("dave", "describe", "z", true), // A deny implies nothing.
+            ("dave", "describe", "z", true), // Denying Read does not deny Describe.
             ("erin", "describe_configs", "z", true),
             ("root", "delete", "secret", true),
             ("a", "read", "t", false),
         ] {
             let principal = format!("User:{user}");
-            let decision = authorizer.decide(&rules, &ask(&principal, operation, topic));
+            let decision = authorizer.decide(&rules, &action(&principal, operation, topic));
             assert_eq!(
                 decision.allowed, allowed,
                 "{user} {operation} {topic}: {:?}",
@@ -185,22 +187,22 @@ mod tests {
     }
 
     #[test]
-    fn what_no_rule_is_about_is_open_where_that_was_asked_for() {
+    fn allow_everyone_applies_only_to_resources_without_acls() {
         let rules = rules(&["deny alice read t", "allow alice read p-*"]);
         let open = Authorizer::new("", true).unwrap();
         for (topic, allowed) in [("other", true), ("t", false), ("p1", false)] {
-            let decision = open.decide(&rules, &ask("User:bob", "read", topic));
+            let decision = open.decide(&rules, &action("User:bob", "read", topic));
             assert_eq!(decision.allowed, allowed, "{topic}");
         }
         let mut without = rules.clone();
         assert!(without.remove(Uuid(1u128.to_be_bytes())));
         assert!(!without.remove(Uuid(1u128.to_be_bytes())));
-        assert!(open.decide(&without, &ask("User:bob", "read", "t")).allowed);
+        assert!(open.decide(&without, &action("User:bob", "read", "t")).allowed);
         assert_eq!((rules.len(), without.len()), (2, 1));
     }
 
     #[test]
-    fn some_topic_may_be_written_to_unless_every_allow_is_denied_whole() {
+    fn authorization_by_resource_type_needs_an_allow_that_no_deny_covers() {
         for (lines, may) in [
             (&["allow alice write t"][..], true),
             (&["allow alice read t"], false),
@@ -213,7 +215,7 @@ mod tests {
             (&["allow * all *"], true),
         ] {
             let authorizer = Authorizer::default();
-            let may_some = authorizer.may_some(&rules(lines), &ask("User:alice", "write", ""));
+            let may_some = authorizer.may_some(&rules(lines), &action("User:alice", "write", ""));
             assert_eq!(may_some, may, "{lines:?}");
         }
     }

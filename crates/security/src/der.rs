@@ -1,16 +1,16 @@
-//! The little of DER that key stores need beyond the crates that read certificates.
+//! A minimal DER reader and writer for key stores, certificate names and GSS-API tokens.
 
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(crate) const SET: u8 = 0x31;
 pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const OBJECT_ID: u8 = 0x06;
 pub(crate) const INTEGER: u8 = 0x02;
-/// `[0]`, constructed.
+/// The constructed context-specific tag `[0]`.
 pub(crate) const CONTEXT_0: u8 = 0xa0;
-/// `[1]`, constructed.
+/// The constructed context-specific tag `[1]`.
 pub(crate) const CONTEXT_1: u8 = 0xa1;
 
-/// One value with its tag and length.
+/// Encodes a value as tag, length and content.
 pub(crate) fn value(tag: u8, content: &[u8]) -> Vec<u8> {
     let mut out = vec![tag];
     match u8::try_from(content.len()) {
@@ -26,7 +26,8 @@ pub(crate) fn value(tag: u8, content: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The content of the value that `input` begins with, if it has this tag, and what follows it.
+/// Reads the first value of `input`, and returns its content and the remaining input. Returns
+/// `None` if the value is truncated or has another tag.
 pub(crate) fn read(tag: u8, input: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&found, rest) = input.split_first()?;
     let (&first, mut rest) = rest.split_first()?;
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_and_what_is_cut_is_not() {
+    fn values_round_trip_and_truncated_ones_are_rejected() {
         for len in [0, 1, 127, 128, 255, 256, 70_000] {
             let content = vec![7; len];
             let mut written = value(OCTET_STRING, &content);

@@ -1,40 +1,41 @@
-//! Which access rules a request is about (KIP-140, 290).
+//! The filters of DescribeAcls and DeleteAcls (KIP-140, KIP-290); Kafka's `AclBindingFilter`.
 
 use crate::acl::{Acl, EVERY_NAME, PatternType};
 
-/// In a filter: any value.
+/// The filter code that matches any value.
 pub const ANY: i8 = 1;
 
-/// As a pattern type in a filter: every pattern that stands for the name.
+/// The filter pattern type that selects every ACL that applies to a name: literal, wildcard or
+/// prefixed.
 pub const MATCH: i8 = 2;
 
-/// A filter as requests carry it. The number [`ANY`] and `None` stand for everything.
+/// An ACL filter from a request. A field that is [`ANY`] or `None` matches every ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Filter<'a> {
-    /// The number of a resource type.
+    /// The resource type code.
     pub resource_type: i8,
-    /// The name of a resource.
+    /// The resource name.
     pub resource_name: Option<&'a str>,
-    /// The number of a pattern type, or [`MATCH`].
+    /// The pattern type code, or [`MATCH`].
     pub pattern_type: i8,
-    /// Such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub principal: Option<&'a str>,
-    /// As the rule has it.
+    /// The host, which is compared with the ACL's as a string.
     pub host: Option<&'a str>,
-    /// The number of an operation.
+    /// The operation code.
     pub operation: i8,
-    /// The number of a permission.
+    /// The permission code.
     pub permission: i8,
 }
 
 impl Filter<'_> {
-    /// Whether all numbers mean something: 0 stands for what the sender does not know itself.
+    /// Whether no field has the code 0, which means UNKNOWN.
     #[must_use]
     pub fn is_known(&self) -> bool {
         ![self.resource_type, self.pattern_type, self.operation, self.permission].contains(&0)
     }
 
-    /// Whether the filter is for this rule.
+    /// Whether the filter matches the ACL.
     #[must_use]
     pub fn has(&self, acl: &Acl) -> bool {
         let is = |wanted: i8, have: i8| wanted == ANY || wanted == have;
@@ -44,10 +45,10 @@ impl Filter<'_> {
             && is(self.permission, acl.permission)
             && names(self.principal, &acl.principal)
             && names(self.host, &acl.host)
-            && self.has_pattern(acl)
+            && self.matches_pattern(acl)
     }
 
-    fn has_pattern(&self, acl: &Acl) -> bool {
+    fn matches_pattern(&self, acl: &Acl) -> bool {
         let Some(name) = self.resource_name else {
             return [ANY, MATCH, acl.pattern_type].contains(&self.pattern_type);
         };

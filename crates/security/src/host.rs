@@ -1,17 +1,18 @@
-//! The hosts that an access rule is for.
+//! Matches client addresses against the host of an ACL.
 
 use std::net::IpAddr;
 
-/// The host of a rule, read once.
+/// The parsed host of an ACL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Host {
-    /// `*`.
+    /// The wildcard `*`.
     Any,
-    /// One address.
-    One(IpAddr),
-    /// A CIDR block: an address whose first bits count.
-    Block(IpAddr, u32),
-    /// A name: rules take any text, and connections come from addresses.
+    /// A single IP address.
+    Address(IpAddr),
+    /// A CIDR block: the network address and the prefix length.
+    Cidr(IpAddr, u32),
+    /// Any other text, such as a host name. It never matches, because clients are identified by IP
+    /// address.
     Never,
 }
 
@@ -21,19 +22,19 @@ impl Host {
             return Self::Any;
         }
         match text.split_once('/') {
-            None => text.parse().map_or(Self::Never, Self::One),
+            None => text.parse().map_or(Self::Never, Self::Address),
             Some((address, bits)) => match (address.parse::<IpAddr>(), bits.parse::<u32>()) {
-                (Ok(ip), Ok(bits)) if bits <= width(ip) => Self::Block(ip, bits),
+                (Ok(ip), Ok(bits)) if bits <= width(ip) => Self::Cidr(ip, bits),
                 _ => Self::Never,
             },
         }
     }
 
-    pub(crate) fn has(&self, address: IpAddr) -> bool {
+    pub(crate) fn matches(&self, address: IpAddr) -> bool {
         match self {
             Self::Any => true,
-            Self::One(one) => *one == address,
-            Self::Block(block, bits) => {
+            Self::Address(one) => *one == address,
+            Self::Cidr(block, bits) => {
                 let differs = bits_of(*block) ^ bits_of(address);
                 width(*block) == width(address) && differs.leading_zeros() >= *bits
             }
@@ -42,16 +43,16 @@ impl Host {
     }
 }
 
-/// Whether a rule may be for this host: a CIDR block must be one.
+/// Whether `text` is valid as the host of an ACL: with a slash, it must be a CIDR block.
 pub fn is_valid_host(text: &str) -> bool {
-    !text.contains('/') || matches!(Host::parse(text), Host::Block(..))
+    !text.contains('/') || matches!(Host::parse(text), Host::Cidr(..))
 }
 
 fn width(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-/// The address at the upper end of a number.
+/// The bits of an address, left-aligned so that IPv4 and IPv6 prefixes compare the same way.
 fn bits_of(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_is_for_addresses_and_blocks() {
+    fn an_acl_host_matches_addresses_and_cidr_blocks() {
         for (host, address, is_in) in [
             ("*", "10.0.0.1", true),
             ("10.0.0.1", "10.0.0.1", true),
@@ -83,7 +84,7 @@ mod tests {
             ("10.0.0.0/33", "10.0.0.1", false),
         ] {
             assert_eq!(
-                Host::parse(host).has(address.parse().unwrap()),
+                Host::parse(host).matches(address.parse().unwrap()),
                 is_in,
                 "{address} in {host}"
             );

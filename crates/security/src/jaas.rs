@@ -1,4 +1,4 @@
-//! JAAS: login modules and their options, as Java's configuration files and `sasl.jaas.config` have them.
+//! Parses JAAS files and `sasl.jaas.config`, like Kafka's `JaasConfig` and `JaasContext`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,47 +12,47 @@ pub type SystemProperties<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// One login module with its options.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Module {
-    /// Its Java class, which tells the mechanism.
+    /// The Java class name, which determines the SASL mechanism.
     pub class: String,
     options: BTreeMap<String, String>,
 }
 
-/// The login modules of a listener or a client. Ottla implements all of them.
+/// The login modules of a listener or a client. A section holds only modules that Ottla implements.
 #[derive(Debug, Clone)]
 pub struct Section(Vec<Module>);
 
-/// What does not read as JAAS. The text may hold passwords: no message repeats it.
+/// An invalid JAAS configuration. Messages never quote option values, which may be passwords.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JaasError {
-    /// Another word or sign is expected there.
+    /// A token is missing or unexpected.
     #[error("expected {expected} {place}")]
     Expected {
-        /// What is missing.
+        /// The expected token.
         expected: &'static str,
-        /// Where.
+        /// The location of the error, as a phrase of the message.
         place: String,
     },
-    /// A value is one module.
+    /// Exactly one login module was expected, but this many were found.
     #[error("expected one login module, got {0}")]
     Modules(usize),
 }
 
 impl Module {
-    /// One option.
+    /// The value of an option, if it is set.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str)
     }
 
-    /// All options.
+    /// The names and values of all options, sorted by name.
     pub fn options(&self) -> impl Iterator<Item = (&str, &str)> {
         self.options.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Reads the value of a `sasl.jaas.config`: `CLASS FLAG name=value ...;`.
+    /// Parses the value of `sasl.jaas.config`: `CLASS FLAG name=value ...;`.
     ///
     /// # Errors
-    /// It is not one module, or a part of it is missing.
+    /// The syntax is invalid, or the value does not hold exactly one module.
     pub fn parse(text: &str) -> Result<Self, JaasError> {
         let mut tokens = Tokens::new(text);
         let mut modules = Vec::new();
@@ -65,11 +65,11 @@ impl Module {
         }
     }
 
-    /// Reads a file of sections, each with a name and modules in braces, and gives that of the first name
-    /// that has one. [`Section::find_in_file`] also takes several modules and system properties.
+    /// Parses a JAAS file and returns the only module of the first section in `names` that exists.
+    /// [`Section::find_in_file`] also supports several modules and system properties.
     ///
     /// # Errors
-    /// As for [`Module::parse`], or a value has a placeholder. Nothing found is no error.
+    /// As for [`Module::parse`], or a value has a placeholder. A missing section yields `Ok(None)`.
     pub fn find_in_file(text: &str, names: &[&str]) -> Result<Option<Self>, JaasError> {
         match read_section(text, names, &|_| None)? {
             None => Ok(None),
@@ -94,11 +94,12 @@ impl Section {
         Self::new(vec![Module::parse(text)?])
     }
 
-    /// Reads a JAAS file and returns the section of the first name that has one. As in Java, `${name}` in a value
-    /// stands for a system property.
+    /// Parses a JAAS file and returns the first section in `names` that exists. As in Java,
+    /// `${name}` in a value expands to a system property.
     ///
     /// # Errors
-    /// The syntax is wrong, or the section has an undefined property or a module that Ottla does not implement.
+    /// The syntax is invalid, or the section has an undefined property or a module that Ottla does
+    /// not implement.
     pub fn find_in_file(
         text: &str,
         names: &[&str],
@@ -149,7 +150,7 @@ const fn module_class(mechanism: Mechanism) -> &'static str {
     }
 }
 
-/// The modules in the section of the first name that has one, with system properties expanded.
+/// The modules of the first section in `names` that exists, with system properties expanded.
 fn read_section(
     text: &str,
     names: &[&str],
@@ -162,16 +163,16 @@ fn read_section(
         if sections.contains_key(&name) {
             return tokens.expected("a unique section name");
         }
-        tokens.sign('{')?;
+        tokens.symbol('{')?;
         let modules = sections.entry(name).or_default();
         loop {
             match tokens.next() {
-                Some(Token::Sign('}')) => break,
+                Some(Token::Symbol('}')) => break,
                 Some(token) => modules.push(tokens.module(token)?),
                 None => return tokens.expected("}"),
             }
         }
-        tokens.sign(';')?;
+        tokens.symbol(';')?;
     }
     let mut found = names.iter().find_map(|name| sections.remove(*name));
     for (option, value) in found.iter_mut().flatten().flat_map(|module| &mut module.options) {
@@ -188,7 +189,7 @@ fn expand(
 ) -> Result<String, JaasError> {
     let undefined = |name: &str| JaasError::Expected {
         expected: "a system property with a value",
-        // Braces in the middle of a value may be a part of a password.
+        // Name the property only at the start of a value: elsewhere, it may be part of a password.
         place: match value.starts_with(&format!("${{{name}}}")) {
             true => format!("for ${{{name}}} in {option}: add -D{name}=VALUE to KAFKA_OPTS"),
             false => format!("for each ${{NAME}} in {option}: add -DNAME=VALUE to KAFKA_OPTS"),
@@ -209,7 +210,7 @@ fn expand(
     Ok(expanded + rest)
 }
 
-/// Options hold passwords.
+/// Omits the options, which hold passwords.
 impl fmt::Debug for Module {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Module").field("class", &self.class).finish_non_exhaustive()
@@ -219,7 +220,7 @@ impl fmt::Debug for Module {
 #[derive(Debug, PartialEq)]
 enum Token {
     Text(String),
-    Sign(char),
+    Symbol(char),
 }
 
 struct Tokens<'a> {
@@ -236,7 +237,8 @@ impl<'a> Tokens<'a> {
         Self { text, chars: text.chars(), start: 0 }
     }
 
-    /// The error has only a position: after a stray quotation mark or space, any word may be a part of a password.
+    /// Returns a syntax error with the position but not the token: after a stray quotation mark or
+    /// space, any token may be part of a password.
     fn expected<T>(&self, expected: &'static str) -> Result<T, JaasError> {
         let before = self.text.get(..self.start).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
@@ -248,18 +250,18 @@ impl<'a> Tokens<'a> {
         self.chars.clone().next()
     }
 
-    fn sign(&mut self, sign: char) -> Result<(), JaasError> {
-        if self.next() == Some(Token::Sign(sign)) {
+    fn symbol(&mut self, symbol: char) -> Result<(), JaasError> {
+        if self.next() == Some(Token::Symbol(symbol)) {
             return Ok(());
         }
-        self.expected(match sign {
+        self.expected(match symbol {
             '=' => "=",
             ';' => ";",
             _ => "{",
         })
     }
 
-    /// The module that begins with `class`.
+    /// Parses the rest of a login module, whose first token is `class`.
     fn module(&mut self, class: Token) -> Result<Module, JaasError> {
         let Token::Text(class) = class else { return self.expected("a login module") };
         match self.next() {
@@ -269,9 +271,9 @@ impl<'a> Tokens<'a> {
         let mut options = BTreeMap::new();
         loop {
             match self.next() {
-                Some(Token::Sign(';')) => return Ok(Module { class, options }),
+                Some(Token::Symbol(';')) => return Ok(Module { class, options }),
                 Some(Token::Text(name)) => {
-                    self.sign('=')?;
+                    self.symbol('=')?;
                     let Some(Token::Text(value)) = self.next() else {
                         return self.expected("a value (quoted if it contains special characters)");
                     };
@@ -283,7 +285,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// Skips whitespace and comments. An unterminated comment extends to the end of the text.
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         loop {
             self.chars = self.chars.as_str().trim_start().chars();
             let after = match self.chars.as_str().split_at_checked(2) {
@@ -295,7 +297,7 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Text in quotation marks up to the closing one, with Java's escapes.
+    /// Reads a quoted string up to the closing quotation mark, and resolves Java's escapes.
     fn quoted(&mut self, mark: char) -> String {
         let mut text = String::new();
         while let Some(c) = self.chars.next().filter(|c| *c != mark) {
@@ -336,11 +338,11 @@ impl Iterator for Tokens<'_> {
     type Item = Token;
 
     fn next(&mut self) -> Option<Token> {
-        self.skip_blanks();
+        self.skip_whitespace();
         self.start = self.text.len() - self.chars.as_str().len();
         let first = self.chars.next()?;
         if matches!(first, '=' | ';' | '{' | '}') {
-            return Some(Token::Sign(first));
+            return Some(Token::Symbol(first));
         }
         if matches!(first, '"' | '\'') {
             return Some(Token::Text(self.quoted(first)));
@@ -378,7 +380,7 @@ mod tests {
     fn a_value_is_one_module_as_kafka_reads_it() {
         let text = "org.apache.kafka.common.security.plain.PlainLoginModule REQUIRED /* two\n users */\n \
                     username=admin password='it''s' user_a=\"x;y=\\\"z\\\\\" // end\n user_b-c=1.5;";
-        // Two texts side by side are no value.
+        // Two adjacent quoted strings are not a valid value.
         assert!(Module::parse(text).is_err());
         let module = Module::parse(&text.replace("''", "\\'")).unwrap();
         assert_eq!(module.class, "org.apache.kafka.common.security.plain.PlainLoginModule");
@@ -394,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named_and_no_value_is() {
+    fn syntax_errors_do_not_reveal_values() {
         for text in [
             "",
             "A",

@@ -1,8 +1,8 @@
-//! Who asks, and what they may do.
+//! Authentication and authorization.
 //!
-//! SASL exchanges as state machines, access rules and the decision whether somebody may do something,
-//! JAAS settings, Kerberos' tickets, and the mapping of certificates' names to principals. What is absent: sockets, files,
-//! clocks and randomness, which the callers hand in.
+//! This crate has the SASL state machines, ACLs and the authorizer, JAAS parsing, Kerberos, and TLS
+//! configuration and principal mapping. It does no I/O: callers supply messages, file contents, the
+//! time and randomness.
 
 pub mod acl;
 mod authorizer;

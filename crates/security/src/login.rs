@@ -1,4 +1,5 @@
-//! How a client logs in on a connection: requests out, answers in (KIP-43, 152).
+//! The client's SaslHandshake and SaslAuthenticate requests (KIP-43, KIP-152), as a state machine.
+//! Kafka's counterpart is `SaslClientAuthenticator`.
 
 use bytes::Bytes;
 use ottla_protocol::ErrorCode;
@@ -9,7 +10,7 @@ use ottla_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use crate::sasl::Mechanism;
 use crate::sasl::client::{Client, Credentials};
 
-/// The log-in of one connection.
+/// Authenticates one outgoing connection.
 #[derive(Debug)]
 pub struct LoginRequests {
     mechanism: Mechanism,
@@ -24,16 +25,17 @@ enum State {
     Exchange,
 }
 
-/// What to do next.
+/// The caller's next step in the authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Next {
-    /// Send this request, given without its size, and come back with the answer.
+    /// Send this request, which lacks the size prefix, and pass the response to
+    /// [`LoginRequests::step`].
     Send(Bytes),
-    /// The connection is logged in.
+    /// The connection is authenticated.
     Done,
 }
 
-/// Nobody is logged in.
+/// Authentication failed, for the given reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct LoginError(pub String);
@@ -42,42 +44,44 @@ const HANDSHAKE: i16 = 1;
 const AUTHENTICATE: i16 = 2;
 
 impl LoginRequests {
-    /// Begins a log-in. `chance` is random text without commas and the wall clock in milliseconds.
+    /// Starts authentication and returns the first request. `nonce_and_time` is a random string
+    /// without commas, and the Unix time in milliseconds.
     ///
     /// # Errors
-    /// The credentials are not for the mechanism.
+    /// The credentials do not suit the mechanism.
     pub fn new(
         mechanism: Mechanism,
         credentials: &Credentials,
-        chance: (String, i64),
+        nonce_and_time: (String, i64),
     ) -> Result<(Self, Bytes), LoginError> {
-        let client = Client::new(mechanism, credentials, chance).map_err(LoginError)?;
+        let client = Client::new(mechanism, credentials, nonce_and_time).map_err(LoginError)?;
         let request = SaslHandshakeRequest { mechanism: mechanism.name().into() };
         let first = frame(HANDSHAKE, &request)?;
         Ok((Self { mechanism, client, state: State::Handshake, lifetime_ms: None }, first))
     }
 
-    /// After how long the server wants another log-in on this connection, in milliseconds.
+    /// The session lifetime within which the client must re-authenticate (KIP-368), if the server
+    /// set one.
     #[must_use]
     pub fn lifetime_ms(&self) -> Option<i64> {
         self.lifetime_ms
     }
 
-    /// Takes the answer to the last request, without its size.
+    /// Handles the response to the last request, given without its size prefix.
     ///
     /// # Errors
-    /// The server does not let the client in, or is not to be trusted.
-    pub fn step(&mut self, answer: Bytes) -> Result<Next, LoginError> {
+    /// The server rejected the client, or failed to prove its own identity.
+    pub fn step(&mut self, response: Bytes) -> Result<Next, LoginError> {
         let mechanism = self.mechanism;
         if self.state == State::Handshake {
-            let answer = read::<SaslHandshakeRequest>(answer, HANDSHAKE)?;
-            if answer.error_code == ErrorCode::IllegalSaslState.code() {
+            let response = read::<SaslHandshakeRequest>(response, HANDSHAKE)?;
+            if response.error_code == ErrorCode::IllegalSaslState.code() {
                 let text = "the server does not accept SASL authentication on this listener: it is \
                      PLAINTEXT or SSL";
                 return Err(LoginError(text.to_owned()));
             }
-            if answer.error_code != ErrorCode::None.code() {
-                let enabled: Vec<&str> = answer.mechanisms.iter().map(|name| &**name).collect();
+            if response.error_code != ErrorCode::None.code() {
+                let enabled: Vec<&str> = response.mechanisms.iter().map(|name| &**name).collect();
                 return Err(LoginError(format!(
                     "the server does not enable {mechanism}; enabled mechanisms: {}",
                     enabled.join(", ")
@@ -86,15 +90,15 @@ impl LoginRequests {
             self.state = State::Exchange;
             return authenticate(self.client.first());
         }
-        let answer = read::<SaslAuthenticateRequest>(answer, AUTHENTICATE)?;
-        if answer.error_code != ErrorCode::None.code() {
-            let code = ErrorCode::from_code(answer.error_code).map(|code| code.to_string());
-            let code = code.unwrap_or_else(|| answer.error_code.to_string());
-            let message = answer.error_message.as_deref().unwrap_or("no reason given");
+        let response = read::<SaslAuthenticateRequest>(response, AUTHENTICATE)?;
+        if response.error_code != ErrorCode::None.code() {
+            let code = ErrorCode::from_code(response.error_code).map(|code| code.to_string());
+            let code = code.unwrap_or_else(|| response.error_code.to_string());
+            let message = response.error_message.as_deref().unwrap_or("no reason given");
             return Err(LoginError(format!("authentication failed: {message} ({code})")));
         }
-        self.lifetime_ms = Some(answer.session_lifetime_ms).filter(|millis| *millis > 0);
-        match self.client.step(&answer.auth_bytes).map_err(LoginError)? {
+        self.lifetime_ms = Some(response.session_lifetime_ms).filter(|millis| *millis > 0);
+        match self.client.step(&response.auth_bytes).map_err(LoginError)? {
             Some(message) => authenticate(message),
             None => Ok(Next::Done),
         }
@@ -112,7 +116,7 @@ fn frame<R: Request>(version: i16, request: &R) -> Result<Bytes, LoginError> {
     Ok(encoded.bytes.slice(4..))
 }
 
-fn read<R: Request>(answer: Bytes, version: i16) -> Result<R::Response, LoginError> {
-    let decoded = decode_response::<R>(answer, version);
+fn read<R: Request>(response: Bytes, version: i16) -> Result<R::Response, LoginError> {
+    let decoded = decode_response::<R>(response, version);
     decoded.map(|(_, body)| body).map_err(|error| LoginError(format!("{}: {error}", R::NAME)))
 }

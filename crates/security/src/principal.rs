@@ -1,9 +1,9 @@
-//! Principals: `User:alice`.
+//! Principals as strings of the form `User:alice`; Kafka's `KafkaPrincipal`.
 
-/// Who has not authenticated.
+/// The principal of an unauthenticated client.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// Everybody, in an access rule.
+/// The wildcard principal, with which an ACL applies to all principals.
 pub const EVERYBODY: &str = "User:*";
 
 /// The principal of a user.
@@ -12,7 +12,7 @@ pub fn user(name: &str) -> String {
     format!("User:{name}")
 }
 
-/// Type and name. The name may have colons.
+/// Splits a principal into its type and its name, which may contain colons.
 #[must_use]
 pub fn split(principal: &str) -> Option<(&str, &str)> {
     principal.split_once(':').filter(|(kind, _)| !kind.is_empty())

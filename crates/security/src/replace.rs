@@ -1,11 +1,11 @@
-//! What an expression finds in a name is replaced, as Java does: for the rules that turn names into users.
+//! Regular expression replacement with Java's semantics, for the principal mapping rules.
 
 use fancy_regex::{Captures, Regex};
 
-/// An expression and what stands in place of a match.
+/// A regular expression and the template that replaces its matches.
 #[derive(Debug, Clone)]
 pub(crate) struct Replacement {
-    part: Regex,
+    regex: Regex,
     pieces: Vec<Piece>,
 }
 
@@ -15,7 +15,7 @@ enum Piece {
     Group(usize),
 }
 
-/// What becomes of a name's letters at the end.
+/// The case conversion that a mapping rule applies last.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Case {
     Kept,
@@ -34,13 +34,13 @@ impl Case {
 }
 
 impl Replacement {
-    /// `text` may name groups of the expression, `$1`.
-    pub(crate) fn new(part: Regex, text: &str) -> Self {
-        let pieces = pieces(text, part.captures_len());
-        Self { part, pieces }
+    /// Parses the template `text`, which may refer to capture groups, as in `$1`.
+    pub(crate) fn new(regex: Regex, text: &str) -> Self {
+        let pieces = pieces(text, regex.captures_len());
+        Self { regex, pieces }
     }
 
-    /// Replaces every match. `None`: the expression took too long.
+    /// Replaces every match. Returns `None` if matching exceeds the backtracking limit.
     pub(crate) fn all(&self, name: &str) -> Option<String> {
         self.up_to(usize::MAX, name)
     }
@@ -50,13 +50,14 @@ impl Replacement {
         self.up_to(1, name)
     }
 
-    /// Java finds an empty match also right behind another match.
+    /// Replaces up to `matches` matches. As in Java, an empty match may directly follow another
+    /// match.
     fn up_to(&self, matches: usize, name: &str) -> Option<String> {
         let mut replaced = String::new();
         let (mut copied, mut from, mut count) = (0, 0, 0);
         while count < matches
             && from <= name.len()
-            && let Some(found) = self.part.captures_from_pos(name, from).ok()?
+            && let Some(found) = self.regex.captures_from_pos(name, from).ok()?
         {
             let whole = found.get(0)?;
             replaced.push_str(name.get(copied..whole.start())?);
@@ -80,7 +81,8 @@ impl Piece {
     }
 }
 
-/// A replacement: `$1` is a group if the expression has it, a backslash takes the next sign as it is.
+/// Parses a replacement template. `$1` refers to a capture group if that group exists, and a
+/// backslash escapes the next character.
 fn pieces(text: &str, groups: usize) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut literal = String::new();
@@ -96,7 +98,7 @@ fn pieces(text: &str, groups: usize) -> Vec<Piece> {
             continue;
         };
         chars.next();
-        // As in Java, further digits count as long as there is such a group.
+        // As in Java, further digits extend the group number as long as that group exists.
         while let Some(digit) = chars.peek().and_then(|digit| digit.to_digit(10))
             && number * 10 + (digit as usize) < groups
         {

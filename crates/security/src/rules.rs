@@ -1,4 +1,5 @@
-//! The access rules of a cluster, indexed by what they are about.
+//! The ACLs of a cluster, indexed by resource pattern and principal. Kafka's counterparts are
+//! `AclCache` and `StandardAuthorizerData`.
 
 use std::net::IpAddr;
 use std::ops::Bound;
@@ -11,34 +12,34 @@ use crate::acl::{Acl, EVERY_NAME, Operation, PatternType, Permission, Resource, 
 use crate::host::Host;
 use crate::principal::EVERYBODY;
 
-/// Who wants to do what.
+/// An action to authorize, with the client that requests it.
 #[derive(Debug, Clone, Copy)]
 pub struct Ask<'a> {
-    /// Such as `User:alice`.
+    /// The client's principal, such as `User:alice`.
     pub principal: &'a str,
-    /// From where; IPv4 addresses not in their IPv6 form.
+    /// The client's address. An IPv4-mapped IPv6 address must be converted to IPv4.
     pub host: IpAddr,
-    /// What.
+    /// The requested operation.
     pub operation: Operation,
-    /// With what.
+    /// The resource that the operation accesses.
     pub resource: Resource<'a>,
 }
 
-/// All access rules. A clone shares everything with the original, and changing it copies little.
+/// All ACLs of a cluster. Clones share their structure, so cloning and changing a clone are cheap.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Rules {
     by_id: OrdMap<Uuid, Arc<Acl>>,
-    /// By the number of the resource type; those of unknown types are in no index.
-    by_type: [OfType; 8],
+    /// The pattern index for each resource type code. ACLs with a higher code are only in `by_id`.
+    by_type: [PatternIndex; 8],
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-struct OfType {
+struct PatternIndex {
     literal: OrdMap<Arc<str>, ByPrincipal>,
     prefixed: OrdMap<Arc<str>, ByPrincipal>,
 }
 
-/// The rules of one pattern.
+/// The ACLs of one resource pattern, by principal.
 type ByPrincipal = OrdMap<Arc<str>, Arc<Vec<Rule>>>;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -51,51 +52,49 @@ struct Rule {
 pub(crate) enum AclMatch<'a> {
     Denied(&'a Acl),
     Allowed(&'a Acl),
-    /// There are rules for the resource, none of which is for the question.
-    Nothing,
-    /// No rule is about the resource.
+    /// The resource has ACLs, but none matches the principal, host and operation.
+    NoMatch,
+    /// The resource has no ACLs.
     NoRule,
 }
 
 impl Rules {
-    /// How many there are.
+    /// The number of ACLs.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no ACLs.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// All rules by id.
+    /// All ACLs, ordered by id.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.by_id.values().map(Arc::as_ref)
     }
 
-    /// One rule.
+    /// The ACL with this id.
     #[must_use]
     pub fn get(&self, id: Uuid) -> Option<&Acl> {
         self.by_id.get(&id).map(Arc::as_ref)
     }
 
-    /// The rules of the pattern and the principal of `acl`.
+    /// The ACLs with the same resource pattern and principal as `acl`.
     pub fn same_pattern(&self, acl: &Acl) -> impl Iterator<Item = &Acl> {
-        let of_type =
-            usize::try_from(acl.resource_type).ok().and_then(|kind| self.by_type.get(kind));
-        let patterns =
-            of_type.and_then(|of_type| match PatternType::from_code(acl.pattern_type)? {
-                PatternType::Literal => Some(&of_type.literal),
-                PatternType::Prefixed => Some(&of_type.prefixed),
-            });
+        let index = usize::try_from(acl.resource_type).ok().and_then(|kind| self.by_type.get(kind));
+        let patterns = index.and_then(|index| match PatternType::from_code(acl.pattern_type)? {
+            PatternType::Literal => Some(&index.literal),
+            PatternType::Prefixed => Some(&index.prefixed),
+        });
         let by_principal = patterns.and_then(|patterns| patterns.get(acl.resource_name.as_str()));
         let rules = by_principal.and_then(|found| found.get(acl.principal.as_str()));
         rules.into_iter().flat_map(|rules| rules.iter()).map(|rule| rule.acl.as_ref())
     }
 
-    /// Adds a rule, in place of the one that has its id.
+    /// Adds an ACL, replacing any with the same id.
     pub fn insert(&mut self, acl: Acl) {
         self.remove(acl.id);
         let acl = Arc::new(acl);
@@ -107,7 +106,7 @@ impl Rules {
         Arc::make_mut(rules).push(Rule { acl, host });
     }
 
-    /// Takes a rule out. Returns whether it was there.
+    /// Removes an ACL and returns whether it existed.
     pub fn remove(&mut self, id: Uuid) -> bool {
         let Some(acl) = self.by_id.remove(&id) else { return false };
         let Some(patterns) = self.patterns(&acl) else { return true };
@@ -127,29 +126,29 @@ impl Rules {
     }
 
     fn patterns(&mut self, acl: &Acl) -> Option<&mut OrdMap<Arc<str>, ByPrincipal>> {
-        let of_type = self.by_type.get_mut(usize::try_from(acl.resource_type).ok()?)?;
+        let index = self.by_type.get_mut(usize::try_from(acl.resource_type).ok()?)?;
         match PatternType::from_code(acl.pattern_type)? {
-            PatternType::Literal => Some(&mut of_type.literal),
-            PatternType::Prefixed => Some(&mut of_type.prefixed),
+            PatternType::Literal => Some(&mut index.literal),
+            PatternType::Prefixed => Some(&mut index.prefixed),
         }
     }
 
-    fn of_type(&self, kind: ResourceType) -> Option<&OfType> {
+    fn index(&self, kind: ResourceType) -> Option<&PatternIndex> {
         self.by_type.get(usize::try_from(kind.code()).ok()?)
     }
 
-    /// What the rules say to a question. A denial wins over what is allowed.
-    pub(crate) fn find(&self, ask: &Ask<'_>) -> AclMatch<'_> {
-        let Some(of_type) = self.of_type(ask.resource.kind()) else { return AclMatch::NoRule };
+    /// Finds the ACL that decides an action. DENY takes precedence over ALLOW.
+    pub(crate) fn find(&self, action: &Ask<'_>) -> AclMatch<'_> {
+        let Some(index) = self.index(action.resource.kind()) else { return AclMatch::NoRule };
         let mut found = AclMatch::NoRule;
-        for by_principal in of_type.about(ask.resource.name()) {
+        for by_principal in index.matching(action.resource.name()) {
             if matches!(found, AclMatch::NoRule) {
-                found = AclMatch::Nothing;
+                found = AclMatch::NoMatch;
             }
-            for principal in [ask.principal, EVERYBODY] {
+            for principal in [action.principal, EVERYBODY] {
                 let rules = by_principal.get(principal).map(|rules| rules.as_slice());
                 for rule in rules.unwrap_or_default() {
-                    match rule.answer(ask) {
+                    match rule.permission_for(action) {
                         Some(Permission::Deny) => return AclMatch::Denied(&rule.acl),
                         Some(Permission::Allow) if !matches!(found, AclMatch::Allowed(_)) => {
                             found = AclMatch::Allowed(&rule.acl);
@@ -162,51 +161,51 @@ impl Rules {
         found
     }
 
-    /// Whether there may be a resource of this kind with which the operation is allowed: some rule allows
-    /// it that no other one denies as a whole.
-    pub(crate) fn may_some(&self, ask: &Ask<'_>) -> bool {
-        let Some(of_type) = self.of_type(ask.resource.kind()) else { return false };
-        let says = |by_principal: &ByPrincipal, permission: Permission| {
-            [ask.principal, EVERYBODY].iter().any(|principal| {
+    /// Whether the operation is allowed on some resource of the action's type: an ALLOW pattern
+    /// exists that no DENY pattern covers completely.
+    pub(crate) fn may_some(&self, action: &Ask<'_>) -> bool {
+        let Some(index) = self.index(action.resource.kind()) else { return false };
+        let has_permission = |by_principal: &ByPrincipal, permission: Permission| {
+            [action.principal, EVERYBODY].iter().any(|principal| {
                 let rules = by_principal.get(*principal).map(|rules| rules.as_slice());
-                let is_it = |rule: &Rule| {
+                let is_match = |rule: &Rule| {
                     let operation = Operation::from_code(rule.acl.operation);
-                    let is_same = operation == Some(ask.operation);
+                    let is_same = operation == Some(action.operation);
                     (is_same || operation == Some(Operation::All))
                         && rule.acl.permission == permission.code()
-                        && rule.host.has(ask.host)
+                        && rule.host.matches(action.host)
                 };
-                rules.unwrap_or_default().iter().any(is_it)
+                rules.unwrap_or_default().iter().any(is_match)
             })
         };
-        let denies = |by_principal| says(by_principal, Permission::Deny);
-        let allows = |by_principal| says(by_principal, Permission::Allow);
-        if of_type.literal.get(EVERY_NAME).is_some_and(denies) {
+        let denies = |by_principal| has_permission(by_principal, Permission::Deny);
+        let allows = |by_principal| has_permission(by_principal, Permission::Allow);
+        if index.literal.get(EVERY_NAME).is_some_and(denies) {
             return false;
         }
-        let is_denied = |prefix: &str| of_type.prefixes(prefix).any(|(_, found)| denies(found));
+        let is_denied = |prefix: &str| index.prefixes(prefix).any(|(_, found)| denies(found));
         let by_prefix =
-            of_type.prefixed.iter().any(|(name, found)| allows(found) && !is_denied(name));
+            index.prefixed.iter().any(|(name, found)| allows(found) && !is_denied(name));
         by_prefix
-            || of_type.literal.iter().any(|(name, found)| {
+            || index.literal.iter().any(|(name, found)| {
                 allows(found) && (&**name == EVERY_NAME || !denies(found) && !is_denied(name))
             })
     }
 }
 
-impl OfType {
-    /// The rules of every pattern that stands for `name`.
-    fn about<'a, 'n>(
+impl PatternIndex {
+    /// The ACLs of every literal, wildcard and prefixed pattern that matches `name`.
+    fn matching<'a, 'n>(
         &'a self,
         name: &'n str,
     ) -> impl Iterator<Item = &'a ByPrincipal> + use<'a, 'n> {
-        let every = self.literal.get(EVERY_NAME).filter(|_| name != EVERY_NAME);
-        let literal = self.literal.get(name).into_iter().chain(every);
+        let wildcard = self.literal.get(EVERY_NAME).filter(|_| name != EVERY_NAME);
+        let literal = self.literal.get(name).into_iter().chain(wildcard);
         literal.chain(self.prefixes(name).map(|(_, found)| found))
     }
 
-    /// Every prefix of `name` that has rules, the longest first. Each step looks up the last key that is
-    /// not behind the part of the name that is still possible.
+    /// Every prefix of `name` that has ACLs, longest first. Each step seeks the greatest key up to
+    /// the longest remaining candidate, which skips unrelated patterns.
     fn prefixes<'a, 'n>(
         &'a self,
         name: &'n str,
@@ -229,20 +228,21 @@ impl OfType {
 }
 
 impl Rule {
-    /// What the rule says to a question about a resource that it is for.
-    fn answer(&self, ask: &Ask<'_>) -> Option<Permission> {
-        if !self.host.has(ask.host) {
+    /// The ACL's permission, if its host and operation match. The caller has matched the resource
+    /// and the principal.
+    fn permission_for(&self, action: &Ask<'_>) -> Option<Permission> {
+        if !self.host.matches(action.host) {
             return None;
         }
         let permission = Permission::from_code(self.acl.permission)?;
         let operation = Operation::from_code(self.acl.operation)?;
-        let is_it = operation == ask.operation || operation == Operation::All;
-        let is_implied = permission == Permission::Allow && implies(operation, ask.operation);
-        (is_it || is_implied).then_some(permission)
+        let is_match = operation == action.operation || operation == Operation::All;
+        let is_implied = permission == Permission::Allow && implies(operation, action.operation);
+        (is_match || is_implied).then_some(permission)
     }
 }
 
-/// Whether who may do `one` may do `other` as well.
+/// Whether permission for the operation `one` implies permission for `other`.
 fn implies(one: Operation, other: Operation) -> bool {
     use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     match other {

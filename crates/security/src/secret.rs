@@ -1,10 +1,10 @@
-//! Bytes that nobody may see or guess.
+//! A wrapper that keeps passwords and keys out of logs and compares them in constant time.
 
 use std::fmt;
 
 use subtle::ConstantTimeEq;
 
-/// A password or a key. It is compared in constant time, for there is no `==`:
+/// A password or a key. It has no `==`, so comparisons use the constant-time [`Secret::is`]:
 ///
 /// ```compile_fail
 /// let (one, other) = (ottla_security::Secret::from("a"), ottla_security::Secret::from("a"));
@@ -18,13 +18,13 @@ use subtle::ConstantTimeEq;
 pub struct Secret(Box<[u8]>);
 
 impl Secret {
-    /// Whether `guess` is the secret. How long that takes tells at most the length.
+    /// Whether `guess` equals the secret. The timing reveals at most the length.
     #[must_use]
     pub fn is(&self, guess: &[u8]) -> bool {
         self.0.ct_eq(guess).into()
     }
 
-    /// The secret, to make something of it.
+    /// The raw bytes, for deriving keys or sending credentials. Compare with [`Self::is`] instead.
     #[must_use]
     pub fn reveal(&self) -> &[u8] {
         &self.0

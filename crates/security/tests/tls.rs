@@ -1,4 +1,4 @@
-//! Key and trust stores that `keytool` and `openssl` make, in handshakes.
+//! Tests TLS handshakes with key and trust stores created by `keytool` and `openssl`.
 #![allow(clippy::disallowed_methods, reason = "the tools write files")]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test")]
 
@@ -19,10 +19,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 
-/// A directory for the tools' files.
+/// A temporary directory for the files of `keytool` and `openssl`.
 struct Dir(PathBuf);
 
-/// Settings, separated by blanks.
+/// Parses space-separated `name=value` settings.
 fn read(text: &str) -> Result<Settings, TlsError> {
     let pairs: Vec<_> = text.split_whitespace().map(|pair| pair.split_once('=').unwrap()).collect();
     let get = |key: &str| pairs.iter().find(|(name, _)| *name == key).map(|(_, value)| *value);
@@ -39,7 +39,7 @@ impl Dir {
         Self(dir)
     }
 
-    /// Runs a tool here. The words are separated by blanks, and `_` is a blank in a word.
+    /// Runs a command in this directory. Spaces separate arguments, and `_` is a space within one.
     fn run(&self, line: &str) {
         let mut words = line.split_whitespace().map(|word| word.replace('_', " "));
         let name = words.next().unwrap();
@@ -57,7 +57,7 @@ impl Dir {
         std::fs::write(self.0.join(name), text).unwrap();
     }
 
-    /// Settings with the files they name.
+    /// Parses settings and reads the store files that they name.
     fn settings(&self, text: &str) -> (Settings, Files) {
         let settings = read(text).unwrap();
         let open = |name: Option<&str>| name.map(|name| std::fs::read(self.0.join(name)).unwrap());
@@ -65,8 +65,9 @@ impl Dir {
         (settings, Files { keys, trusted })
     }
 
-    /// Whom a server with some settings sees in a client with others, or who of them refuses.
-    fn shake_hands(&self, server: &str, client: &str, name: &str) -> Result<Option<Names>, String> {
+    /// Runs a handshake with these settings. Returns the names in the client's certificate, or an
+    /// error that names the side that rejected it.
+    fn handshake(&self, server: &str, client: &str, name: &str) -> Result<Option<Names>, String> {
         let (settings, files) = self.settings(server);
         let server = settings.server(&files).map_err(|error| error.to_string())?;
         let (settings, files) = self.settings(client);
@@ -113,7 +114,7 @@ impl Drop for Dir {
     }
 }
 
-/// Key and trust stores of both types, as `keytool` makes them.
+/// Creates PKCS#12 and JKS key and trust stores with `keytool`.
 fn keytool_stores(dir: &Dir) {
     let key = "keytool -genkeypair -alias a -keyalg RSA -dname CN=localhost,O=Exam_Ltd,C=DE \
                -ext san=dns:localhost -storepass secret1";
@@ -145,20 +146,20 @@ fn stores_of_keytool_work_under_either_type_name() {
              ssl.truststore.location=t.{trusted} ssl.truststore.type={kind} \
              ssl.truststore.password=secret1 ssl.client.auth=required {key_password}"
         );
-        let names = dir.shake_hands(&settings, &settings, "localhost").unwrap().unwrap();
+        let names = dir.handshake(&settings, &settings, "localhost").unwrap().unwrap();
         assert_eq!(names.subject, "CN=localhost,O=Exam Ltd,C=DE");
         assert_eq!(names.alternatives, ["DNS:localhost"]);
-        let error = dir.shake_hands(&settings, &settings, "elsewhere").unwrap_err();
+        let error = dir.handshake(&settings, &settings, "elsewhere").unwrap_err();
         assert!(error.contains("not valid for name"), "{error}");
         let unnamed = format!("{settings} ssl.endpoint.identification.algorithm=");
-        assert!(dir.shake_hands(&settings, &unnamed, "elsewhere").is_ok());
+        assert!(dir.handshake(&settings, &unnamed, "elsewhere").is_ok());
         let (settings, files) = dir.settings(&settings);
         settings.trust_each_other(&files, UnixTime::now()).unwrap();
     }
     // Java reads a trust store in JKS without its password.
     let (settings, files) = dir.settings("ssl.truststore.location=t.jks");
     settings.client(&files).unwrap();
-    for (store, password, sentence) in [
+    for (store, password, message) in [
         ("k.p12", "wrong", "password is wrong"),
         ("k.jks", "wrong", "password is wrong"),
         ("k.jks", "secret1", "set ssl.key.password"),
@@ -170,12 +171,12 @@ fn stores_of_keytool_work_under_either_type_name() {
             .settings(&format!("ssl.keystore.location={store} ssl.keystore.password={password}"));
         let error = settings.server(&files).unwrap_err().to_string();
         let place = format!("ssl.keystore.location={store}: ");
-        assert!(error.contains(sentence) && error.starts_with(&place), "{store}: {error}");
+        assert!(error.contains(message) && error.starts_with(&place), "{store}: {error}");
     }
 }
 
-/// An authority, keys in all forms, and certificates of both versions.
-fn authority(dir: &Dir) {
+/// Creates a CA, private keys in every PEM format, and certificates of X.509 versions 1 and 3.
+fn openssl_stores(dir: &Dir) {
     dir.run("openssl req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.crt -subj /CN=ca");
     dir.run("openssl ecparam -name prime256v1 -genkey -noout -out ec.key");
     dir.run("openssl genrsa -traditional -out rsa.key 2048");
@@ -189,7 +190,7 @@ fn authority(dir: &Dir) {
         let sign =
             format!("openssl x509 -req -in {kind}.csr -CA ca.crt -CAkey ca.key -CAcreateserial");
         dir.run(&format!("{sign} -extfile san -out {kind}.crt"));
-        // Version 1, as the commands in many guides to Kafka make them.
+        // A version 1 certificate, as the commands in many Kafka guides create.
         dir.run(&format!("{sign} -out {kind}.v1.crt"));
     }
     for (key, certificate) in
@@ -208,7 +209,7 @@ const PEM: &str = "ssl.keystore.type=PEM ssl.truststore.type=PEM";
 #[test]
 fn keys_in_pem_work_in_every_form_with_certificates_of_both_versions() {
     let dir = Dir::new();
-    authority(&dir);
+    openssl_stores(&dir);
     for name in ["ec", "rsa", "plain", "new", "old"] {
         for (version, protocol) in
             [("", "TLSv1.2"), (".v1", "TLSv1.2"), ("", "TLSv1.3"), (".v1", "TLSv1.3")]
@@ -218,16 +219,16 @@ fn keys_in_pem_work_in_every_form_with_certificates_of_both_versions() {
                  ssl.truststore.location=ca.crt ssl.client.auth=required \
                  ssl.enabled.protocols={protocol}"
             );
-            let names = dir.shake_hands(&settings, &settings, "localhost");
+            let names = dir.handshake(&settings, &settings, "localhost");
             let names = names.unwrap_or_else(|error| panic!("{settings}: {error}")).unwrap();
             assert_eq!(names.subject, "CN=localhost,O=Exam Ltd,C=DE");
-            let error = dir.shake_hands(&settings, &settings, "127.0.0.2").unwrap_err();
+            let error = dir.handshake(&settings, &settings, "127.0.0.2").unwrap_err();
             assert!(error.starts_with("client: "), "{error}");
         }
     }
     let mixed = dir.text("ec.key") + &dir.text("rsa.crt");
     dir.write("mixed.pem", &mixed);
-    for (file, password, sentence) in [
+    for (file, password, message) in [
         ("new.pem", "ssl.key.password=x", "ssl.key.password is wrong"),
         ("old.pem", "ssl.key.password=x", "ssl.key.password is wrong"),
         ("new.pem", "", "set ssl.key.password"),
@@ -238,21 +239,21 @@ fn keys_in_pem_work_in_every_form_with_certificates_of_both_versions() {
         let (settings, files) =
             dir.settings(&format!("{PEM} ssl.keystore.location={file} {password}"));
         let error = settings.server(&files).unwrap_err().to_string();
-        assert!(error.contains(sentence), "{file}: {error}");
+        assert!(error.contains(message), "{file}: {error}");
     }
 }
 
 #[test]
-fn who_is_not_trusted_is_refused_on_both_sides() {
+fn both_sides_reject_untrusted_certificates() {
     let dir = Dir::new();
-    authority(&dir);
-    // Another authority of the same name.
+    openssl_stores(&dir);
+    // A different CA with the same subject.
     dir.run("openssl req -x509 -newkey rsa:2048 -nodes -keyout o.key -out other.crt -subj /CN=ca");
     for (server_trusts, auth, client_trusts, keys, want) in [
         ("ca", "none", "ca.crt", "", Ok(None)),
         ("ca", "none", "ca.crt", "ec.pem", Ok(None)),
         ("ca", "none", "other.crt", "", Err("client: ")),
-        // That a name is not checked does not mean that anybody is trusted.
+        // Disabling host name verification does not disable chain validation.
         ("ca", "none", "other.crt ssl.endpoint.identification.algorithm=", "", Err("client: ")),
         ("ca", "requested", "ca.crt", "", Ok(None)),
         ("ca", "required", "ca.crt", "", Err("server: ")),
@@ -269,7 +270,7 @@ fn who_is_not_trusted_is_refused_on_both_sides() {
             keys => format!("ssl.keystore.location={keys}"),
         };
         let client = format!("{PEM} ssl.truststore.location={client_trusts} {keys}");
-        match (dir.shake_hands(&server, &client, "localhost"), want) {
+        match (dir.handshake(&server, &client, "localhost"), want) {
             (Ok(names), Ok(want)) => {
                 assert_eq!(names.map(|names| names.subject).as_deref(), want, "{server}");
             }
@@ -281,13 +282,13 @@ fn who_is_not_trusted_is_refused_on_both_sides() {
         "{PEM} ssl.keystore.location=rsa.pem ssl.truststore.location=other.crt"
     ));
     let error = settings.trust_each_other(&files, UnixTime::now()).unwrap_err().to_string();
-    let sentence = "does not trust the certificate of ssl.keystore.location=rsa.pem";
-    assert!(error.contains(sentence), "{error}");
+    let message = "does not trust the certificate of ssl.keystore.location=rsa.pem";
+    assert!(error.contains(message), "{error}");
 }
 
 #[test]
-fn settings_that_cannot_be_honoured_are_named() {
-    for (settings, sentence) in [
+fn errors_name_the_invalid_setting() {
+    for (settings, message) in [
         ("", "ssl.keystore.location: not set"),
         ("ssl.client.auth=maybe", "ssl.client.auth: invalid value maybe"),
         ("ssl.enabled.protocols=TLSv1.1", "ssl.enabled.protocols: none"),
@@ -304,7 +305,7 @@ fn settings_that_cannot_be_honoured_are_named() {
     ] {
         let server = read(settings).and_then(|settings| settings.server(&Files::default()));
         let error = server.unwrap_err().to_string();
-        assert!(error.contains(sentence), "{settings}: {error}");
+        assert!(error.contains(message), "{settings}: {error}");
     }
     let settings = read("ssl.enabled.protocols=TLSv1.1,TLSv1.3").unwrap();
     assert_eq!(settings.warnings, ["ssl.enabled.protocols: TLSv1.1 is not supported"]);
@@ -365,7 +366,7 @@ impl Dir {
         let client = format!(
             "{PEM} ssl.keystore.location={client}.pem ssl.truststore.location=localhost.crt"
         );
-        Ok(self.shake_hands(&server, &client, "localhost")?.unwrap().subject)
+        Ok(self.handshake(&server, &client, "localhost")?.unwrap().subject)
     }
 }
 
@@ -389,7 +390,7 @@ fn a_trusted_certificate_issues_others_only_if_it_is_a_ca() {
         let as_client = dir.authenticate(&trusting("alice"), "admin");
         assert!(format!("{as_client:?}").contains(want), "{extensions}: {as_client:?}");
         let server = format!("{PEM} ssl.keystore.location=admin.pem");
-        let as_server = dir.shake_hands(&server, &trusting("alice"), "admin");
+        let as_server = dir.handshake(&server, &trusting("alice"), "admin");
         assert_eq!(as_server.is_ok(), as_client.is_ok(), "{extensions}: {as_server:?}");
     }
 }
@@ -458,7 +459,7 @@ fn keys_of_keytool_work_on_both_sides() {
                  ssl.truststore.location={index} ssl.truststore.password=secret1 \
                  ssl.enabled.protocols={protocol}"
             );
-            let got = format!("{:?}", dir.shake_hands(&settings, &settings, "localhost"));
+            let got = format!("{:?}", dir.handshake(&settings, &settings, "localhost"));
             let want = if protocols.contains(&protocol) { "Ok(Some(" } else { "requires TLSv1.3" };
             assert!(got.contains(want), "{algorithm}, {protocol}: {got}");
         }
@@ -483,7 +484,7 @@ fn a_server_certificate_is_checked_for_its_host_and_usage() {
     ] {
         dir.issue("server", "ca", extensions, &format!("-subj /CN={common_name}"));
         let server = format!("{PEM} ssl.keystore.location=server.pem");
-        let got = dir.shake_hands(&server, &trusting("root"), host);
+        let got = dir.handshake(&server, &trusting("root"), host);
         assert_eq!(got.is_ok(), is_accepted, "{common_name}, {extensions}, {host}: {got:?}");
     }
 }
@@ -524,16 +525,16 @@ proptest! {
     })]
 
     #[test]
-    fn damaged_stores_and_certificates_cause_no_panic_and_forge_nothing(
+    fn corrupt_stores_and_certificates_cause_no_panic_and_forge_nothing(
         seed: Index,
         changes in prop::collection::vec(any::<(Index, u8)>(), 1..4),
-        cut in prop::option::weighted(0.1, any::<Index>()),
+        length in prop::option::weighted(0.1, any::<Index>()),
     ) {
         let mut input = seed.get(&trust_inputs::seeds()).clone();
         for (at, byte) in changes {
             *at.get_mut(&mut input) = byte;
         }
-        input.truncate(cut.map_or(usize::MAX, |cut| cut.index(input.len())));
+        input.truncate(length.map_or(usize::MAX, |length| length.index(input.len())));
         trust_inputs::run(&input);
     }
 }

@@ -1,4 +1,4 @@
-//! The service's side: a ticket comes, and with it who the client is.
+//! The Kerberos acceptor: verifies a client's AP-REQ and maps its principal to a user.
 
 use std::collections::BTreeSet;
 
@@ -9,69 +9,70 @@ use super::crypto::Key;
 use super::messages::{ApReq, Authenticator, EncTicketPart};
 use super::{KerberosError, Keytab, LocalNames, Principal, SKEW_S, SeededRandom, decode, encode};
 
-/// Most log-ins that are remembered; more within [`SKEW_S`] are refused.
-const LOG_INS_MAX: usize = 1 << 20;
+/// The capacity of the replay cache. Further authentications within [`SKEW_S`] are rejected.
+const REPLAY_ENTRIES_MAX: usize = 1 << 20;
 
-/// Numbers of RFC 4120 and 4121.
+/// The Kerberos protocol version. This and the following constants are from RFC 4120 and RFC 4121.
 pub(super) const VERSION: i32 = 5;
 pub(super) const AP_REQ: i32 = 14;
 const AP_REP: i32 = 15;
-/// What a client says of its connection stands in place of a checksum.
+/// The checksum type whose value holds the GSS-API channel bindings and flags (RFC 4121, section
+/// 4.1.1).
 pub(super) const GSS_CHECKSUM: i32 = 0x8003;
 const MUTUAL: u8 = 2;
 pub(super) const USAGE_TICKET: u32 = 2;
 pub(super) const USAGE_AUTHENTICATOR: u32 = 11;
 pub(super) const USAGE_AP_REP: u32 = 12;
 
-/// A service to which clients come with tickets.
+/// A Kerberos service that authenticates clients by their tickets.
 #[derive(Debug, Clone)]
 pub struct Service {
-    /// Who it is; `None`: any that the keytab has.
+    /// The service principal; `None` accepts any principal in the keytab.
     pub principal: Option<Principal>,
-    /// Which user a client is.
+    /// The rules that map client principals to users.
     pub names: LocalNames,
-    /// Whose clients `DEFAULT` is for.
+    /// The realm to which the rule `DEFAULT` applies.
     pub default_realm: String,
 }
 
-/// A client whose ticket is good.
+/// An authenticated client.
 #[derive(Debug)]
 pub struct Accepted {
-    /// Which user it is.
+    /// The user name that the client's principal maps to.
     pub user: String,
-    /// In which both sides sign what they say.
+    /// The security context, which signs and verifies the remaining SASL messages.
     pub context: Context,
-    /// What a client is sent that wants to be sure of the service, too.
+    /// The AP-REP token, if the client requested mutual authentication.
     pub proof: Option<Vec<u8>>,
 }
 
-/// The log-ins of the last minutes: each holds once.
+/// The replay cache: remembers each authenticator until it exceeds the allowed clock skew.
 #[derive(Debug, Default)]
 pub struct Replays(BTreeSet<(i64, Vec<u8>)>);
 
 impl Replays {
-    fn is_new(&mut self, made_s: i64, now_s: i64, authenticator: &[u8]) -> bool {
+    fn is_new(&mut self, created_s: i64, now_s: i64, authenticator: &[u8]) -> bool {
         self.0 = self.0.split_off(&(now_s - SKEW_S, Vec::new()));
-        // Its end is a checksum over random bytes, too.
+        // The ciphertext ends in an HMAC that covers random bytes, so its tail identifies it.
         let end = authenticator.len().saturating_sub(24);
         let id = authenticator.get(end..).unwrap_or_default().to_vec();
-        self.0.len() < LOG_INS_MAX && self.0.insert((made_s, id))
+        self.0.len() < REPLAY_ENTRIES_MAX && self.0.insert((created_s, id))
     }
 }
 
-fn has(flags: &KerberosFlags, bit: usize) -> bool {
+fn has_flag(flags: &KerberosFlags, bit: usize) -> bool {
     flags.get(bit).is_some_and(|bit| *bit)
 }
 
-fn refused<T>(why: impl Into<String>) -> Result<T, KerberosError> {
+fn rejected<T>(why: impl Into<String>) -> Result<T, KerberosError> {
     Err(KerberosError::Refused(why.into()))
 }
 
 impl Service {
-    /// Takes a client's first token. `seed` is random text.
+    /// Verifies a client's initial context token. `seed` must be unpredictable.
     ///
     /// # Errors
-    /// The ticket is not for this service, not valid now, or came before.
+    /// The ticket is for another service or outside its validity period, or the token is a replay.
     pub fn accept(
         &self,
         (keytab, replays): (&Keytab, &mut Replays),
@@ -87,36 +88,37 @@ impl Service {
         let principal = Principal::of(&ticket.cname, &ticket.crealm);
         check(&ticket, &principal, now_s)?;
         let session = Key::new(ticket.key.r#type, &ticket.key.value)?;
-        let sealed = &request.authenticator.cipher;
-        let authenticator = session.decrypt(USAGE_AUTHENTICATOR, sealed)?;
+        let ciphertext = &request.authenticator.cipher;
+        let authenticator = session.decrypt(USAGE_AUTHENTICATOR, ciphertext)?;
         let authenticator: Authenticator =
             decode(&authenticator, "failed to decode the authenticator")?;
         // The name type is only a hint and is not compared (RFC 4120, section 6.2).
         if authenticator.cname.string != ticket.cname.string
             || authenticator.crealm != ticket.crealm
         {
-            return refused(format!("the authenticator does not match the ticket of {principal}"));
+            return rejected(format!("the authenticator does not match the ticket of {principal}"));
         }
-        let made_s = authenticator.ctime.0.timestamp();
-        if made_s.abs_diff(now_s) > SKEW_S.unsigned_abs() {
-            let off = made_s.saturating_sub(now_s);
-            return refused(format!(
-                "the clock skew of {principal} is {off} seconds, and the limit is {SKEW_S}"
+        let created_s = authenticator.ctime.0.timestamp();
+        if created_s.abs_diff(now_s) > SKEW_S.unsigned_abs() {
+            let skew_s = created_s.saturating_sub(now_s);
+            return rejected(format!(
+                "the clock skew of {principal} is {skew_s} seconds, and the limit is {SKEW_S}"
             ));
         }
-        if !replays.is_new(made_s, now_s, sealed) {
-            return refused(format!("the authenticator of {principal} is a replay"));
+        if !replays.is_new(created_s, now_s, ciphertext) {
+            return rejected(format!("the authenticator of {principal} is a replay"));
         }
-        let about = authenticator.cksum.filter(|sum| sum.r#type == GSS_CHECKSUM);
-        let flags = about.as_ref().and_then(|about| about.checksum.get(20)).copied();
+        let gss_checksum = authenticator.cksum.filter(|sum| sum.r#type == GSS_CHECKSUM);
+        let flags =
+            gss_checksum.as_ref().and_then(|gss_checksum| gss_checksum.checksum.get(20)).copied();
         let flags =
             flags.ok_or(KerberosError::Malformed("the authenticator has no GSS-API flags"))?;
         let Some(user) = self.names.user(&principal, &self.default_realm) else {
-            return refused(format!(
+            return rejected(format!(
                 "no rule in sasl.kerberos.principal.to.local.rules maps {principal} to a user"
             ));
         };
-        // A service that proves nothing counts on from the client's number.
+        // Without mutual authentication, the service starts at the client's sequence number.
         let (mut number, mut proof) = (authenticator.seq_number.unwrap_or(0), None);
         if flags & MUTUAL != 0 {
             let rng = SeededRandom::new(seed);
@@ -130,8 +132,8 @@ impl Service {
             let cipher = session.encrypt(USAGE_AP_REP, rng.bytes("proof"), &encode(&part)?);
             let etype = session.kind().number();
             let enc_part = EncryptedData { etype, kvno: None, cipher: cipher.into() };
-            let answer = ApRep { pvno: VERSION.into(), msg_type: AP_REP.into(), enc_part };
-            proof = Some(context::token(TokenId::ApRep, &encode(&answer)?));
+            let response = ApRep { pvno: VERSION.into(), msg_type: AP_REP.into(), enc_part };
+            proof = Some(context::token(TokenId::ApRep, &encode(&response)?));
         }
         let own = authenticator.subkey.map(|key| Key::new(key.r#type, &key.value)).transpose()?;
         let context = Context::new(own.unwrap_or(session), Side::Service, number);
@@ -154,7 +156,7 @@ impl Service {
             }
         }
         if !own.eq_ignore_case(&named) {
-            return refused(format!(
+            return rejected(format!(
                 "the ticket is for {named}, but this service is {own}: clients build the name \
                  from sasl.kerberos.service.name and the host that they connect to"
             ));
@@ -168,14 +170,14 @@ fn check(ticket: &EncTicketPart, principal: &Principal, now_s: i64) -> Result<()
     const INVALID: usize = 7;
     const PATH_CHECKED: usize = 12;
     let begins = ticket.start_time.as_ref().unwrap_or(&ticket.auth_time).0.timestamp();
-    if has(&ticket.flags.0, INVALID) || begins > now_s + SKEW_S {
-        return refused(format!("the ticket of {principal} is not valid yet"));
+    if has_flag(&ticket.flags.0, INVALID) || begins > now_s + SKEW_S {
+        return rejected(format!("the ticket of {principal} is not valid yet"));
     }
     if ticket.end_time.0.timestamp() < now_s - SKEW_S {
-        return refused(format!("the ticket of {principal} has expired"));
+        return rejected(format!("the ticket of {principal} has expired"));
     }
-    if !ticket.transited.contents.is_empty() && !has(&ticket.flags.0, PATH_CHECKED) {
-        return refused(format!("the KDC did not check the transited realms of {principal}"));
+    if !ticket.transited.contents.is_empty() && !has_flag(&ticket.flags.0, PATH_CHECKED) {
+        return rejected(format!("the KDC did not check the transited realms of {principal}"));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The file in which kinit keeps tickets.
+//! Parses the credential cache file that `kinit` writes.
 
 use bytes::Buf;
 
@@ -6,19 +6,19 @@ use super::crypto::Key;
 use super::kdc::Ticket;
 use super::{KerberosError, Principal, decode};
 
-/// The tickets of one user.
+/// A credential cache: the tickets of one user.
 #[derive(Debug, Clone)]
 pub struct Cache {
-    /// Who it is.
+    /// The owner of the tickets.
     pub client: Principal,
     tickets: Vec<Ticket>,
 }
 
 impl Cache {
-    /// Reads a file of format 4 or 3.
+    /// Parses a credential cache of format 3 or 4.
     ///
     /// # Errors
-    /// It is another file, or cut short.
+    /// The file is truncated or is not a credential cache.
     pub fn parse(file: &[u8]) -> Result<Self, KerberosError> {
         let mut rest = match file {
             [5, 4, rest @ ..] => {
@@ -28,24 +28,24 @@ impl Cache {
             [5, 3, rest @ ..] => rest,
             _ => return Err(KerberosError::Malformed("the file is not a Kerberos ticket cache")),
         };
-        let cut = KerberosError::Malformed("the ticket cache is truncated");
-        let client = principal(&mut rest).ok_or_else(|| cut.clone())?;
-        let is_old = file.get(1) == Some(&3);
+        let truncated = KerberosError::Malformed("the ticket cache is truncated");
+        let client = principal(&mut rest).ok_or_else(|| truncated.clone())?;
+        let is_format_3 = file.get(1) == Some(&3);
         let mut tickets = Vec::new();
         while !rest.is_empty() {
-            tickets.extend(ticket(&mut rest, is_old).ok_or_else(|| cut.clone())?);
+            tickets.extend(ticket(&mut rest, is_format_3).ok_or_else(|| truncated.clone())?);
         }
         Ok(Self { client, tickets })
     }
 
-    /// The ticket for a service, if there is one that still holds.
+    /// An unexpired ticket for the service, if the cache has one.
     #[must_use]
     pub fn ticket(&self, service: &Principal, now_s: i64) -> Option<&Ticket> {
-        let fits = |ticket: &&Ticket| ticket.service == *service && ticket.ends_s > now_s;
-        self.tickets.iter().find(fits)
+        let is_usable = |ticket: &&Ticket| ticket.service == *service && ticket.ends_s > now_s;
+        self.tickets.iter().find(is_usable)
     }
 
-    /// The ticket with which others are had.
+    /// The unexpired ticket-granting ticket for the client's realm, if the cache has one.
     #[must_use]
     pub fn granting(&self, now_s: i64) -> Option<&Ticket> {
         let realm = &self.client.realm;
@@ -69,18 +69,19 @@ fn principal(rest: &mut &[u8]) -> Option<Principal> {
     Some(Principal { parts, realm })
 }
 
-/// A ticket; the inner value is missing if it is something else that is kept there.
-fn ticket(rest: &mut &[u8], is_old: bool) -> Option<Option<Ticket>> {
+/// Reads one entry. Returns `None` if it is truncated, and `Some(None)` if it is not a usable
+/// ticket.
+fn ticket(rest: &mut &[u8], is_format_3: bool) -> Option<Option<Ticket>> {
     let client = principal(rest)?;
     let service = principal(rest)?;
     let kind = rest.try_get_u16().ok()?;
-    if is_old {
+    if is_format_3 {
         rest.try_get_u16().ok()?;
     }
     let key = Key::new(kind.into(), data(rest)?);
     let times = [(); 4].map(|()| rest.try_get_u32().ok());
     let ends_s = times.get(2).copied()??.into();
-    // Whether it is a ticket between users, and its flags.
+    // Skip the user-to-user marker and the ticket flags.
     *rest = rest.get(5..)?;
     for _ in 0..2 {
         for _ in 0..rest.try_get_u32().ok()? {

@@ -1,12 +1,12 @@
-//! What GSS-API puts around messages, and the signed ones of both sides once they know each other (RFC 4121).
+//! GSS-API token framing, and message signing in an established security context (RFC 4121).
 
 use super::KerberosError;
 use super::crypto::Key;
 use crate::der;
 
-/// `1.2.840.113554.1.2.2`, Kerberos 5, with tag and length.
+/// The DER-encoded OID of the Kerberos 5 mechanism, `1.2.840.113554.1.2.2`.
 const MECHANISM: [u8; 11] = [0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 0x01, 0x02, 0x02];
-/// `[APPLICATION 0]`, constructed.
+/// The DER tag of a context token: `[APPLICATION 0]`, constructed.
 const TOKEN: u8 = 0x60;
 
 /// The `TOK_ID` of a context token, which identifies the message inside (RFC 4121, section 4.1).
@@ -21,7 +21,7 @@ pub(super) fn token(inside: TokenId, message: &[u8]) -> Vec<u8> {
     der::value(TOKEN, &[&MECHANISM[..], &id, message].concat())
 }
 
-/// The message of a token.
+/// Strips the GSS-API framing from a token and returns the Kerberos message.
 pub(super) fn open(inside: TokenId, token: &[u8]) -> Result<&[u8], KerberosError> {
     let (content, _) =
         der::read(TOKEN, token).ok_or(KerberosError::Malformed("not a GSS-API token"))?;
@@ -31,7 +31,7 @@ pub(super) fn open(inside: TokenId, token: &[u8]) -> Result<&[u8], KerberosError
     message.ok_or(KerberosError::Malformed("the token has an unexpected message type"))
 }
 
-/// Who speaks.
+/// The role in a security context: the initiator (client) or the acceptor (service).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Side {
     Client,
@@ -58,14 +58,14 @@ impl Side {
     }
 }
 
-/// A client and a service that know each other.
+/// One side of an established GSS-API security context.
 #[derive(Debug)]
 pub struct Context {
     key: Key,
     side: Side,
-    /// The number of the next message of this side. Those of the other side are signed, and not counted: some
-    /// clients begin at zero, and each sends one message.
-    number: u64,
+    /// The sequence number of the next outgoing message. Incoming sequence numbers are not checked:
+    /// some clients start at zero, and each peer sends only one message.
+    sequence: u64,
 }
 
 const SIGNED: [u8; 2] = [5, 4];
@@ -73,28 +73,29 @@ const SEALED: u8 = 2;
 const HEADER: usize = 16;
 
 impl Context {
-    pub(super) const fn new(key: Key, side: Side, number: u32) -> Self {
-        Self { key, side, number: number as u64 }
+    pub(super) const fn new(key: Key, side: Side, sequence: u32) -> Self {
+        Self { key, side, sequence: sequence as u64 }
     }
 
     /// Signs a message.
     pub fn sign(&mut self, message: &[u8]) -> Vec<u8> {
         let start = [SIGNED[0], SIGNED[1], self.side.flag(), 0xff];
-        let number = self.number.to_be_bytes();
-        self.number += 1;
-        let sum = self.key.checksum(self.side.usage(), &[message, &start, &[0; 4], &number]);
+        let sequence = self.sequence.to_be_bytes();
+        self.sequence += 1;
+        let sum = self.key.checksum(self.side.usage(), &[message, &start, &[0; 4], &sequence]);
         let [sum_a, sum_b] = (sum.len() as u16).to_be_bytes();
-        [&start[..], &[sum_a, sum_b, 0, 0], &number, message, &sum].concat()
+        [&start[..], &[sum_a, sum_b, 0, 0], &sequence, message, &sum].concat()
     }
 
-    /// The message that the other side signed.
+    /// Verifies a Wrap token from the peer and returns its payload.
     ///
     /// # Errors
-    /// It did not.
+    /// The token is malformed or its checksum is wrong.
     pub fn verify(&self, signed: &[u8]) -> Result<Vec<u8>, KerberosError> {
-        let cut = KerberosError::Malformed("a signed message is truncated");
-        let (header, rest) = signed.split_first_chunk::<HEADER>().ok_or_else(|| cut.clone())?;
-        let [a, b, flags, filler, sum_a, sum_b, turned_a, turned_b, number @ ..] = *header;
+        let truncated = KerberosError::Malformed("a signed message is truncated");
+        let (header, rest) =
+            signed.split_first_chunk::<HEADER>().ok_or_else(|| truncated.clone())?;
+        let [a, b, flags, filler, sum_a, sum_b, rrc_a, rrc_b, sequence @ ..] = *header;
         if [a, b] != SIGNED || filler != 0xff || flags & SEALED != 0 {
             return Err(KerberosError::Malformed("expected a signed message"));
         }
@@ -103,15 +104,15 @@ impl Context {
             return Err(KerberosError::Malformed("a signed message has the wrong direction flag"));
         }
         let mut rest = rest.to_vec();
-        // Some programs put the end before the rest.
-        let turned = u16::from_be_bytes([turned_a, turned_b]);
-        let turn = usize::from(turned).checked_rem(rest.len()).unwrap_or(0);
-        rest.rotate_left(turn);
+        // Undo the right rotation that some implementations apply (RRC; RFC 4121, section 4.2.5).
+        let rotation = u16::from_be_bytes([rrc_a, rrc_b]);
+        let shift = usize::from(rotation).checked_rem(rest.len()).unwrap_or(0);
+        rest.rotate_left(shift);
         let sum_len = usize::from(u16::from_be_bytes([sum_a, sum_b]));
-        let len = rest.len().checked_sub(sum_len).ok_or(cut)?;
+        let len = rest.len().checked_sub(sum_len).ok_or(truncated)?;
         let sum = rest.split_off(len);
         let plain = [a, b, flags, filler, 0, 0, 0, 0];
-        if !self.key.has_checksum(other.usage(), &[&rest, &plain, &number], &sum) {
+        if !self.key.has_checksum(other.usage(), &[&rest, &plain, &sequence], &sum) {
             return Err(KerberosError::WrongKey);
         }
         Ok(rest)
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_side_takes_what_the_other_signed() {
+    fn each_side_verifies_only_unmodified_messages_of_its_peer() {
         let key = || Key::new(18, &[1; 32]).unwrap();
         let mut client = Context::new(key(), Side::Client, 5);
         let mut service = Context::new(key(), Side::Service, 7);

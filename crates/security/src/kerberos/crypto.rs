@@ -1,4 +1,4 @@
-//! Keys and what is done with them: AES with ciphertext stealing and an HMAC, RFC 3962 and RFC 8009.
+//! Kerberos key derivation, encryption and checksums: AES-CTS with an HMAC (RFC 3962, RFC 8009).
 
 use aes::cipher::{Array, BlockCipherDecrypt, BlockCipherEncrypt};
 use aes::{Aes128, Aes256};
@@ -15,16 +15,16 @@ use crate::sasl::mac;
 
 const BLOCK: usize = 16;
 
-/// An encryption type. Older ones (DES, RC4) are not there: Java does not take them either.
+/// A supported encryption type. Like Java, Ottla rejects the older DES and RC4 types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum EncryptionType {
     Aes128Sha1,
     Aes256Sha1,
     Aes128Sha256,
     Aes256Sha384,
 }
 
-/// For what a key is derived.
+/// The purpose of a derived key. The value is the last byte of the derivation constant.
 #[derive(Debug, Clone, Copy)]
 enum Purpose {
     Encryption = 0xaa,
@@ -32,8 +32,8 @@ enum Purpose {
     Checksum = 0x99,
 }
 
-impl Kind {
-    /// The strongest first.
+impl EncryptionType {
+    /// All encryption types, strongest first.
     pub(super) const ALL: [Self; 4] =
         [Self::Aes256Sha384, Self::Aes128Sha256, Self::Aes256Sha1, Self::Aes128Sha1];
 
@@ -50,7 +50,7 @@ impl Kind {
         }
     }
 
-    /// The number of its checksum.
+    /// The number of the checksum type that belongs to this encryption type.
     pub(super) const fn checksum_number(self) -> i32 {
         match self {
             Self::Aes128Sha1 => 15,
@@ -91,22 +91,25 @@ impl Kind {
 /// A key of a user, a service or a session.
 #[derive(Debug, Clone)]
 pub(super) struct Key {
-    kind: Kind,
+    kind: EncryptionType,
     bytes: Secret,
 }
 
 impl Key {
+    /// Creates a key of the encryption type `number`.
+    ///
     /// # Errors
-    /// The type is not known, or has keys of another length.
+    /// The type is not supported, or the key has the wrong length for it.
     pub(super) fn new(number: i32, bytes: &[u8]) -> Result<Self, KerberosError> {
-        let kind = Kind::from_number(number).ok_or(KerberosError::EncryptionType(number))?;
+        let kind =
+            EncryptionType::from_number(number).ok_or(KerberosError::EncryptionType(number))?;
         match bytes.len() == kind.key_bytes() {
             true => Ok(Self { kind, bytes: bytes.into() }),
             false => Err(KerberosError::Malformed("a key has the wrong length")),
         }
     }
 
-    pub(super) const fn kind(&self) -> Kind {
+    pub(super) const fn kind(&self) -> EncryptionType {
         self.kind
     }
 
@@ -136,53 +139,56 @@ impl Key {
         derived
     }
 
-    /// The checksum of a text for one use.
+    /// The keyed checksum of the concatenated parts, for a key usage number.
     pub(super) fn checksum(&self, usage: u32, parts: &[&[u8]]) -> Vec<u8> {
         let mut sum = self.kind.hmac(&self.derive(usage, Purpose::Checksum), parts);
         sum.truncate(self.kind.mac_bytes());
         sum
     }
 
-    /// Whether a checksum is right. How long that takes says nothing about it.
+    /// Verifies a checksum in constant time.
     pub(super) fn has_checksum(&self, usage: u32, parts: &[&[u8]], sum: &[u8]) -> bool {
         self.checksum(usage, parts).ct_eq(sum).into()
     }
 
-    fn integrity(&self, usage: u32, plain: &[u8], sealed: &[u8]) -> Vec<u8> {
+    fn integrity(&self, usage: u32, plain: &[u8], ciphertext: &[u8]) -> Vec<u8> {
         let key = self.derive(usage, Purpose::Integrity);
         let mut sum = match self.kind.has_sha1() {
             true => self.kind.hmac(&key, &[plain]),
-            false => self.kind.hmac(&key, &[&[0; BLOCK], sealed]),
+            false => self.kind.hmac(&key, &[&[0; BLOCK], ciphertext]),
         };
         sum.truncate(self.kind.mac_bytes());
         sum
     }
 
-    /// Seals a text. `salt` are random bytes, so that equal texts do not look alike.
-    pub(super) fn encrypt(&self, usage: u32, salt: [u8; BLOCK], text: &[u8]) -> Vec<u8> {
-        let plain = [&salt[..], text].concat();
-        let mut sealed = plain.clone();
+    /// Encrypts `text` and appends an HMAC. `confounder` must be random, so that equal plaintexts
+    /// yield different ciphertexts.
+    pub(super) fn encrypt(&self, usage: u32, confounder: [u8; BLOCK], text: &[u8]) -> Vec<u8> {
+        let plain = [&confounder[..], text].concat();
+        let mut ciphertext = plain.clone();
         let key = self.derive(usage, Purpose::Encryption);
-        steal_ciphertext(&key, &mut sealed, Direction::Encrypt);
-        let sum = self.integrity(usage, &plain, &sealed);
-        sealed.extend_from_slice(&sum);
-        sealed
+        aes_cts(&key, &mut ciphertext, Direction::Encrypt);
+        let sum = self.integrity(usage, &plain, &ciphertext);
+        ciphertext.extend_from_slice(&sum);
+        ciphertext
     }
 
+    /// Decrypts a ciphertext and verifies its HMAC.
+    ///
     /// # Errors
-    /// [`KerberosError::WrongKey`]: the text was sealed with another key, or changed.
-    pub(super) fn decrypt(&self, usage: u32, sealed: &[u8]) -> Result<Vec<u8>, KerberosError> {
-        let len = sealed.len().saturating_sub(self.kind.mac_bytes());
-        let (sealed, sum) = sealed.split_at_checked(len).ok_or(KerberosError::WrongKey)?;
-        // One block is random, and there is a text.
-        if sealed.len() <= BLOCK {
+    /// [`KerberosError::WrongKey`] if the ciphertext was modified or made with another key.
+    pub(super) fn decrypt(&self, usage: u32, ciphertext: &[u8]) -> Result<Vec<u8>, KerberosError> {
+        let len = ciphertext.len().saturating_sub(self.kind.mac_bytes());
+        let (ciphertext, sum) = ciphertext.split_at_checked(len).ok_or(KerberosError::WrongKey)?;
+        // A valid ciphertext holds the confounder block and at least one more byte.
+        if ciphertext.len() <= BLOCK {
             return Err(KerberosError::Malformed("an encrypted part is truncated"));
         }
-        let mut plain = sealed.to_vec();
+        let mut plain = ciphertext.to_vec();
         let key = self.derive(usage, Purpose::Encryption);
-        steal_ciphertext(&key, &mut plain, Direction::Decrypt);
-        let is_right: bool = self.integrity(usage, &plain, sealed).ct_eq(sum).into();
-        if is_right { Ok(plain.split_off(BLOCK)) } else { Err(KerberosError::WrongKey) }
+        aes_cts(&key, &mut plain, Direction::Decrypt);
+        let is_valid: bool = self.integrity(usage, &plain, ciphertext).ct_eq(sum).into();
+        if is_valid { Ok(plain.split_off(BLOCK)) } else { Err(KerberosError::WrongKey) }
     }
 }
 
@@ -192,8 +198,8 @@ enum Direction {
     Decrypt,
 }
 
-/// AES in CBC mode over more than one block, the last of which need not be whole.
-fn steal_ciphertext(key: &[u8], text: &mut [u8], direction: Direction) {
+/// Applies AES-CBC with ciphertext stealing in place. `text` must be longer than one block.
+fn aes_cts(key: &[u8], text: &mut [u8], direction: Direction) {
     fn run<C>(key: &[u8], text: &mut [u8], direction: Direction) -> Result<(), cts::Error>
     where
         C: KeyInit + BlockCipherEncrypt + BlockCipherDecrypt,
@@ -212,7 +218,7 @@ fn steal_ciphertext(key: &[u8], text: &mut [u8], direction: Direction) {
     debug_assert!(done.is_ok(), "a key must have 16 or 32 bytes, and a text more than one block");
 }
 
-/// One block of zeros under CBC is the cipher itself.
+/// Encrypts a single block with plain AES, which equals CBC with a zero IV.
 fn encrypt_block(key: &[u8], block: [u8; BLOCK]) -> [u8; BLOCK] {
     fn run<C: KeyInit + BlockCipherEncrypt>(key: &[u8], block: &mut [u8; BLOCK]) {
         if let (Ok(cipher), Ok(block)) = (C::new_from_slice(key), (&mut block[..]).try_into()) {
@@ -227,12 +233,12 @@ fn encrypt_block(key: &[u8], block: [u8; BLOCK]) -> [u8; BLOCK] {
     block
 }
 
-/// RFC 3961 section 5.1: copies of the text, each turned right by 13 more bits, until they fill whole blocks, whose sum
-/// it is, with what overflows added at the other end.
+/// The 128-fold of RFC 3961, section 5.1: repeats the input, rotated right by 13 more bits each
+/// time, until it fills whole blocks, and adds the blocks with end-around carry.
 fn n_fold(text: [u8; 5]) -> u128 {
     const BITS: usize = 40;
     let text = text.iter().fold(0u64, |all, byte| all << 8 | u64::from(*byte));
-    // The bits of all copies, one after the other: 5 blocks of 128 are 16 copies of 40.
+    // Indexes into the concatenated copies: 16 copies of 40 bits fill 5 blocks of 128 bits.
     let bit = |at: usize| {
         let place = (at + BITS * 16 - 13 * (at / BITS)) % BITS;
         u128::from(text >> (BITS - 1 - place) & 1)
@@ -254,9 +260,9 @@ mod tests {
         digits.chunks(2).map(pair).collect()
     }
 
-    /// The keys that RFC 8009 derives in its appendix.
+    /// Uses the test vectors in the appendix of RFC 8009.
     #[test]
-    fn keys_are_derived_as_the_standard_does() {
+    fn key_derivation_matches_rfc_8009() {
         let key = Key::new(19, &bytes("3705D96080C17728A0E800EAB6E0D23C")).unwrap();
         for (purpose, want) in [
             (Purpose::Checksum, "B31A018A48F54776F403E9A396325DC3"),
@@ -268,21 +274,25 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_opens_with_the_same_key_for_the_same_use() {
-        for kind in Kind::ALL {
+    fn decryption_requires_the_same_key_and_usage() {
+        for kind in EncryptionType::ALL {
             let key = Key::new(kind.number(), &vec![7; kind.key_bytes()]).unwrap();
             let other = Key::new(kind.number(), &vec![8; kind.key_bytes()]).unwrap();
             for len in [1, 15, 16, 17, 31, 32, 33, 500] {
                 let text: Vec<u8> = (0..len).map(|byte| byte as u8).collect();
-                let sealed = key.encrypt(3, [9; BLOCK], &text);
-                assert_eq!(key.decrypt(3, &sealed).unwrap(), text, "{kind:?} {len}");
-                assert!(other.decrypt(3, &sealed).is_err() && key.decrypt(4, &sealed).is_err());
-                for at in [0, sealed.len() / 2, sealed.len() - 1] {
-                    let mut changed = sealed.clone();
+                let ciphertext = key.encrypt(3, [9; BLOCK], &text);
+                assert_eq!(key.decrypt(3, &ciphertext).unwrap(), text, "{kind:?} {len}");
+                assert!(
+                    other.decrypt(3, &ciphertext).is_err() && key.decrypt(4, &ciphertext).is_err()
+                );
+                for at in [0, ciphertext.len() / 2, ciphertext.len() - 1] {
+                    let mut changed = ciphertext.clone();
                     changed[at] ^= 1;
                     assert!(key.decrypt(3, &changed).is_err(), "{kind:?} {len} {at}");
                 }
-                assert!((0..sealed.len()).all(|len| key.decrypt(3, &sealed[..len]).is_err()));
+                assert!(
+                    (0..ciphertext.len()).all(|len| key.decrypt(3, &ciphertext[..len]).is_err())
+                );
             }
             let sum = key.checksum(5, &[b"a", b"b"]);
             assert!(key.has_checksum(5, &[b"ab"], &sum) && !key.has_checksum(6, &[b"ab"], &sum));

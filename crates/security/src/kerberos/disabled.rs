@@ -144,7 +144,7 @@ impl Route {
         match self.0.never {}
     }
 
-    /// Takes the KDC's response.
+    /// Handles the ticket that the KDC returned.
     pub fn advance(&mut self, _ticket: Ticket) -> Result<Option<Ticket>, KerberosError> {
         match self.0.never {}
     }

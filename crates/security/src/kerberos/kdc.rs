@@ -1,4 +1,4 @@
-//! The client's side: tickets from the KDC of a realm, and what a client shows of them to a service.
+//! The Kerberos initiator: requests tickets from a KDC and presents them to a service.
 
 use rasn::types::{BitString, Integer};
 use rasn_kerberos::{
@@ -7,7 +7,7 @@ use rasn_kerberos::{
 
 use super::accept::{AP_REQ, GSS_CHECKSUM, USAGE_AUTHENTICATOR, VERSION};
 use super::context::{self, Context, Side, TokenId};
-use super::crypto::{Key, Kind};
+use super::crypto::{EncryptionType, Key};
 use super::messages::{
     self, ApReq, AsRep, AsReq, Authenticator, EncAsRepPart, EncKdcRepPart, EncTgsRepPart, KdcRep,
     KdcReq, KdcReqBody, KerberosString, KrbError, PrincipalName, TgsRep, TgsReq,
@@ -27,40 +27,40 @@ const PA_TIMESTAMP: i32 = 2;
 const CANONICALIZE: usize = 15;
 /// The name type NT-SRV-HST. MIT's KDC issues referrals only for such names.
 const HOST_BASED: i32 = 3;
-/// For how long a ticket is asked for. The KDC gives what it allows.
+/// The requested ticket lifetime. The KDC may grant a shorter one.
 const LIFETIME_S: i64 = 24 * 3600;
 
 /// A client's ticket for a service.
 #[derive(Debug, Clone)]
 pub struct Ticket {
-    /// Whose it is.
+    /// The client's principal.
     pub client: Principal,
-    /// For which service.
+    /// The service principal.
     pub service: Principal,
-    /// Until when it holds, in seconds of the wall clock.
+    /// The expiry time, in seconds since the Unix epoch.
     pub ends_s: i64,
     pub(super) ticket: messages::Ticket,
     pub(super) key: Key,
 }
 
-/// A request to a KDC, which is sent after its length in four bytes, and how to read the answer.
+/// A request to a KDC, with the keys and the nonce that verify its response.
 #[derive(Debug)]
 pub struct Ask {
-    /// Whose KDC to ask.
+    /// The realm of the KDC.
     pub realm: String,
-    /// The message.
+    /// The encoded request, without the four-byte length prefix that precedes it over TCP.
     pub request: Vec<u8>,
     client: Principal,
     keys: Vec<Key>,
     nonce: u32,
-    is_first: bool,
+    is_as_req: bool,
 }
 
 impl Ask {
-    /// Asks for the ticket with which a client gets others. `seed` is random text.
+    /// Builds an AS-REQ for a ticket-granting ticket. `seed` must be unpredictable.
     ///
     /// # Errors
-    /// The keytab has no key of the client.
+    /// The keytab has no key for the client.
     pub fn log_in(
         client: &Principal,
         keytab: &Keytab,
@@ -72,8 +72,8 @@ impl Ask {
             return Err(KerberosError::Refused(why));
         };
         let rng = SeededRandom::new(seed);
-        let moment = PaEncTsEnc { patimestamp: time(now_s), pausec: Some(0.into()) };
-        let proof = key.encrypt(USAGE_TIMESTAMP, rng.bytes("timestamp"), &encode(&moment)?);
+        let timestamp = PaEncTsEnc { patimestamp: time(now_s), pausec: Some(0.into()) };
+        let proof = key.encrypt(USAGE_TIMESTAMP, rng.bytes("timestamp"), &encode(&timestamp)?);
         let etype = key.kind().number();
         let proof = EncryptedData { etype, kvno: None, cipher: proof.into() };
         let proof = PaData { r#type: PA_TIMESTAMP, value: encode(&proof)?.into() };
@@ -84,10 +84,11 @@ impl Ask {
         body.cname = Some(client.name());
         let request = encode(&AsReq(request(AS_REQ, proof, body)))?;
         let (realm, client) = (client.realm.clone(), client.clone());
-        Ok(Self { realm, request, client, keys, nonce, is_first: true })
+        Ok(Self { realm, request, client, keys, nonce, is_as_req: true })
     }
 
-    /// Asks for a ticket for a service. The response may be a referral, which [`super::Route`] follows.
+    /// Builds a TGS-REQ for a service ticket. The response may be a referral, which
+    /// [`super::Route`] follows.
     ///
     /// # Errors
     /// The message cannot be encoded.
@@ -98,7 +99,7 @@ impl Ask {
     ) -> Result<Self, KerberosError> {
         let rng = SeededRandom::new(seed);
         let nonce = rng.number("nonce");
-        let mut body = body(service, &Kind::ALL, now_s, nonce);
+        let mut body = body(service, &EncryptionType::ALL, now_s, nonce);
         if service.grants_for().is_none() {
             body.kdc_options.0.set(CANONICALIZE, true);
             body.sname = Some(PrincipalName { r#type: HOST_BASED, ..service.name() });
@@ -108,36 +109,40 @@ impl Ask {
         let sum = Checksum { r#type: key.kind().checksum_number(), checksum: sum.into() };
         let mut authenticator = granting.authenticator(now_s);
         authenticator.cksum = Some(sum);
-        let shown = granting.show(&authenticator, USAGE_TGS_AUTHENTICATOR, &rng)?;
-        let shown = PaData { r#type: PA_TGS_REQ, value: encode(&shown)?.into() };
-        let request = encode(&TgsReq(request(TGS_REQ, shown, body)))?;
+        let ap_req = granting.ap_req(&authenticator, USAGE_TGS_AUTHENTICATOR, &rng)?;
+        let ap_req = PaData { r#type: PA_TGS_REQ, value: encode(&ap_req)?.into() };
+        let request = encode(&TgsReq(request(TGS_REQ, ap_req, body)))?;
         let (client, keys) = (granting.client.clone(), vec![key.clone()]);
         let realm = granting.kdc_realm().to_owned();
-        Ok(Self { realm, request, client, keys, nonce, is_first: false })
+        Ok(Self { realm, request, client, keys, nonce, is_as_req: false })
     }
 
-    /// Reads the answer.
+    /// Verifies the KDC's response and returns the ticket.
     ///
     /// # Errors
-    /// The KDC gives no ticket, or somebody else answered.
-    pub fn read(self, answer: &[u8]) -> Result<Ticket, KerberosError> {
-        if let Ok(error) = rasn::der::decode::<KrbError>(answer) {
-            return Err(KerberosError::Refused(self.refusal(&error)));
+    /// The KDC rejected the request, or the response is malformed or not authentic.
+    pub fn read(self, response: &[u8]) -> Result<Ticket, KerberosError> {
+        if let Ok(error) = rasn::der::decode::<KrbError>(response) {
+            return Err(KerberosError::Refused(self.error_message(&error)));
         }
-        let unread = "failed to decode the KDC's response";
-        let (answer, usage): (KdcRep, u32) = if self.is_first {
-            (decode::<AsRep>(answer, unread)?.0, USAGE_AS_REP)
+        let decode_error = "failed to decode the KDC's response";
+        let (response, usage): (KdcRep, u32) = if self.is_as_req {
+            (decode::<AsRep>(response, decode_error)?.0, USAGE_AS_REP)
         } else {
-            (decode::<TgsRep>(answer, unread)?.0, USAGE_TGS_REP)
+            (decode::<TgsRep>(response, decode_error)?.0, USAGE_TGS_REP)
         };
-        let sealed = &answer.enc_part;
-        let fits = |key: &&Key| key.kind().number() == sealed.etype;
-        let key = self.keys.iter().find(fits).ok_or(KerberosError::EncryptionType(sealed.etype))?;
-        let plain = key.decrypt(usage, &sealed.cipher)?;
-        // Some KDCs name both parts alike.
+        let encrypted = &response.enc_part;
+        let has_etype = |key: &&Key| key.kind().number() == encrypted.etype;
+        let key = self
+            .keys
+            .iter()
+            .find(has_etype)
+            .ok_or(KerberosError::EncryptionType(encrypted.etype))?;
+        let plain = key.decrypt(usage, &encrypted.cipher)?;
+        // Some KDCs use the same tag for the encrypted parts of AS-REP and TGS-REP, so try both.
         let part: EncKdcRepPart = match rasn::der::decode::<EncAsRepPart>(&plain) {
             Ok(part) => part.0,
-            Err(_) => decode::<EncTgsRepPart>(&plain, unread)?.0,
+            Err(_) => decode::<EncTgsRepPart>(&plain, decode_error)?.0,
         };
         if part.nonce != self.nonce {
             return Err(KerberosError::Malformed("the KDC's response does not match the request"));
@@ -146,12 +151,12 @@ impl Ask {
             client: self.client,
             service: Principal::of(&part.sname, &part.srealm),
             ends_s: part.end_time.0.timestamp(),
-            ticket: answer.ticket,
+            ticket: response.ticket,
             key: Key::new(part.key.r#type, &part.key.value)?,
         })
     }
 
-    fn refusal(&self, error: &KrbError) -> String {
+    fn error_message(&self, error: &KrbError) -> String {
         let (client, realm) = (&self.client, &self.realm);
         let service = Principal::of(&error.sname, &error.realm);
         match error.error_code {
@@ -185,7 +190,7 @@ fn request(kind: i32, data: PaData, req_body: KdcReqBody) -> KdcReq {
     KdcReq { pvno: VERSION.into(), msg_type: kind.into(), padata: Some(vec![data]), req_body }
 }
 
-fn body(service: &Principal, kinds: &[Kind], now_s: i64, nonce: u32) -> KdcReqBody {
+fn body(service: &Principal, kinds: &[EncryptionType], now_s: i64, nonce: u32) -> KdcReqBody {
     KdcReqBody {
         kdc_options: KdcOptions(no_flags()),
         cname: None,
@@ -197,7 +202,7 @@ fn body(service: &Principal, kinds: &[Kind], now_s: i64, nonce: u32) -> KdcReqBo
     }
 }
 
-/// 32 of them, as the standard wants.
+/// An empty flag set of 32 bits, the minimum length in RFC 4120.
 pub(super) fn no_flags() -> BitString {
     BitString::from_element(0).repeat(4)
 }
@@ -222,7 +227,7 @@ impl Ticket {
         }
     }
 
-    fn show(
+    fn ap_req(
         &self,
         authenticator: &Authenticator,
         usage: u32,
@@ -239,28 +244,31 @@ impl Ticket {
         })
     }
 
-    /// The first token for the service, and in what the client believes it from then on. `seed` is random text.
+    /// Returns the initial context token for the service, and the client's security context. `seed`
+    /// must be unpredictable.
     ///
     /// # Errors
     /// The message cannot be encoded.
     pub fn present(&self, (now_s, seed): (i64, &str)) -> Result<(Vec<u8>, Context), KerberosError> {
-        /// Messages are signed, and no other may come between.
+        /// The GSS-API flags for integrity, sequencing and replay detection.
         const FLAGS: u8 = 0x20 | 0x08 | 0x04;
         let rng = SeededRandom::new(seed);
         let kind = self.key.kind();
         let random: [u8; 32] = rng.bytes("key");
-        let own = Key::new(kind.number(), random.get(..kind.key_bytes()).unwrap_or_default())?;
+        let subkey = Key::new(kind.number(), random.get(..kind.key_bytes()).unwrap_or_default())?;
         let number = rng.number("sequence");
-        let mut about = [0; 24];
-        // 16 bytes would bind the log-in to a connection; then come the flags. The smallest byte is first.
-        (about[0], about[20]) = (16, FLAGS);
+        let mut gss_checksum = [0; 24];
+        // The little-endian layout is the length 16, 16 bytes of unused channel bindings, and the
+        // flags.
+        (gss_checksum[0], gss_checksum[20]) = (16, FLAGS);
         let mut authenticator = self.authenticator(now_s);
-        authenticator.cksum = Some(Checksum { r#type: GSS_CHECKSUM, checksum: about.into() });
-        let value = own.reveal().into();
+        authenticator.cksum =
+            Some(Checksum { r#type: GSS_CHECKSUM, checksum: gss_checksum.into() });
+        let value = subkey.reveal().into();
         authenticator.subkey = Some(EncryptionKey { r#type: kind.number(), value });
         authenticator.seq_number = Some(number);
-        let shown = self.show(&authenticator, USAGE_AUTHENTICATOR, &rng)?;
-        let token = context::token(TokenId::ApReq, &encode(&shown)?);
-        Ok((token, Context::new(own, Side::Client, number)))
+        let ap_req = self.ap_req(&authenticator, USAGE_AUTHENTICATOR, &rng)?;
+        let token = context::token(TokenId::ApReq, &encode(&ap_req)?);
+        Ok((token, Context::new(subkey, Side::Client, number)))
     }
 }

@@ -1,14 +1,14 @@
-//! Keytabs: the keys of services, as files have them.
+//! Parses keytab files, which hold the long-term keys of principals.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Buf;
 
-use super::crypto::{Key, Kind};
+use super::crypto::{EncryptionType, Key};
 use super::{KerberosError, Principal};
 
-/// The keys of a file.
+/// The supported keys of a keytab file.
 #[derive(Debug, Clone, Default)]
 pub struct Keytab(Vec<Entry>);
 
@@ -19,34 +19,34 @@ struct Entry {
     key: Key,
 }
 
-/// The format that all programs write.
+/// The header of keytab format 5.2, which all current tools write.
 const FORMAT: [u8; 2] = [5, 2];
 
 impl Keytab {
-    /// Reads a file. Keys of types that are not there are left out.
+    /// Parses a keytab, skipping keys of unsupported encryption types.
     ///
     /// # Errors
-    /// It is no keytab, or cut short.
+    /// The file is truncated or is not a keytab.
     pub fn parse(file: &[u8]) -> Result<Self, KerberosError> {
         let mut rest = file
             .strip_prefix(&FORMAT)
             .ok_or(KerberosError::Malformed("the file is not a keytab of format 5.2"))?;
-        let cut = KerberosError::Malformed("the keytab is truncated");
+        let truncated = KerberosError::Malformed("the keytab is truncated");
         let mut entries = Vec::new();
         while !rest.is_empty() {
-            let size = rest.try_get_i32().map_err(|_| cut.clone())?;
+            let size = rest.try_get_i32().map_err(|_| truncated.clone())?;
             let len = size.unsigned_abs() as usize;
-            let (entry, after) = rest.split_at_checked(len).ok_or_else(|| cut.clone())?;
+            let (entry, after) = rest.split_at_checked(len).ok_or_else(|| truncated.clone())?;
             rest = after;
-            // What was removed leaves a hole of negative size.
+            // A negative size marks a deleted entry.
             if size > 0 {
-                entries.extend(read(entry).ok_or_else(|| cut.clone())?);
+                entries.extend(read(entry).ok_or_else(|| truncated.clone())?);
             }
         }
         Ok(Self(entries))
     }
 
-    /// Whether there is a key of a principal.
+    /// Whether the keytab has a key for the principal.
     #[must_use]
     pub fn has(&self, principal: &Principal) -> bool {
         self.entries(principal).next().is_some()
@@ -61,30 +61,31 @@ impl Keytab {
         })
     }
 
-    /// The newest key of each type, the strongest first.
+    /// The principal's newest key of each encryption type, strongest first.
     pub(super) fn keys(&self, principal: &Principal) -> Vec<&Key> {
-        let newest = |kind: Kind| {
+        let newest = |kind: EncryptionType| {
             let own = self.entries(principal);
             own.filter(|entry| entry.key.kind() == kind).max_by_key(|entry| entry.version)
         };
-        Kind::ALL.into_iter().filter_map(newest).map(|entry| &entry.key).collect()
+        EncryptionType::ALL.into_iter().filter_map(newest).map(|entry| &entry.key).collect()
     }
 
-    /// The keys that may fit a ticket, those of its version first.
+    /// The candidate keys for decrypting a ticket: those with its key version first, then the
+    /// newest.
     pub(super) fn of_ticket(
         &self,
         principal: &Principal,
         kind: i32,
         version: Option<u32>,
     ) -> impl Iterator<Item = &Key> {
-        let fits = |entry: &&Entry| entry.key.kind().number() == kind;
-        let mut found: Vec<_> = self.entries(principal).filter(fits).collect();
+        let matching = |entry: &&Entry| entry.key.kind().number() == kind;
+        let mut found: Vec<_> = self.entries(principal).filter(matching).collect();
         found.sort_by_key(|entry| (Some(entry.version) != version, u32::MAX - entry.version));
         found.into_iter().map(|entry| &entry.key)
     }
 }
 
-/// Whose keys there are.
+/// Lists the principals in the keytab.
 impl fmt::Display for Keytab {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: BTreeSet<_> = self.0.iter().map(|entry| entry.principal.to_string()).collect();
@@ -92,7 +93,8 @@ impl fmt::Display for Keytab {
     }
 }
 
-/// An entry; the inner value is missing if its key is of a type that is not there.
+/// Reads one entry. Returns `None` if it is truncated, and `Some(None)` if its key is not
+/// supported.
 fn read(mut entry: &[u8]) -> Option<Option<Entry>> {
     fn text(entry: &mut &[u8]) -> Option<String> {
         let len = entry.try_get_u16().ok()?;
@@ -103,7 +105,7 @@ fn read(mut entry: &[u8]) -> Option<Option<Entry>> {
     let parts = entry.try_get_u16().ok()?;
     let realm = text(&mut entry)?;
     let parts = (0..parts).map(|_| text(&mut entry)).collect::<Option<Vec<_>>>()?;
-    // The name's type, and the time of the entry.
+    // Skip the name type and the timestamp.
     entry = entry.get(8..)?;
     let short_version = entry.try_get_u8().ok()?;
     let kind = entry.try_get_u16().ok()?;
@@ -139,22 +141,25 @@ mod tests {
             ("kafka/host@EXAM", 301, 23, &old),
             ("other@EXAM", 9, 17, &old),
         ]);
-        // A hole.
+        // Append a deleted entry.
         file.extend((-3i32).to_be_bytes());
         file.extend([0; 3]);
         let keytab = Keytab::parse(&file).unwrap();
         let principal = Principal::parse("kafka/host@EXAM", "");
         let keys: Vec<_> = keytab.keys(&principal).iter().map(|key| key.reveal()).collect();
         assert_eq!(keys, [&long[..], &new]);
-        let fits = |version| {
+        let matching = |version| {
             let found = keytab.of_ticket(&principal, 17, version);
             found.map(|key| key.reveal()[0]).collect::<Vec<_>>()
         };
-        assert_eq!((fits(Some(300)), fits(None)), (vec![1, 2], vec![2, 1]));
+        assert_eq!((matching(Some(300)), matching(None)), (vec![1, 2], vec![2, 1]));
         assert_eq!(keytab.to_string(), "kafka/host@EXAM, other@EXAM");
         assert!(keytab.has(&principal) && !keytab.has(&Principal::parse("kafka@EXAM", "")));
         for len in 0..file.len() {
-            assert!(Keytab::parse(&file[..len]).map_or(0, |cut| cut.0.len()) <= 4, "{len}");
+            assert!(
+                Keytab::parse(&file[..len]).map_or(0, |truncated| truncated.0.len()) <= 4,
+                "{len}"
+            );
         }
         assert!(Keytab::parse(b"").is_err() && Keytab::parse(&file[..9]).is_err());
     }

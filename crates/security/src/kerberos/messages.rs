@@ -11,7 +11,7 @@ use rasn_kerberos::{
 
 use super::Principal;
 
-/// Of a user, and of a service at a host.
+/// The name types NT-PRINCIPAL and NT-SRV-INST (RFC 4120, section 6.2).
 const USER: i32 = 1;
 const SERVICE: i32 = 2;
 
@@ -43,12 +43,13 @@ pub(super) struct PrincipalName {
 }
 
 impl Principal {
-    /// The service that grants tickets for the realm `of`, as the realm `at` knows it.
+    /// The ticket-granting service for the realm `of`, as registered in the realm `at`:
+    /// `krbtgt/OF@AT`.
     pub(super) fn granting(of: &str, at: &str) -> Self {
         Self { parts: vec![KRBTGT.to_owned(), of.to_owned()], realm: at.to_owned() }
     }
 
-    /// The realm for which it grants tickets, if it is a ticket-granting service.
+    /// The realm for which this principal grants tickets, if it is a ticket-granting service.
     pub(super) fn grants_for(&self) -> Option<&str> {
         match self.parts.as_slice() {
             [first, realm] if first == KRBTGT => Some(realm),
@@ -56,7 +57,7 @@ impl Principal {
         }
     }
 
-    /// Compares as Active Directory and Java's keytab lookup do.
+    /// Compares principals case-insensitively, as Active Directory and Java's keytab lookup do.
     pub(super) fn eq_ignore_case(&self, other: &Self) -> bool {
         let same = |(a, b): (&String, &String)| a.to_lowercase() == b.to_lowercase();
         self.parts.len() == other.parts.len()
@@ -68,7 +69,7 @@ impl Principal {
         Self { parts: name.string.iter().map(KerberosString::text).collect(), realm: realm.text() }
     }
 
-    /// As messages have it, the realm apart.
+    /// The wire form of the name, which excludes the realm.
     pub(super) fn name(&self) -> PrincipalName {
         let string = self.parts.iter().map(|part| KerberosString::new(part)).collect();
         PrincipalName { r#type: if self.parts.len() > 1 { SERVICE } else { USER }, string }
@@ -177,7 +178,7 @@ pub(super) struct KdcReq {
     pub(super) req_body: KdcReqBody,
 }
 
-/// Without the optional fields that this client never sends.
+/// KDC-REQ-BODY, without the optional fields that this client never sends.
 #[derive(AsnType, Clone, Debug, Decode, Encode)]
 pub(super) struct KdcReqBody {
     #[rasn(tag(explicit(0)))]

@@ -1,7 +1,7 @@
-//! Kerberos 5 (RFC 4120) as far as SASL needs it: who a ticket is from, and how a client gets one.
+//! The subset of Kerberos 5 (RFC 4120) that SASL/GSSAPI needs. Kafka uses the JDK's implementation.
 //!
-//! The service's side takes tickets ([`Service::accept`]); the client's side asks the realm's KDC for them ([`kdc`]).
-//! Both then share a [`Context`], in which they sign what they say.
+//! A client requests tickets from the KDC ([`kdc`]), and a service verifies them
+//! ([`Service::accept`]). Both then sign their messages with a [`Context`].
 //!
 //! Without the feature `kerberos`, `disabled.rs` replaces this file.
 
@@ -31,7 +31,7 @@ pub use route::Route;
 #[cfg(test)]
 mod tests;
 
-/// Clocks may differ by this much, in seconds.
+/// The maximum clock skew between hosts, in seconds.
 pub const SKEW_S: i64 = 300;
 
 /// Checks that this build has the feature `kerberos`.
@@ -51,7 +51,7 @@ impl SeededRandom {
         Self(seed.into())
     }
 
-    /// Random bytes, others for each name.
+    /// Derives pseudorandom bytes. Different names yield independent values.
     fn bytes<const N: usize>(&self, name: &str) -> [u8; N] {
         let mac = crate::sasl::Hash::Sha512.mac(self.0.reveal(), &[name.as_bytes()]);
         let mut bytes = [0; N];
@@ -59,13 +59,14 @@ impl SeededRandom {
         bytes
     }
 
-    /// A number of 31 bits: some programs read these as signed.
+    /// Derives a 31-bit number, because some implementations read nonces and sequence numbers as
+    /// signed.
     fn number(&self, name: &str) -> u32 {
         u32::from_be_bytes(self.bytes(name)) >> 1
     }
 }
 
-/// Reads a message of RFC 4120.
+/// Decodes a DER message. `what` is the error message if that fails.
 fn decode<T: rasn::Decode>(message: &[u8], what: &'static str) -> Result<T, KerberosError> {
     rasn::der::decode(message).map_err(|_| KerberosError::Malformed(what))
 }
@@ -75,7 +76,7 @@ fn encode<T: rasn::Encode>(message: &T) -> Result<Vec<u8>, KerberosError> {
     rasn::der::encode(message).map_err(failed)
 }
 
-/// A moment as messages have it, without parts of a second.
+/// Converts seconds since the Unix epoch to a Kerberos timestamp.
 fn time(seconds: i64) -> rasn_kerberos::KerberosTime {
     let time = chrono::DateTime::from_timestamp(seconds, 0).unwrap_or_default();
     rasn_kerberos::KerberosTime(time.fixed_offset())

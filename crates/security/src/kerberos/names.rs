@@ -1,4 +1,5 @@
-//! Principals, and the users that they stand for: `sasl.kerberos.principal.to.local.rules`.
+//! Kerberos principals and their mapping to user names by `sasl.kerberos.principal.to.local.rules`.
+//! Kafka's counterparts are `KerberosName` and `KerberosShortNamer`.
 
 use std::fmt;
 
@@ -6,17 +7,17 @@ use fancy_regex::Regex;
 
 use crate::replace::{Case, Replacement};
 
-/// `alice@REALM` or `kafka/host@REALM`.
+/// A Kerberos principal, such as `alice@REALM` or `kafka/host@REALM`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Principal {
-    /// What is before the `@`, between slashes.
+    /// The slash-separated components before the `@`.
     pub parts: Vec<String>,
-    /// The realm that knows it.
+    /// The realm, which follows the `@`.
     pub realm: String,
 }
 
 impl Principal {
-    /// Reads one. Without a realm it is of the one given.
+    /// Parses a principal. `realm` is the default if the text names none.
     #[must_use]
     pub fn parse(text: &str, realm: &str) -> Self {
         let mut parts = vec![String::new()];
@@ -38,7 +39,7 @@ impl Principal {
         Self { parts, realm: own_realm.unwrap_or_else(|| realm.to_owned()) }
     }
 
-    /// The service of a host.
+    /// The principal `service/host@realm`, with the host in lower case.
     #[must_use]
     pub fn service(service: &str, host: &str, realm: &str) -> Self {
         Self { parts: vec![service.to_owned(), host.to_lowercase()], realm: realm.to_owned() }
@@ -51,11 +52,11 @@ impl fmt::Display for Principal {
     }
 }
 
-/// Which user a principal stands for: the first rule that fits counts.
+/// The rules that map principals to user names. The first matching rule applies.
 #[derive(Debug, Clone)]
 pub struct LocalNames(Vec<Rule>);
 
-/// A rule that cannot be read.
+/// A mapping rule has invalid syntax.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid rule {0:?}: expected DEFAULT or \
@@ -65,18 +66,18 @@ pub struct RuleError(String);
 
 #[derive(Debug, Clone)]
 enum Rule {
-    /// The first part, of the default realm.
+    /// Maps a principal of the default realm to its first component.
     Default,
     Map(Box<Map>),
 }
 
 #[derive(Debug, Clone)]
 struct Map {
-    /// For principals of so many parts.
+    /// The rule applies only to principals with this number of components.
     parts: usize,
-    /// `$1` is the first part, `$0` the realm.
+    /// The template of the name: `$0` is the realm, `$1` the first component, and so on.
     format: String,
-    /// This text has to match it as a whole.
+    /// The rule applies only if this expression matches the entire expanded template.
     whole: Option<Regex>,
     replacement: Option<(Replacement, ReplaceMode)>,
     case: Case,
@@ -89,21 +90,22 @@ enum ReplaceMode {
 }
 
 impl LocalNames {
-    /// Reads rules between commas.
+    /// Parses a comma-separated list of rules.
     ///
     /// # Errors
-    /// One is neither `DEFAULT` nor a `RULE`.
+    /// A rule is neither `DEFAULT` nor a valid `RULE`.
     pub fn parse(text: &str) -> Result<Self, RuleError> {
         let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty());
         let rules = rules.map(|rule| Rule::parse(rule).ok_or_else(|| RuleError(rule.to_owned())));
         rules.collect::<Result<_, _>>().map(Self)
     }
 
-    /// The user that a principal stands for; `None` if no rule fits.
+    /// Maps a principal to a user name; `None` if no rule matches.
     #[must_use]
     pub fn user(&self, principal: &Principal, default_realm: &str) -> Option<String> {
         let user = self.0.iter().find_map(|rule| rule.apply(principal, default_realm))?;
-        // What looks like a principal still would be taken for that of another realm.
+        // Reject a name that still contains `/` or `@`: it could pass for a principal of another
+        // realm.
         (!user.is_empty() && !user.contains(['/', '@'])).then_some(user)
     }
 }
@@ -148,7 +150,7 @@ impl Rule {
             return None;
         }
         let text = map.text(principal)?;
-        // An expression that takes too long does not match.
+        // An expression that exceeds the backtracking limit counts as not matching.
         if map.whole.as_ref().is_some_and(|whole| !whole.is_match(&text).unwrap_or(false)) {
             return None;
         }
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_that_fits_tells_the_user() {
+    fn the_first_matching_rule_maps_the_principal() {
         for (rules, principal, want) in [
             ("DEFAULT", "alice@EXAM", Some("alice")),
             ("DEFAULT", "kafka/host@EXAM", Some("kafka")),
@@ -213,7 +215,7 @@ mod tests {
             ("RULE:[1:$1]s/a/A/g", "anna@X", Some("AnnA")),
             ("RULE:[1:$1](A.*)s/(.)nna/$1/L", "Anna@X", Some("a")),
             ("RULE:[1:$1]/U", "anna@X", Some("ANNA")),
-            // A user is no principal.
+            // A mapped name must not contain `@`.
             ("RULE:[1:$1@$0]", "alice@EXAM", None),
         ] {
             let names = LocalNames::parse(rules).unwrap();

@@ -1,22 +1,23 @@
-//! `krb5.conf`: the realm of this machine, and where the KDCs are.
+//! Reads the default realm, the KDC addresses and the host-to-realm mapping from `krb5.conf`.
 
 use std::collections::BTreeMap;
 
-/// The port of a KDC.
+/// The default port of a KDC.
 const PORT: u16 = 88;
 
-/// What the file says of realms.
+/// The realm settings of `krb5.conf`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Realms {
-    /// That of principals without one.
+    /// `default_realm`, which applies to principals that name no realm.
     pub default: Option<String>,
     kdcs: BTreeMap<String, Vec<String>>,
-    /// The realms of hosts, `host` or `.domain`.
+    /// The section `[domain_realm]`: maps a `host` or `.domain` to its realm.
     domains: BTreeMap<String, String>,
 }
 
 impl Realms {
-    /// Reads a file whose `include` lines were followed. What is not about realms is passed over.
+    /// Parses `krb5.conf`, ignoring unrelated settings. The caller must have expanded `include`
+    /// lines.
     #[must_use]
     pub fn parse(text: &str) -> Self {
         let mut realms = Self::default();
@@ -50,7 +51,7 @@ impl Realms {
         realms
     }
 
-    /// The realm of a host, if it is not that of the client.
+    /// The realm that `[domain_realm]` assigns to a host, if any.
     #[must_use]
     pub fn of_host(&self, host: &str) -> Option<&str> {
         let host = host.to_lowercase();
@@ -59,8 +60,8 @@ impl Realms {
         names.find_map(|name| self.domains.get(name)).map(String::as_str)
     }
 
-    /// The KDCs of a realm, host and port. Without an entry the realm's own name is that of a host, as with Active
-    /// Directory.
+    /// The host and port of each KDC of a realm. If none is configured, the realm name serves as
+    /// the host name, which works with Active Directory.
     #[must_use]
     pub fn kdcs(&self, realm: &str) -> Vec<(String, u16)> {
         let named = self.kdcs.get(realm).cloned();
@@ -68,7 +69,7 @@ impl Realms {
         let address = |text: &String| {
             let text = text.strip_prefix("tcp/").unwrap_or(text);
             let (host, port) = match text.rsplit_once(':') {
-                // An address of version 6 has colons of its own.
+                // The last colon of an IPv6 address without brackets does not start a port.
                 Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
                     (host, port.parse().ok()?)
                 }
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn realms_are_found_as_the_file_has_them() {
+    fn krb5_conf_yields_realms_and_kdcs() {
         let text = "# comment\n[libdefaults]\n\tdefault_realm = EXAM\n dns_lookup_kdc = false\n\n[realms]\n EXAM = {\n  \
                     kdc = kdc1.exam\n  kdc = kdc2.exam:8888\n  admin_server = kdc1.exam\n }\n OTHER={\n kdc = [::1]:89\n \
                     kdc = ::2\n }\n[domain_realm]\n .other.exam = OTHER\n one.exam = OTHER\n";

@@ -21,7 +21,7 @@ impl Route {
         Self { visited: vec![granting.kdc_realm().to_owned()], granting, service }
     }
 
-    /// The next request. `seed` is random text.
+    /// Builds the next TGS-REQ. `seed` must be unpredictable.
     ///
     /// # Errors
     /// The message cannot be encoded.
@@ -29,7 +29,8 @@ impl Route {
         Ask::ticket(&self.granting, &self.target(), (now_s, seed))
     }
 
-    /// Takes the KDC's response. Returns it if it is the service ticket, and `None` if another request is needed.
+    /// Handles a ticket from the KDC. Returns it if it is the service ticket, and `None` if another
+    /// request is needed.
     ///
     /// # Errors
     /// The referrals form a loop or pass too many realms.
@@ -44,7 +45,7 @@ impl Route {
             )));
         }
         if self.is_in_service_realm() {
-            // The KDC does not have the service and names a realm that may.
+            // A referral: the KDC does not know the service and names the realm to try next.
             next.clone_into(&mut self.service.realm);
         }
         self.visited.push(next.to_owned());
@@ -76,15 +77,15 @@ mod tests {
         Ticket { service: Principal::parse(service, ""), ..ticket }
     }
 
-    /// Returns each KDC that the client asks, with the service in the request.
+    /// Returns the KDC's realm and the requested service for each request that the client sends.
     fn follow(service: &str, responses: &[&str]) -> Result<Vec<String>, KerberosError> {
         let mut route = Route::new(ticket("krbtgt/A@A"), Principal::parse(service, ""));
         let mut requests = Vec::new();
         for response in responses {
-            let ask = route.request((sample::NOW_S, "seed"))?;
-            let body = decode::<TgsReq>(&ask.request, "")?.0.req_body;
+            let tgs_req = route.request((sample::NOW_S, "seed"))?;
+            let body = decode::<TgsReq>(&tgs_req.request, "")?.0.req_body;
             let service = Principal::of(&body.sname.unwrap(), &body.realm);
-            requests.push(format!("{}: {service}", ask.realm));
+            requests.push(format!("{}: {service}", tgs_req.realm));
             let is_done = route.advance(ticket(response))?.is_some();
             assert_eq!(is_done, response.starts_with("kafka/"), "{response}");
         }

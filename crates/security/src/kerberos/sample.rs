@@ -6,14 +6,14 @@ use rasn_kerberos::{ApOptions, EncryptedData, EncryptionKey, TicketFlags, Transi
 
 use super::accept::{AP_REQ, USAGE_AUTHENTICATOR, USAGE_TICKET, VERSION};
 use super::context::{self, TokenId};
-use super::crypto::{Key, Kind};
+use super::crypto::{EncryptionType, Key};
 use super::kdc::{Ticket, no_flags};
 use super::messages::{self, ApReq, EncTicketPart};
 use super::{KerberosError, Principal, decode, encode, time};
 
 /// The service that the tickets are for.
 pub const SERVICE: &str = "kafka/host@EXAM";
-/// Its key, of encryption type 18.
+/// The key of [`SERVICE`], of encryption type 18.
 pub const SERVICE_KEY: [u8; 32] = [3; 32];
 /// A time at which the tickets are valid.
 pub const NOW_S: i64 = 1_000_000_000;
@@ -95,7 +95,7 @@ pub fn token(etype: i32, ticket: &[u8], authenticator: &[u8]) -> Result<Vec<u8>,
     Ok(context::token(TokenId::ApReq, &encode(&request)?))
 }
 
-/// What a KDC issues, after `change`.
+/// Issues a ticket as a KDC would. `change` edits its contents before they are encrypted.
 pub(super) fn ticket(
     etype: i32,
     client: &str,
@@ -122,7 +122,10 @@ pub(super) fn ticket(
 }
 
 fn session_key(etype: i32) -> Result<Key, KerberosError> {
-    Key::new(etype, &vec![5; Kind::from_number(etype).map_or(0, Kind::key_bytes)])
+    Key::new(
+        etype,
+        &vec![5; EncryptionType::from_number(etype).map_or(0, EncryptionType::key_bytes)],
+    )
 }
 
 fn encrypt_ticket(plaintext: &[u8]) -> Result<messages::Ticket, KerberosError> {

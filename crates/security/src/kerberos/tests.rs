@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use rasn_kerberos::HostAddress;
 
-use super::crypto::Kind;
+use super::crypto::EncryptionType;
 use super::kdc::Ticket;
 use super::messages::EncTicketPart;
 use super::sample::{HOUR, NOW_S, SERVICE, SERVICE_KEY, keytab_file as file};
@@ -12,8 +12,8 @@ use crate::sasl::{
     Bearer, Directory, Exchange, Hash, Login, Mechanism, ScramKeys, Step, TokenError, TokenLogin,
 };
 
-/// What a KDC gives.
-fn issue(kind: Kind, client: &str, change: impl FnOnce(&mut EncTicketPart)) -> Ticket {
+/// Issues a ticket whose contents `change` has edited.
+fn issue(kind: EncryptionType, client: &str, change: impl FnOnce(&mut EncTicketPart)) -> Ticket {
     sample::ticket(kind.number(), client, change).unwrap()
 }
 
@@ -64,17 +64,19 @@ impl Directory for Node {
     }
 }
 
-fn log_in(node: &Node, ticket: Ticket) -> Result<Login, String> {
+fn authenticate(node: &Node, ticket: Ticket) -> Result<Login, String> {
     let credentials = Credentials::Ticket(Box::new(ticket));
-    let chance = ("client".to_owned(), NOW_S * 1000);
-    let mut client = Client::new(Mechanism::Gssapi, &credentials, chance)?;
+    let nonce_and_time = ("client".to_owned(), NOW_S * 1000);
+    let mut client = Client::new(Mechanism::Gssapi, &credentials, nonce_and_time)?;
     let mut server = Exchange::new(Mechanism::Gssapi);
     let mut message = client.first();
     loop {
-        match server.step(&message, node).map_err(|refusal| refusal.reason)? {
-            Step::Continue(answer) => message = client.step(&answer)?.ok_or("it ends too early")?,
-            Step::Done(answer, login) => {
-                assert_eq!(client.step(&answer), Ok(None));
+        match server.step(&message, node).map_err(|failure| failure.reason)? {
+            Step::Continue(response) => {
+                message = client.step(&response)?.ok_or("it ends too early")?
+            }
+            Step::Done(response, login) => {
+                assert_eq!(client.step(&response), Ok(None));
                 return Ok(login);
             }
         }
@@ -82,19 +84,20 @@ fn log_in(node: &Node, ticket: Ticket) -> Result<Login, String> {
 }
 
 #[test]
-fn a_client_with_a_ticket_logs_in_whatever_the_type_of_its_key() {
-    for kind in Kind::ALL {
-        let login = log_in(&Node::new(SERVICE, [3; 32]), issue(kind, "alice@EXAM", |_| {}));
+fn a_client_authenticates_with_every_encryption_type() {
+    for kind in EncryptionType::ALL {
+        let login = authenticate(&Node::new(SERVICE, [3; 32]), issue(kind, "alice@EXAM", |_| {}));
         assert_eq!(login.unwrap().principal, "User:alice", "{kind:?}");
     }
 }
 
 #[test]
 fn names_are_utf8() {
-    // Their encodings have bytes from 0x80 to 0xA0.
+    // The UTF-8 encodings of these names contain bytes from 0x80 to 0xA0, which `rasn`'s
+    // `GeneralString` rejects.
     for user in ["weiß", "voilà", "Ärger", "иван", "山田"] {
-        let ticket = issue(Kind::Aes256Sha1, &format!("{user}@EXAM"), |_| {});
-        let login = log_in(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap();
+        let ticket = issue(EncryptionType::Aes256Sha1, &format!("{user}@EXAM"), |_| {});
+        let login = authenticate(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap();
         assert_eq!(login.principal, format!("User:{user}"));
     }
     let encoded = encode(&messages::KerberosString::new("ß")).unwrap();
@@ -103,29 +106,32 @@ fn names_are_utf8() {
 
 #[test]
 fn addresses_and_name_types_in_a_ticket_are_ignored() {
-    let ticket = issue(Kind::Aes256Sha1, "alice/admin@EXAM", |part| {
+    let ticket = issue(EncryptionType::Aes256Sha1, "alice/admin@EXAM", |part| {
         part.caddr = Some(vec![HostAddress { addr_type: 2, address: vec![192, 0, 2, 1].into() }]);
         part.cname.r#type = 1;
     });
-    assert_eq!(log_in(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap().principal, "User:alice");
+    assert_eq!(
+        authenticate(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap().principal,
+        "User:alice"
+    );
 }
 
 #[test]
 fn the_key_decides_whether_a_ticket_is_for_this_service() {
-    let ticket = || issue(Kind::Aes256Sha1, "alice@EXAM", |_| {});
+    let ticket = || issue(EncryptionType::Aes256Sha1, "alice@EXAM", |_| {});
     for name in ["KAFKA/HOST@EXAM", "kafka/host@exam", "kafka/alias@EXAM"] {
-        log_in(&Node::new(name, SERVICE_KEY), ticket()).expect(name);
-        log_in(&Node::new(name, [4; 32]), ticket()).expect_err(name);
+        authenticate(&Node::new(name, SERVICE_KEY), ticket()).expect(name);
+        authenticate(&Node::new(name, [4; 32]), ticket()).expect_err(name);
     }
-    // The key of another service in the same keytab does not count.
+    // The key of another service in the same keytab is not used.
     let mut node = Node::new("kafka/other@EXAM", [4; 32]);
     let keys =
         [("kafka/other@EXAM", 2, 18, &[4; 32][..]), ("kafka/HOST@EXAM", 2, 18, &SERVICE_KEY)];
     node.keytab = Keytab::parse(&file(&keys)).unwrap();
-    assert!(log_in(&node, ticket()).unwrap_err().contains("the ticket is for kafka/host"));
-    // It does with principal="*".
+    assert!(authenticate(&node, ticket()).unwrap_err().contains("the ticket is for kafka/host"));
+    // With principal="*", any service in the keytab is accepted.
     node.service.principal = None;
-    log_in(&node, ticket()).unwrap();
+    authenticate(&node, ticket()).unwrap();
 }
 
 #[test]
@@ -133,18 +139,24 @@ fn a_credential_cache_yields_its_ticket_until_that_expires() {
     let file = sample::cache_file("weiß@EXAM").unwrap();
     let (cache, service) = (Cache::parse(&file).unwrap(), Principal::parse(SERVICE, ""));
     let ticket = cache.ticket(&service, NOW_S).unwrap().clone();
-    assert_eq!(log_in(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap().principal, "User:weiß");
+    assert_eq!(
+        authenticate(&Node::new(SERVICE, SERVICE_KEY), ticket).unwrap().principal,
+        "User:weiß"
+    );
     assert!(cache.ticket(&service, NOW_S + HOUR).is_none());
     for len in 0..file.len() {
-        let cut = Cache::parse(&file[..len]);
-        assert!(!cut.is_ok_and(|cut| cut.ticket(&service, NOW_S).is_some()), "{len}");
+        let truncated = Cache::parse(&file[..len]);
+        assert!(
+            !truncated.is_ok_and(|truncated| truncated.ticket(&service, NOW_S).is_some()),
+            "{len}"
+        );
     }
 }
 
 #[test]
-fn a_ticket_that_does_not_hold_lets_nobody_in() {
+fn invalid_tickets_are_rejected() {
     let node = |principal| Node::new(principal, [3; 32]);
-    let kind = Kind::Aes256Sha1;
+    let kind = EncryptionType::Aes256Sha1;
     for (node, ticket, why) in [
         (
             Node::new("kafka/other@EXAM", [4; 32]),
@@ -170,7 +182,7 @@ fn a_ticket_that_does_not_hold_lets_nobody_in() {
             "did not check the transited realms",
         ),
         (
-            // Somebody else has got hold of the ticket, and not of its key.
+            // The client has a stolen ticket, but not its session key.
             node(SERVICE),
             issue(kind, "a@EXAM", |part| part.key.value = vec![6; 32].into()),
             "the key does not match",
@@ -181,24 +193,24 @@ fn a_ticket_that_does_not_hold_lets_nobody_in() {
             "the authenticator does not match",
         ),
     ] {
-        let refused = log_in(&node, ticket).unwrap_err();
-        assert!(refused.contains(why), "{refused}, not {why}");
+        let error = authenticate(&node, ticket).unwrap_err();
+        assert!(error.contains(why), "{error}, not {why}");
     }
 }
 
 #[test]
-fn a_log_in_holds_once_and_while_the_clocks_agree() {
+fn replays_and_excessive_clock_skew_are_rejected() {
     let node = Node::new(SERVICE, [3; 32]);
-    let ticket = issue(Kind::Aes128Sha1, "alice@EXAM", |_| {});
+    let ticket = issue(EncryptionType::Aes128Sha1, "alice@EXAM", |_| {});
     let (first, _) = ticket.present((NOW_S, "one")).unwrap();
     let (second, _) = ticket.present((NOW_S, "two")).unwrap();
     assert!(node.accept(&first, NOW_S).is_ok() && node.accept(&second, NOW_S).is_ok());
     let again = node.accept(&first, NOW_S + SKEW_S).unwrap_err().to_string();
     assert!(again.contains("is a replay"), "{again}");
-    for off in [SKEW_S + 1, -SKEW_S - 1] {
-        let (token, _) = ticket.present((NOW_S + off, "three")).unwrap();
-        let refused = node.accept(&token, NOW_S).unwrap_err().to_string();
-        assert!(refused.contains("clock skew of alice@EXAM is"), "{refused}");
+    for skew_s in [SKEW_S + 1, -SKEW_S - 1] {
+        let (token, _) = ticket.present((NOW_S + skew_s, "three")).unwrap();
+        let error = node.accept(&token, NOW_S).unwrap_err().to_string();
+        assert!(error.contains("clock skew of alice@EXAM is"), "{error}");
     }
 }
 
@@ -223,15 +235,16 @@ proptest! {
     }
 
     #[test]
-    fn nothing_but_a_whole_token_is_accepted(at in 0usize..600, bit in 0u8..8, rest: Vec<u8>) {
+    fn a_corrupt_token_is_rejected_or_yields_the_same_user(at in 0usize..600, bit in 0u8..8, rest: Vec<u8>) {
         let node = Node::new(SERVICE, [3; 32]);
-        let (token, _) = issue(Kind::Aes256Sha1, "a@EXAM", |_| {}).present((NOW_S, "one")).unwrap();
+        let (token, _) = issue(EncryptionType::Aes256Sha1, "a@EXAM", |_| {}).present((NOW_S, "one")).unwrap();
         prop_assert!(node.accept(&token[..at.min(token.len() - 1)], NOW_S).is_err());
         prop_assert!(node.accept(&rest, NOW_S).is_err());
         let mut changed = token.clone();
         let at = at % token.len();
         changed[at] ^= 1 << bit;
-        // What is not signed is the version of the key, the type of a name and two flags.
+        // Some changes are accepted: the key version, the name type and two flags are not
+        // authenticated.
         if let Ok(accepted) = node.accept(&changed, NOW_S) {
             prop_assert_eq!(accepted.user, "a");
         }

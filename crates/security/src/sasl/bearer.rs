@@ -1,22 +1,23 @@
-//! OAUTHBEARER (RFC 7628): a token that somebody else gave out.
+//! SASL/OAUTHBEARER (RFC 7628); Kafka's `OAuthBearerSaslServer` and `OAuthBearerSaslClient`.
 
 use super::{Directory, Login, Mechanism, Refusal, Step};
 
 const MECHANISM: Mechanism = Mechanism::OauthBearer;
 
-/// What a client is told whose token is not accepted. It answers with one byte, and is refused then.
+/// The error challenge for an invalid token. Authentication fails once the client has acknowledged
+/// it with one byte.
 const INVALID: &str = "{\"status\":\"invalid_token\"}";
 
-/// The server's side.
+/// The server state of an OAUTHBEARER exchange.
 #[derive(Debug, Default)]
 pub(super) struct Server {
-    /// Why the token was not accepted.
-    refused: Option<String>,
+    /// Why the token was rejected; set until the client acknowledges the error challenge.
+    rejection: Option<String>,
 }
 
 impl Server {
     pub(super) fn rejection(&self) -> Option<&str> {
-        self.refused.as_deref()
+        self.rejection.as_deref()
     }
 
     pub(super) fn step(
@@ -24,7 +25,7 @@ impl Server {
         message: &[u8],
         directory: &dyn Directory,
     ) -> Result<Step, Refusal> {
-        if let Some(reason) = self.refused.take() {
+        if let Some(reason) = self.rejection.take() {
             return Err(Refusal { message: Some(INVALID.to_owned()), reason });
         }
         let (authorization_id, token) =
@@ -32,7 +33,7 @@ impl Server {
         let bearer = match directory.bearer(token) {
             Ok(bearer) => bearer,
             Err(error) => {
-                self.refused = Some(error.to_string());
+                self.rejection = Some(error.to_string());
                 return Ok(Step::Continue(INVALID.as_bytes().to_vec()));
             }
         };
@@ -50,6 +51,8 @@ impl Server {
     }
 }
 
+/// Returns the authorization id and the token of the client's first message:
+///
 /// `n,[a=AUTHORIZATION ID],^Aauth=Bearer TOKEN^A[NAME=VALUE^A]...^A`
 fn read(message: &[u8]) -> Result<(&str, &str), &'static str> {
     let text = str::from_utf8(message).map_err(|_| "invalid UTF-8")?;

@@ -1,11 +1,11 @@
-//! The client's side of an exchange.
+//! The client side of a SASL exchange, for all mechanisms.
 
 use super::{Mechanism, bearer, gssapi, plain, scram, token};
 use crate::Secret;
 use crate::jaas::Module;
 use crate::kerberos::kdc::Ticket;
 
-/// With what a client logs in.
+/// The credentials with which a client authenticates.
 #[derive(Debug, Clone)]
 pub enum Credentials {
     /// A name and a password, for PLAIN and SCRAM.
@@ -14,32 +14,32 @@ pub enum Credentials {
         user: String,
         /// The password, or the token's HMAC in base64.
         password: Secret,
-        /// It is a delegation token.
+        /// Whether the user and the password belong to a delegation token.
         is_token: bool,
     },
     /// A bearer token.
     Bearer(Secret),
-    /// The user of a bearer token without a signature, made when it is needed.
+    /// The subject of an unsigned bearer token, which is created for each authentication.
     Unsecured(String),
     /// A Kerberos ticket for the service.
     Ticket(Box<Ticket>),
 }
 
-/// A login module does not say how to log in.
+/// A JAAS login module lacks a required option.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the login module for {mechanism} has no option {option}")]
 pub struct CredentialsError {
-    /// For which mechanism.
+    /// The mechanism that requires the option.
     pub mechanism: Mechanism,
-    /// What is missing.
+    /// The name of the missing option.
     pub option: &'static str,
 }
 
 impl Credentials {
-    /// From the options of Kafka's login modules.
+    /// Reads credentials from the options of a JAAS login module.
     ///
     /// # Errors
-    /// An option is missing.
+    /// A required option is missing.
     pub fn from_module(mechanism: Mechanism, module: &Module) -> Result<Self, CredentialsError> {
         let option = |option: &'static str| {
             module.option(option).ok_or(CredentialsError { mechanism, option })
@@ -53,7 +53,7 @@ impl Credentials {
     }
 }
 
-/// The client's side of one exchange.
+/// The client state of one SASL exchange.
 #[derive(Debug)]
 pub struct Client {
     state: State,
@@ -61,17 +61,18 @@ pub struct Client {
 
 #[derive(Debug)]
 enum State {
-    /// One message says it all; the server's answer is empty.
-    Told(Vec<u8>),
+    /// PLAIN or OAUTHBEARER: the client sends this one message, and an empty response means
+    /// success.
+    SingleMessage(Vec<u8>),
     Scram(scram::Client),
     Gssapi(gssapi::Client),
 }
 
 impl Client {
-    /// Begins one. `nonce` is random text without commas, `now_ms` the wall clock.
+    /// Starts an exchange. `nonce` is a random string without commas, and `now_ms` the Unix time.
     ///
     /// # Errors
-    /// The credentials are not for this mechanism.
+    /// The credentials do not suit the mechanism.
     pub fn new(
         mechanism: Mechanism,
         credentials: &Credentials,
@@ -79,17 +80,17 @@ impl Client {
     ) -> Result<Self, String> {
         let state = match (mechanism, credentials) {
             (Mechanism::Plain, Credentials::Password { user, password, .. }) => {
-                State::Told(plain::client(user, password.reveal()))
+                State::SingleMessage(plain::client(user, password.reveal()))
             }
             (Mechanism::Scram(hash), Credentials::Password { user, password, is_token }) => {
                 State::Scram(scram::Client::new(hash, user, password.clone(), nonce, *is_token))
             }
             (Mechanism::OauthBearer, Credentials::Bearer(token)) => {
-                State::Told(bearer::client(&String::from_utf8_lossy(token.reveal())))
+                State::SingleMessage(bearer::client(&String::from_utf8_lossy(token.reveal())))
             }
             (Mechanism::OauthBearer, Credentials::Unsecured(user)) => {
                 let now_s = now_ms / 1000;
-                State::Told(bearer::client(&token::unsecured(user, now_s, now_s + 3600)))
+                State::SingleMessage(bearer::client(&token::unsecured(user, now_s, now_s + 3600)))
             }
             (Mechanism::Gssapi, Credentials::Ticket(ticket)) => {
                 State::Gssapi(gssapi::Client::new(ticket, &nonce, now_ms)?)
@@ -99,27 +100,28 @@ impl Client {
         Ok(Self { state })
     }
 
-    /// The first message.
+    /// The client's first message.
     #[must_use]
     pub fn first(&self) -> Vec<u8> {
         match &self.state {
-            State::Told(message) => message.clone(),
+            State::SingleMessage(message) => message.clone(),
             State::Scram(client) => client.first(),
             State::Gssapi(client) => client.first(),
         }
     }
 
-    /// Takes an answer of the server. Returns the next message, or nothing once the client is logged in.
+    /// Handles a server message. Returns the next client message, or `None` once the client is
+    /// authenticated.
     ///
     /// # Errors
-    /// The server does not accept the client, or is not to be trusted.
-    pub fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    /// The server rejected the client, or failed to prove its own identity.
+    pub fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         match &mut self.state {
-            State::Told(_) if answer.is_empty() => Ok(None),
-            // The token is not accepted: the server says so once it gets this byte.
-            State::Told(_) => Ok(Some(vec![1])),
-            State::Scram(client) => client.step(answer),
-            State::Gssapi(client) => client.step(answer),
+            State::SingleMessage(_) if challenge.is_empty() => Ok(None),
+            // Acknowledge OAUTHBEARER's error challenge, so that the server reports the failure.
+            State::SingleMessage(_) => Ok(Some(vec![1])),
+            State::Scram(client) => client.step(challenge),
+            State::Gssapi(client) => client.step(challenge),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! GSSAPI (RFC 4752) with Kerberos: a ticket, then a word about what protects the connection, which is nothing but TLS.
+//! SASL/GSSAPI (RFC 4752): Kerberos authentication, then the negotiation of a security layer. No
+//! layer is ever selected, so only TLS protects the connection.
 
 use super::{Directory, Login, Mechanism, Refusal, Step};
 use crate::kerberos::Context;
@@ -6,19 +7,20 @@ use crate::kerberos::kdc::Ticket;
 
 const MECHANISM: Mechanism = Mechanism::Gssapi;
 
-/// What either side offers or takes: the first byte says no protection, the others for how many bytes.
+/// The bit for "no security layer". A negotiation message has one byte of layer bits and three
+/// bytes for the maximum message size.
 const NO_LAYER: u8 = 1;
 const OFFER: [u8; 4] = [NO_LAYER, 1, 0, 0];
 const CHOICE: [u8; 4] = [NO_LAYER, 0, 0, 0];
 
-/// The server's side.
+/// The server state of a GSSAPI exchange.
 #[derive(Debug, Default)]
 pub(super) enum Server {
     #[default]
-    Begun,
-    /// The client makes sure of the service, and says nothing then.
-    Proven(String, Context),
-    Offered(String, Context),
+    Initial,
+    /// The server has sent the AP-REP for mutual authentication, and expects an empty message.
+    ApRepSent(String, Context),
+    LayersOffered(String, Context),
 }
 
 impl Server {
@@ -28,25 +30,25 @@ impl Server {
         directory: &dyn Directory,
     ) -> Result<Step, Refusal> {
         match std::mem::take(self) {
-            Self::Begun => {
+            Self::Initial => {
                 let accepted = directory
                     .ticket(message)
                     .map_err(|error| Refusal::credentials(format!("{MECHANISM}: {error}")))?;
                 match accepted.proof {
                     Some(proof) => {
-                        *self = Self::Proven(accepted.user, accepted.context);
+                        *self = Self::ApRepSent(accepted.user, accepted.context);
                         Ok(Step::Continue(proof))
                     }
                     None => Ok(self.offer(accepted.user, accepted.context)),
                 }
             }
-            Self::Proven(user, context) if message.is_empty() => Ok(self.offer(user, context)),
-            Self::Proven(..) => Err(Refusal::malformed(MECHANISM, "expected an empty message")),
-            Self::Offered(user, context) => {
+            Self::ApRepSent(user, context) if message.is_empty() => Ok(self.offer(user, context)),
+            Self::ApRepSent(..) => Err(Refusal::malformed(MECHANISM, "expected an empty message")),
+            Self::LayersOffered(user, context) => {
                 let choice = context.verify(message);
                 let choice =
                     choice.map_err(|error| Refusal::malformed(MECHANISM, &error.to_string()))?;
-                // A name follows, as which the client wants to act. It is who it is.
+                // The authorization id in the message is ignored: the ticket determines the user.
                 match choice.first() {
                     Some(&NO_LAYER) => Ok(Step::Done(Vec::new(), Login::of(&user))),
                     _ => Err(Refusal::malformed(
@@ -60,17 +62,17 @@ impl Server {
 
     fn offer(&mut self, user: String, mut context: Context) -> Step {
         let offer = context.sign(&OFFER);
-        *self = Self::Offered(user, context);
+        *self = Self::LayersOffered(user, context);
         Step::Continue(offer)
     }
 }
 
-/// The client's side.
+/// The client state of a GSSAPI exchange.
 #[derive(Debug)]
 pub(super) struct Client {
     first: Vec<u8>,
     context: Context,
-    /// As whom.
+    /// The client's principal, which it sends as the authorization id.
     name: String,
     has_chosen: bool,
 }
@@ -86,16 +88,16 @@ impl Client {
         self.first.clone()
     }
 
-    pub(super) fn step(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    pub(super) fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String> {
         if self.has_chosen {
-            return if answer.is_empty() {
+            return if challenge.is_empty() {
                 Ok(None)
             } else {
                 Err("the server sent an unexpected message after the exchange".to_owned())
             };
         }
-        // Nobody but the service can sign this.
-        let offer = self.context.verify(answer);
+        // A valid signature authenticates the server: only the service can obtain the key.
+        let offer = self.context.verify(challenge);
         let offer = offer.map_err(|error| format!("failed to authenticate the server: {error}"))?;
         if offer.first().is_none_or(|layers| layers & NO_LAYER == 0) {
             return Err("the server requires a GSSAPI security layer; use TLS".to_owned());

@@ -1,4 +1,5 @@
-//! SASL: the exchanges by which a client proves who it is, both sides of each, as state machines.
+//! The SASL mechanisms, as client and server state machines. They correspond to the `SaslClient`
+//! and `SaslServer` implementations that Kafka uses.
 
 mod bearer;
 pub mod client;
@@ -18,21 +19,21 @@ pub use token::{Bearer, Claims, Keys, KeysError, TokenError, Validator};
 use crate::Secret;
 use crate::kerberos::{Accepted, KerberosError};
 
-/// A mechanism that is implemented.
+/// A supported SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
-    /// RFC 4616.
+    /// PLAIN (RFC 4616).
     Plain,
-    /// RFC 5802, 7677.
+    /// SCRAM (RFC 5802, RFC 7677).
     Scram(Hash),
-    /// RFC 7628.
+    /// OAUTHBEARER (RFC 7628).
     OauthBearer,
-    /// RFC 4752, with Kerberos.
+    /// GSSAPI with Kerberos (RFC 4752).
     Gssapi,
 }
 
 impl Mechanism {
-    /// All of them.
+    /// All supported mechanisms.
     pub const ALL: [Self; 5] = [
         Self::Plain,
         Self::Scram(Hash::Sha256),
@@ -41,7 +42,7 @@ impl Mechanism {
         Self::Gssapi,
     ];
 
-    /// Its name as requests and settings have it.
+    /// The name used in SaslHandshake and in settings.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -53,7 +54,7 @@ impl Mechanism {
         }
     }
 
-    /// The one with this name, in this case.
+    /// Looks up a mechanism by its case-sensitive name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
@@ -66,55 +67,55 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// Who is known, asked by the server's side of an exchange.
+/// Looks up and validates credentials for the server, like Kafka's server callback handlers.
 pub trait Directory {
-    /// The password of a user of PLAIN.
+    /// The password of a PLAIN user.
     fn password(&self, user: &str) -> Option<&Secret>;
 
-    /// What is kept of a user's SCRAM password.
+    /// The stored SCRAM credential of a user.
     fn scram(&self, hash: Hash, user: &str) -> Option<ScramKeys>;
 
-    /// The same of a delegation token, with its owner.
+    /// The SCRAM credential and the owner of a delegation token.
     fn token(&self, hash: Hash, id: &str) -> Option<TokenLogin>;
 
-    /// Who a bearer token is for.
+    /// Validates a bearer token and returns its user and expiry time.
     ///
     /// # Errors
-    /// It is not accepted.
+    /// The token is invalid.
     fn bearer(&self, token: &str) -> Result<Bearer, TokenError>;
 
-    /// Whose a Kerberos ticket is, from a client's first token.
+    /// Verifies the Kerberos ticket in a client's initial context token.
     ///
     /// # Errors
-    /// It is not accepted.
+    /// The ticket or its authenticator is invalid.
     fn ticket(&self, token: &[u8]) -> Result<Accepted, KerberosError>;
 
-    /// Random text without commas, for a nonce.
+    /// A new random nonce without commas.
     fn nonce(&self) -> String;
 
-    /// A secret of this process, from which answers to unknown users are made.
+    /// A per-process secret for the fake credentials that hide whether a user exists.
     fn decoy(&self) -> &Secret;
 }
 
-/// A delegation token as a user of SCRAM.
+/// A delegation token as a SCRAM credential.
 #[derive(Debug, Clone)]
 pub struct TokenLogin {
-    /// Made of its HMAC.
+    /// The SCRAM keys derived from the token's HMAC.
     pub keys: ScramKeys,
-    /// For whom it stands, such as `User:alice`.
+    /// The principal that the token authenticates, such as `User:alice`.
     pub owner: String,
-    /// Until when, in milliseconds of the wall clock.
+    /// The token's expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: i64,
 }
 
-/// Who logged in.
+/// The result of a successful authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
-    /// Such as `User:alice`.
+    /// The authenticated principal, such as `User:alice`.
     pub principal: String,
-    /// When what proved it is over, in milliseconds of the wall clock.
+    /// The credential's expiry time, if any, in milliseconds since the Unix epoch.
     pub expires_ms: Option<i64>,
-    /// It was a delegation token, with which no others are given.
+    /// Whether the client used a delegation token. Such a client cannot request further tokens.
     pub by_token: bool,
 }
 
@@ -124,23 +125,23 @@ impl Login {
     }
 }
 
-/// What a message leads to.
+/// The server's result for one client message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// The exchange goes on with this answer.
+    /// Send this challenge and wait for the client's next message.
     Continue(Vec<u8>),
-    /// It is over.
+    /// Send this final message; the client is authenticated.
     Done(Vec<u8>, Login),
 }
 
-/// Why nobody logged in.
+/// An authentication failure.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Refusal {
-    /// For the client, in Kafka's words, which programs look for. `None`: the same words for everybody,
-    /// see [`Refusal::told`].
+    /// The message for the client, in Kafka's wording because applications match it. `None` selects
+    /// the generic message of [`Refusal::told`].
     pub message: Option<String>,
-    /// For the operator.
+    /// The detailed reason, for the server's log.
     pub reason: String,
 }
 
@@ -149,7 +150,7 @@ impl Refusal {
         Self { message: None, reason: format!("the {mechanism} message is malformed: {what}") }
     }
 
-    /// Wrong credentials, or a user that does not exist: the client is not told which.
+    /// A failure with the generic message, which does not reveal whether the user exists.
     fn credentials(reason: impl Into<String>) -> Self {
         Self { message: None, reason: reason.into() }
     }
@@ -163,10 +164,10 @@ impl Refusal {
         }
     }
 
-    /// What the client is told.
+    /// The error message to send to the client.
     #[must_use]
-    pub fn told(&self, mechanism: Mechanism, is_again: bool) -> String {
-        let when = if is_again { "re-authentication" } else { "authentication" };
+    pub fn told(&self, mechanism: Mechanism, is_reauthentication: bool) -> String {
+        let when = if is_reauthentication { "re-authentication" } else { "authentication" };
         self.message.clone().unwrap_or_else(|| {
             format!(
                 "Authentication failed during {when} due to invalid credentials with SASL mechanism \
@@ -176,7 +177,7 @@ impl Refusal {
     }
 }
 
-/// The server's side of one exchange.
+/// The server state of one SASL exchange.
 #[derive(Debug)]
 pub struct Exchange {
     state: State,
@@ -188,11 +189,11 @@ enum State {
     Scram(scram::Server),
     Bearer(bearer::Server),
     Gssapi(gssapi::Server),
-    Over,
+    Finished,
 }
 
 impl Exchange {
-    /// Begins one.
+    /// Starts an exchange with the given mechanism.
     #[must_use]
     pub fn new(mechanism: Mechanism) -> Self {
         let state = match mechanism {
@@ -213,25 +214,25 @@ impl Exchange {
         }
     }
 
-    /// Takes the client's next message. After an error and after [`Step::Done`] there is no next one.
+    /// Handles the client's next message. An error or [`Step::Done`] ends the exchange.
     ///
     /// # Errors
-    /// The client is not let in.
+    /// The message is malformed, or the credentials are invalid.
     pub fn step(&mut self, message: &[u8], directory: &dyn Directory) -> Result<Step, Refusal> {
-        let stepped = match &mut self.state {
+        let result = match &mut self.state {
             State::Plain => plain::server(message, directory),
             State::Scram(server) => server.step(message, directory),
             State::Bearer(server) => server.step(message, directory),
             State::Gssapi(server) => server.step(message, directory),
-            State::Over => Err(Refusal {
+            State::Finished => Err(Refusal {
                 message: None,
                 reason: "the SASL exchange is already complete".to_owned(),
             }),
         };
-        if !matches!(stepped, Ok(Step::Continue(_))) {
-            self.state = State::Over;
+        if !matches!(result, Ok(Step::Continue(_))) {
+            self.state = State::Finished;
         }
-        stepped
+        result
     }
 }
 

@@ -1,31 +1,31 @@
-//! PLAIN (RFC 4616): the name and the password.
+//! SASL/PLAIN (RFC 4616); Kafka's `PlainSaslServer`.
 
 use super::{Directory, Login, Refusal, Step};
 
-/// `[authorization id] NUL user NUL password`.
+/// Verifies the client's message: `[authorization id] NUL user NUL password`.
 pub(super) fn server(message: &[u8], directory: &dyn Directory) -> Result<Step, Refusal> {
-    let refuse = |message: String, reason: &str| {
+    let reject = |message: String, reason: &str| {
         Err(Refusal { message: Some(message), reason: format!("PLAIN: {reason}") })
     };
     let parts: Vec<&[u8]> = message.split(|byte| *byte == 0).collect();
     let [authorization_id, user, password] = parts.as_slice() else {
         let got = parts.len();
         let message = format!("Invalid SASL/PLAIN response: expected 3 tokens, got {got}");
-        return refuse(message, "expected three NUL-separated fields");
+        return reject(message, "expected three NUL-separated fields");
     };
     for (part, name) in [(user, "username"), (password, "password")] {
         if part.is_empty() {
             let message = format!("Authentication failed: {name} not specified");
-            return refuse(message, "the user or the password is empty");
+            return reject(message, "the user or the password is empty");
         }
     }
     let (id, user) = (String::from_utf8_lossy(authorization_id), String::from_utf8_lossy(user));
     let known = directory.password(&user);
-    // An unknown user takes as long as a wrong password.
-    let is_right = known.unwrap_or(directory.decoy()).is(password) && known.is_some();
-    if !is_right {
+    // Compare with a decoy for an unknown user, so that timing does not reveal which users exist.
+    let is_valid = known.unwrap_or(directory.decoy()).is(password) && known.is_some();
+    if !is_valid {
         let message = "Authentication failed: Invalid username or password".to_owned();
-        return refuse(message, &format!("wrong password or unknown user {user}"));
+        return reject(message, &format!("wrong password or unknown user {user}"));
     }
     if !id.is_empty() && id != user {
         return Err(Refusal::other_id(&user, &id));

@@ -1,4 +1,5 @@
-//! SCRAM (RFC 5802, 7677): both sides prove that they know the password, which neither sends.
+//! SASL/SCRAM (RFC 5802, RFC 7677): mutual authentication without sending the password. Kafka's
+//! counterparts are `ScramSaslServer` and `ScramSaslClient`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,14 +9,14 @@ use sha2::{Digest, Sha256, Sha512};
 use super::{Directory, Login, Mechanism, Refusal, Step};
 use crate::Secret;
 
-/// Rounds of the key derivation that a server may ask for: fewer are too easy to guess, and more would
-/// keep a client busy for whoever answers it.
+/// The iteration counts that the client accepts. Fewer would ease password guessing, and more would
+/// let a malicious server tie up the client's CPU.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
 
-/// What an unknown user is told: what Kafka's tools choose where nobody says otherwise.
+/// The iteration count sent to unknown users: the default of Kafka's tools.
 const DECOY_ITERATIONS: u32 = 4096;
 
-/// The hash function of a mechanism, with the number that requests and records have for it.
+/// The hash function of a SCRAM mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hash {
     /// SCRAM-SHA-256.
@@ -25,13 +26,13 @@ pub enum Hash {
 }
 
 impl Hash {
-    /// Its number.
+    /// The mechanism code used in requests and metadata records.
     #[must_use]
     pub const fn code(self) -> i8 {
         self as i8
     }
 
-    /// The one with this number.
+    /// The hash function for a mechanism code, or `None` if the code is unknown.
     #[must_use]
     pub const fn from_code(code: i8) -> Option<Self> {
         match code {
@@ -41,7 +42,7 @@ impl Hash {
         }
     }
 
-    /// HMAC of the parts in a row.
+    /// The HMAC of the concatenated parts.
     #[must_use]
     pub fn mac(self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
         match self {
@@ -68,11 +69,11 @@ impl Hash {
 }
 
 fn keyed<M: Mac + KeyInit>(key: &[u8]) -> Option<M> {
-    // HMAC takes keys of every length.
+    // This cannot fail: HMAC accepts keys of any length.
     <M as KeyInit>::new_from_slice(key).ok()
 }
 
-/// HMAC of the parts in a row.
+/// The HMAC of the concatenated parts.
 pub(crate) fn mac<M: Mac + KeyInit>(key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     let Some(mut mac) = keyed::<M>(key) else { return Vec::new() };
     parts.iter().for_each(|part| mac.update(part));
@@ -97,12 +98,12 @@ fn salted<M: Mac + KeyInit + Clone>(password: &[u8], salt: &[u8], iterations: u3
     result
 }
 
-/// What a server keeps of a password.
+/// The credential that a server stores instead of the password; Kafka's `ScramCredential`.
 #[derive(Debug, Clone)]
 pub struct ScramKeys {
-    /// Random.
+    /// The random salt of the key derivation.
     pub salt: Vec<u8>,
-    /// Rounds of the key derivation.
+    /// The iteration count of the key derivation.
     pub iterations: u32,
     /// Hash of the client key.
     pub stored_key: Secret,
@@ -111,7 +112,7 @@ pub struct ScramKeys {
 }
 
 impl ScramKeys {
-    /// StoredKey and ServerKey of RFC 5802, section 3.
+    /// Derives StoredKey and ServerKey from a salted password (RFC 5802, section 3).
     #[must_use]
     pub fn from_salted(hash: Hash, salted: &[u8], (salt, iterations): (Vec<u8>, u32)) -> Self {
         let client_key = hash.mac(salted, &[b"Client Key"]);
@@ -119,7 +120,7 @@ impl ScramKeys {
         Self { salt, iterations, stored_key: hash.digest(&client_key).into(), server_key }
     }
 
-    /// What is kept of this password.
+    /// Derives the credential from a plaintext password.
     #[must_use]
     pub fn of_password(hash: Hash, password: &[u8], (salt, iterations): (Vec<u8>, u32)) -> Self {
         let salted = hash.salted_password(password, &salt, iterations);
@@ -127,34 +128,34 @@ impl ScramKeys {
     }
 }
 
-/// The server's side.
+/// The server state of a SCRAM exchange.
 #[derive(Debug)]
 pub(super) struct Server {
     hash: Hash,
-    asked: Option<Challenge>,
+    challenge: Option<Challenge>,
 }
 
 /// The server's state between its first message and the client's proof.
 #[derive(Debug)]
 struct Challenge {
     user: String,
-    /// `None` for a user that does not exist.
+    /// The result if the proof is valid; `None` for an unknown user.
     login: Option<Login>,
     keys: ScramKeys,
     nonce: String,
     /// The GS2 header of the first message.
     header: String,
-    /// The client's first message without that header, and the server's.
+    /// The start of the signed AuthMessage: client-first-message-bare and server-first-message.
     messages: String,
 }
 
-/// The GS2 header that says: no channel binding. A client that could bind its TLS channel says `y`, which
-/// would mean that somebody took the offer out; servers of Kafka make none, and refuse it.
+/// The GS2 flag of a client without channel binding. As in Kafka, the server offers no channel
+/// binding and rejects the other flags, `y` and `p`.
 const HEADER: &str = "n,";
 
 impl Server {
     pub(super) fn new(hash: Hash) -> Self {
-        Self { hash, asked: None }
+        Self { hash, challenge: None }
     }
 
     pub(super) fn step(
@@ -164,13 +165,13 @@ impl Server {
     ) -> Result<Step, Refusal> {
         let malformed = |what: &str| Refusal::malformed(Mechanism::Scram(self.hash), what);
         let text = str::from_utf8(message).map_err(|_| malformed("invalid UTF-8"))?;
-        match self.asked.take() {
+        match self.challenge.take() {
             None => self.first(text, directory),
-            Some(asked) => self.last(text, asked),
+            Some(challenge) => self.last(text, challenge),
         }
     }
 
-    /// `n,[a=AUTHORIZATION ID],n=USER,r=NONCE[,EXTENSION]...`
+    /// Handles client-first-message: `n,[a=AUTHORIZATION ID],n=USER,r=NONCE[,EXTENSION]...`
     fn first(&mut self, text: &str, directory: &dyn Directory) -> Result<Step, Refusal> {
         let mechanism = Mechanism::Scram(self.hash);
         let malformed = |what: &str| Refusal::malformed(mechanism, what);
@@ -198,7 +199,7 @@ impl Server {
         }
         let by_token = parts.any(|part| part.eq_ignore_ascii_case("tokenauth=true"));
         let (login, keys) = if by_token {
-            // Ids of tokens are random: that one is unknown helps nobody.
+            // Token ids are random, so rejecting an unknown one at once reveals nothing useful.
             let unknown = || {
                 Refusal::credentials(format!("delegation token {user} is unknown or has expired"))
             };
@@ -215,15 +216,15 @@ impl Server {
         let keys = keys.unwrap_or_else(|| decoy(self.hash, directory.decoy(), &user));
         let nonce = format!("{nonce}{}", directory.nonce());
         let salt = STANDARD.encode(&keys.salt);
-        let answer = format!("r={nonce},s={salt},i={}", keys.iterations);
-        let messages = format!("{bare},{answer}");
+        let server_first = format!("r={nonce},s={salt},i={}", keys.iterations);
+        let messages = format!("{bare},{server_first}");
         let header = text.strip_suffix(bare).unwrap_or_default().to_owned();
-        self.asked = Some(Challenge { user, login, keys, nonce, header, messages });
-        Ok(Step::Continue(answer.into_bytes()))
+        self.challenge = Some(Challenge { user, login, keys, nonce, header, messages });
+        Ok(Step::Continue(server_first.into_bytes()))
     }
 
-    /// `c=GS2 HEADER,r=NONCE[,EXTENSION]...,p=PROOF`
-    fn last(&self, text: &str, asked: Challenge) -> Result<Step, Refusal> {
+    /// Handles client-final-message: `c=GS2 HEADER,r=NONCE[,EXTENSION]...,p=PROOF`
+    fn last(&self, text: &str, challenge: Challenge) -> Result<Step, Refusal> {
         let (hash, mechanism) = (self.hash, Mechanism::Scram(self.hash));
         let malformed = |what: &str| Refusal::malformed(mechanism, what);
         let (without_proof, proof) =
@@ -233,34 +234,35 @@ impl Server {
         let mut parts = without_proof.split(',');
         let binding = parts.next().and_then(|part| part.strip_prefix("c="));
         let binding = binding.and_then(|part| STANDARD.decode(part).ok());
-        // Kafka's client leaves the authorization id out of what it repeats.
-        let headers = [asked.header.as_bytes(), b"n,,"];
+        // Kafka's client omits the authorization id when it repeats the GS2 header.
+        let headers = [challenge.header.as_bytes(), b"n,,"];
         if !binding.is_some_and(|binding| headers.contains(&&*binding)) {
             return Err(malformed("the channel binding does not match the first message"));
         }
-        if parts.next().and_then(|part| part.strip_prefix("r=")) != Some(&*asked.nonce) {
+        if parts.next().and_then(|part| part.strip_prefix("r=")) != Some(&*challenge.nonce) {
             return Err(malformed("the nonce does not match this exchange"));
         }
-        let messages = [asked.messages.as_bytes(), b",", without_proof.as_bytes()];
-        let signature = hash.mac(asked.keys.stored_key.reveal(), &messages);
+        let messages = [challenge.messages.as_bytes(), b",", without_proof.as_bytes()];
+        let signature = hash.mac(challenge.keys.stored_key.reveal(), &messages);
         let client_key: Vec<u8> =
             proof.iter().zip(&signature).map(|(one, other)| one ^ other).collect();
-        let is_right =
-            asked.keys.stored_key.is(&hash.digest(&client_key)) && proof.len() == signature.len();
-        match asked.login.filter(|_| is_right) {
+        let is_valid = challenge.keys.stored_key.is(&hash.digest(&client_key))
+            && proof.len() == signature.len();
+        match challenge.login.filter(|_| is_valid) {
             Some(login) => {
-                let signature = hash.mac(asked.keys.server_key.reveal(), &messages);
+                let signature = hash.mac(challenge.keys.server_key.reveal(), &messages);
                 Ok(Step::Done(format!("v={}", STANDARD.encode(signature)).into_bytes(), login))
             }
             None => {
-                let reason = format!("wrong password or unknown user {}", asked.user);
+                let reason = format!("wrong password or unknown user {}", challenge.user);
                 Err(Refusal::credentials(reason))
             }
         }
     }
 }
 
-/// The answer to a user that does not exist, the same each time: whoever asks learns nothing.
+/// A fake credential for an unknown user. Its salt is stable like a real one, so repeated attempts
+/// do not reveal whether the user exists.
 fn decoy(hash: Hash, secret: &Secret, user: &str) -> ScramKeys {
     let mut salt = hash.mac(secret.reveal(), &[b"salt", user.as_bytes()]);
     salt.truncate(16);
@@ -268,14 +270,14 @@ fn decoy(hash: Hash, secret: &Secret, user: &str) -> ScramKeys {
     ScramKeys { salt, iterations: DECOY_ITERATIONS, stored_key: key.clone(), server_key: key }
 }
 
-/// A name without its escapes for `,` and `=`; `None` for another `=`.
+/// Decodes `=2C` and `=3D` in a user name. Returns `None` for any other use of `=`.
 fn unescape(name: &str) -> Option<String> {
     let mut plain = String::with_capacity(name.len());
     let mut parts = name.split('=');
     plain.push_str(parts.next()?);
     for part in parts {
-        let (sign, rest) = part.split_at_checked(2)?;
-        plain.push(match sign {
+        let (code, rest) = part.split_at_checked(2)?;
+        plain.push(match code {
             "2C" => ',',
             "3D" => '=',
             _ => return None,
@@ -289,14 +291,14 @@ fn escape(name: &str) -> String {
     name.replace('=', "=3D").replace(',', "=2C")
 }
 
-/// The client's side.
+/// The client state of a SCRAM exchange.
 #[derive(Debug)]
 pub(super) struct Client {
     hash: Hash,
     password: Secret,
     nonce: String,
     bare: String,
-    /// The server's signature that is due.
+    /// The expected server signature; set once the client has sent its proof.
     signature: Option<Secret>,
 }
 
@@ -317,12 +319,13 @@ impl Client {
         format!("{HEADER},{}", self.bare).into_bytes()
     }
 
-    /// The answer to the server's message; `None` once the server has proved itself.
+    /// Returns the response to a server message, or `None` once the server's signature is verified.
     pub(super) fn step(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let text = str::from_utf8(message).map_err(|_| "the server's message is not UTF-8")?;
         if let Some(signature) = self.signature.take() {
-            let told = text.strip_prefix("v=").and_then(|told| STANDARD.decode(told).ok());
-            return match told.is_some_and(|told| signature.is(&told)) {
+            let received =
+                text.strip_prefix("v=").and_then(|received| STANDARD.decode(received).ok());
+            return match received.is_some_and(|received| signature.is(&received)) {
                 true => Ok(None),
                 false => {
                     Err("the server's signature is invalid: it does not know the password and may \

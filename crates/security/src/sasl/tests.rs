@@ -64,19 +64,19 @@ fn password(user: &str, password: &str, is_token: bool) -> Credentials {
     Credentials::Password { user: user.to_owned(), password: password.into(), is_token }
 }
 
-/// Both sides talk until one of them ends it.
-fn log_in(mechanism: Mechanism, credentials: &Credentials) -> Result<Login, String> {
+/// Runs an exchange between a client and a server until it succeeds or fails.
+fn authenticate(mechanism: Mechanism, credentials: &Credentials) -> Result<Login, String> {
     let users = Users::new();
     let mut client = Client::new(mechanism, credentials, ("client".to_owned(), NOW_MS))?;
     let mut server = Exchange::new(mechanism);
     let mut message = client.first();
     for _ in 0..5 {
-        match server.step(&message, &users).map_err(|refusal| refusal.told(mechanism, false))? {
-            Step::Continue(answer) => {
-                message = client.step(&answer)?.ok_or("the client is done early")?
+        match server.step(&message, &users).map_err(|failure| failure.told(mechanism, false))? {
+            Step::Continue(response) => {
+                message = client.step(&response)?.ok_or("the client is done early")?
             }
-            Step::Done(answer, login) => {
-                assert_eq!(client.step(&answer), Ok(None), "the client waits for more");
+            Step::Done(response, login) => {
+                assert_eq!(client.step(&response), Ok(None), "the client waits for more");
                 assert!(server.step(&message, &users).is_err(), "the exchange goes on");
                 return Ok(login);
             }
@@ -86,35 +86,35 @@ fn log_in(mechanism: Mechanism, credentials: &Credentials) -> Result<Login, Stri
 }
 
 #[test]
-fn who_knows_the_password_is_let_in() {
+fn only_valid_credentials_authenticate() {
     let scram = [Mechanism::Scram(Hash::Sha256), Mechanism::Scram(Hash::Sha512)];
     for mechanism in [Mechanism::Plain, scram[0], scram[1]] {
-        let login = log_in(mechanism, &password("alice", "pencil", false)).unwrap();
+        let login = authenticate(mechanism, &password("alice", "pencil", false)).unwrap();
         assert_eq!(
             (&*login.principal, login.expires_ms, login.by_token),
             ("User:alice", None, false)
         );
-        let wrong = log_in(mechanism, &password("alice", "pencil ", false)).unwrap_err();
-        let unknown = log_in(mechanism, &password("zoe", "pencil", false)).unwrap_err();
-        assert_eq!(wrong, unknown, "it tells which users exist");
+        let wrong = authenticate(mechanism, &password("alice", "pencil ", false)).unwrap_err();
+        let unknown = authenticate(mechanism, &password("zoe", "pencil", false)).unwrap_err();
+        assert_eq!(wrong, unknown, "the error reveals which users exist");
     }
     for mechanism in scram {
-        let login = log_in(mechanism, &password("token", "aG1hYw==", true)).unwrap();
+        let login = authenticate(mechanism, &password("token", "aG1hYw==", true)).unwrap();
         assert_eq!(
             (&*login.principal, login.expires_ms, login.by_token),
             ("User:bob", Some(7), true)
         );
-        assert!(log_in(mechanism, &password("token", "aG1hYw==", false)).is_err());
-        assert!(log_in(mechanism, &password("alice", "pencil", true)).is_err());
+        assert!(authenticate(mechanism, &password("token", "aG1hYw==", false)).is_err());
+        assert!(authenticate(mechanism, &password("alice", "pencil", true)).is_err());
     }
     let login =
-        log_in(Mechanism::OauthBearer, &Credentials::Unsecured("carol".to_owned())).unwrap();
+        authenticate(Mechanism::OauthBearer, &Credentials::Unsecured("carol".to_owned())).unwrap();
     assert_eq!((&*login.principal, login.expires_ms), ("User:carol", Some(NOW_MS + 3_600_000)));
-    assert!(log_in(Mechanism::OauthBearer, &Credentials::Bearer("x.y.z".into())).is_err());
+    assert!(authenticate(Mechanism::OauthBearer, &Credentials::Bearer("x.y.z".into())).is_err());
 }
 
 #[test]
-fn an_unknown_user_is_answered_as_a_known_one() {
+fn an_unknown_scram_user_gets_a_plausible_challenge() {
     let users = Users::new();
     let first = |user: &str| {
         let message = format!("n,,n={user},r=abc");
@@ -122,13 +122,13 @@ fn an_unknown_user_is_answered_as_a_known_one() {
     };
     assert_eq!(first("zoe"), first("zoe"), "the salt differs from time to time");
     assert_ne!(first("zoe"), first("zoo"));
-    let Step::Continue(answer) = first("zoe") else { panic!("no answer") };
-    let answer = String::from_utf8(answer).unwrap();
-    assert!(answer.starts_with("r=abcserver,s=") && answer.ends_with(",i=4096"), "{answer}");
+    let Step::Continue(response) = first("zoe") else { panic!("no challenge") };
+    let response = String::from_utf8(response).unwrap();
+    assert!(response.starts_with("r=abcserver,s=") && response.ends_with(",i=4096"), "{response}");
 }
 
 #[test]
-fn a_scram_message_that_is_not_of_this_exchange_is_refused() {
+fn malformed_or_mismatched_scram_messages_are_rejected() {
     let users = Users::new();
     let mechanism = Mechanism::Scram(Hash::Sha256);
     let credentials = password("alice", "pencil", false);
@@ -143,8 +143,8 @@ fn a_scram_message_that_is_not_of_this_exchange_is_refused() {
     ] {
         let mut client = Client::new(mechanism, &credentials, ("client".to_owned(), 0)).unwrap();
         let mut server = Exchange::new(mechanism);
-        let Ok(Step::Continue(answer)) = server.step(&client.first(), &users) else { panic!() };
-        let last = String::from_utf8(client.step(&answer).unwrap().unwrap()).unwrap();
+        let Ok(Step::Continue(response)) = server.step(&client.first(), &users) else { panic!() };
+        let last = String::from_utf8(client.step(&response).unwrap().unwrap()).unwrap();
         assert!(last.contains(from), "{last}");
         assert!(server.step(last.replace(from, to).as_bytes(), &users).is_err(), "{from} -> {to}");
     }
@@ -175,7 +175,7 @@ fn a_client_trusts_no_server_that_does_not_know_the_password() {
         let mechanism = Mechanism::Scram(Hash::Sha256);
         Client::new(mechanism, &credentials, ("client".to_owned(), 0)).unwrap()
     };
-    for answer in [
+    for response in [
         "r=other,s=c2FsdA==,i=4096",
         "r=client,s=c2FsdA==,i=4096",
         "r=clientserver,s=c2FsdA==,i=4095",
@@ -183,14 +183,14 @@ fn a_client_trusts_no_server_that_does_not_know_the_password() {
         "r=clientserver,s=?,i=4096",
         "e=other-error",
     ] {
-        assert!(client().step(answer.as_bytes()).is_err(), "{answer}");
+        assert!(client().step(response.as_bytes()).is_err(), "{response}");
     }
     let mut client = client();
     client.step(b"r=clientserver,s=c2FsdA==,i=4096").unwrap();
     assert!(client.step(b"v=AAAA").is_err());
 }
 
-/// An Ed25519 key: the seed in PKCS#8, as RFC 8410 has it.
+/// An Ed25519 key from a fixed seed, encoded as PKCS#8 (RFC 8410).
 fn signing_key(seed: u8) -> EncodingKey {
     let head = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
     EncodingKey::from_ed_der(&[&head[..], &[seed; 32]].concat())
@@ -203,7 +203,7 @@ fn keys_of(key: &EncodingKey) -> Keys {
 }
 
 #[test]
-fn a_token_counts_if_the_provider_signed_it_for_us_and_it_is_not_over() {
+fn a_token_needs_a_valid_signature_issuer_audience_and_lifetime() {
     let now_s = NOW_MS / 1000;
     let (key, other) = (signing_key(1), signing_key(2));
     let keys = keys_of(&key);
@@ -249,17 +249,17 @@ fn a_token_counts_if_the_provider_signed_it_for_us_and_it_is_not_over() {
     let (rest, signature) = signed.rsplit_once('.').unwrap();
     let secret = EncodingKey::from_secret(b"public").unwrap();
     let shared = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &good, &secret).unwrap();
-    let nobodys = super::token::unsecured("alice", now_s, now_s + 60);
+    let unsigned = super::token::unsecured("alice", now_s, now_s + 60);
     for (token, why) in [
         (sign(&good, &other), "another key"),
         (format!("{rest}."), "no signature"),
         (format!("{}.{signature}", rest.replace('.', ".e")), "other claims"),
         (shared, "another algorithm"),
-        (nobodys.clone(), "the algorithm none"),
+        (unsigned.clone(), "the algorithm none"),
     ] {
         assert!(checked(&token).is_err(), "{why}");
     }
-    assert!(unsecured().check(&keys, &nobodys, NOW_MS).is_ok());
+    assert!(unsecured().check(&keys, &unsigned, NOW_MS).is_ok());
     assert!(unsecured().check(&keys, &signed, NOW_MS).is_err());
 }
 
@@ -298,20 +298,20 @@ fn es512_tokens_verify_with_a_key_in_padded_base64() {
 }
 
 #[test]
-fn keys_that_could_sign_are_not_used_to_check() {
+fn a_jwks_without_public_keys_is_rejected() {
     for keys in ["", "{}", "{\"keys\":[]}", "{\"keys\":[{\"kty\":\"oct\",\"k\":\"c2VjcmV0\"}]}"] {
         assert!(Keys::parse(keys.as_bytes()).is_err(), "{keys}");
     }
 }
 
 #[test]
-fn the_keys_of_a_password_are_those_of_the_rfc() {
+fn scram_key_derivation_matches_rfc_7677() {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     // RFC 7677, section 3: password "pencil", 4096 iterations.
     let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
     let keys = ScramKeys::of_password(Hash::Sha256, b"pencil", (salt, 4096));
-    let told = |key: &Secret| STANDARD.encode(key.reveal());
-    assert_eq!(told(&keys.stored_key), "WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=");
-    assert_eq!(told(&keys.server_key), "wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=");
+    let encoded = |key: &Secret| STANDARD.encode(key.reveal());
+    assert_eq!(encoded(&keys.stored_key), "WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=");
+    assert_eq!(encoded(&keys.server_key), "wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=");
 }

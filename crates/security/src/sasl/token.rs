@@ -1,4 +1,5 @@
-//! Bearer tokens: JSON Web Tokens (RFC 7519), signed by a provider whose keys are known.
+//! Validates JSON Web Tokens (RFC 7519) against an identity provider's public keys, like Kafka's
+//! `BrokerJwtValidator`.
 
 use std::fmt;
 
@@ -10,27 +11,27 @@ use serde_json::{Map, Value};
 
 use super::es512;
 
-/// Largest token that is looked at; a request's size bounds it too.
+/// The maximum size of a token. The request size limit applies as well.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 
-/// Most keys that a provider may have.
+/// The maximum number of keys read from a JWKS document.
 const KEYS_MAX: usize = 1000;
 
-/// Whom a token is for.
+/// The identity in a validated bearer token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bearer {
     /// The user's name.
     pub user: String,
-    /// Until when it counts, in milliseconds of the wall clock.
+    /// The token's expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: i64,
 }
 
-/// A token that is not accepted.
+/// The reason why a bearer token was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct TokenError(pub String);
 
-/// Keys that cannot be read.
+/// An invalid JWKS document.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid JWKS: {0}")]
 pub struct KeysError(String);
@@ -53,11 +54,11 @@ enum Verifier {
 }
 
 impl Keys {
-    /// Reads a JWKS document. Keys of other uses and of unknown kinds are left out, and so are shared
-    /// secrets: who can check with one can sign with it.
+    /// Parses a JWKS document. It skips keys that are unsupported or not for signatures, and
+    /// symmetric keys, with which any reader of the document could forge tokens.
     ///
     /// # Errors
-    /// It is no such document, or has no usable key.
+    /// The input is not a JWKS document, or has no usable key.
     pub fn parse(json: &[u8]) -> Result<Self, KeysError> {
         let keys = Self::parse_set(json)?;
         if keys.is_empty() {
@@ -117,7 +118,8 @@ impl Keys {
             Verifier::Library(key, algorithms) => {
                 let mut validation =
                     Validation::new(algorithm.filter(|one| algorithms.contains(one))?);
-                // Times, issuer and audience are looked at afterwards, by the clock of the caller.
+                // `Validator::check` verifies the issuer, the audience and the times, with its
+                // caller's clock.
                 validation.required_spec_claims.clear();
                 validation.validate_exp = false;
                 validation.validate_aud = false;
@@ -173,35 +175,35 @@ impl Key {
     }
 }
 
-/// What a token says.
+/// The claims of a JWT.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Claims(Map<String, Value>);
 
 impl Claims {
-    /// Of a token without a signature, which proves nothing.
+    /// Reads the claims of an unsigned token, which anyone can forge.
     fn unsecured(token: &str) -> Result<Self, TokenError> {
-        let wrong = |what: &str| TokenError(format!("the token {what}"));
+        let invalid = |what: &str| TokenError(format!("the token {what}"));
         let parts: Vec<&str> = token.split('.').collect();
         let [header, claims, ""] = parts.as_slice() else {
-            return Err(wrong("is not an unsigned JWT, which the unsecured validator requires"));
+            return Err(invalid("is not an unsigned JWT, which the unsecured validator requires"));
         };
         let object = |part: &str| -> Option<Map<String, Value>> {
             serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
         };
-        let header = object(header).ok_or_else(|| wrong("has no header"))?;
+        let header = object(header).ok_or_else(|| invalid("has no header"))?;
         if header.get("alg").and_then(Value::as_str) != Some("none") {
-            return Err(wrong("specifies an algorithm but has no signature"));
+            return Err(invalid("specifies an algorithm but has no signature"));
         }
-        object(claims).map(Self).ok_or_else(|| wrong("has no claims"))
+        object(claims).map(Self).ok_or_else(|| invalid("has no claims"))
     }
 
-    /// A time in milliseconds.
+    /// Reads a timestamp claim, converted to milliseconds.
     fn time(&self, name: &str) -> Result<Option<i64>, TokenError> {
         let Some(value) = self.0.get(name) else { return Ok(None) };
         let seconds = value.as_f64().filter(|seconds| seconds.is_finite());
         let seconds =
             seconds.ok_or_else(|| TokenError(format!("the claim {name} is not a timestamp")))?;
-        // `as` stays within the range of the type.
+        // The cast saturates for values outside the range of `i64`.
         Ok(Some((seconds * 1000.0) as i64))
     }
 
@@ -209,7 +211,7 @@ impl Claims {
         self.0.get(name).and_then(Value::as_str).filter(|text| !text.trim().is_empty())
     }
 
-    /// The audiences: one text, or a list.
+    /// Whether the claim `aud`, a string or a list, contains an expected audience.
     fn has_audience(&self, expected: &[String]) -> bool {
         let is_expected =
             |value: &Value| value.as_str().is_some_and(|one| expected.iter().any(|e| e == one));
@@ -221,74 +223,77 @@ impl Claims {
     }
 }
 
-/// Which tokens are accepted.
+/// The requirements that a bearer token must meet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Validator {
-    /// Tokens without a signature are taken, and others are not: for tests. Otherwise they are signed.
+    /// Whether to accept only unsigned tokens, for testing, instead of only signed ones.
     pub unsecured: bool,
-    /// Of which a token names one; `None` takes any.
+    /// A token must name one of these audiences; `None` disables the check.
     pub audience: Option<Vec<String>>,
-    /// Who has to have issued it; `None` takes any.
+    /// The required issuer; `None` disables the check.
     pub issuer: Option<String>,
-    /// The claim that has the user's name.
+    /// The claim that holds the user name.
     pub user_claim: String,
-    /// How much the clocks may differ, in milliseconds.
+    /// The allowed clock skew, in milliseconds.
     pub skew_ms: i64,
 }
 
 impl Validator {
-    /// Whom a token is for.
+    /// Validates a token and returns its user and expiry time.
     ///
     /// # Errors
-    /// It is not accepted.
+    /// The signature is invalid, or a claim is missing or fails its check.
     pub fn check(&self, keys: &Keys, token: &str, now_ms: i64) -> Result<Bearer, TokenError> {
-        let wrong = |what: String| Err(TokenError(what));
+        let invalid = |what: String| Err(TokenError(what));
         if token.len() > TOKEN_BYTES_MAX {
-            return wrong(format!(
+            return invalid(format!(
                 "the token has {} bytes, and the limit is {TOKEN_BYTES_MAX}",
                 token.len()
             ));
         }
         let claims = if self.unsecured { Claims::unsecured(token) } else { keys.verified(token) }?;
         let Some(expires_ms) = claims.time("exp")? else {
-            return wrong("the token has no expiration time: the claim exp is missing".to_owned());
+            return invalid(
+                "the token has no expiration time: the claim exp is missing".to_owned(),
+            );
         };
         if expires_ms.saturating_add(self.skew_ms) <= now_ms {
-            return wrong(format!(
+            return invalid(format!(
                 "the token expired {} seconds ago",
                 now_ms.saturating_sub(expires_ms) / 1000
             ));
         }
         for begin in ["iat", "nbf"] {
             if claims.time(begin)?.is_some_and(|at| at.saturating_sub(self.skew_ms) > now_ms) {
-                return wrong(format!("the token is not valid yet: {begin} is in the future"));
+                return invalid(format!("the token is not valid yet: {begin} is in the future"));
             }
         }
         if let Some(expected) = self.issuer.as_deref()
             && claims.text("iss") != Some(expected)
         {
-            return wrong(format!("the token was not issued by {expected}"));
+            return invalid(format!("the token was not issued by {expected}"));
         }
         if let Some(expected) = &self.audience
             && !claims.has_audience(expected)
         {
-            return wrong(format!(
+            return invalid(format!(
                 "the token's audience does not include {}",
                 expected.join(" or ")
             ));
         }
         match claims.text(&self.user_claim) {
             Some(user) => Ok(Bearer { user: user.to_owned(), expires_ms }),
-            None => {
-                wrong(format!("the token has no subject: the claim {} is missing", self.user_claim))
-            }
+            None => invalid(format!(
+                "the token has no subject: the claim {} is missing",
+                self.user_claim
+            )),
         }
     }
 }
 
-/// A token without a signature, for servers that ask for one.
-pub(super) fn unsecured(user: &str, issued_s: i64, ends_s: i64) -> String {
-    let claims = serde_json::json!({ "sub": user, "iat": issued_s, "exp": ends_s });
+/// Creates an unsigned token, for servers that use the unsecured validator.
+pub(super) fn unsecured(user: &str, issued_s: i64, expires_s: i64) -> String {
+    let claims = serde_json::json!({ "sub": user, "iat": issued_s, "exp": expires_s });
     let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
     format!("{}.{}.", part(&serde_json::json!({ "alg": "none" })), part(&claims))
 }

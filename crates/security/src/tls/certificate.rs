@@ -1,4 +1,4 @@
-//! What stands in a certificate: names as Java writes them, keys, and how long it is valid.
+//! Reads the names and the validity period of X.509 certificates, and formats names as Java does.
 
 use std::fmt::Write;
 
@@ -9,18 +9,18 @@ use x509_parser::x509::AttributeTypeAndValue;
 
 use crate::der;
 
-/// Who a certificate is for, and how long.
+/// The names and the expiry time of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Names {
     /// The subject in the form of RFC 2253: `CN=alice,OU=unit,O=Exam Ltd,C=DE`.
     pub subject: String,
     /// The subject's alternative names, such as `DNS:localhost`.
     pub alternatives: Vec<String>,
-    /// Seconds since 1970 at which it ends.
+    /// The expiry time, in seconds since the Unix epoch.
     pub not_after: i64,
 }
 
-/// Which names may change while connections are made.
+/// Which names of a listener's certificate may change when its key store is reloaded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Changes {
     /// `ssl.allow.dn.changes`.
@@ -97,7 +97,7 @@ fn canonical(attribute: &AttributeTypeAndValue<'_>) -> (Vec<u8>, Value) {
 }
 
 impl Names {
-    /// Reads a certificate; `None` if it is none.
+    /// Reads the names of a DER certificate; `None` if it is malformed.
     #[must_use]
     pub fn of(der: &[u8]) -> Option<Self> {
         let certificate = parse(der)?;
@@ -108,11 +108,11 @@ impl Names {
         })
     }
 
-    /// Whether a certificate of these names may be replaced by one with those of `new` while connections
-    /// are made: the subject stays, and no alternative name goes, so that clients find who they know.
+    /// Checks that `new` may replace this certificate at run time. Unless `allowed` permits it, the
+    /// subject must not change and no alternative name may be removed, because peers rely on both.
     ///
     /// # Errors
-    /// The difference that is not allowed.
+    /// Describes the change that is not allowed.
     pub fn may_become(&self, new: &Self, allowed: Changes) -> Result<(), String> {
         if self.subject != new.subject && !allowed.subject {
             return Err(format!(
@@ -120,10 +120,10 @@ impl Names {
                 new.subject, self.subject
             ));
         }
-        let gone = self.alternatives.iter().find(|name| !new.alternatives.contains(name));
-        match gone.filter(|_| !allowed.alternatives) {
-            Some(gone) => Err(format!(
-                "it lacks the subject alternative name {gone} of the previous certificate; set \
+        let removed = self.alternatives.iter().find(|name| !new.alternatives.contains(name));
+        match removed.filter(|_| !allowed.alternatives) {
+            Some(removed) => Err(format!(
+                "it lacks the subject alternative name {removed} of the previous certificate; set \
                  ssl.allow.san.changes=true to allow this"
             )),
             None => Ok(()),
@@ -143,7 +143,7 @@ fn is_well_formed(name: &X509Name<'_>) -> bool {
     count_attributes(name.as_raw()) == Some(name.iter_attributes().count())
 }
 
-/// `None` if the name is malformed.
+/// Counts the attributes of a DER distinguished name; `None` if it is malformed.
 fn count_attributes(name: &[u8]) -> Option<usize> {
     const CLASS_BITS: u8 = 0xc0;
     let (mut parts, _) = der::read(der::SEQUENCE, name)?;
@@ -178,7 +178,7 @@ pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     CanonicalName::of(certificate.subject()) == CanonicalName::of(certificate.issuer())
 }
 
-/// Whether `above` bears the name of the issuer of `below`.
+/// Whether the subject of `above` is the issuer of `below`. The signature is not verified.
 pub(super) fn issued(above: &[u8], below: &[u8]) -> bool {
     let (Some(above), Some(below)) = (parse(above), parse(below)) else { return false };
     CanonicalName::of(above.subject()) == CanonicalName::of(below.issuer())
@@ -203,7 +203,7 @@ pub(super) fn text(name: &GeneralName<'_>) -> String {
     }
 }
 
-/// The attributes that have names in RFC 2253; the others are written as numbers.
+/// The attribute types that have a keyword in RFC 2253. Other types are written as OIDs.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.7", "L"),
@@ -216,7 +216,7 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// A distinguished name as `X500Principal.getName()` gives it: the last part first.
+/// Formats a distinguished name like Java's `X500Principal.getName()`, with the last RDN first.
 pub(super) fn subject(name: &X509Name<'_>) -> String {
     let parts: Vec<String> =
         name.iter().map(|part| part.iter().map(attribute).collect::<Vec<_>>().join("+")).collect();
@@ -239,7 +239,8 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     }
 }
 
-/// The last common name, for certificates from before there were alternative names.
+/// The subject's last common name, which is the host name of a certificate without DNS alternative
+/// names.
 pub(super) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let last = certificate.subject().iter_common_name().last()?;
     string(last.attr_value())
@@ -263,14 +264,15 @@ fn string(value: &Any<'_>) -> Option<String> {
     }
 }
 
-/// Escapes what Java escapes: signs with a meaning in RFC 2253, and blanks at both ends.
+/// Escapes an attribute value as Java does: the special characters of RFC 2253, and leading and
+/// trailing spaces.
 fn escaped(text: &str) -> String {
     let start = text.len() - text.trim_start_matches([' ', '\r']).len();
     let end = text.trim_end_matches([' ', '\r']).len();
     let mut out = String::with_capacity(text.len());
     for (index, c) in text.char_indices() {
-        let is_sign = matches!(c, ',' | '=' | '+' | '"' | '\\' | '<' | '>' | ';' | '#');
-        if is_sign || index < start || index >= end {
+        let is_special = matches!(c, ',' | '=' | '+' | '"' | '\\' | '<' | '>' | ';' | '#');
+        if is_special || index < start || index >= end {
             out.push('\\');
         }
         out.push(c);

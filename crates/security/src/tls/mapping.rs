@@ -1,14 +1,15 @@
-//! From a certificate's name to a user: `ssl.principal.mapping.rules` (KIP-371).
+//! Maps a certificate's subject to a user name by `ssl.principal.mapping.rules` (KIP-371), like
+//! Kafka's `SslPrincipalMapper`.
 
 use fancy_regex::Regex;
 
 use crate::replace::{Case, Replacement};
 
-/// The rules in their order; the first one that matches the whole name counts.
+/// The ordered mapping rules. The first rule that matches the entire subject applies.
 #[derive(Debug, Clone)]
 pub struct MappingRules(Vec<Rule>);
 
-/// A rule that cannot be read.
+/// A mapping rule has invalid syntax.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid rule {rule:?}: expected DEFAULT or RULE:EXPRESSION/REPLACEMENT/, optionally followed \
@@ -27,18 +28,18 @@ enum Rule {
 
 #[derive(Debug, Clone)]
 struct Map {
-    /// It has to match the whole name,
+    /// The rule's expression, anchored so that it must match the entire subject.
     whole: Regex,
-    /// and what it finds in the name is replaced.
+    /// The replacement that turns a matching subject into the user name.
     replacement: Replacement,
     case: Case,
 }
 
 impl MappingRules {
-    /// Reads the rules. An empty text is no rule, so that no certificate stands for anybody.
+    /// Parses the rules. An empty string yields no rules, so no subject maps to a user.
     ///
     /// # Errors
-    /// One is neither `DEFAULT` nor `RULE:EXPRESSION/REPLACEMENT/[L|U]`.
+    /// A rule is neither `DEFAULT` nor `RULE:EXPRESSION/REPLACEMENT/[L|U]`.
     pub fn parse(text: &str) -> Result<Self, RuleError> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
@@ -49,13 +50,13 @@ impl MappingRules {
             rest = match after.strip_prefix(',') {
                 Some(after) => after.trim_start(),
                 None if after.is_empty() => after,
-                None => return Err(bad(rest, "a comma is missing after the rule")),
+                None => return Err(invalid_rule(rest, "a comma is missing after the rule")),
             };
         }
         Ok(Self(rules))
     }
 
-    /// The user that a certificate's subject stands for; `None` if no rule matches.
+    /// Maps a certificate's subject to a user name; `None` if no rule matches.
     #[must_use]
     pub fn user(&self, subject: &str) -> Option<String> {
         self.0.iter().find_map(|rule| rule.apply(subject))
@@ -71,7 +72,7 @@ impl Default for MappingRules {
 impl Rule {
     fn apply(&self, subject: &str) -> Option<String> {
         let Self::Map(map) = self else { return Some(subject.to_owned()) };
-        // An expression that takes too long does not match.
+        // An expression that exceeds the backtracking limit counts as not matching.
         if !map.whole.is_match(subject).unwrap_or(false) {
             return None;
         }
@@ -79,33 +80,33 @@ impl Rule {
     }
 }
 
-fn bad(rule: &str, reason: impl ToString) -> RuleError {
+fn invalid_rule(rule: &str, reason: impl ToString) -> RuleError {
     RuleError { rule: rule.to_owned(), reason: reason.to_string() }
 }
 
-/// The rule that `text` begins with, and what follows it.
+/// Parses the first rule of `text`, and returns it with the remaining text.
 fn next(text: &str) -> Result<(Rule, &str), RuleError> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Default, rest));
     }
-    let rule = text.strip_prefix("RULE:").ok_or_else(|| bad(text, ""))?;
+    let rule = text.strip_prefix("RULE:").ok_or_else(|| invalid_rule(text, ""))?;
     let (expression, rest) =
-        part(rule).ok_or_else(|| bad(text, "the expression has no closing /"))?;
+        part(rule).ok_or_else(|| invalid_rule(text, "the expression has no closing /"))?;
     let (replacement, rest) =
-        part(rest).ok_or_else(|| bad(text, "the replacement has no closing /"))?;
+        part(rest).ok_or_else(|| invalid_rule(text, "the replacement has no closing /"))?;
     let (case, rest) = match rest.chars().next() {
         Some('L') => (Case::Lower, rest.get(1..)),
         Some('U') => (Case::Upper, rest.get(1..)),
         _ => (Case::Kept, Some(rest)),
     };
-    let compile = |text: &str| Regex::new(text).map_err(|error| bad(expression, error));
+    let compile = |text: &str| Regex::new(text).map_err(|error| invalid_rule(expression, error));
     let whole = compile(&format!("^(?:{expression})$"))?;
     let replacement = Replacement::new(compile(expression)?, replacement);
     let rule = Rule::Map(Box::new(Map { whole, replacement, case }));
     Ok((rule, rest.unwrap_or_default()))
 }
 
-/// Up to the next `/` without a backslash before it.
+/// Splits `text` at the first unescaped `/`.
 fn part(text: &str) -> Option<(&str, &str)> {
     let mut is_escaped = false;
     for (index, c) in text.char_indices() {
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn invalid_rules_are_rejected() {
         for rules in
             ["default", "RULE:x", "RULE:x/y", "RULE:(/y/", "DEFAULT RULE:x/y/", "RULE:x/y/X"]
         {

@@ -1,6 +1,6 @@
-//! TLS settings as Kafka has them, made into `rustls` configurations.
+//! Builds `rustls` configurations from Kafka's TLS settings, like Kafka's `SslFactory`.
 //!
-//! Files are handed in as bytes. What is absent: sockets and handshakes, which are `ottla-net`'s.
+//! Callers supply the contents of files. `ottla-net` owns the sockets and runs the handshakes.
 
 mod certificate;
 mod extensions;
@@ -23,13 +23,13 @@ pub use mapping::{MappingRules, RuleError};
 pub use settings::{ClientAuth, Files, Server, Settings};
 pub use signature::signature_schemes;
 
-/// A setting that cannot be honoured: which, and what to do. It holds no secret.
+/// An invalid or unsupported TLS setting. The message contains no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{setting}: {problem}")]
 pub struct TlsError {
-    /// The key without the listener's prefix, with the file's name where it names one.
+    /// The setting's name without the listener prefix, followed by the path if it names a file.
     pub setting: String,
-    /// What is wrong with it, and what to do.
+    /// The problem and its remedy.
     pub problem: String,
 }
 

@@ -26,7 +26,7 @@ const STEPS_MAX: usize = 100;
 #[derive(Debug)]
 pub(super) struct Trust {
     anchors: Vec<(CanonicalName, CertificateDer<'static>)>,
-    /// Their subjects, by which a client chooses its certificate.
+    /// The subjects of the trust anchors, by which a client chooses its certificate.
     pub(super) subjects: Vec<DistinguishedName>,
 }
 
@@ -187,7 +187,7 @@ impl Search<'_> {
         let mut issuer = anchor;
         for (index, link) in path.iter().rev().enumerate() {
             check_signature(&link.certificate, issuer)?;
-            // Roots from before version 3 cannot say that they are CAs.
+            // Root certificates before X.509 version 3 have no extensions to mark them as CAs.
             let is_old = [X509Version::V1, X509Version::V2].contains(&issuer.version());
             if !(index == 0 && is_old) {
                 extensions::check_issuer(issuer).map_err(|why| rejection::of(issuer, &why))?;

@@ -1,21 +1,22 @@
-//! PEM as Kafka reads it: also on one line, as it stands in a properties file or a variable.
+//! Parses PEM. Like Kafka, it accepts a block on a single line, as in a properties file or an
+//! environment variable.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// One block.
+/// A decoded PEM block.
 pub(super) struct Block {
-    /// Such as `CERTIFICATE`.
+    /// The label after `BEGIN`, such as `CERTIFICATE`.
     pub(super) label: String,
     pub(super) content: Vec<u8>,
-    /// Encrypted in the way of old OpenSSL, which PKCS#8 replaced.
+    /// Whether the block uses OpenSSL's legacy encryption, which PKCS#8 replaced.
     pub(super) is_encrypted: bool,
 }
 
-/// All blocks of a text; what stands between them is comment.
+/// Decodes all PEM blocks, ignoring the text between them.
 ///
 /// # Errors
-/// A block has no end, or is not base64. The message does not repeat it.
+/// A block is unterminated or not base64. The message never quotes its content.
 pub(super) fn blocks(text: &str) -> Result<Vec<Block>, String> {
     let mut blocks = Vec::new();
     let mut rest = text;

@@ -11,7 +11,7 @@ use x509_parser::prelude::{ParsedExtension, X509Certificate};
 use super::certificate::is_self_issued;
 use super::extensions::parsed;
 
-/// The encoding of 2.5.29.32.0.
+/// The encoded OID of anyPolicy, 2.5.29.32.0.
 const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];
 
 /// The state between two certificates of a path. Each counter is the number of certificates

@@ -1,4 +1,5 @@
-//! From `ssl.*` settings and the files they name to configurations of `rustls`.
+//! Turns `ssl.*` settings and their stores into `rustls` configurations, like Kafka's
+//! `DefaultSslEngineFactory`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,11 +18,11 @@ use super::certificate::{Changes, Lifetime, Names};
 use super::extensions::Role;
 use super::path::Trust;
 use super::store::{self, KeyPair, Passwords};
-use super::verify::{Clients, Servers};
+use super::verify::{ClientVerifier, ServerVerifier};
 use super::{TlsError, private_key, rejection};
 use crate::Secret;
 
-/// The `ssl.*` settings of one listener, or of this node as a client there.
+/// The `ssl.*` settings of one listener, for incoming or outgoing connections.
 #[derive(Debug, Clone)]
 pub struct Settings {
     key_store: Store,
@@ -34,37 +35,37 @@ pub struct Settings {
     pub client_auth: ClientAuth,
     /// `ssl.allow.dn.changes` and `ssl.allow.san.changes`.
     pub changes: Changes,
-    /// What is set and does nothing here, in sentences.
+    /// Warnings about configured values that have no effect.
     pub warnings: Vec<String>,
 }
 
-/// Whether clients show certificates.
+/// Whether a listener authenticates clients by certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// The listener requests no client certificate.
     #[default]
     None,
-    /// They may.
+    /// A client certificate is optional.
     Requested,
-    /// They must.
+    /// A client certificate is mandatory.
     Required,
 }
 
 /// The contents of the files that [`Settings::locations`] names.
 #[derive(Clone, Default)]
 pub struct Files {
-    /// That of the key store.
+    /// The contents of the key store file.
     pub keys: Option<Vec<u8>>,
-    /// That of the trust store.
+    /// The contents of the trust store file.
     pub trusted: Option<Vec<u8>>,
 }
 
-/// What a listener needs.
+/// The TLS configuration of a listener.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// For handshakes.
+    /// The `rustls` configuration for handshakes.
     pub config: Arc<ServerConfig>,
-    /// What the certificate says.
+    /// The names and the expiry time of the listener's certificate.
     pub names: Names,
 }
 
@@ -80,10 +81,10 @@ struct Store {
 }
 
 impl Settings {
-    /// Reads the settings by their names without a listener's prefix.
+    /// Reads the settings through `get`, which takes names without a listener prefix.
     ///
     /// # Errors
-    /// One has a value that cannot be honoured.
+    /// A value is invalid or not supported.
     pub fn read<'a>(get: impl Fn(&str) -> Option<&'a str>) -> Result<Self, TlsError> {
         let written = |key: &str| get(key).map(str::trim);
         let get = |key: &str| written(key).filter(|value| !value.is_empty());
@@ -115,24 +116,25 @@ impl Settings {
         })
     }
 
-    /// Whether this node, as a client, checks that servers have the names they are reached by:
-    /// `ssl.endpoint.identification.algorithm`, of which the empty value counts.
+    /// Applies `ssl.endpoint.identification.algorithm` to outgoing connections. An empty value
+    /// disables host name verification; `None` keeps it enabled.
     #[must_use]
     pub fn checking_names(mut self, algorithm: Option<&str>) -> Self {
         self.checks_names = algorithm.is_none_or(|algorithm| !algorithm.trim().is_empty());
         self
     }
 
-    /// The paths of the key store and the trust store, where they are files.
+    /// The paths of the key store and the trust store; `None` for a store that is inline or not
+    /// set.
     #[must_use]
     pub fn locations(&self) -> [Option<&str>; 2] {
         [&self.key_store, &self.trust_store].map(|store| store.location.as_deref())
     }
 
-    /// Makes the configuration of a listener.
+    /// Builds the TLS configuration of a listener.
     ///
     /// # Errors
-    /// The setting, the file, and what to do.
+    /// A required store is missing or unusable, or no configured cipher suite is supported.
     pub fn server(&self, files: &Files) -> Result<Server, TlsError> {
         self.server_with_lifetime(files).map(|(server, _)| server)
     }
@@ -140,7 +142,7 @@ impl Settings {
     /// Like [`Self::server`], and also returns the validity period of the listener's certificate.
     ///
     /// # Errors
-    /// The setting, the file, and what to do.
+    /// As for [`Self::server`].
     pub fn server_with_lifetime(&self, files: &Files) -> Result<(Server, Lifetime), TlsError> {
         let provider = self.provider()?;
         let pairs = self.keys(files.keys.as_deref())?;
@@ -158,24 +160,24 @@ impl Settings {
             .map_err(|error| TlsError::new("ssl.cipher.suites", error.to_string()))?;
         let builder = match self.client_auth {
             ClientAuth::None => builder.with_no_client_auth(),
-            asked => {
+            client_auth => {
                 let Some(trust) = self.trust(files.trusted.as_deref())? else {
                     let problem = "not set, but ssl.client.auth requires a trust store to verify client \
                          certificates";
                     return Err(TlsError::new("ssl.truststore.location", problem));
                 };
-                let is_required = asked == ClientAuth::Required;
-                builder.with_client_cert_verifier(Arc::new(Clients { trust, is_required }))
+                let is_required = client_auth == ClientAuth::Required;
+                builder.with_client_cert_verifier(Arc::new(ClientVerifier { trust, is_required }))
             }
         };
         let config = builder.with_cert_resolver(Arc::new(keys));
         Ok((Server { config: Arc::new(config), names }, lifetime))
     }
 
-    /// Makes the configuration for connections to other nodes.
+    /// Builds the TLS configuration for connections to other nodes.
     ///
     /// # Errors
-    /// The setting, the file, and what to do.
+    /// The trust store is missing, a store is unusable, or no configured cipher suite is supported.
     pub fn client(&self, files: &Files) -> Result<Arc<ClientConfig>, TlsError> {
         let provider = self.provider()?;
         let Some(trust) = self.trust(files.trusted.as_deref())? else {
@@ -187,15 +189,16 @@ impl Settings {
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.protocols)
             .map_err(|error| TlsError::new("ssl.cipher.suites", error.to_string()))?;
-        let verifier = Servers { trust, checks_names: self.checks_names };
+        let verifier = ServerVerifier { trust, checks_names: self.checks_names };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(keys))))
     }
 
-    /// Whether nodes with these settings trust each other. Their names are not looked at.
+    /// Checks that nodes with these settings would trust each other's certificate, ignoring host
+    /// names.
     ///
     /// # Errors
-    /// They do not, or a store cannot be read.
+    /// The trust store does not trust the key store's certificate, or a store cannot be read.
     pub fn trust_each_other(&self, files: &Files, now: UnixTime) -> Result<(), TlsError> {
         let trust = self.trust(files.trusted.as_deref())?;
         let pairs = self.keys(files.keys.as_deref())?.unwrap_or_default();
@@ -211,13 +214,13 @@ impl Settings {
             self.trust_store.error(format!(
                 "the trust store does not trust the certificate of {}, so nodes with these \
                  settings would reject each other ({}){advice}",
-                self.key_store.place(),
+                self.key_store.label(),
                 rejection::message(&error)
             ))
         })
     }
 
-    /// The cipher suites that are allowed.
+    /// The cryptography provider, restricted to `ssl.cipher.suites`.
     #[allow(deprecated, reason = "the providers with post-quantum algorithms need a C library")]
     fn provider(&self) -> Result<Arc<CryptoProvider>, TlsError> {
         let mut provider = ring::default_provider();
@@ -304,7 +307,7 @@ impl Store {
             prefix,
             location: own("location").map(str::to_owned),
             is_pem: own("type").is_some_and(|kind| kind.eq_ignore_ascii_case("PEM")),
-            // The empty password is a password, and differs from none.
+            // An empty password is valid, and differs from an unset one.
             password: written("password").map(Secret::from),
             key: own("key").filter(|_| is_key_store).map(Secret::from),
             certificates: own(certificates).map(Secret::from),
@@ -338,8 +341,8 @@ impl Store {
         Ok(store)
     }
 
-    /// What to call it: the file, or the key that holds it.
-    fn place(&self) -> String {
+    /// Identifies the store in error messages: by its file, or by the setting with its inline PEM.
+    fn label(&self) -> String {
         match &self.location {
             Some(location) => format!("{}.location={location}", self.prefix),
             None if self.prefix == "ssl.keystore" => "ssl.keystore.key".to_owned(),
@@ -348,11 +351,12 @@ impl Store {
     }
 
     fn error(&self, problem: impl Into<String>) -> TlsError {
-        TlsError::new(self.place(), problem)
+        TlsError::new(self.label(), problem)
     }
 }
 
-/// Leaves out the entries with unsupported keys, as long as another one remains. Java also uses only those that fit.
+/// Drops the entries with unsupported keys, unless none would remain. Java also skips unusable
+/// entries.
 fn supported(mut pairs: Vec<KeyPair>) -> Vec<KeyPair> {
     let loads = |pair: &KeyPair| {
         pair.chain.first().is_some_and(|own| private_key::load(&pair.key, own).is_ok())
@@ -363,14 +367,15 @@ fn supported(mut pairs: Vec<KeyPair>) -> Vec<KeyPair> {
     pairs
 }
 
-/// Private keys stay out of logs.
+/// Omits the contents, to keep private keys out of logs.
 impl fmt::Debug for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Files").finish_non_exhaustive()
     }
 }
 
-/// The keys of a store. The first one that the other side can check is used.
+/// The keys of a key store. A handshake uses the first one with a signature scheme that the peer
+/// supports.
 #[derive(Debug)]
 struct Keys(Vec<Arc<CertifiedKey>>);
 
@@ -397,7 +402,7 @@ impl ResolvesClientCert for Keys {
 }
 
 fn text(secret: Option<&Secret>) -> Option<&str> {
-    // It was made of text.
+    // The conversion cannot fail: these secrets were created from strings.
     secret.and_then(|secret| std::str::from_utf8(secret.reveal()).ok())
 }
 
@@ -425,7 +430,7 @@ fn protocols(
     Ok(versions)
 }
 
-/// A suite's name in Java; `rustls` calls those of TLS 1.3 `TLS13_...`.
+/// Converts a cipher suite's name to Java's. `rustls` prefixes TLS 1.3 suites with `TLS13_`.
 fn java_name(name: Option<&str>) -> String {
     name.unwrap_or_default().replacen("TLS13_", "TLS_", 1)
 }

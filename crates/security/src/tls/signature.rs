@@ -19,7 +19,7 @@ pub(super) const PSS_KEY_SHA384: SignatureScheme = SignatureScheme::Unknown(0x08
 pub(super) const PSS_KEY_SHA512: SignatureScheme = SignatureScheme::Unknown(0x080b);
 
 const RSA_BITS_MIN: usize = 2048;
-/// The limit of `ring`.
+/// The largest RSA key size that `ring` verifies.
 const RSA_BITS_MAX: usize = 8192;
 const RSASSA_PSS: &str = "1.2.840.113549.1.1.10";
 const MGF1: &str = "1.2.840.113549.1.1.8";
@@ -77,7 +77,7 @@ pub(super) struct SignedWith(Algorithm);
 #[derive(Debug, Clone, Copy)]
 enum Algorithm {
     Pkcs1(Hash),
-    /// With the salt length in bytes.
+    /// RSASSA-PSS, with the salt length in bytes.
     Pss(Hash, usize),
     Ecdsa(Hash),
     Ed25519,

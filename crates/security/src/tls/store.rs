@@ -12,7 +12,7 @@ use crate::der;
 /// The PKCS#7 content type of data that is not encrypted.
 const DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x07, 0x01];
 
-/// A private key and its certificate, followed by those of the authorities between it and the root.
+/// A private key and its certificate chain, leaf first.
 pub(super) struct KeyPair {
     pub(super) key: PrivateKeyDer<'static>,
     pub(super) chain: Vec<CertificateDer<'static>>,
@@ -22,7 +22,7 @@ pub(super) struct KeyPair {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Passwords<'a> {
     pub(super) store: Option<&'a str>,
-    /// That of the private key, where it has one of its own.
+    /// The private key's password, if it is set separately.
     pub(super) key: Option<&'a str>,
 }
 
@@ -32,7 +32,7 @@ impl<'a> Passwords<'a> {
     }
 }
 
-/// The keys of a PKCS#12 or JKS file; which of the two it is, its first bytes tell, as in Java.
+/// Reads the key pairs of a PKCS#12 or JKS file. As in Java, the first bytes determine the format.
 pub(super) fn keys(file: &[u8], passwords: Passwords<'_>) -> Result<Vec<KeyPair>, String> {
     let pairs = if file.starts_with(&jks::MAGIC) {
         let store = jks::read(file, passwords.store, passwords.of_key())?;
@@ -108,7 +108,7 @@ fn entry_certificate(
     }
 }
 
-/// The key and the chain of a PEM text, or of two.
+/// Reads a private key and its certificate chain from PEM. Both may be in the same text.
 pub(super) fn pem_keys(key: &str, chain: &str, password: Option<&str>) -> Result<KeyPair, String> {
     let key = pem::blocks(key)?.into_iter().find(|block| block.label.ends_with("PRIVATE KEY"));
     let key = key.ok_or("no private key found (BEGIN PRIVATE KEY)")?;
@@ -130,7 +130,7 @@ pub(super) fn pem_keys(key: &str, chain: &str, password: Option<&str>) -> Result
         label => return Err(format!("unsupported key type {label}")),
     };
     let chain = pem_certificates(chain)?;
-    // Some tools write the root first.
+    // Put the leaf certificate first: some tools write the root first.
     let chain = match of_key(&key, &chain) {
         Some(own) if chain.first() != Some(&own) => self::chain(own, &chain),
         _ => chain,
@@ -206,7 +206,7 @@ fn typed(id: &[u8], content: &[u8]) -> Vec<u8> {
     der::value(der::SEQUENCE, &[id, der::value(der::CONTEXT_0, content)].concat())
 }
 
-/// Decrypts a PKCS#8 key. It stands in a file of its own as it does in a PKCS#12 store, so it is read as one.
+/// Decrypts a PKCS#8 key by wrapping it in a PKCS#12 store, whose key bags have the same format.
 fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, String> {
     const SHROUDED_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x0a, 0x01, 0x02];
     let store = pkcs12_of(&data(&typed(SHROUDED_KEY, encrypted)));
@@ -227,7 +227,8 @@ fn of_key(
     certificates.iter().find(|one| private_key::load(key, one).is_ok()).cloned()
 }
 
-/// A certificate and those above it, up to the root or to where they end.
+/// Builds the chain of a certificate from the issuers in `all`, up to the root or the first missing
+/// issuer.
 fn chain(
     own: CertificateDer<'static>,
     all: &[CertificateDer<'static>],

@@ -16,13 +16,13 @@ use super::{host_name, rejection};
 
 /// Verifies the certificates of a listener's clients.
 #[derive(Debug)]
-pub(super) struct Clients {
+pub(super) struct ClientVerifier {
     pub(super) trust: Trust,
     /// `ssl.client.auth=required`.
     pub(super) is_required: bool,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.is_required
     }
@@ -64,15 +64,15 @@ impl ClientCertVerifier for Clients {
     }
 }
 
-/// Verifies the certificates of the servers that a node or the command connects to.
+/// Verifies the certificates of the servers that a node or the CLI connects to.
 #[derive(Debug)]
-pub(super) struct Servers {
+pub(super) struct ServerVerifier {
     pub(super) trust: Trust,
     /// `ssl.endpoint.identification.algorithm=https`.
     pub(super) checks_names: bool,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

@@ -47,7 +47,7 @@ fn signed_part(bytes: &[u8], leaf: &[u8]) -> bool {
     [content, signature].iter().all(|part| bytes.windows(part.len()).any(|found| found == *part))
 }
 
-/// Inputs that are all accepted.
+/// The seed corpus: inputs that [`run`] accepts.
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let [root, _, leaf] = &*VALID;
     let length = u32::try_from(root.len()).unwrap().to_be_bytes();
