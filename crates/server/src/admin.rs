@@ -3,8 +3,6 @@
 
 mod http;
 mod probes;
-#[cfg(feature = "console")]
-pub(crate) mod socket_owner;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -24,10 +22,10 @@ use parking_lot::Mutex;
 
 use self::probes::{readyz, show_health_issues, syncz};
 use crate::console::Console;
+use crate::descriptors::Descriptors;
 use crate::error::StartError;
-use crate::metrics;
-use crate::process::descriptors::Descriptors;
-use crate::server::NodeStatus;
+use crate::metrics::{self, ScrapeState};
+use crate::status::NodeStatus;
 
 /// The threads for console requests and scrapes. The console limits its own, so that one is left for a scrape.
 const BLOCKING_THREADS_MAX: usize = 20;
@@ -55,6 +53,7 @@ struct ListenerThread {
 #[derive(Clone)]
 struct AdminState {
     status: Arc<NodeStatus>,
+    scrapes: Arc<ScrapeState>,
     console: Console,
 }
 
@@ -111,13 +110,15 @@ pub(crate) fn start(
     config: &BrokerConfig,
     socket: std::net::TcpListener,
     status: Arc<NodeStatus>,
+    scrapes: ScrapeState,
     listeners: Vec<Arc<Listener>>,
     descriptors: Descriptors,
 ) -> Result<AdminListener, StartError> {
     let local =
         socket.local_addr().map_err(StartError::system("read the admin listener's address"))?;
     let console = Console::new(config, &status, listeners, local.port());
-    let router = routes(AdminState { status, console: console.clone() });
+    let router =
+        routes(AdminState { status, scrapes: Arc::new(scrapes), console: console.clone() });
     let limits = http::Limits::new(descriptors.admin_connections());
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let (finish, finished) = mpsc::channel::<()>();
@@ -173,7 +174,7 @@ fn routes(state: AdminState) -> Router {
 
 async fn show_metrics(State(state): State<AdminState>) -> Response {
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    match metrics::scrape(state.status).await {
+    match metrics::scrape(state.status, state.scrapes).await {
         Some(page) => (kind, page).into_response(),
         None => (StatusCode::INTERNAL_SERVER_ERROR, "internal error\n").into_response(),
     }

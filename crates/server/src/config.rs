@@ -102,11 +102,24 @@ impl Options {
     }
 }
 
+/// The node's log directories and its metadata log directory, without duplicates.
+#[must_use]
+pub fn all_dirs(config: &BrokerConfig) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    let texts = config.log_dirs().iter().map(String::as_str).chain([config.metadata_log_dir()]);
+    for path in texts.map(PathBuf::from) {
+        if !paths.contains(&path) {
+            paths.push(path);
+        }
+    }
+    paths
+}
+
 /// Checks ZooKeeper-based settings that got the packaged single-node quorum. A file never gets that default.
 fn check_without_quorum(config: &BrokerConfig) -> Result<Warning, ConfigError> {
     const REMEDY: &str = "set controller.quorum.voters, a controller listener and the same cluster id \
                           on each broker; see docs/CLUSTER.md";
-    if !crate::all_dirs(config).iter().any(|dir| dir.join(META_PROPERTIES).exists()) {
+    if !all_dirs(config).iter().any(|dir| dir.join(META_PROPERTIES).exists()) {
         let replicated = config.layer(Source::StaticBroker).map(zookeeper::replicated_settings);
         zookeeper::check_new_cluster(&replicated.unwrap_or_default(), REMEDY)?;
     }

@@ -5,8 +5,10 @@
 mod disabled;
 #[cfg(feature = "console")]
 mod enabled;
+#[cfg(feature = "console")]
+mod socket_owner;
 
 #[cfg(not(feature = "console"))]
-pub(crate) use disabled::{Console, ConsoleHost, History, Samples, check_settings};
+pub(crate) use disabled::{Console, ConsoleHost, History, check_settings};
 #[cfg(feature = "console")]
-pub(crate) use enabled::{Console, ConsoleHost, History, Samples, check_settings};
+pub(crate) use enabled::{Console, ConsoleHost, History, check_settings};

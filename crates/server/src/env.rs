@@ -1,12 +1,10 @@
 //! The broker's [`Env`] on a real node: clocks, randomness, job threads, timers and connections to other
 //! nodes.
 
-pub(crate) mod clock;
 mod closer;
 pub(crate) mod disk;
 mod disk_monitor;
 pub(crate) mod fenced_disk;
-pub(crate) mod job_queues;
 pub(crate) mod object_store;
 mod timer;
 
@@ -27,22 +25,21 @@ use ottla_net::NetServer;
 use ottla_protocol::ids::{Monotonic, Now};
 use ottla_tiered::ObjectStore;
 
-use self::clock::Clock;
 use self::disk::RealDisk;
-use self::job_queues::JobQueues;
 use self::object_store::OpenStore;
 use self::timer::Timer;
+use crate::clock::Clock;
 use crate::console::ConsoleHost;
 use crate::fail_stop::FailStop;
 use crate::health::HealthMonitor;
+use crate::job_queues::JobQueues;
 use crate::logging::audit::AuditLog;
 use crate::peers::Peers;
+use crate::random::NO_RANDOMNESS;
 use crate::security::tls::TlsKeys;
 
 /// A disk operation or a timer tick that takes this long counts as blocked rather than busy.
 const BLOCKED_AFTER: Duration = Duration::from_secs(2);
-
-const NO_RANDOMNESS: &str = "failed to get random bytes from the operating system";
 
 /// The [`Env`] of a real node. It owns the job threads, the timer threads and the connections to other nodes.
 pub struct RealEnv {
@@ -116,7 +113,7 @@ impl RealEnv {
             keys,
             console: ConsoleHost::default(),
             health: OnceLock::new(),
-            memory: crate::process::memory::plan(),
+            memory: crate::memory::plan(),
             audit: Arc::default(),
             object_store,
             fail_stop,
@@ -290,17 +287,4 @@ impl Env for RealEnv {
     fn set_log_levels(&self, directives: &str) {
         crate::logging::set_levels(directives);
     }
-}
-
-/// Returns cryptographically secure random bytes from the operating system.
-///
-/// # Panics
-/// The operating system provides none. Weaker randomness could yield duplicate ids or predictable nonces.
-#[allow(clippy::panic, reason = "no node is at hand to halt, and an exit would end a host process")]
-pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    if let Err(error) = ottla_platform::random_bytes(&mut bytes) {
-        panic!("{NO_RANDOMNESS}: {error}");
-    }
-    bytes
 }

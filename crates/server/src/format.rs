@@ -5,7 +5,7 @@ mod existing_quorum;
 mod first_voters;
 mod own_address;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 pub use first_voters::{FirstVoters, InitialController};
 use ottla_config::BrokerConfig;
@@ -23,9 +23,11 @@ use ottla_raft::{
 use ottla_storage::Disk;
 use ottla_storage::dirs::{FormatParams, Formatted, MetaProperties, MetadataDir, format_dirs};
 
-use crate::env::clock::wall_time;
-use crate::env::random_bytes;
+use crate::clock::wall_time;
+use crate::config::all_dirs;
 use crate::error::StartError;
+use crate::host::host_name;
+use crate::random::random_uuid;
 
 /// The options of [`format()`].
 #[derive(Debug, Clone, Default)]
@@ -43,25 +45,6 @@ pub struct Format {
     /// The advertised controller listeners if they are already bound; `None` takes them from the
     /// configuration.
     pub controller: Option<Vec<ottla_config::Listener>>,
-}
-
-/// Generates a random id, like `kafka-storage random-uuid`.
-#[must_use]
-pub fn random_uuid() -> Uuid {
-    Uuid::from_random(random_bytes())
-}
-
-/// The node's log directories and its metadata log directory, without duplicates.
-#[must_use]
-pub fn all_dirs(config: &BrokerConfig) -> Vec<PathBuf> {
-    let mut paths = Vec::new();
-    let texts = config.log_dirs().iter().map(String::as_str).chain([config.metadata_log_dir()]);
-    for path in texts.map(PathBuf::from) {
-        if !paths.contains(&path) {
-            paths.push(path);
-        }
-    }
-    paths
 }
 
 /// The cluster id in the node's first formatted directory, if there is one.
@@ -277,13 +260,6 @@ fn snapshot(
     let end = base.plus(i64::try_from(records.len()).unwrap_or(0));
     bytes.extend_from_slice(&control(end, &[ControlRecord::SnapshotFooter])?);
     Ok(bytes)
-}
-
-/// This machine's host name, or `localhost` if it has none.
-pub(crate) fn host_name() -> String {
-    let name = rustix::system::uname();
-    let name = name.nodename().to_string_lossy();
-    if name.is_empty() { "localhost".to_owned() } else { name.into_owned() }
 }
 
 #[cfg(test)]

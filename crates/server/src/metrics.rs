@@ -3,7 +3,7 @@
 mod gauges;
 mod health;
 mod lag;
-pub(crate) mod latency;
+mod latency;
 mod partitions;
 mod raft;
 mod rates;
@@ -18,18 +18,18 @@ use ottla_broker::Broker;
 use ottla_broker::clients::quotas::{Quota, Usage};
 use ottla_broker::clients::telemetry::SampleKind;
 use ottla_broker::observability::metrics::Counter;
-use ottla_lag::{Detail, LagCache};
+use ottla_lag::Detail;
 use ottla_metadata::Image;
 use ottla_protocol::ApiKey;
 use ottla_protocol::ids::Timestamp;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 
+use self::latency::QuantileWindow;
 use self::rates::RateWindow;
 use self::remote::RemoteTotals;
-use crate::env::RealEnv;
 use crate::peers::RaftTraffic;
-use crate::server::NodeStatus;
+use crate::status::NodeStatus;
 
 /// The limit on the series of a family that has one for each partition, committed offset or group.
 const SERIES_MAX: usize = 10_000;
@@ -37,9 +37,9 @@ const SERIES_MAX: usize = 10_000;
 /// The `partition` label of a series that sums what [`SERIES_MAX`] leaves out.
 const OTHER: &str = "other";
 
-/// The sources that scrapes read besides the broker, and the state that they keep between scrapes.
+/// The sources that scrapes read besides the node's status, and the state that they keep between scrapes.
 pub(crate) struct ScrapeState {
-    pub(crate) lag: LagCache,
+    quantiles: Mutex<QuantileWindow>,
     rates: Mutex<RateWindow>,
     remote: Mutex<RemoteTotals>,
     raft_traffic: Arc<RaftTraffic>,
@@ -49,12 +49,12 @@ pub(crate) struct ScrapeState {
 
 impl ScrapeState {
     /// `runtime` runs the connections whose idle time is reported.
-    pub(crate) fn new(broker: &Broker, env: &RealEnv, runtime: &Runtime) -> Self {
+    pub(crate) fn new(broker: &Broker, raft_traffic: &Arc<RaftTraffic>, runtime: &Runtime) -> Self {
         Self {
-            lag: LagCache::default(),
+            quantiles: Mutex::default(),
             rates: Mutex::new(RateWindow::new(broker, runtime.metrics())),
             remote: Mutex::default(),
-            raft_traffic: Arc::clone(&env.peers.raft_traffic),
+            raft_traffic: Arc::clone(raft_traffic),
             turn: Arc::default(),
         }
     }
@@ -129,33 +129,29 @@ fn reports_for_cluster(broker: &Broker, image: &Image) -> bool {
 
 /// Renders all metrics on a blocking thread: the lag waits for other nodes, and the calling thread serves the
 /// health checks. `None` after a panic.
-pub(crate) async fn scrape(status: Arc<NodeStatus>) -> Option<String> {
-    let turn = Arc::clone(&status.scrapes.turn).lock_owned().await;
+pub(crate) async fn scrape(status: Arc<NodeStatus>, scrapes: Arc<ScrapeState>) -> Option<String> {
+    let turn = Arc::clone(&scrapes.turn).lock_owned().await;
     let render = move || {
         let _turn = turn;
-        render(&status)
+        render(&status, &scrapes)
     };
     tokio::task::spawn_blocking(render).await.ok()
 }
 
-fn render(status: &NodeStatus) -> String {
+fn render(status: &NodeStatus, scrapes: &ScrapeState) -> String {
     let mut page = Page::default();
     traffic(&mut page, &status.broker);
     requests(&mut page, &status.broker);
-    latency::render(&mut page, &status.broker, &mut status.quantile_window.lock());
+    latency::render(&mut page, &status.broker, &mut scrapes.quantiles.lock());
     listeners(&mut page, status);
     replicas::render(&mut page, &status.broker);
     gauges::render(&mut page, &status.broker);
     health::render(&mut page, status);
     partitions::render(&mut page, &status.broker);
-    lag::render(
-        &mut page,
-        &status.broker,
-        &status.scrapes.lag.measure(&status.broker, Detail::Time),
-    );
-    raft::render(&mut page, &status.broker, &status.scrapes.raft_traffic);
-    status.scrapes.rates.lock().render(&mut page, &status.broker);
-    remote::render(&mut page, &status.broker, &mut status.scrapes.remote.lock());
+    lag::render(&mut page, &status.broker, &status.lag.measure(&status.broker, Detail::Time));
+    raft::render(&mut page, &status.broker, &scrapes.raft_traffic);
+    scrapes.rates.lock().render(&mut page, &status.broker);
+    remote::render(&mut page, &status.broker, &mut scrapes.remote.lock());
     transactions(&mut page, &status.broker);
     quotas(&mut page, &status.broker);
     clients(&mut page, &status.broker);

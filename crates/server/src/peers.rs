@@ -25,8 +25,8 @@ use tokio::sync::mpsc;
 use self::dns::DnsCache;
 use self::probe::{Prober, is_unreachable};
 use self::security::{AuthenticationError, CredentialCache, PeerSecurity};
-use crate::env::job_queues::enable_inline_replication;
 use crate::fail_stop::FailStop;
+use crate::job_queues::enable_inline_replication;
 use crate::security::tls::TlsKeys;
 
 /// How long an idle connection stays open.

@@ -1,7 +1,5 @@
-//! The operating system's view of this process: limits, signals and systemd.
+//! Runs a node as a process: signals, readiness notifications and the exit.
 
-pub(crate) mod descriptors;
-pub(crate) mod memory;
 mod parent;
 mod ready_line;
 pub(crate) mod run;

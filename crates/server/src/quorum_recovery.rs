@@ -14,7 +14,7 @@ use ottla_raft::{
 use ottla_storage::dirs::{DirsError, LOCK, METADATA_LOG, MetaProperties, QUORUM_STATE, files};
 use ottla_storage::{Disk, OpenMode};
 
-use crate::env::clock::wall_time;
+use crate::clock::wall_time;
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
 

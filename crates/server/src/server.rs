@@ -5,7 +5,6 @@ mod lifecycle;
 mod log_loader;
 mod services;
 mod startup;
-mod status;
 mod waiting;
 
 use std::net::SocketAddr;
@@ -18,11 +17,11 @@ use ottla_broker::{Broker, Stage};
 use tokio::runtime::{Builder, Runtime};
 
 use self::services::Supervisor;
-pub(crate) use self::status::NodeStatus;
 use crate::admin::AdminListener;
 use crate::config::Loaded;
 use crate::error::StartError;
 use crate::fail_stop::FailStop;
+use crate::status::NodeStatus;
 
 /// How long a shutdown waits for connections to write their last responses.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

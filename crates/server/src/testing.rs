@@ -4,10 +4,9 @@ use std::path::Path;
 
 use ottla_storage::dirs::{META_PROPERTIES, list_logs};
 
-use crate::config::Loaded;
+use crate::config::{Loaded, all_dirs};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
-use crate::format::all_dirs;
 
 /// The parts of the warnings about an unknown key that follow the key.
 const UNKNOWN_KEY: [&str; 2] =

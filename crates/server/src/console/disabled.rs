@@ -11,7 +11,7 @@ use ottla_broker::{Broker, Listener};
 use ottla_config::{BrokerConfig, ConfigError, SecurityProtocol};
 
 use crate::error::StartError;
-use crate::server::NodeStatus;
+use crate::status::NodeStatus;
 
 /// The settings that only the console reads.
 const SETTINGS: [&str; 4] = [
@@ -74,16 +74,6 @@ impl ConsoleHost {
     /// Returns `None`, as for an unknown query.
     pub(crate) fn report(&self, _broker: &Broker, _request: &[u8]) -> Option<Bytes> {
         None
-    }
-}
-
-/// Stands in for the console's samples.
-pub(crate) struct Samples;
-
-impl Samples {
-    /// Records nothing.
-    pub(crate) fn new(_broker: &Broker) -> Self {
-        Self
     }
 }
 

@@ -14,11 +14,11 @@ use ottla_config::BrokerConfig;
 use ottla_console::{Host, Process, Sampler};
 use ottla_lag::LagCache;
 
-use crate::admin::socket_owner;
+use super::socket_owner;
 use crate::background::{BackgroundThread, StopSignal};
 use crate::error::StartError;
-use crate::format::host_name;
-use crate::server::NodeStatus;
+use crate::host::host_name;
+use crate::status::NodeStatus;
 
 /// The console of an admin listener.
 #[derive(Clone)]
@@ -82,21 +82,7 @@ impl ConsoleHost {
     }
 }
 
-/// The node's samples of throughput and lag from the last hour.
-pub(crate) struct Samples {
-    ring: Arc<ottla_console::History>,
-    /// The node's start time, in milliseconds since the Unix epoch.
-    started: i64,
-}
-
-impl Samples {
-    /// Creates the empty samples of a node that starts now.
-    pub(crate) fn new(broker: &Broker) -> Self {
-        Self { ring: Arc::default(), started: broker.env().now().wall.0 }
-    }
-}
-
-/// The thread that records the [`Samples`]. It runs on every broker, also without an admin listener, because the
+/// The thread that records the samples. It runs on every broker, also without an admin listener, because the
 /// console of any node adds up the samples of all brokers. Dropping it stops and joins the thread.
 pub(crate) struct History {
     /// `None` on a dedicated controller, which serves no clients.
@@ -110,7 +96,7 @@ impl History {
             return Ok(Self { _thread: None });
         }
         let host = Arc::clone(status) as _;
-        let mut sampler = Sampler::new(&status.broker, host, Arc::clone(&status.samples.ring));
+        let mut sampler = Sampler::new(&status.broker, host, Arc::clone(&status.samples));
         let run = move |signal: StopSignal| {
             while signal.sleep(sampler.pause()) {
                 sampler.sample();
@@ -135,7 +121,7 @@ impl Host for NodeStatus {
             virtual_bytes: usage.virtual_bytes.unwrap_or_default(),
             threads: usage.threads.unwrap_or_default(),
             descriptors: usage.descriptors.unwrap_or_default(),
-            started: self.samples.started,
+            started: self.started_ms,
         }
     }
 
@@ -153,11 +139,11 @@ impl Host for NodeStatus {
     }
 
     fn history(&self) -> Option<&ottla_console::History> {
-        Some(&self.samples.ring)
+        Some(&self.samples)
     }
 
     fn lag_cache(&self) -> Option<&LagCache> {
-        Some(&self.scrapes.lag)
+        Some(&self.lag)
     }
 }
 

@@ -9,7 +9,7 @@ use ottla_broker::Broker;
 use ottla_protocol::ids::Monotonic;
 use parking_lot::{Condvar, Mutex};
 
-use crate::env::clock::Clock;
+use crate::clock::Clock;
 use crate::fail_stop::FailStop;
 
 /// A timer thread and its next deadline, which other threads can move earlier.

@@ -8,8 +8,8 @@ use ottla_protocol::ids::BrokerId;
 use ottla_storage::dirs::{META_PROPERTIES, MetaProperties};
 
 use super::own_address::{is_local, other_controllers};
-use super::{FirstVoters, Format, all_dirs, existing_quorum, format, known_cluster_id};
-use crate::config::Loaded;
+use super::{FirstVoters, Format, existing_quorum, format, known_cluster_id};
+use crate::config::{Loaded, all_dirs};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 
 use ottla_config::{BrokerConfig, Server, keys};
 
-use super::host_name;
+use crate::host::host_name;
 
 /// The bootstrap servers that may refer to another node.
 pub(super) fn other_controllers(config: &BrokerConfig) -> Vec<Server> {

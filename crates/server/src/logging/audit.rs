@@ -17,7 +17,7 @@ use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use serde_json::json;
 
-use crate::env::clock::wall_time;
+use crate::clock::wall_time;
 
 /// The value of `ottla.audit.log.file` that selects standard output.
 const STDOUT: &str = "-";

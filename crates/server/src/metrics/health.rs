@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ottla_health::cause;
 
 use crate::metrics::Page;
-use crate::server::NodeStatus;
+use crate::status::NodeStatus;
 
 pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     let findings = status.health.findings(&status.broker);

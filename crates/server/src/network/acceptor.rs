@@ -17,8 +17,8 @@ use ottla_net::{Acceptor, CloseReason, FileSlice, FileSource, Refusal, Waker};
 use ottla_security::tls::{MappingRules, Names};
 use ottla_storage::LogSlice;
 
-use crate::env::clock::Clock;
-use crate::env::job_queues::with_inline_commits;
+use crate::clock::Clock;
+use crate::job_queues::with_inline_commits;
 
 /// Creates a broker [`Connection`] for each connection that one listener accepts.
 pub struct BrokerAcceptor {

@@ -16,8 +16,8 @@ use ottla_security::tls::MappingRules;
 
 use crate::config::Loaded;
 use crate::error::StartError;
-use crate::format::host_name;
-use crate::process::memory;
+use crate::host::host_name;
+use crate::memory;
 use crate::security::sasl::{self, LoadedSasl};
 use crate::security::tls::{self, TlsKeys};
 

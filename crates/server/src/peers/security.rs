@@ -15,9 +15,9 @@ use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::client::Credentials;
 use rustls::ClientConfig;
 
-use crate::env::clock::wall_time;
-use crate::env::random_bytes;
+use crate::clock::wall_time;
 use crate::peers::oauth::TokenProviders;
+use crate::random::random_bytes;
 use crate::security::sasl;
 use crate::security::tls::TlsKeys;
 

@@ -10,10 +10,11 @@ use ottla_storage::Disk;
 use ottla_storage::dirs::{DirState, DirsError, LOCK, LogDirs, OpenDirs};
 use rustix::fs::Access;
 
-use crate::config::Loaded;
+use crate::config::{Loaded, all_dirs};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
-use crate::format::{self, all_dirs, random_uuid};
+use crate::format;
+use crate::random::random_uuid;
 
 /// Checks what [`open_dirs`] checks, without locking.
 pub(super) fn check(loaded: &Loaded) -> Result<(), StartError> {

@@ -8,9 +8,9 @@ use ottla_config::{BrokerConfig, Settings, refuse_unsafe};
 use ottla_metadata::{ConfigResource, Image, features};
 use ottla_protocol::ids::BrokerId;
 
+use crate::config::all_dirs;
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
-use crate::format::all_dirs;
 
 /// Why this release cannot run in a cluster that has finalized this feature level; `None` if it can.
 #[must_use]

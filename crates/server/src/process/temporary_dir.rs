@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::error::StartError;
-use crate::format::random_uuid;
+use crate::random::random_uuid;
 
 /// The pause before a deletion is verified. The node's threads may still be creating files.
 const RECHECK_DELAY: Duration = Duration::from_millis(5);

@@ -9,27 +9,13 @@ use std::time::{Duration, Instant};
 use ottla_broker::{Broker, OpenTask};
 
 use crate::fail_stop::FailStop;
+use crate::status::LoadProgress;
 
 /// The minimum interval between a thread's progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The stack size of a log recovery thread.
 const STACK_BYTES: usize = 1 << 20;
-
-/// The progress of log loading, which the readiness check reports.
-#[derive(Debug, Default)]
-pub(crate) struct LoadProgress {
-    open: AtomicUsize,
-    total: AtomicUsize,
-}
-
-impl LoadProgress {
-    /// The number of open logs and the total; `None` before loading starts or if there are no logs.
-    pub(crate) fn get(&self) -> Option<(usize, usize)> {
-        let total = self.total.load(Ordering::Relaxed);
-        (total > 0).then(|| (self.open.load(Ordering::Relaxed), total))
-    }
-}
 
 /// Opens all logs on up to `threads` threads. The broker handles an error by taking the directory offline.
 /// A halt skips the remaining logs.

@@ -15,22 +15,24 @@ use tokio::runtime::Runtime;
 use super::fenced_acceptor::Fenced;
 use super::log_loader::open_logs;
 use super::services::{Services, Supervisor};
-use super::{Node, NodeStatus, controller_runtime, lifecycle, waiting};
+use super::{Node, controller_runtime, lifecycle, waiting};
 use crate::admin;
-use crate::config::Loaded;
+use crate::clock::Clock;
+use crate::config::{Loaded, all_dirs};
 use crate::console::History;
-use crate::env::clock::Clock;
+use crate::descriptors::Descriptors;
 use crate::env::disk::RealDisk;
 use crate::env::fenced_disk::FencedDisk;
 use crate::env::{EnvParts, RealEnv, object_store};
 use crate::error::StartError;
 use crate::fail_stop::FailStop;
-use crate::format::{all_dirs, auto_format};
+use crate::format::auto_format;
+use crate::metrics::ScrapeState;
 use crate::network::acceptor::BrokerAcceptor;
 use crate::network::listeners::{self, Binding, Bindings};
 use crate::preflight::{self, Prepared};
-use crate::process::descriptors::Descriptors;
 use crate::security::tls::{self, TlsKeys};
+use crate::status::NodeStatus;
 
 /// What a node has bound and locked before it starts its services.
 struct Resources {
@@ -135,13 +137,16 @@ fn launch(
         advertised: listeners::advertised(config.advertised_listeners(), &bound.broker),
         advertised_controller: advertised_controller(&config, &bound),
     })?;
-    let runtimes = [runtime, &supervisor.controller_runtime];
-    let status = NodeStatus::new(&broker, &services.net, &keys, is_ready, env, runtimes);
+    let status = NodeStatus::new(&broker, &services.net, &keys, is_ready, &env.audit);
+    env.set_health_monitor(&status.health);
     env.console.set(&status);
     // Start the admin listener early: liveness checks arrive during registration and log recovery.
     if let Some(socket) = admin {
         let listeners = bound.broker.iter().map(|bound| Arc::clone(&bound.listener)).collect();
-        let admin = admin::start(&config, socket, Arc::clone(&status), listeners, descriptors)?;
+        let measured = if config.is_broker() { runtime } else { &supervisor.controller_runtime };
+        let scrapes = ScrapeState::new(&broker, &env.peers.raft_traffic, measured);
+        let admin =
+            admin::start(&config, socket, Arc::clone(&status), scrapes, listeners, descriptors)?;
         *services.admin.lock() = Some(admin);
     }
     let node = Starting { supervisor, config, status };

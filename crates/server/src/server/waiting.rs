@@ -6,13 +6,11 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use ottla_broker::StartupWait;
 use ottla_config::BrokerConfig;
-use parking_lot::Mutex;
 
-use super::NodeStatus;
 use crate::error::StartError;
 use crate::preflight;
+use crate::status::NodeStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -22,23 +20,6 @@ const LOG_DELAY: Duration = Duration::from_secs(5);
 
 /// The interval at which an unchanged reason is logged again.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
-
-/// The current reason for waiting, if any.
-#[derive(Default)]
-pub(crate) struct Waiting(Mutex<Option<StartupWait>>);
-
-impl Waiting {
-    /// The line for the readiness check; empty if the node does not wait. The details name addresses.
-    pub(crate) fn line(&self, may_see_details: impl FnOnce() -> bool) -> String {
-        let Some(StartupWait { summary, detail, .. }) = self.0.lock().clone() else {
-            return String::new();
-        };
-        match may_see_details() {
-            true => format!("waiting: {summary}: {}\n", ottla_client::text::escape(&detail)),
-            false => format!("waiting: {summary}; for details, see the node's log\n"),
-        }
-    }
-}
 
 /// The thread that reports the reasons. Dropping this ends and joins it.
 pub(super) struct Watcher(Option<(Sender<()>, JoinHandle<()>)>);
@@ -86,7 +67,7 @@ fn report(status: &NodeStatus, config: &BrokerConfig, stopped: &Receiver<()>) {
             }
         }
         let has_joined = wait.is_none() && status.is_ready.load(Ordering::Acquire);
-        *status.waiting.0.lock() = wait;
+        status.waiting.set(wait);
         if !has_joined {
             continue;
         }
