@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::api::Page;
 
@@ -146,5 +146,14 @@ pub(crate) struct HistoryPoint {
     pub(crate) lag: Option<i64>,
     /// The sums over the brokers that have a sample, if only some have one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) at_least: Option<crate::history::Rates>,
+    pub(crate) at_least: Option<Rates>,
+}
+
+/// Client traffic per second.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Rates {
+    pub(crate) records_in: f64,
+    pub(crate) bytes_in: f64,
+    pub(crate) bytes_out: f64,
 }

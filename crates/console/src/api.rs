@@ -6,13 +6,14 @@
 //! the node has two samples.
 #![allow(missing_docs, reason = "a field has a comment only where its name is not enough")]
 
+mod compat;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Process;
-pub use crate::compat::{HealthIssue, Overview};
-use crate::reports::positions::RemoteState;
+pub use self::compat::{HealthIssue, Overview};
+use crate::process::Process;
 
 /// One page of a list.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -282,6 +283,21 @@ pub(crate) struct Partition {
     pub(crate) remote: Option<RemoteState>,
     #[serde(rename = "trouble")]
     pub(crate) health_issue: Option<String>,
+}
+
+/// A tiered partition's remote segments, as of its leader's latest task.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RemoteState {
+    pub(crate) local_start_offset: i64,
+    /// The last offset in remote storage, or -1.
+    pub(crate) highest_remote_offset: i64,
+    /// The size of the readable segments, before compression.
+    pub(crate) bytes: u64,
+    pub(crate) segments: u64,
+    /// The size of the sealed segments that are not copied yet.
+    pub(crate) copy_lag_bytes: u64,
+    pub(crate) copy_lag_segments: u64,
 }
 
 /// A group with committed offsets in a topic, and its lag in that topic.

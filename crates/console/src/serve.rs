@@ -6,25 +6,38 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::routing::any;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::Console;
 use crate::budget::{Queue, Reservation};
 use crate::cluster::REQUEST_TIMEOUT;
+use crate::console::Console;
 use crate::error::ApiError;
 use crate::handlers::{self, BODY_BYTES_MAX, Request};
+use crate::page;
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request waits for a part of the budget.
 const BUDGET_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn serve(
+impl Console {
+    /// The routes of the API and the page. The peer's address is taken from [`ConnectInfo`].
+    pub fn routes(self: &Arc<Self>) -> Router {
+        Router::new()
+            .route("/api/v1/{*path}", any(serve))
+            .with_state(Arc::clone(self))
+            .merge(page::routes())
+    }
+}
+
+async fn serve(
     State(console): State<Arc<Console>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     request: axum::extract::Request,

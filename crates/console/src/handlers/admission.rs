@@ -7,8 +7,9 @@ use ottla_security::{Operation, Resource};
 use super::{Context, Handled, Request, authenticate, messages};
 use crate::audit::{self, Action, Outcome};
 use crate::budget::{Queue, SMALL_BYTES};
+use crate::console::Console;
 use crate::error::ApiError;
-use crate::{Console, json_size};
+use crate::json_size;
 
 /// The size limit of a body with a record to produce or the cursor of a search.
 pub(crate) const BODY_BYTES_MAX: usize = 2 << 20;

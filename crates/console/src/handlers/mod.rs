@@ -31,10 +31,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use crate::Console;
 use crate::api::Page;
 use crate::audit::{self, Action, Outcome};
 use crate::auth::Caller;
+use crate::console::Console;
 use crate::error::ApiError;
 use crate::transport::{Dialer, LOCAL_HOST};
 use admission::URL_PARTS_MAX;

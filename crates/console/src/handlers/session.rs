@@ -4,8 +4,8 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 
 use super::{Handled, Request, Response, respond};
-use crate::Console;
 use crate::api::Session;
+use crate::console::Console;
 use crate::error::ApiError;
 
 /// The body of a login: a username and password, or the node's token.

@@ -1,7 +1,7 @@
 //! Adds the brokers' histories up to the cluster's.
 
-use super::{HistoryReport, INTERVAL_MS, Rates, SAMPLES_MAX, Sample};
-use crate::admin_api::HistoryPoint;
+use super::{HistoryReport, INTERVAL_MS, SAMPLES_MAX, Sample};
+use crate::admin_api::{HistoryPoint, Rates};
 
 /// How long after the end of an interval its samples are expected to exist.
 const SETTLE_MS: i64 = 1500;

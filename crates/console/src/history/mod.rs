@@ -1,10 +1,9 @@
 //! The last hour of throughput and consumer lag.
 //!
-//! Each broker's [`Sampler`] writes one sample per interval into the broker's own [`History`], a ring of fixed
+//! Each broker's `Sampler` writes one sample per interval into the broker's own [`History`], a ring of fixed
 //! size. A console fetches the rings only on request, and [`merge`] adds them up. Nothing is stored on disk.
 
 mod merge;
-mod sampler;
 
 use std::collections::VecDeque;
 
@@ -12,7 +11,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use merge::merge;
-pub use sampler::Sampler;
+
+use crate::admin_api::Rates;
 
 /// The length of an interval. Intervals end at multiples of it on the wall clock, so that nodes agree on them.
 pub(crate) const INTERVAL_MS: i64 = 10_000;
@@ -36,27 +36,18 @@ pub(crate) struct HistoryReport {
 /// A broker's measurements for one interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-struct Sample {
+pub(crate) struct Sample {
     /// The end of the interval, in intervals since the Unix epoch.
-    slot: i64,
-    rates: Rates,
+    pub(crate) slot: i64,
+    pub(crate) rates: Rates,
     /// The number of brokers that were unfenced at the start or at the end of the interval.
-    brokers: u32,
+    pub(crate) brokers: u32,
     /// Whether this broker is one of `brokers`.
-    is_counted: bool,
+    pub(crate) is_counted: bool,
     /// Whether a group coordinator of this broker was not active, so that its groups were in no report.
-    is_loading: bool,
+    pub(crate) is_loading: bool,
     /// The lag of all groups in the cluster; `None` if this broker did not measure it, or not completely.
-    lag: Option<i64>,
-}
-
-/// Client traffic per second.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Rates {
-    records_in: f64,
-    bytes_in: f64,
-    bytes_out: f64,
+    pub(crate) lag: Option<i64>,
 }
 
 impl History {
@@ -65,7 +56,7 @@ impl History {
     }
 
     /// Appends a sample, or replaces the one of its interval. If the clock went back, drops later samples.
-    fn record(&self, sample: Sample) {
+    pub(crate) fn record(&self, sample: Sample) {
         let mut samples = self.0.lock();
         while samples.back().is_some_and(|last| last.slot >= sample.slot) {
             samples.pop_back();

@@ -16,9 +16,9 @@ use bytes::Bytes;
 use ottla_broker::Broker;
 use serde::{Deserialize, Serialize};
 
-pub use node::Process;
-
+use crate::history::History;
 use crate::lag::LagCache;
+use crate::process::Process;
 
 /// The information about the server process that the console needs and the broker does not have.
 pub trait Host: Send + Sync + 'static {
@@ -42,7 +42,7 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// The node's samples of the last hour, if it records them.
-    fn history(&self) -> Option<&crate::History> {
+    fn history(&self) -> Option<&History> {
         None
     }
 

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Host;
 use crate::api::LogDir;
+use crate::process::Process;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,24 +36,6 @@ pub(crate) struct HealthIssue {
     pub(crate) count: u64,
     #[serde(rename = "sentence")]
     pub(crate) message: String,
-}
-
-/// The resource usage of a node's process.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Process {
-    /// The CPU time since the process started.
-    pub cpu_seconds: f64,
-    /// The resident set size.
-    pub resident_bytes: u64,
-    /// The size of the virtual address space.
-    pub virtual_bytes: u64,
-    /// The number of threads.
-    pub threads: u64,
-    /// The number of open file descriptors.
-    pub descriptors: u64,
-    /// The start time of the process, in milliseconds since the Unix epoch.
-    pub started: i64,
 }
 
 pub(crate) fn collect(broker: &Broker, host: &dyn Host) -> NodeReport {

@@ -5,6 +5,8 @@ use ottla_protocol::ids::Offset;
 use ottla_replication::PartitionKey;
 use serde::{Deserialize, Serialize};
 
+use crate::api::RemoteState;
+
 /// A partition to report on, and the offset whose timestamp is wanted; -1 for none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PartitionOffset {
@@ -32,21 +34,6 @@ pub(crate) struct PartitionState {
     /// `None` unless the partition is tiered and its leader has loaded the remote log metadata.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) remote: Option<RemoteState>,
-}
-
-/// A tiered partition's remote segments, as of its leader's latest task.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct RemoteState {
-    pub(crate) local_start_offset: i64,
-    /// The last offset in remote storage, or -1.
-    pub(crate) highest_remote_offset: i64,
-    /// The size of the readable segments, before compression.
-    pub(crate) bytes: u64,
-    pub(crate) segments: u64,
-    /// The size of the sealed segments that are not copied yet.
-    pub(crate) copy_lag_bytes: u64,
-    pub(crate) copy_lag_segments: u64,
 }
 
 /// The state of each target, in order; `None` for a partition that this node does not lead.

@@ -8,9 +8,10 @@ use ottla_broker::Broker;
 use ottla_broker::coordinator::group::OFFSETS_TOPIC;
 use ottla_protocol::ids::{BrokerId, Monotonic};
 
-use super::{History, INTERVAL_MS, Rates, Sample};
-use crate::Host;
+use crate::admin_api::Rates;
 use crate::cluster::{Cluster, ReportError};
+use crate::history::{History, INTERVAL_MS, Sample};
+use crate::reports::Host;
 
 /// The number of brokers that measure lag: the unfenced ones with the lowest ids. With two, the history of lag
 /// survives the restart of one.
