@@ -13,6 +13,7 @@ pub(crate) struct Replacement {
 enum Piece {
     Text(String),
     Group(usize),
+    NamedGroup(String),
 }
 
 /// The case conversion that a mapping rule applies last.
@@ -34,13 +35,14 @@ impl Case {
 }
 
 impl Replacement {
-    /// Parses the template `text`, which may refer to capture groups, as in `$1`.
+    /// Parses the template `text`, which may refer to capture groups, as in `$1` or `${name}`.
     pub(crate) fn new(regex: Regex, text: &str) -> Self {
         let pieces = pieces(text, regex.captures_len());
         Self { regex, pieces }
     }
 
-    /// Replaces every match. Returns `None` if matching exceeds the backtracking limit.
+    /// Replaces every match. Returns `None` if matching exceeds the backtracking limit, or the
+    /// template names a group that does not exist.
     pub(crate) fn all(&self, name: &str) -> Option<String> {
         self.up_to(usize::MAX, name)
     }
@@ -61,7 +63,9 @@ impl Replacement {
         {
             let whole = found.get(0)?;
             replaced.push_str(name.get(copied..whole.start())?);
-            replaced.extend(self.pieces.iter().map(|piece| piece.of(&found)));
+            for piece in &self.pieces {
+                replaced.push_str(piece.expand(&self.regex, &found)?);
+            }
             copied = whole.end();
             let next = name.get(copied..)?.chars().next().map_or(1, char::len_utf8);
             from = if whole.start() == copied { copied + next } else { copied };
@@ -73,11 +77,15 @@ impl Replacement {
 }
 
 impl Piece {
-    fn of<'a>(&'a self, whole: &'a Captures<'_, str>) -> &'a str {
-        match self {
-            Self::Text(text) => text,
-            Self::Group(number) => whole.get(*number).map_or("", |group| group.as_str()),
-        }
+    fn expand<'a>(&'a self, regex: &Regex, found: &'a Captures<'_, str>) -> Option<&'a str> {
+        let number = match self {
+            Self::Text(text) => return Some(text),
+            Self::Group(number) => *number,
+            Self::NamedGroup(name) => {
+                regex.capture_names().position(|known| known == Some(name.as_str()))?
+            }
+        };
+        Some(found.get(number).map_or("", |group| group.as_str()))
     }
 }
 
@@ -90,6 +98,11 @@ fn pieces(text: &str, groups: usize) -> Vec<Piece> {
     while let Some(c) = chars.next() {
         if c == '\\' {
             literal.extend(chars.next());
+            continue;
+        }
+        if c == '$' && chars.next_if_eq(&'{').is_some() {
+            pieces.push(Piece::Text(std::mem::take(&mut literal)));
+            pieces.push(Piece::NamedGroup(chars.by_ref().take_while(|c| *c != '}').collect()));
             continue;
         }
         let digit = chars.peek().and_then(|digit| digit.to_digit(10)).map(|digit| digit as usize);

@@ -214,6 +214,7 @@ mod tests {
             ("RULE:[1:$1]s/a/A/", "anna@X", Some("Anna")),
             ("RULE:[1:$1]s/a/A/g", "anna@X", Some("AnnA")),
             ("RULE:[1:$1](A.*)s/(.)nna/$1/L", "Anna@X", Some("a")),
+            ("RULE:[1:$1]s/(?<user>.*)-dev/${user}/", "anna-dev@X", Some("anna")),
             ("RULE:[1:$1]/U", "anna@X", Some("ANNA")),
             // A mapped name must not contain `@`.
             ("RULE:[1:$1@$0]", "alice@EXAM", None),

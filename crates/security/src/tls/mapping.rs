@@ -42,13 +42,15 @@ impl MappingRules {
     /// A rule is neither `DEFAULT` nor `RULE:EXPRESSION/REPLACEMENT/[L|U]`.
     pub fn parse(text: &str) -> Result<Self, RuleError> {
         let mut rules = Vec::new();
-        let mut rest = text.trim();
+        // As in Kafka, empty rules between commas are ignored.
+        let is_separator = |c: char| c == ',' || c.is_whitespace();
+        let mut rest = text.trim_matches(is_separator);
         while !rest.is_empty() {
             let (rule, after) = next(rest)?;
             rules.push(rule);
             let after = after.trim_start();
             rest = match after.strip_prefix(',') {
-                Some(after) => after.trim_start(),
+                Some(after) => after.trim_start_matches(is_separator),
                 None if after.is_empty() => after,
                 None => return Err(invalid_rule(rest, "a comma is missing after the rule")),
             };
@@ -130,6 +132,9 @@ mod tests {
         for (rules, want) in [
             ("DEFAULT", Some(alice)),
             ("", None),
+            (",RULE:x/y/, ,,DEFAULT,", Some(alice)),
+            ("RULE:^CN=(?<user>.*?),OU=(?<unit>.*?),.*$/${user}@${unit}1/", Some("Alice@unit1")),
+            ("RULE:^CN=(?<user>.*?),.*$/${other}/", None),
             ("RULE:.*/all/", Some("allall")),
             ("RULE:CN=(.*?)/$1/", Some("Alice,OU=unit,O=Exam Ltd,C=DE")),
             ("RULE:^CN=(.*?),.*$/$1/", Some("Alice")),
