@@ -70,7 +70,7 @@ pub trait Connection: Send + 'static {
     fn ready_for_frame(&self) -> bool;
 
     /// The largest frame accepted now, in bytes, if smaller than the listener's limit. For peers
-    /// that have not authenticated yet (`sasl.server.max.receive.size`).
+    /// that have not authenticated yet (`sasl.server.max.receive.size`); only they may send empty frames.
     fn frame_bytes_max(&self) -> u32 {
         u32::MAX
     }

@@ -276,8 +276,10 @@ impl Driver {
                 _ => (&self.shared.unauthenticated_budget, UNAUTHENTICATED_EXEMPT_BYTES),
             };
             let max = of_client.min(self.shared.settings.frame_bytes_max);
+            // A request is never empty, but a SASL token may be.
+            let min = u32::from(of_client == u32::MAX);
             let waited = self.inbox.is_waiting();
-            match self.inbox.next(max, budget, free, cx)? {
+            match self.inbox.next(min..=max, budget, free, cx)? {
                 Next::Frame(frame) => {
                     add(&self.shared.metrics.frames_in, 1);
                     (self.frame_deadline, self.receiving_since) = (None, None);

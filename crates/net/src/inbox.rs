@@ -5,6 +5,7 @@
 //! bytes of it are copied from the buffer its size came in. An idle connection holds no buffer.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -93,17 +94,17 @@ impl Inbox {
         }
     }
 
-    /// The next frame of those received. A size over `max` is an error. Frames of up to `free` bytes take
+    /// The next frame of those received. A size outside `sizes` is an error. Frames of up to `free` bytes take
     /// no share of the budget.
     pub(crate) fn next(
         &mut self,
-        max: u32,
+        sizes: RangeInclusive<u32>,
         budget: &MemoryBudget,
         free: usize,
         cx: &mut Context<'_>,
     ) -> Result<Next, CloseReason> {
         if self.frame.is_none() {
-            self.begin(max)?;
+            self.begin(sizes)?;
         }
         let Some(len) = self.frame else { return Ok(Next::NeedBytes) };
         if len > free && self.poll_budget(len, budget, cx).is_pending() {
@@ -146,12 +147,12 @@ impl Inbox {
     }
 
     /// Begins a frame if its size has arrived.
-    fn begin(&mut self, max: u32) -> Result<(), CloseReason> {
+    fn begin(&mut self, sizes: RangeInclusive<u32>) -> Result<(), CloseReason> {
         let Some(size) = self.buf.first_chunk::<SIZE_BYTES>() else { return Ok(()) };
         let size = i32::from_be_bytes(*size);
         let len = match u32::try_from(size) {
-            Ok(len) if len > 0 && len <= max => len as usize,
-            _ => return Err(CloseReason::FrameSize { size, max }),
+            Ok(len) if sizes.contains(&len) => len as usize,
+            _ => return Err(CloseReason::FrameSize { size, max: *sizes.end() }),
         };
         self.buf.advance(SIZE_BYTES);
         self.frame = Some(len);

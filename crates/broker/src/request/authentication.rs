@@ -242,7 +242,10 @@ impl Authenticator {
         ctx: &Context<'_>,
         message: &[u8],
     ) -> (Verdict, Option<Login>) {
+        let is_gssapi = matches!(self.state, State::Exchange { mechanism: Mechanism::Gssapi, .. });
         match self.step(ctx, message) {
+            // GSSAPI has no final server token, not even an empty one (RFC 4752).
+            Ok((_, login @ Some(_))) if is_gssapi => (Verdict::Respond(Response::default()), login),
             Ok((challenge, login)) => {
                 let mut frame = BytesMut::with_capacity(challenge.len() + 4);
                 frame.put_u32(u32::try_from(challenge.len()).unwrap_or(u32::MAX));

@@ -479,3 +479,38 @@ fn only_a_broker_gets_offsets_for_lag_without_a_topic_acl() {
         assert_eq!(result.unknown_tagged_fields.is_empty(), user == "bob");
     }
 }
+
+#[cfg(feature = "kerberos")]
+#[test]
+fn the_last_gssapi_token_after_a_version_0_handshake_gets_no_response() {
+    use ottla_security::kerberos::{Keytab, sample};
+    let node = Node::start(&formatted()).unwrap();
+    let module = format!("Krb5LoginModule required principal=\"{}\";", sample::SERVICE);
+    let sasl = sasl(&[
+        ("sasl.enabled.mechanisms", "GSSAPI"),
+        ("listener.name.client.gssapi.sasl.jaas.config", &module),
+    ]);
+    let keytab = sample::keytab_file(&[(sample::SERVICE, 2, 18, &sample::SERVICE_KEY)]);
+    sasl.kerberos().unwrap().set_keytab(Keytab::parse(&keytab).unwrap()).unwrap();
+    let now_ms = node.broker.env().now().wall.0;
+    let ticket = sample::ticket_until("alice@EXAM", now_ms / 1000 + 60).unwrap();
+    let ticket = Credentials::Ticket(Box::new(ticket));
+    let mut gssapi = SaslClient::new(Mechanism::Gssapi, &ticket, ("seed".into(), now_ms)).unwrap();
+
+    let mut client =
+        node.connect_as(ottla_broker::ANONYMOUS, listener(ListenerKind::Broker, Some(sasl)));
+    client.call(&node, 0, &m::SaslHandshakeRequest { mechanism: "GSSAPI".into() });
+    client.send(&node, gssapi.first().into());
+    let last = gssapi.step(&client.response().unwrap()[4..]).unwrap().unwrap();
+    client.send(&node, last.into());
+    assert_eq!(client.response(), None);
+    client.call(&node, 12, &m::MetadataRequest::default());
+}
+
+#[test]
+fn an_empty_frame_before_the_handshake_closes_the_connection() {
+    let node = Node::start(&formatted()).unwrap();
+    let mut client = stranger(&node, &[]);
+    client.send(&node, Bytes::new());
+    assert!(client.connection.should_close().is_some());
+}

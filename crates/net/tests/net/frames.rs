@@ -95,3 +95,13 @@ async fn frames_that_arrive_together_are_followed_by_one_poll() {
     assert_eq!(receive(&mut client).await, "abc", "as many as the connection takes");
     assert_eq!(receive(&mut client).await, "de");
 }
+
+#[tokio::test]
+async fn an_unauthenticated_client_may_send_an_empty_sasl_token() {
+    let running = start_for_strangers(1000);
+    let mut stream = connect(running.address).await;
+    for token in [&b"first"[..], b"", b"last"] {
+        send(&mut stream, &framed(token)).await;
+        assert_eq!(receive(&mut stream).await, token);
+    }
+}

@@ -95,6 +95,14 @@ pub fn token(etype: i32, ticket: &[u8], authenticator: &[u8]) -> Result<Vec<u8>,
     Ok(context::token(TokenId::ApReq, &encode(&request)?))
 }
 
+/// A ticket of `client` for [`SERVICE`] that is valid from [`NOW_S`] until `ends_s`.
+///
+/// # Errors
+/// A message cannot be encoded.
+pub fn ticket_until(client: &str, ends_s: i64) -> Result<Ticket, KerberosError> {
+    Ok(Ticket { ends_s, ..ticket(18, client, |part| part.end_time = time(ends_s))? })
+}
+
 /// Issues a ticket as a KDC would. `change` edits its contents before they are encrypted.
 pub(super) fn ticket(
     etype: i32,
