@@ -38,7 +38,8 @@ pub(super) struct Authenticator {
 enum State {
     /// Before SaslHandshake. The client may send one ApiVersions request.
     Initial {
-        has_api_versions: bool,
+        /// Whether the client has sent ApiVersions v0 to v2.
+        has_old_api_versions: bool,
     },
     Exchange {
         mechanism: Mechanism,
@@ -73,7 +74,7 @@ pub(super) enum Verdict {
 
 impl Authenticator {
     pub(super) fn new(sasl: Arc<Sasl>) -> Self {
-        let state = State::Initial { has_api_versions: false };
+        let state = State::Initial { has_old_api_versions: false };
         Self { sasl, state, session: None, deadline: Monotonic::NEVER }
     }
 
@@ -122,11 +123,14 @@ impl Authenticator {
         body: Option<Decoder>,
     ) -> (Verdict, Option<Login>) {
         let key = ctx.request.row.key;
-        if let State::Initial { has_api_versions } = &mut self.state
+        if let State::Initial { has_old_api_versions } = &mut self.state
             && key == ApiKey::ApiVersions
         {
-            // Allow one ApiVersions request, not counting any with an unsupported version (no `body`).
-            let is_second = body.is_some() && std::mem::replace(has_api_versions, true);
+            // Allow one valid ApiVersions request. An unsupported version has no `body`. From v3 on, the
+            // handler validates the request, and records the client's software only if it is valid.
+            let has_software = !ctx.connection.software.get().0.is_empty();
+            let is_second = body.is_some() && (*has_old_api_versions || has_software);
+            *has_old_api_versions |= body.is_some() && ctx.version() < 3;
             let closed =
                 || Verdict::Close("second ApiVersions request before authentication".to_owned());
             return (if is_second { closed() } else { Verdict::Pass }, None);

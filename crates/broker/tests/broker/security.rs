@@ -514,3 +514,20 @@ fn an_empty_frame_before_the_handshake_closes_the_connection() {
     client.send(&node, Bytes::new());
     assert!(client.connection.should_close().is_some());
 }
+
+#[test]
+fn an_invalid_api_versions_request_may_be_repeated_before_authentication() {
+    let node = Node::start(&formatted()).unwrap();
+    for version in [0, 3] {
+        let mut client = stranger(&node, &[]);
+        let mut request = m::ApiVersionsRequest::default();
+        assert_eq!(client.call(&node, 3, &request).error_code, ErrorCode::InvalidRequest.code());
+        if version >= 3 {
+            request.client_software_name = "test".into();
+            request.client_software_version = "1".into();
+        }
+        assert_eq!(client.call(&node, version, &request).error_code, 0);
+        client.ask(&node, version, &request);
+        assert!(client.connection.should_close().is_some(), "a second valid v{version}");
+    }
+}
