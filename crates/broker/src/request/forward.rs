@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ottla_protocol::codec::Request;
 use ottla_protocol::frame::decode_response;
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::messages::CreateTopicsRequest;
+use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
 use ottla_protocol::{ApiKey, ErrorCode, Uuid};
 use ottla_rpc::{FORWARD_TIMEOUT, ForwardedClient};
 use ottla_runtime::wait::Promise;
 
-use crate::request::api::{ErasedReply, ErasedWait};
+use crate::request::api::{self, ErasedReply, ErasedWait};
 use crate::request::connection::{Part, Response};
 use crate::request::context::Context;
 
@@ -40,7 +41,7 @@ struct Forwarded {
     promise: Arc<Promise<ForwardResult>>,
     deadline: Monotonic,
     /// A CreateTopics response, the ids of its new topics, and the deadline for them to appear in the image.
-    created: Option<(Bytes, Vec<Uuid>, Monotonic)>,
+    created: Option<(Response, Vec<Uuid>, Monotonic)>,
     /// Held so that the request still counts against the request memory budget while it is forwarded.
     _frame: Bytes,
 }
@@ -52,18 +53,19 @@ impl ErasedWait for Forwarded {
     /// A CreateTopics response waits until this broker knows the topics, so that the client can use them.
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Result<Option<Response>, String> {
         let name = ctx.request.row.name();
-        if let Some((response, topics, deadline)) = &self.created {
+        if let Some((response, topics, deadline)) = &mut self.created {
             ctx.cache.on_image(ctx.waiter);
             let image = ctx.cache.image();
             let is_visible = topics.iter().all(|topic| image.topic_by_id(*topic).is_some());
             let is_done = is_visible || ctx.now.monotonic >= *deadline;
-            return Ok(is_done.then(|| with_size_prefix(response.clone())));
+            return Ok(is_done.then(|| std::mem::take(response)));
         }
         match self.promise.take(ctx.waiter) {
             Some(Ok(response)) => {
                 let topics = created_topics(ctx, &response);
+                let response = relay(ctx, response)?;
                 if topics.is_empty() {
-                    return Ok(Some(with_size_prefix(response)));
+                    return Ok(Some(response));
                 }
                 self.created = Some((response, topics, ctx.deadline(METADATA_WAIT_MS)));
                 self.poll(ctx, false)
@@ -96,6 +98,24 @@ fn created_topics(ctx: &Context<'_>, response: &Bytes) -> Vec<Uuid> {
     let topics = response.map(|(_, response)| response.topics).unwrap_or_default();
     let created = topics.iter().filter(|topic| topic.error_code == 0 && !topic.topic_id.is_zero());
     created.map(|topic| topic.topic_id).collect()
+}
+
+/// Turns the controller's response into the client's. The controller computes the throttle time of the
+/// mutation quota, but only this broker can pause the client's connection.
+fn relay(ctx: &Context<'_>, response: Bytes) -> Result<Response, String> {
+    match ctx.request.row.key {
+        ApiKey::CreateTopics => throttled::<CreateTopicsRequest>(ctx, response),
+        ApiKey::CreatePartitions => throttled::<CreatePartitionsRequest>(ctx, response),
+        ApiKey::DeleteTopics => throttled::<DeleteTopicsRequest>(ctx, response),
+        _ => Ok(with_size_prefix(response)),
+    }
+}
+
+fn throttled<R: Request>(ctx: &Context<'_>, response: Bytes) -> Result<Response, String> {
+    let (_, mut response) = decode_response::<R>(response, ctx.version())
+        .map_err(|error| format!("failed to decode the controller's response: {error}"))?;
+    ctx.count_response(&mut response);
+    api::encode(ctx, &response)
 }
 
 fn with_size_prefix(response: Bytes) -> Response {

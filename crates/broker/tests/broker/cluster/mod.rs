@@ -5,6 +5,7 @@ mod clients;
 mod control_plane;
 mod deltas;
 mod disks;
+mod forwarding;
 mod quorum;
 mod replication;
 

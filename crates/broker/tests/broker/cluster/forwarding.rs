@@ -1,0 +1,50 @@
+//! Requests that a broker sends to the controller on behalf of a client.
+
+use super::*;
+
+fn creation(name: &str, num_partitions: i32) -> CreateTopicsRequest {
+    let topic = CreatableTopic {
+        name: name.into(),
+        num_partitions,
+        replication_factor: 1,
+        ..Default::default()
+    };
+    CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
+}
+
+/// Connects to broker 2 as a user with this `controller_mutation_rate`.
+fn limited_client(cluster: &mut Cluster, value: f64) -> Client {
+    use m::alter_client_quotas_request::{EntityData, EntryData, OpData};
+    let entity = EntityData {
+        entity_type: "user".into(),
+        entity_name: Some("alice".into()),
+        ..Default::default()
+    };
+    let ops = vec![OpData { key: "controller_mutation_rate".into(), value, ..Default::default() }];
+    let entries = vec![EntryData { entity: vec![entity], ops, ..Default::default() }];
+    let request = m::AlterClientQuotasRequest { entries, ..Default::default() };
+    assert_eq!(cluster.ask(1, 1, &request).unwrap().entries[0].error_code, 0);
+    let listener = ottla_broker::Listener {
+        name: "PLAINTEXT".to_owned(),
+        kind: ListenerKind::Broker,
+        advertised: None,
+        port: 9020,
+        gateway: None,
+        sasl: None,
+    };
+    cluster.node(2).connect_as("User:alice", listener)
+}
+
+#[test]
+fn the_broker_enforces_the_throttle_time_of_the_controller() {
+    let mut cluster = Cluster::start(2);
+    let mut client = limited_client(&mut cluster, 0.5);
+    client.ask(cluster.node(2), 4, &creation("t", 7));
+    cluster.run_for(100);
+    client.settle(cluster.node(2));
+    let throttle_ms = client.answer::<CreateTopicsRequest>(4).unwrap().throttle_time_ms;
+    assert!(throttle_ms > 0 && !client.connection.ready_for_frame(), "{throttle_ms} ms");
+    cluster.run_for(i64::from(throttle_ms) + 50);
+    client.settle(cluster.node(2));
+    assert!(client.connection.ready_for_frame());
+}
