@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_protocol::codec::Request;
-use ottla_protocol::frame::decode_response;
+use ottla_metadata::Image;
+use ottla_protocol::codec::{Message, Request};
+use ottla_protocol::frame::{RequestFrame, decode_response};
 use ottla_protocol::ids::Monotonic;
+use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
-use ottla_protocol::{ApiKey, ErrorCode, Uuid};
+use ottla_protocol::{ApiKey, ErrorCode};
 use ottla_rpc::{FORWARD_TIMEOUT, ForwardedClient};
 use ottla_runtime::wait::Promise;
 
@@ -34,16 +36,16 @@ pub(super) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
     };
     let deadline = ctx.now.monotonic.plus(FORWARD_TIMEOUT);
     let promise = ctx.quorum.channel().forward(ctx.request.row.key, envelope, deadline);
-    ErasedReply::Wait(Box::new(Forwarded { promise, deadline, created: None, _frame: frame }))
+    ErasedReply::Wait(Box::new(Forwarded { promise, deadline, created: None, frame }))
 }
 
 struct Forwarded {
     promise: Arc<Promise<ForwardResult>>,
     deadline: Monotonic,
-    /// A CreateTopics response, the ids of its new topics, and the deadline for them to appear in the image.
-    created: Option<(Response, Vec<Uuid>, Monotonic)>,
-    /// Held so that the request still counts against the request memory budget while it is forwarded.
-    _frame: Bytes,
+    /// A CreateTopics response, its new topics, and the deadline for them to appear in the image.
+    created: Option<(Response, Vec<CreatableTopicResult>, Monotonic)>,
+    /// The client's request, which still counts against the request memory budget while it is forwarded.
+    frame: Bytes,
 }
 
 impl ErasedWait for Forwarded {
@@ -56,13 +58,13 @@ impl ErasedWait for Forwarded {
         if let Some((response, topics, deadline)) = &mut self.created {
             ctx.cache.on_image(ctx.waiter);
             let image = ctx.cache.image();
-            let is_visible = topics.iter().all(|topic| image.topic_by_id(*topic).is_some());
+            let is_visible = topics.iter().all(|topic| has_topic(&image, topic));
             let is_done = is_visible || ctx.now.monotonic >= *deadline;
             return Ok(is_done.then(|| std::mem::take(response)));
         }
         match self.promise.take(ctx.waiter) {
             Some(Ok(response)) => {
-                let topics = created_topics(ctx, &response);
+                let topics = created_topics(ctx, &self.frame, &response);
                 let response = relay(ctx, response)?;
                 if topics.is_empty() {
                     return Ok(Some(response));
@@ -89,15 +91,34 @@ impl ErasedWait for Forwarded {
     }
 }
 
-/// Returns the ids of the topics that a CreateTopics response reports as created.
-fn created_topics(ctx: &Context<'_>, response: &Bytes) -> Vec<Uuid> {
+/// Returns the topics that a CreateTopics response reports as created.
+fn created_topics(
+    ctx: &Context<'_>,
+    request: &Bytes,
+    response: &Bytes,
+) -> Vec<CreatableTopicResult> {
     if ctx.request.row.key != ApiKey::CreateTopics {
         return Vec::new();
     }
     let response = decode_response::<CreateTopicsRequest>(response.clone(), ctx.version());
-    let topics = response.map(|(_, response)| response.topics).unwrap_or_default();
-    let created = topics.iter().filter(|topic| topic.error_code == 0 && !topic.topic_id.is_zero());
-    created.map(|topic| topic.topic_id).collect()
+    let mut topics = response.map(|(_, response)| response.topics).unwrap_or_default();
+    topics.retain(|topic| topic.error_code == 0);
+    // Decode the request only if the controller has accepted it, and so has checked its size.
+    if topics.is_empty() || is_validate_only(request) == Some(true) {
+        return Vec::new();
+    }
+    topics
+}
+
+fn is_validate_only(request: &Bytes) -> Option<bool> {
+    let RequestFrame { mut body, version, .. } = RequestFrame::parse(request.clone()).ok()?;
+    Some(CreateTopicsRequest::decode(&mut body, version).ok()?.validate_only)
+}
+
+/// Whether the image has a new topic. Responses before version 7 have no topic id.
+fn has_topic(image: &Image, created: &CreatableTopicResult) -> bool {
+    let id = created.topic_id;
+    image.topic(&created.name).is_some_and(|topic| id.is_zero() || topic.id == id)
 }
 
 /// Turns the controller's response into the client's. The controller computes the throttle time of the

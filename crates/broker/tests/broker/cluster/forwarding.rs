@@ -48,3 +48,22 @@ fn the_broker_enforces_the_throttle_time_of_the_controller() {
     client.settle(cluster.node(2));
     assert!(client.connection.ready_for_frame());
 }
+
+#[test]
+fn create_topics_waits_for_the_brokers_metadata_unless_it_only_validates() {
+    for (version, validate_only) in [(4, false), (7, false), (4, true), (7, true)] {
+        let mut cluster = Cluster::start(2);
+        cluster.holds = |_, call| is_api(call, ApiKey::Fetch);
+        cluster.until(|cluster| !cluster.held.is_empty(), "holding the metadata fetch");
+        let mut client = cluster.node(2).connect();
+        let request = CreateTopicsRequest { validate_only, ..creation("t", 1) };
+        client.ask(cluster.node(2), version, &request);
+        cluster.run_for(100);
+        client.settle(cluster.node(2));
+        assert_eq!(client.response().is_some(), validate_only, "v{version}");
+        cluster.heal();
+        cluster.run_for(1000);
+        client.settle(cluster.node(2));
+        assert_eq!(client.response().is_some(), !validate_only, "v{version}");
+    }
+}
