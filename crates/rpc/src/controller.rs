@@ -135,6 +135,8 @@ impl ControllerChannel {
         };
         let class = match key {
             ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => RequestClass::VoterChange,
+            // These APIs forward only the CreateTopics requests that they cause.
+            ApiKey::Metadata | ApiKey::StreamsGroupHeartbeat => RequestClass::TopicCreation,
             _ => RequestClass::Forwarded,
         };
         self.enqueue(class, frame, deadline, Box::new(handler));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_metadata::Image;
-use ottla_protocol::codec::{Message, Request};
+use ottla_protocol::codec::{EncodeError, Message, Request};
 use ottla_protocol::frame::{RequestFrame, decode_response};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
@@ -25,18 +25,23 @@ type ForwardResult = Result<Bytes, ErrorCode>;
 
 /// Forwards the request `frame`, as the client sent it, to the active controller.
 pub(super) fn forward(ctx: &Context<'_>, frame: Bytes) -> ErasedReply {
-    let client = ForwardedClient {
-        principal: ctx.connection.principal.clone(),
-        is_by_token: ctx.connection.is_by_token,
-        address: ctx.connection.peer.ip(),
-    };
-    let envelope = match client.envelope(ctx.cache.node_id(), frame.clone()) {
+    let envelope = match envelope(ctx, frame.clone()) {
         Ok(envelope) => envelope,
         Err(error) => return ErasedReply::Close(format!("failed to forward the request: {error}")),
     };
     let deadline = ctx.now.monotonic.plus(FORWARD_TIMEOUT);
     let promise = ctx.quorum.channel().forward(ctx.request.row.key, envelope, deadline);
     ErasedReply::Wait(Box::new(Forwarded { promise, deadline, created: None, frame }))
+}
+
+/// Wraps a request frame in an Envelope that names the client.
+pub(super) fn envelope(ctx: &Context<'_>, frame: Bytes) -> Result<Bytes, EncodeError> {
+    let client = ForwardedClient {
+        principal: ctx.connection.principal.clone(),
+        is_by_token: ctx.connection.is_by_token,
+        address: ctx.connection.peer.ip(),
+    };
+    client.envelope(ctx.cache.node_id(), frame)
 }
 
 struct Forwarded {

@@ -478,7 +478,7 @@ pub static TABLE: &[Row] = &[
     Row::of::<share_states::WriteShareGroupState>().inter_node(),
     Row::of::<share_states::DeleteShareGroupState>().inter_node(),
     Row::of::<share_states::ReadShareGroupStateSummary>().inter_node(),
-    Row::of::<streams_group_heartbeat::StreamsGroupHeartbeat>(),
+    Row::of::<streams_group_heartbeat::StreamsGroupHeartbeat>().mutates(0),
     Row::of::<streams_group_describe::StreamsGroupDescribe>(),
     Row::of::<share_group_offsets::DescribeShareGroupOffsets>(),
     Row::of::<share_group_offsets::AlterShareGroupOffsets>(),

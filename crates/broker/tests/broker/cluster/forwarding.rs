@@ -67,3 +67,19 @@ fn create_topics_waits_for_the_brokers_metadata_unless_it_only_validates() {
         assert_eq!(client.response().is_some(), !validate_only, "v{version}");
     }
 }
+
+#[test]
+fn auto_created_topics_count_against_the_clients_mutation_quota() {
+    let mut cluster = Cluster::start(2);
+    cluster.restart_with(2, "auto.create.topics.enable", "true");
+    let mut client = limited_client(&mut cluster, 0.01);
+    for (name, is_created) in [("first", true), ("second", false)] {
+        let topics =
+            Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
+        let request =
+            MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+        client.call(cluster.node(2), 12, &request);
+        cluster.run_for(100);
+        assert_eq!(cluster.node(1).broker.image().topic(name).is_some(), is_created, "{name}");
+    }
+}
