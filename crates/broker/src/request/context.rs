@@ -83,6 +83,8 @@ pub struct Context<'a> {
     pub connection: &'a ConnectionInfo,
     /// The connection of the Envelope that carried the request; `connection` is then its sender's claim.
     pub(super) forwarded_by: Option<&'a ConnectionInfo>,
+    /// Whether this call's controller command failed with NOT_CONTROLLER.
+    pub(super) is_not_controller: Cell<bool>,
     /// The request's header.
     pub request: &'a RequestInfo,
     /// The wall-clock and monotonic time, read once for this call.
@@ -121,6 +123,7 @@ impl<'a> Context<'a> {
             components: broker.components(),
             connection,
             forwarded_by: None,
+            is_not_controller: Cell::new(false),
             request,
             now,
             image,

@@ -192,7 +192,7 @@ impl Inner {
     fn run(self, ctx: &Context<'_>, body: Decoder) -> Reply<EnvelopeResponse> {
         let inner = self.context(ctx);
         match (self.request.row.run)(&inner, body) {
-            Ok(ErasedReply::Ready(response)) => Reply::Now(wrap_response(response)),
+            Ok(ErasedReply::Ready(response)) => Reply::Now(wrap_response(&inner, response)),
             Ok(ErasedReply::Wait(wait)) => {
                 drop(inner);
                 Reply::wait(InnerWait { inner: self, wait })
@@ -223,7 +223,7 @@ impl Wait<EnvelopeResponse> for InnerWait {
     fn poll(&mut self, ctx: &Context<'_>, expired: bool) -> Option<EnvelopeResponse> {
         let inner = self.inner.context(ctx);
         match self.wait.poll(&inner, expired) {
-            Ok(response) => response.map(wrap_response),
+            Ok(response) => response.map(|response| wrap_response(&inner, response)),
             Err(reason) => {
                 tracing::debug!("rejected a forwarded request: {reason}");
                 Some(error_response(ErrorCode::UnknownServerError))
@@ -237,7 +237,11 @@ impl Wait<EnvelopeResponse> for InnerWait {
 }
 
 /// Wraps a response, minus its size prefix, in an EnvelopeResponse. Log slices are read into memory.
-fn wrap_response(response: Response) -> EnvelopeResponse {
+fn wrap_response(inner: &Context<'_>, response: Response) -> EnvelopeResponse {
+    // The controller has resigned or is not active yet. The forwarding broker retries a failed Envelope.
+    if inner.is_not_controller.get() {
+        return error_response(ErrorCode::NotController);
+    }
     let mut data = BytesMut::new();
     for part in response.parts {
         match part {

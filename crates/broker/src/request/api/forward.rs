@@ -44,6 +44,7 @@ where
             None if expired => Err(ErrorCode::RequestTimedOut),
             None => return None,
         };
+        ctx.is_not_controller.set(matches!(result, Err(ErrorCode::NotController)));
         finish.take().map(|finish| finish(result))
     });
     Reply::now_or_wait(ctx, wait, false)

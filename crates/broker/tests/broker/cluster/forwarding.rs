@@ -83,3 +83,26 @@ fn auto_created_topics_count_against_the_clients_mutation_quota() {
         assert_eq!(cluster.node(1).broker.image().topic(name).is_some(), is_created, "{name}");
     }
 }
+
+#[test]
+fn a_controller_that_loses_an_uncommitted_change_fails_the_envelope() {
+    use ottla_protocol::frame::{decode_response, encode_request};
+    let mut cluster = Cluster::start_quorum(3);
+    let leader = cluster.controller(1);
+    cluster.silent.push(leader as usize - 1);
+    let has_successor =
+        |cluster: &Cluster| ![leader, -1].contains(&cluster.controller(leader % 3 + 1));
+    cluster.until(has_successor, "under another controller");
+
+    let (principal, address) = ("User:alice".into(), [127, 0, 0, 1].into());
+    let alice = ottla_broker::ForwardedClient { principal, is_by_token: false, address };
+    let request = encode_request(7, 1, None, &creation("t", 1)).unwrap().bytes.slice(4..);
+    let mut broker = cluster.node(leader).connect_to("CONTROLLER", ListenerKind::Controller, 0);
+    broker.send(cluster.node(leader), alice.envelope(BrokerId(4), request).unwrap().slice(4..));
+    assert_eq!(broker.response(), None, "the old controller has appended the change");
+    cluster.silent.clear();
+    cluster.run_for(10_000);
+    broker.settle(cluster.node(leader));
+    let response = decode_response::<m::EnvelopeRequest>(broker.response().unwrap().slice(4..), 0);
+    assert_eq!(response.unwrap().1.error_code, ErrorCode::NotController.code());
+}
