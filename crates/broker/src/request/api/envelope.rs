@@ -25,7 +25,7 @@ use crate::observability::health::{Cause, quoted};
 use crate::request::connection::{Part, Response};
 use crate::request::context::{Context, RequestInfo};
 use crate::request::router;
-use crate::request::router::Routed;
+use crate::request::router::{RouteError, Routed};
 
 /// The prefix of a console query. No API has this key.
 pub const QUESTION: [u8; 2] = (-1_i16).to_be_bytes();
@@ -154,7 +154,15 @@ fn unwrap_request(
     let routed = router::route(listener, request.request_data);
     let Routed { request, body, .. } = routed.map_err(|error| {
         tracing::debug!("rejected a forwarded request: {error}");
-        ErrorCode::InvalidRequest
+        match error {
+            RouteError::UnknownApi { key, .. } if super::row(key).is_some() => {
+                ErrorCode::InvalidRequest
+            }
+            RouteError::UnsupportedVersion { row, .. } if !row.forwarded => {
+                ErrorCode::InvalidRequest
+            }
+            _ => parse_error(ctx),
+        }
     })?;
     let is_allowed = match is_from_console(ctx) {
         true => CONSOLE_APIS.contains(&request.row.key),
@@ -164,6 +172,12 @@ fn unwrap_request(
     let connection =
         ConnectionInfo { peer, principal: principal.into(), is_by_token, ..ctx.connection.clone() };
     Ok((Inner { request, connection }, body))
+}
+
+/// The error for an embedded request that cannot be parsed. UNSUPPORTED_VERSION makes a Kafka broker
+/// disconnect its client, which then negotiates versions again.
+fn parse_error(ctx: &Context<'_>) -> ErrorCode {
+    if is_from_console(ctx) { ErrorCode::InvalidRequest } else { ErrorCode::UnsupportedVersion }
 }
 
 /// Decodes a principal in Kafka's default format: a version, then a flexible struct. Also returns whether it
@@ -204,7 +218,7 @@ impl Inner {
             }
             Err(error) => {
                 tracing::debug!("rejected a forwarded request: {error}");
-                Reply::Now(error_response(ErrorCode::InvalidRequest))
+                Reply::Now(error_response(parse_error(ctx)))
             }
         }
     }

@@ -106,3 +106,21 @@ fn a_broker_accepts_only_the_requests_of_the_console() {
         assert_eq!(error, Some(ErrorCode::InvalidRequest), "{request:?}");
     }
 }
+
+#[test]
+fn a_controller_reports_an_unreadable_request_as_an_unsupported_version() {
+    let node = start(&[]);
+    let future = |frame: Bytes| Bytes::from([&frame[..2], &[0, 99], &frame[4..]].concat());
+    let create = frame::<m::CreateTopicsRequest>();
+    for (request, want) in [
+        (create.slice(..1), ErrorCode::UnsupportedVersion),
+        ([&[9, 9], &create[2..]].concat().into(), ErrorCode::UnsupportedVersion),
+        (create.slice(..create.len() - 2), ErrorCode::UnsupportedVersion),
+        (future(create), ErrorCode::UnsupportedVersion),
+        (frame::<m::MetadataRequest>(), ErrorCode::InvalidRequest),
+        (future(frame::<m::FetchRequest>()), ErrorCode::InvalidRequest),
+    ] {
+        let mut client = node.connect_as("User:admin", listener(ListenerKind::Controller, None));
+        assert_eq!(as_admin(&node, &mut client, request.clone()), Some(want), "{request:?}");
+    }
+}
