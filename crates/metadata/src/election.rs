@@ -32,7 +32,7 @@ pub(crate) enum Departure {
     Clean,
     /// The log may have lost records, so the replica must not be in the ELR.
     Unclean,
-    /// The log directory is missing, so the replica is neither in the ELR nor the last known
+    /// The replica starts empty in another directory, so it is neither in the ELR nor the last known
     /// leader.
     Lost,
 }

@@ -246,7 +246,7 @@ impl Scan<'_> {
             partition.replicas.iter().filter(|broker| !offline.positions.contains_key(broker));
         let (unsupported, mut absent): (Vec<BrokerId>, Vec<BrokerId>) = unreported
             .partition(|broker| is_active(broker) && self.can_report.get(broker) == Some(&false));
-        let last = last_leader(partition);
+        let last = last_leader(partition).filter(|id| !self.image.has_lost(partition, *id));
         if let Some(last) = last.filter(|last| unsupported.contains(last)) {
             // The last leader cannot report its log position, so elect it, as Kafka does.
             return Ok(last);

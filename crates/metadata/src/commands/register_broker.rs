@@ -73,7 +73,8 @@ fn departure(
             }
             // A directory that had failed was not flushed at shutdown.
             Some(dir) if is_present(&dir) => is_clean &= !image.has_lost(partition, id),
-            Some(_) => return Departure::Lost,
+            // The directory may return. Until then, `has_lost` keeps the replica from being elected.
+            Some(_) => is_clean = false,
         }
     }
     if is_clean { Departure::Clean } else { Departure::Unclean }

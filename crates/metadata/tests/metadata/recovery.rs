@@ -246,3 +246,16 @@ fn a_leader_that_is_assigned_to_an_offline_directory_is_replaced() {
     cluster.assign(1, ottla_protocol::Uuid::LOST_DIRECTORY);
     assert_eq!((cluster.partition().leader.0, cluster.partition().isr.len()), (2, 1));
 }
+
+#[test]
+fn a_last_leader_whose_directory_returns_is_elected_without_log_reports() {
+    for mut cluster in crashed() {
+        let log_dirs = vec![dir(30)];
+        cluster.run(m::BrokerRegistrationRequest { log_dirs, ..unclean(&cluster, 3) });
+        cluster.send_heartbeat(3, false, false);
+        assert_eq!(cluster.partition().leader(), None);
+        cluster.send_heartbeat(3, true, false);
+        cluster.start_broker(3, incarnation(33));
+        assert_eq!(cluster.partition().leader.0, 3);
+    }
+}
