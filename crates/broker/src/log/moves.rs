@@ -340,6 +340,8 @@ impl Moves {
         }
         let bytes = read.map_err(MoveError::SourceIo)?;
         log.append_as_follower(&bytes, started)?;
+        // Without this, the future log would track every completed transaction until the switch.
+        log.on_high_watermark(partition.high_watermark());
         future.unsynced += bytes.len() as u64;
         let is_caught_up = log.log_end_offset() >= source_end;
         if future.unsynced >= SYNC_BYTES {
