@@ -298,9 +298,13 @@ impl LogManager {
     }
 }
 
-/// Logs the result of recovery, if it truncated or scanned anything.
+/// Logs the result of recovery, if it truncated, rebuilt or scanned anything.
 fn report_recovery(topic: &str, index: PartitionIndex, report: &RecoveryReport) {
     let scanned = report.scanned_bytes;
+    if !report.rebuilt_indexes.is_empty() {
+        let segments = report.rebuilt_indexes.len();
+        tracing::info!(topic, partition = index.0, segments, "rebuilt missing or invalid indexes");
+    }
     match &report.cut {
         Some(cut) => tracing::warn!(
             topic, partition = index.0, removed_bytes = cut.removed_bytes, kept = ?cut.kept,
