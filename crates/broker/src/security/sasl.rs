@@ -155,8 +155,9 @@ impl Sasl {
             bearer_module: None,
             kerberos: None,
             sessions_ms: BTreeMap::new(),
+            // Kafka reads -1 as unlimited. Unauthenticated input stays bounded here, by the default.
             message_bytes_max: u32::try_from(settings.number(None, "sasl.server.max.receive.size"))
-                .unwrap_or(0),
+                .unwrap_or(512 << 10),
             failure_delay_ms: settings.number(None, "connection.failed.authentication.delay.ms"),
             mechanisms,
         };

@@ -531,3 +531,10 @@ fn an_invalid_api_versions_request_may_be_repeated_before_authentication() {
         assert!(client.connection.should_close().is_some(), "a second valid v{version}");
     }
 }
+
+#[test]
+fn a_negative_sasl_message_limit_does_not_reject_every_message() {
+    let node = Node::start(&formatted()).unwrap();
+    let client = stranger(&node, &[("sasl.server.max.receive.size", "-1")]);
+    assert_eq!(client.connection.frame_bytes_max(), 512 << 10);
+}

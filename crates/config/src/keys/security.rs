@@ -165,7 +165,8 @@ pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::int(
         "sasl.server.max.receive.size",
         Is("524288"),
-        "Maximum size of a SASL message from an unauthenticated client.",
+        "Maximum size of a SASL message from an unauthenticated client. A negative value selects \
+         the default.",
     )
     .read(),
     KeyDef::string(
