@@ -325,12 +325,16 @@ impl PeerConnection {
         let security = security.map_err(|reason| self.authentication_failed(redact(reason)))?;
         let lookup = self.dns.resolve(&self.to.host, self.to.port);
         // The call's own timeout bounds the request.
-        let options = ClientOptions {
+        let mut options = ClientOptions {
             tls: security.tls.clone(),
             connect_timeout,
             request_timeout: Duration::MAX,
             ..ClientOptions::default()
         };
+        if self.line == TrafficClass::Replicas {
+            // The fetch and message size settings bound these responses.
+            options.response_bytes_max = i32::MAX.unsigned_abs();
+        }
         let connected = Client::connect_by(lookup, &self.to.host, self.to.port, options).await;
         self.failed_connects =
             if connected.is_ok() { 0 } else { self.failed_connects.saturating_add(1) };
