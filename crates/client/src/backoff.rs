@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use ottla_protocol::backoff::ExponentialBackoff;
+
 /// An exponential backoff: the pause doubles after each failure, up to a maximum.
 #[derive(Debug, Clone, Copy)]
 pub struct Backoff {
-    first: Duration,
-    max: Duration,
+    delays: ExponentialBackoff,
 }
 
 impl Backoff {
@@ -14,22 +15,21 @@ impl Backoff {
     pub fn read(prefix: &str, number: impl Fn(&str) -> Option<i64>) -> Self {
         // The lower bound keeps a setting of 0 from becoming a busy loop.
         let read = |suffix: &str, default: i64| {
-            let millis = number(&format!("{prefix}.{suffix}")).unwrap_or(default);
-            Duration::from_millis(millis.clamp(10, i32::MAX.into()).unsigned_abs())
+            number(&format!("{prefix}.{suffix}")).unwrap_or(default).clamp(10, i32::MAX.into())
         };
-        Self { first: read("ms", 100), max: read("max.ms", 10_000) }
+        Self { delays: ExponentialBackoff::from_millis(read("ms", 100), read("max.ms", 10_000)) }
     }
 
     /// The pause after this many consecutive failures.
     #[must_use]
     pub fn after(&self, failures: u32) -> Duration {
-        self.first.saturating_mul(1 << failures.saturating_sub(1).min(30)).min(self.max)
+        self.delays.delay(failures.saturating_sub(1))
     }
 
     /// The longest pause.
     #[must_use]
     pub fn max(&self) -> Duration {
-        self.max
+        self.delays.max()
     }
 }
 

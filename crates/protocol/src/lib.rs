@@ -9,6 +9,8 @@
 //! - [`ApiKey`], [`ErrorCode`].
 
 mod api_key;
+#[doc(hidden)]
+pub mod backoff;
 pub mod codec;
 mod compat;
 mod error_code;

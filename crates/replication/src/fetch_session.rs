@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, PartitionIndex};
 use ottla_protocol::{ErrorCode, Uuid};
 
@@ -349,9 +350,10 @@ impl Fetcher {
             // Retry quickly at first: a new leader may learn of its election just after this broker, and
             // producers are waiting. Then back off until the metadata names another leader.
             _ => {
-                let backoff = ERROR_BACKOFF.saturating_mul(1 << state.errors.min(16));
+                let backoff =
+                    ExponentialBackoff::new(ERROR_BACKOFF, self.backoff).delay(state.errors);
                 state.errors += 1;
-                self.delay(key, now.plus(backoff.min(self.backoff)));
+                self.delay(key, now.plus(backoff));
                 FollowerStep::Nothing
             }
         }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_config::BrokerConfig;
 use ottla_metadata::BrokerRegistration;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::{BrokerId, Monotonic};
 use ottla_protocol::messages::ApiVersionsRequest;
 use ottla_raft::Address;
@@ -113,7 +114,8 @@ impl BrokerLiveness {
         endpoint.in_flight = false;
         endpoint.was_reached |= error.is_none();
         endpoint.refused_at = matches!(error, Some(CallError::Refused(_))).then_some(now);
-        endpoint.next_at = now.plus((BACKOFF * (1 << endpoint.probes.min(16))).min(BACKOFF_MAX));
+        endpoint.next_at =
+            now.plus(ExponentialBackoff::new(BACKOFF, BACKOFF_MAX).delay(endpoint.probes));
         endpoint.probes = endpoint.probes.saturating_add(1);
     }
 }

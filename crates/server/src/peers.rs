@@ -17,6 +17,7 @@ use ottla_broker::observability::metrics::Counter;
 use ottla_broker::{Broker, Call, CallError, Channel, TrafficClass};
 use ottla_config::{BrokerConfig, keys};
 use ottla_net::client::{Client, ClientError, ClientOptions};
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_raft::Address;
 use parking_lot::Mutex;
 use tokio::runtime::Runtime;
@@ -374,8 +375,7 @@ impl PeerConnection {
 fn setup_timeout(config: &BrokerConfig, failed_connects: u32) -> Duration {
     let first = config.get(keys::SOCKET_CONNECTION_SETUP_TIMEOUT_MS);
     let max = config.get(keys::SOCKET_CONNECTION_SETUP_TIMEOUT_MAX_MS);
-    let millis = first.saturating_mul(1 << failed_connects.min(30)).min(max);
-    Duration::from_millis(millis.max(1).unsigned_abs())
+    ExponentialBackoff::from_millis(first, max).delay(failed_connects).max(Duration::from_millis(1))
 }
 
 fn call_error(error: ClientError) -> CallError {

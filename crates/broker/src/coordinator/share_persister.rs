@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytestring::ByteString;
 use ottla_coordinator::{ShareKey, ShareState, ShareStateAsk, ShareStateCommand, TopicPartition};
 use ottla_protocol::ErrorCode;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::{LogLimit, Runtime};
 use parking_lot::Mutex;
@@ -24,8 +25,7 @@ use crate::observability::health::quoted;
 
 /// How long to retry: longer than a failover by session timeout (9 s), shorter than a request timeout (30 s).
 const RETRY_FOR_MS: i64 = 20_000;
-const BACKOFF_MS: i64 = 20;
-const BACKOFF_MAX_MS: i64 = 500;
+const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(20, 500);
 /// The maximum queued commands per share partition; further ones fail with COORDINATOR_NOT_AVAILABLE.
 const QUEUED_MAX: usize = 10_000;
 
@@ -52,7 +52,7 @@ struct Operation {
     command: ShareStateCommand,
     /// When retries stop; `None` if the persister does not retry the operation.
     deadline: Option<Monotonic>,
-    backoff_ms: i64,
+    retries: u32,
     callbacks: Vec<OnResponse>,
 }
 
@@ -123,8 +123,7 @@ impl Persister {
         }
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         let callbacks = vec![on_response];
-        let operation =
-            Operation { sequence, command, deadline, backoff_ms: BACKOFF_MS, callbacks };
+        let operation = Operation { sequence, command, deadline, retries: 0, callbacks };
         waiting.insert(sequence, operation);
         drop(queues);
         self.send_waiting(coordinators, &key);
@@ -194,8 +193,8 @@ impl Persister {
             if now < deadline {
                 let mut queues = self.queues.lock();
                 let queue = queues.entry(key.clone()).or_default();
-                queue.retry_at = now.plus_millis(operation.backoff_ms);
-                operation.backoff_ms = (operation.backoff_ms * 2).min(BACKOFF_MAX_MS);
+                queue.retry_at = now.plus(BACKOFF.delay(operation.retries));
+                operation.retries = operation.retries.saturating_add(1);
                 queue.waiting.insert(operation.sequence, operation);
                 return runtime.schedule(queue.retry_at);
             }

@@ -12,6 +12,7 @@ use bytestring::ByteString;
 use ottla_config::keys;
 use ottla_coordinator::{DeadLetters, ShareKey};
 use ottla_metadata::Command;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -36,9 +37,7 @@ const PRODUCE_VERSION: i16 = 11;
 /// The maximum attempts to write a batch. After the last one, the records are archived without dead letters.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// The backoff after the first failure; it doubles with each further one.
-const BACKOFF_MS: i64 = 1000;
-const BACKOFF_MAX_MS: i64 = 30_000;
+const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(1000, 30_000);
 
 /// The interval between checks of whether an appended batch is replicated.
 const REPLICATION_CHECK_MS: i64 = 20;
@@ -275,8 +274,8 @@ impl SharePartitionManager {
             "failed to write dead-letter records of {}: {reason}; retrying",
             work.key()
         );
-        let backoff = BACKOFF_MS.saturating_mul(1 << (work.failures - 1)).min(BACKOFF_MAX_MS);
-        self.deps.runtime.submit_at(now.monotonic.plus_millis(backoff), work);
+        let backoff = BACKOFF.delay(work.failures - 1);
+        self.deps.runtime.submit_at(now.monotonic.plus(backoff), work);
     }
 
     /// Archives the remaining records without writing dead letters.

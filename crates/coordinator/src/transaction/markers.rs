@@ -3,8 +3,10 @@
 //! a replicated marker or has been deleted.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytestring::ByteString;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::Now;
 
 use super::command::{MarkerOutcome, MarkerResults, Markers, MarkersId, TopicPartition, TxnAction};
@@ -14,9 +16,7 @@ use super::transition::Transaction;
 use crate::machine::detach;
 
 /// The backoff before retrying failed markers; it doubles with each consecutive failure.
-const RETRY_MS: i64 = 100;
-/// The maximum backoff before retrying failed markers.
-const RETRY_MS_MAX: i64 = 5_000;
+const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 5_000);
 
 /// The partitions of a prepared transaction that still need a marker.
 #[derive(Debug, Clone)]
@@ -53,10 +53,10 @@ impl PendingMarkers {
         }
     }
 
-    fn pause_ms(&mut self) -> i64 {
-        let pause = RETRY_MS.saturating_mul(1 << self.rounds.min(10));
+    fn next_backoff(&mut self) -> Duration {
+        let backoff = BACKOFF.delay(self.rounds);
         self.rounds = self.rounds.saturating_add(1);
-        pause.min(RETRY_MS_MAX)
+        backoff
     }
 }
 
@@ -74,8 +74,8 @@ impl TransactionShard {
         } else if !progress.failed.is_empty() {
             let timer = Timer::Markers(id);
             if !self.timers.is_set(&timer) {
-                let pause = progress.pause_ms();
-                self.timers.set(timer, now.monotonic.plus_millis(pause));
+                let backoff = progress.next_backoff();
+                self.timers.set(timer, now.monotonic.plus(backoff));
             }
         }
     }
@@ -98,8 +98,8 @@ impl TransactionShard {
     /// Schedules a retry after the CompleteCommit or CompleteAbort record failed to append.
     pub(super) fn complete_later(&mut self, id: &ByteString, now: Now) {
         if let Some(progress) = self.ids.get_mut(id).and_then(|entry| entry.markers.as_mut()) {
-            let pause = progress.pause_ms();
-            self.timers.set(Timer::Markers(id.clone()), now.monotonic.plus_millis(pause));
+            let backoff = progress.next_backoff();
+            self.timers.set(Timer::Markers(id.clone()), now.monotonic.plus(backoff));
         }
     }
 

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use ottla_config::keys;
 use ottla_protocol::Uuid;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -41,8 +42,8 @@ const OFFSET_FOR_LEADER_EPOCH_VERSION: i16 = 4;
 /// The limit on OffsetForLeaderEpoch requests in one rebuild.
 const EPOCH_REQUESTS_MAX: u32 = 32;
 
-/// The backoff starts at `replica.fetch.backoff.ms` and doubles at most this often.
-const DOUBLINGS_MAX: u32 = 3;
+/// The backoff starts at `replica.fetch.backoff.ms` and doubles up to this multiple of it.
+const BACKOFF_FACTOR_MAX: u32 = 8;
 
 /// After this many failed rebuilds, an empty follower copies the leader's local log instead of skipping it.
 const OPTIONAL_FAILURES_MAX: u32 = 5;
@@ -342,7 +343,8 @@ impl ReplicaManager {
         status.is_running = false;
         if failure.is_some() {
             let backoff = self.cache.duration(keys::REPLICA_FETCH_BACKOFF_MS);
-            let backoff = backoff.saturating_mul(1 << status.failures.min(DOUBLINGS_MAX));
+            let max = backoff.saturating_mul(BACKOFF_FACTOR_MAX);
+            let backoff = ExponentialBackoff::new(backoff, max).delay(status.failures);
             status.failures = status.failures.saturating_add(1);
             status.copies_local |= status.failures >= OPTIONAL_FAILURES_MAX;
             if let Some(fetcher) = state.fetcher_of(key) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::{Tiering, keys};
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::crc32c_append;
 use ottla_protocol::ids::LeaderEpoch;
 use ottla_replication::PartitionKey;
@@ -369,12 +370,12 @@ impl RemoteLogManager {
 
     fn backoff(&self, failures: u32) -> Duration {
         let config = self.deps.cache.config();
-        let initial_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS) as f64;
+        let initial_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MS);
         let max_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_BACKOFF_MAX_MS);
         // Kafka retries at the next task interval, so a longer backoff would surprise.
-        let max_ms = max_ms.min(self.task_interval_ms()) as f64;
-        let delay_ms =
-            (initial_ms * f64::from(1u32 << failures.saturating_sub(1).min(20))).min(max_ms);
+        let backoff =
+            ExponentialBackoff::from_millis(initial_ms, max_ms.min(self.task_interval_ms()));
+        let delay_ms = backoff.delay(failures.saturating_sub(1)).as_millis() as f64;
         let spread = (self.deps.runtime.random() % 2001) as f64 / 1000.0 - 1.0;
         let jitter = 1.0 + spread * config.get(keys::REMOTE_LOG_MANAGER_TASK_RETRY_JITTER);
         Duration::from_secs_f64((delay_ms * jitter / 1000.0).clamp(0.001, 86_400.0))

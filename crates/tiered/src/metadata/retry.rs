@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::Monotonic;
 
 use crate::{ProblemKind, Problems};
 
-/// The backoff after the first failure; it doubles with each further one.
-const BACKOFF_MS: i64 = 10;
-const BACKOFF_MAX_MS: i64 = 2000;
+const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(10, 2000);
 
 /// The backoff after a failure that an operator has to fix.
 const PERMANENT_BACKOFF_MS: i64 = 30_000;
@@ -83,7 +82,7 @@ impl Retry {
 
     pub(super) fn fail(&mut self, now: Monotonic, message: String) {
         tracing::debug!("{message}");
-        self.at = now.plus_millis((BACKOFF_MS << self.failures.min(16)).min(BACKOFF_MAX_MS));
+        self.at = now.plus(BACKOFF.delay(self.failures));
         self.failures = self.failures.saturating_add(1);
         if now >= self.failing_since.get_or_insert(now).plus_millis(GRACE_MS) {
             self.problem.report(message);

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::Uuid;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::Monotonic;
 
 use super::error::{RemoteReadError, Stop};
 use super::part::{Key, Part};
 use crate::{ProblemKind, Problems, RemoteSegment};
 
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(4);
+const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 4000);
 /// How long the metadata may lag behind the deletion of an object.
 const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
 const FAULTS_MAX: usize = 10_000;
@@ -104,7 +104,7 @@ impl Faults {
             if failure.kind != FaultKind::Transient {
                 fault.latest = failure;
             }
-            fault.retry_at = now.plus(BACKOFF_MAX);
+            fault.retry_at = now.plus(BACKOFF.max());
             return;
         }
         let earlier = self.faults.remove(&key).filter(|fault| fault.latest.kind == failure.kind);
@@ -117,9 +117,9 @@ impl Faults {
             FaultKind::Corrupt => count > 1,
             FaultKind::Unsupported => true,
         };
-        let mut backoff = BACKOFF_MAX.min(BACKOFF_MIN * (1_u32 << (count - 1).min(10)));
+        let mut backoff = BACKOFF.delay(count - 1);
         if is_confirmed {
-            backoff = BACKOFF_MAX;
+            backoff = BACKOFF.max();
             self.problems
                 .report(ProblemKind::Object, &key.0.to_string(), || failure.message.clone());
         }
