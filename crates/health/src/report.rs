@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// The tagged field that carries a [`WireReport`] in DescribeLogDirs and DescribeQuorum. Kafka ignores it.
-pub const REPORT_TAG: u32 = 20_300;
+pub const REPORT_TAG: u32 = ottla_protocol::private_tags::HEALTH_REPORT;
 
 /// A node's log directories and node-local issues.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

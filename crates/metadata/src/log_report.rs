@@ -8,9 +8,8 @@ use ottla_protocol::Uuid;
 use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::BrokerHeartbeatRequest;
+use ottla_protocol::private_tags::LOG_REPORT;
 
-/// The private tag of log reports, far above Kafka's tags, which count from 0.
-const TAG: u32 = 20_300;
 const ENTRY_BYTES: usize = 36;
 
 /// The end position of one replica's log.
@@ -43,15 +42,20 @@ impl LogReport {
             data.put_i32(report.last_epoch.0);
             data.put_i64(report.log_end.0);
         }
-        request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.into() });
+        request
+            .unknown_tagged_fields
+            .push(UnknownTaggedField { tag: LOG_REPORT, data: data.into() });
     }
 
     /// The reports of a heartbeat; `None` if the broker does not send the field. A malformed field holds no
     /// reports.
     #[must_use]
     pub fn read(request: &BrokerHeartbeatRequest) -> Option<Vec<Self>> {
-        let field =
-            request.unknown_tagged_fields.as_slice().iter().find(|field| field.tag == TAG)?;
+        let field = request
+            .unknown_tagged_fields
+            .as_slice()
+            .iter()
+            .find(|field| field.tag == LOG_REPORT)?;
         let (entries, []) = field.data.as_chunks::<ENTRY_BYTES>() else { return Some(Vec::new()) };
         let decode = |entry: &[u8; ENTRY_BYTES]| {
             let mut entry = entry.as_slice();

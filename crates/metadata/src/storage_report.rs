@@ -10,8 +10,8 @@ use ottla_protocol::Uuid;
 use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_protocol::private_tags::STORAGE_REPORT;
 
-const TAG: u32 = 20_301;
 const DISK_BYTES: usize = 16;
 const REPLICA_BYTES: usize = 28;
 
@@ -41,7 +41,7 @@ impl StorageReport {
     /// Whether the controller requests a report in this response.
     #[must_use]
     pub fn is_requested(response: &BrokerHeartbeatResponse) -> bool {
-        response.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == TAG)
+        response.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == STORAGE_REPORT)
     }
 
     /// Adds the report to a heartbeat.
@@ -58,18 +58,22 @@ impl StorageReport {
             data.put_i32(partition.0);
             data.put_u64(*bytes);
         }
-        request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.into() });
+        request
+            .unknown_tagged_fields
+            .push(UnknownTaggedField { tag: STORAGE_REPORT, data: data.into() });
     }
 
     pub(crate) fn request(response: &mut BrokerHeartbeatResponse) {
-        response.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: Bytes::new() });
+        response
+            .unknown_tagged_fields
+            .push(UnknownTaggedField { tag: STORAGE_REPORT, data: Bytes::new() });
     }
 
     /// The report of a heartbeat; `None` if it has none or a malformed one.
     pub(crate) fn read(request: &BrokerHeartbeatRequest) -> Option<Self> {
         let fields = request.unknown_tagged_fields.as_slice();
         let (count, rest) =
-            fields.iter().find(|field| field.tag == TAG)?.data.split_first_chunk()?;
+            fields.iter().find(|field| field.tag == STORAGE_REPORT)?.data.split_first_chunk()?;
         let disks_end = usize::from(u16::from_be_bytes(*count)) * DISK_BYTES;
         let (disks, replicas) = rest.split_at_checked(disks_end)?;
         let (replicas, []) = replicas.as_chunks::<REPLICA_BYTES>() else { return None };
@@ -101,7 +105,7 @@ mod tests {
         let readable = (0..whole.len()).filter(|len| {
             let mut request = BrokerHeartbeatRequest::default();
             let data = whole.slice(..*len);
-            request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data });
+            request.unknown_tagged_fields.push(UnknownTaggedField { tag: STORAGE_REPORT, data });
             StorageReport::read(&request).is_some()
         });
         assert_eq!(readable.collect::<Vec<_>>(), [2 + DISK_BYTES]);

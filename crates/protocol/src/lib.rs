@@ -18,6 +18,8 @@ pub mod frame;
 pub mod ids;
 pub mod log_record;
 pub mod messages;
+#[doc(hidden)]
+pub mod private_tags;
 pub mod records;
 mod uuid;
 

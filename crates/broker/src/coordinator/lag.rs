@@ -17,6 +17,7 @@ use ottla_protocol::codec::{UnknownTaggedField, UnknownTaggedFields};
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex, Timestamp};
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::private_tags::RECORD_TIMES;
 pub use ottla_replication::partition::PartitionId;
 use ottla_rpc::{CallError, Channel, Route, Sender, TrafficClass, broker_address};
 use ottla_runtime::wait::Promise;
@@ -25,10 +26,6 @@ use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::share_persister::find_coordinator;
 use crate::coordinator::{Coordinators, share_rpc};
 use crate::log::{LogManager, RecordTimes};
-
-/// The tagged field of a ListOffsets partition: 64-bit offsets in the request, and in the response a 64-bit
-/// timestamp for each, or -1.
-const TAG: u32 = 20_300;
 
 /// The first ListOffsets version with tagged fields.
 const VERSION: i16 = 6;
@@ -121,7 +118,7 @@ impl LagLookups<'_> {
 
 /// Reads the numbers in the tagged field of a ListOffsets partition; `None` if it has no such field.
 pub(crate) fn read_tag(fields: &UnknownTaggedFields) -> Option<impl Iterator<Item = i64>> {
-    let field = fields.as_slice().iter().find(|field| field.tag == TAG)?;
+    let field = fields.as_slice().iter().find(|field| field.tag == RECORD_TIMES)?;
     Some(field.data.as_chunks::<8>().0.iter().map(|bytes| i64::from_be_bytes(*bytes)))
 }
 
@@ -129,7 +126,7 @@ pub(crate) fn write_tag(numbers: impl Iterator<Item = i64>) -> UnknownTaggedFiel
     let mut data = BytesMut::new();
     numbers.for_each(|number| data.put_i64(number));
     let mut fields = UnknownTaggedFields::default();
-    fields.push(UnknownTaggedField { tag: TAG, data: data.freeze() });
+    fields.push(UnknownTaggedField { tag: RECORD_TIMES, data: data.freeze() });
     fields
 }
 

@@ -7,15 +7,13 @@ use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::messages::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsPartition;
+use ottla_protocol::private_tags::REMOTE_STATUS;
 
 use super::health::TAGGED_FIELDS_FROM;
 use super::log_dirs::logs_in;
 use crate::failure::{Outcome, check};
 use crate::partition::index_entries;
 use crate::{Cluster, TopicPartition};
-
-/// The tagged field of DescribeLogDirs that requests and carries a [`RemoteStatus`]. Kafka ignores it.
-const REMOTE_STATUS_TAG: u32 = 20_303;
 
 /// A partition's size in each tier.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -59,7 +57,7 @@ impl Cluster {
         let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
         let version = self.node(leader).await?.version::<DescribeLogDirsRequest>(i16::MAX)?;
         if version >= TAGGED_FIELDS_FROM {
-            let field = UnknownTaggedField { tag: REMOTE_STATUS_TAG, data: Bytes::new() };
+            let field = UnknownTaggedField { tag: REMOTE_STATUS, data: Bytes::new() };
             request.unknown_tagged_fields.push(field);
         }
         let response = self.call_broker(leader, &request, i16::MAX).await?;
@@ -71,7 +69,7 @@ impl Cluster {
 
 fn tiers_of(log: &DescribeLogDirsPartition) -> Tiers {
     let fields = log.unknown_tagged_fields.as_slice();
-    let field = fields.iter().find(|field| field.tag == REMOTE_STATUS_TAG);
+    let field = fields.iter().find(|field| field.tag == REMOTE_STATUS);
     Tiers {
         local_bytes: u64::try_from(log.partition_size).unwrap_or(0),
         remote: field.and_then(|field| decode(&field.data)),

@@ -14,6 +14,7 @@ use ottla_protocol::messages::alter_partition_response as response;
 use ottla_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, PartitionChangeRecord,
 };
+use ottla_protocol::private_tags::FENCE_DUPLICATES;
 
 use super::{Env, Run};
 use crate::election::{self, PartitionChange};
@@ -22,22 +23,19 @@ use crate::image::replay::NO_LEADER_CHANGE;
 use crate::image::{LeaderRecovery, PartitionImage, TopicImage};
 use crate::record::VersionedRecord;
 
-/// A private tagged field without content, which Kafka's controllers ignore.
-const FENCE_DUPLICATES_TAG: u32 = 20_300;
-
 /// Asks the controller to bump the partition epoch when it rejects a proposal with INELIGIBLE_REPLICA.
 ///
 /// The leader drops the proposal on that error. Without the bump, an earlier attempt that timed out could
 /// arrive later, when the replica is eligible again, and be committed without the leader's knowledge.
 pub fn fence_duplicates(request: &mut AlterPartitionRequest) {
     if !fences_duplicates(request) {
-        let field = UnknownTaggedField { tag: FENCE_DUPLICATES_TAG, data: bytes::Bytes::new() };
+        let field = UnknownTaggedField { tag: FENCE_DUPLICATES, data: bytes::Bytes::new() };
         request.unknown_tagged_fields.push(field);
     }
 }
 
 fn fences_duplicates(request: &AlterPartitionRequest) -> bool {
-    request.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == FENCE_DUPLICATES_TAG)
+    request.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == FENCE_DUPLICATES)
 }
 
 impl Run for AlterPartitionRequest {

@@ -9,10 +9,9 @@ use bytes::{Buf, BufMut};
 use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_protocol::private_tags::FAST_FAILOVER;
 
 use super::{SUSPECTS_MAX, Suspect};
-
-const TAG: u32 = 20_302;
 
 /// A broker's observations, sent in the tagged field of a heartbeat request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,7 +50,9 @@ impl Report {
             data.put_u32(u32::try_from(observation.silence.as_millis()).unwrap_or(u32::MAX));
             data.put_u8(observation.was_reached.into());
         }
-        request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.into() });
+        request
+            .unknown_tagged_fields
+            .push(UnknownTaggedField { tag: FAST_FAILOVER, data: data.into() });
     }
 
     /// The report of a heartbeat; `None` if it has none or a malformed one.
@@ -74,7 +75,9 @@ impl Assignment {
         for suspect in self.suspects.iter().take(SUSPECTS_MAX) {
             put_suspect(&mut data, *suspect);
         }
-        response.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.into() });
+        response
+            .unknown_tagged_fields
+            .push(UnknownTaggedField { tag: FAST_FAILOVER, data: data.into() });
     }
 
     /// The assignment of a response; `None` if it has none or a malformed one.
@@ -92,7 +95,7 @@ impl Assignment {
 fn split<const HEADER: usize, const ENTRY: usize>(
     fields: &[UnknownTaggedField],
 ) -> Option<(&[u8], impl Iterator<Item = &[u8]>)> {
-    let field = fields.iter().find(|field| field.tag == TAG)?;
+    let field = fields.iter().find(|field| field.tag == FAST_FAILOVER)?;
     let (header, rest) = field.data.split_at_checked(HEADER)?;
     let (entries, []) = rest.as_chunks::<ENTRY>() else { return None };
     Some((header, entries.iter().take(SUSPECTS_MAX).map(<[u8; ENTRY]>::as_slice)))
@@ -155,12 +158,14 @@ mod tests {
                 rest.map(|rest| (rest / entry).min(SUSPECTS_MAX))
             };
             let mut request = BrokerHeartbeatRequest::default();
-            request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data: data.clone() });
+            request
+                .unknown_tagged_fields
+                .push(UnknownTaggedField { tag: FAST_FAILOVER, data: data.clone() });
             let count = Report::read(&request).map(|report| report.observations.len());
             assert_eq!(count, entries(8, 17), "a report of {len} bytes");
 
             let mut response = BrokerHeartbeatResponse::default();
-            response.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data });
+            response.unknown_tagged_fields.push(UnknownTaggedField { tag: FAST_FAILOVER, data });
             let count = Assignment::read(&response).map(|assignment| assignment.suspects.len());
             assert_eq!(count, entries(12, 12), "an assignment of {len} bytes");
         }
@@ -179,7 +184,7 @@ mod tests {
         let readable = (0..whole.len()).filter(|len| {
             let mut request = BrokerHeartbeatRequest::default();
             let data = whole.slice(..*len);
-            request.unknown_tagged_fields.push(UnknownTaggedField { tag: TAG, data });
+            request.unknown_tagged_fields.push(UnknownTaggedField { tag: FAST_FAILOVER, data });
             Report::read(&request).is_some()
         });
         assert_eq!(readable.collect::<Vec<_>>(), [8]);

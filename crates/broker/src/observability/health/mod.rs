@@ -15,7 +15,7 @@ use ottla_protocol::ids::{Monotonic, Now, Timestamp};
 use parking_lot::Mutex;
 
 /// The tagged field of DescribeLogDirs and DescribeQuorum that asks for a health report, and carries it.
-pub const REPORT_TAG: u32 = 20_300;
+pub const REPORT_TAG: u32 = ottla_protocol::private_tags::HEALTH_REPORT;
 
 /// The interval of the periodic health checks.
 pub(crate) const HEALTH_CHECK_INTERVAL_MS: i64 = 10_000;

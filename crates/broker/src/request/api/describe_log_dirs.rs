@@ -8,6 +8,7 @@ use ottla_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use ottla_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use ottla_protocol::private_tags::REMOTE_STATUS;
 use ottla_protocol::{ErrorCode, Uuid};
 use ottla_replication::partition::{Directory, Partition};
 use ottla_replication::{LocalLogs, PartitionKey};
@@ -16,10 +17,6 @@ use ottla_tiered::RemoteLogManager;
 use super::{Handler, Operation, Reply, Rule};
 use crate::observability::health::REPORT_TAG;
 use crate::request::context::Context;
-
-/// A request with this tagged field gets it back in the entry of each tiered partition that this broker leads. It
-/// holds six 64-bit integers, which the admin client decodes; a later release may append more.
-const REMOTE_STATUS_TAG: u32 = 20_303;
 
 pub(super) struct DescribeLogDirs;
 
@@ -49,7 +46,7 @@ impl Handler for DescribeLogDirs {
         };
         let has_tag =
             |tag: u32| request.unknown_tagged_fields.as_slice().iter().any(|one| one.tag == tag);
-        let remote = ctx.remote.filter(|_| has_tag(REMOTE_STATUS_TAG));
+        let remote = ctx.remote.filter(|_| has_tag(REMOTE_STATUS));
         let mut by_directory: BTreeMap<Uuid, Topics> = BTreeMap::new();
         for partition in ctx.partitions.all() {
             if is_requested(&partition) {
@@ -113,7 +110,7 @@ fn remote_status(partition: &Partition, remote: &RemoteLogManager) -> Option<Unk
         status.copy_lag_bytes.to_be_bytes(),
         status.copy_lag_segments.to_be_bytes(),
     ];
-    Some(UnknownTaggedField { tag: REMOTE_STATUS_TAG, data: numbers.concat().into() })
+    Some(UnknownTaggedField { tag: REMOTE_STATUS, data: numbers.concat().into() })
 }
 
 fn result(ctx: &Context<'_>, directory: &Directory, topics: Topics) -> DescribeLogDirsResult {

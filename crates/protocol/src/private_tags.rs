@@ -1,0 +1,36 @@
+//! The tagged fields that Ottla adds to Kafka's messages. Kafka ignores them; its own tags count from 0.
+//!
+//! A tag has one meaning per API, and a released tag keeps it. Give a new field the next unused number.
+
+macro_rules! private_tags {
+    ($($(#[$doc:meta])+ $name:ident = $tag:literal in $($api:ident),+;)+) => {
+        $($(#[$doc])+ pub const $name: u32 = $tag;)+
+
+        #[test]
+        fn a_tag_has_one_meaning_per_api() {
+            let all = [$($((crate::ApiKey::$api, $name)),+),+];
+            for used in all {
+                assert_eq!(all.iter().filter(|other| **other == used).count(), 1, "{used:?}");
+            }
+        }
+    };
+}
+
+private_tags! {
+    /// Requests and carries a node's health report.
+    HEALTH_REPORT = 20_300 in DescribeLogDirs, DescribeQuorum;
+    /// Has no content. Asks the controller to fence the earlier copies of a retried request.
+    FENCE_DUPLICATES = 20_300 in AlterPartition;
+    /// In a partition's entry: 64-bit offsets in the request, and in the response a 64-bit timestamp
+    /// for each, or -1.
+    RECORD_TIMES = 20_300 in ListOffsets;
+    /// Carries the log positions of a broker's replicas, for unclean recovery.
+    LOG_REPORT = 20_300 in BrokerHeartbeat;
+    /// Requests and carries a broker's disk space and replica sizes, for self-healing.
+    STORAGE_REPORT = 20_301 in BrokerHeartbeat;
+    /// Carries the brokers that the controller suspects, and the other brokers' observations of them.
+    FAST_FAILOVER = 20_302 in BrokerHeartbeat;
+    /// A request with this field gets it back in the entry of each tiered partition that the broker
+    /// leads. It holds six 64-bit integers; a later release may append more.
+    REMOTE_STATUS = 20_303 in DescribeLogDirs;
+}
