@@ -1,20 +1,15 @@
 //! Generates the wire messages from `schemas/*.schema`.
 #![allow(clippy::disallowed_methods, reason = "a build script reads and writes files")]
-#![allow(clippy::indexing_slicing, reason = "a wrong index stops the build, never a broker")]
-
-#[path = "codegen/mod.rs"]
-mod codegen;
 
 use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-use codegen::schema::{self, Message};
-use codegen::{emit, enums};
+use ottla_codegen::schema::{self, Message};
+use ottla_codegen::{emit, enums};
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=schemas");
-    println!("cargo::rerun-if-changed=codegen");
     let out = std::env::var("OUT_DIR")?;
     let out = Path::new(&out);
 

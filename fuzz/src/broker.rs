@@ -13,8 +13,8 @@ use ottla_testkit::MemDisk;
 
 use crate::batches::samples;
 use crate::input::{Input, chunk};
-use crate::node_support::{Client, DIR, Node, formatted};
-use crate::support::{codec_of, vectors};
+use ottla_fixtures::messages::{codec_of, vectors};
+use ottla_test_node::node::{Client, DIR, Node, formatted};
 
 const TOPIC: &str = "t";
 /// Doublings of a millisecond: beyond every timeout that a request may name.

@@ -8,8 +8,8 @@ use ottla_protocol::codec::UnknownTaggedField;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::BrokerHeartbeatResponse;
 
-use crate::controller_support::Cluster;
 use crate::input::{Input, chunk};
+use ottla_fixtures::controller::Cluster;
 
 /// The tags of fast failover and of log reports.
 const TAGS: [u32; 2] = [20_302, 20_300];

@@ -7,8 +7,6 @@
 mod batches;
 mod broker;
 mod config;
-#[path = "../../crates/metadata/tests/common/mod.rs"]
-mod controller_support;
 mod files;
 mod heartbeat;
 mod input;
@@ -16,17 +14,9 @@ mod kerberos;
 mod log;
 mod messages;
 mod node;
-#[path = "../../crates/broker/tests/support/mod.rs"]
-#[allow(dead_code, reason = "shared with the tests of the broker")]
-mod node_support;
 mod records;
 mod remote_layout;
 mod remote_metadata;
-#[path = "../../crates/protocol/tests/support/second_codec.rs"]
-mod second_codec;
-#[path = "../../crates/protocol/tests/support/mod.rs"]
-#[allow(dead_code, reason = "shared with the tests of the protocol")]
-mod support;
 mod trust;
 
 pub use batches::batches;

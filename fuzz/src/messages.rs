@@ -11,8 +11,8 @@ use ottla_protocol::log_record::{
 use ottla_protocol::{ApiKey, MetadataRecord};
 
 use crate::input::{Input, chunk};
-use crate::second_codec::{MISREAD, OTHERS};
-use crate::support::{Codec, codec_of, codecs, vectors};
+use ottla_fixtures::messages::{Codec, codec_of, codecs, vectors};
+use ottla_fixtures::second_codec::{MISREAD, OTHERS};
 
 /// `api, version, body`.
 pub fn request(data: &[u8]) {
@@ -25,7 +25,7 @@ pub fn request(data: &[u8]) {
 
 pub(crate) fn request_seeds() -> Vec<Vec<u8>> {
     let keys = served();
-    let seed = |vector: crate::support::Vector| {
+    let seed = |vector: ottla_fixtures::messages::Vector| {
         let api = keys.iter().position(|key| request_codec(*key).name == vector.message)?;
         let first = *codec_of(&vector.message).versions.start();
         Some([&[api as u8, (vector.version - first) as u8][..], &vector.bytes].concat())

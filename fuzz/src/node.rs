@@ -8,7 +8,7 @@ use ottla_testkit::MemDisk;
 use crate::batches::Repair;
 use crate::broker::used_disk;
 use crate::input::{Input, chunk};
-use crate::node_support::{DIR, Node};
+use ottla_test_node::node::{DIR, Node};
 
 /// `file, mode, repair, position, chunk`, again and again.
 pub fn node(data: &[u8]) {

@@ -38,10 +38,12 @@ mod transport;
 mod unsupported_peers;
 mod workers;
 
-#[allow(deprecated, reason = "a released path")]
 pub use compat::answer;
 pub use console::Console;
 pub use history::History;
 pub use process::Process;
 pub use reports::{Host, handle_query};
 pub use sampler::Sampler;
+#[allow(deprecated, reason = "a released path")]
+#[doc(hidden)]
+pub use schemas::samples as schema_samples;

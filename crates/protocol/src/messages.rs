@@ -35,3 +35,4 @@ mod prelude {
 }
 
 include!(concat!(env!("OUT_DIR"), "/messages.rs"));
+include!(concat!(env!("OUT_DIR"), "/every_message.rs"));

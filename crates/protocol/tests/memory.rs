@@ -2,14 +2,11 @@
 //!
 //! A test binary of its own, because it counts every allocation.
 
-#[allow(dead_code, reason = "shared by several test binaries")]
-mod support;
-
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use bytes::Bytes;
-use support::{Codec, Numbers};
+use ottla_fixtures::messages::{Codec, Numbers};
 
 /// Counts what the current thread holds, and the most it held.
 struct Counting;
@@ -81,8 +78,8 @@ fn any_length_claimed_anywhere_in_a_vector_is_bounded() {
         &[0xff, 0xff, 0xff, 0xff, 0x07],
         &[0x7f],
     ];
-    for vector in support::vectors() {
-        let codec = support::codec_of(&vector.message);
+    for vector in ottla_fixtures::messages::vectors() {
+        let codec = ottla_fixtures::messages::codec_of(&vector.message);
         check(codec, &vector.bytes, vector.version, &vector.label);
         for at in 0..vector.bytes.len() {
             for claim in CLAIMS {
@@ -99,8 +96,8 @@ fn any_length_claimed_anywhere_in_a_vector_is_bounded() {
 fn long_inputs_full_of_the_smallest_elements_are_bounded() {
     const LENGTH: usize = 100_000;
     let mut numbers = Numbers::seeded(0x0771c);
-    for vector in support::vectors() {
-        let codec = support::codec_of(&vector.message);
+    for vector in ottla_fixtures::messages::vectors() {
+        let codec = ottla_fixtures::messages::codec_of(&vector.message);
         // A claim that the bytes after it could just hold, then elements as small as they can be.
         let at = numbers.below(vector.bytes.len() + 1);
         let claim: &[u8] =
@@ -119,8 +116,11 @@ fn a_list_of_empty_strings_is_refused_before_it_outgrows_its_bytes() {
     let mut bytes = vec![0xa1, 0x8d, 0x06];
     bytes.resize(100_003, 1);
     bytes.extend_from_slice(&[0, 0]);
-    let error = (support::codec_of("DescribeGroupsRequest").decode)(bytes.clone().into(), 5)
-        .expect_err("3.2 MB of strings from 100 kB");
+    let error = (ottla_fixtures::messages::codec_of("DescribeGroupsRequest").decode)(
+        bytes.clone().into(),
+        5,
+    )
+    .expect_err("3.2 MB of strings from 100 kB");
     assert!(error.to_string().contains("bytes of memory"), "{error}");
     assert_eq!(error.field, "Groups");
 
@@ -128,7 +128,7 @@ fn a_list_of_empty_strings_is_refused_before_it_outgrows_its_bytes() {
     let mut named = vec![0xa1, 0x8d, 0x06];
     (0..100_000).for_each(|_| named.extend_from_slice(b"\x04abc"));
     named.extend_from_slice(&[0, 0]);
-    (support::codec_of("DescribeGroupsRequest").decode)(named.into(), 5)
+    (ottla_fixtures::messages::codec_of("DescribeGroupsRequest").decode)(named.into(), 5)
         .expect("three-letter names");
 }
 
@@ -137,5 +137,10 @@ fn many_unknown_tagged_fields_are_bounded() {
     // ApiVersionsRequest v3: two empty strings, then 65,535 tagged fields, each a tag and a size of 0.
     let mut bytes = vec![1, 1, 0xff, 0xff, 0x03];
     (0..65_535).for_each(|_| bytes.extend_from_slice(&[9, 0]));
-    check(support::codec_of("ApiVersionsRequest"), &bytes.into(), 3, "65,535 tagged fields");
+    check(
+        ottla_fixtures::messages::codec_of("ApiVersionsRequest"),
+        &bytes.into(),
+        3,
+        "65,535 tagged fields",
+    );
 }

@@ -2,8 +2,6 @@
 #![allow(clippy::disallowed_methods, reason = "the tools write files")]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test")]
 
-mod trust_inputs;
-
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -511,8 +509,8 @@ fn a_certificate_is_useless_without_its_private_key() {
 
 #[test]
 fn the_seeds_of_the_fuzz_target_are_accepted() {
-    for (index, seed) in trust_inputs::seeds().iter().enumerate() {
-        assert!(trust_inputs::run(seed), "seed {index}");
+    for (index, seed) in ottla_fixtures::trust_inputs::seeds().iter().enumerate() {
+        assert!(ottla_fixtures::trust_inputs::run(seed), "seed {index}");
     }
 }
 
@@ -530,11 +528,11 @@ proptest! {
         changes in prop::collection::vec(any::<(Index, u8)>(), 1..4),
         length in prop::option::weighted(0.1, any::<Index>()),
     ) {
-        let mut input = seed.get(&trust_inputs::seeds()).clone();
+        let mut input = seed.get(&ottla_fixtures::trust_inputs::seeds()).clone();
         for (at, byte) in changes {
             *at.get_mut(&mut input) = byte;
         }
         input.truncate(length.map_or(usize::MAX, |length| length.index(input.len())));
-        trust_inputs::run(&input);
+        ottla_fixtures::trust_inputs::run(&input);
     }
 }

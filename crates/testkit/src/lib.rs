@@ -11,6 +11,8 @@
 )]
 
 pub mod mem_disk;
+#[doc(hidden)]
+pub mod raw;
 mod rng;
 mod scratch;
 mod script;

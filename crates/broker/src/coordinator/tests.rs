@@ -1,13 +1,9 @@
 //! The coordinator runtime without a broker, with one group shard on a real partition in memory.
 
-#[allow(clippy::duplicate_mod, reason = "the tests of each component include the fake")]
-#[path = "../../../replication/tests/fake/mod.rs"]
-mod fake;
-
 use std::sync::Arc;
 
-use fake::{Deps, LOCAL, image, only, topic};
 use ottla_coordinator::{Command, CommandContext, Response};
+use ottla_fixtures::fake::{Deps, LOCAL, image, only, topic};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,

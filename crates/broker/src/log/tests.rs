@@ -1,15 +1,12 @@
 //! Tests the log manager without a broker, on an in-memory disk.
 
-#[allow(clippy::duplicate_mod, reason = "the tests of each component include the fake")]
-#[path = "../../../replication/tests/fake/mod.rs"]
-mod fake;
 mod scrub;
 mod tiered;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use fake::{CLUSTER_ID, DIR, DIR_ID, Deps, LOCAL, TOPIC_ID, image, only, topic};
+use ottla_fixtures::fake::{CLUSTER_ID, DIR, DIR_ID, Deps, LOCAL, TOPIC_ID, image, only, topic};
 use ottla_metadata::{Command, Image};
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_replication::partition::Partition;

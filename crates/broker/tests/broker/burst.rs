@@ -14,7 +14,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_storage::Disk;
 use ottla_testkit::{MemDisk, OpKind, Rng};
 
-use crate::support::{Client, DIR, Node, formatted};
+use ottla_test_node::node::{Client, DIR, Node, formatted};
 
 /// A node with a topic of two partitions, and a connection.
 struct Side {

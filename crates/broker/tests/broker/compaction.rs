@@ -1,7 +1,6 @@
 //! The cleaner beside retention, and logs that other releases wrote.
 
-#[path = "../../../storage/tests/common/raw.rs"]
-mod raw;
+use ottla_testkit::raw;
 
 use bytes::Bytes;
 use ottla_broker::Env;
@@ -16,7 +15,7 @@ use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use crate::dynamic_config::{BROKER, set};
 use crate::fetch::{create, fetch, produce};
-use crate::support::{Node, formatted};
+use ottla_test_node::node::{Node, formatted};
 
 const SEGMENT: &str = "/data/t-0/00000000000000000000.log";
 const COMPACTED: [(&str, &str); 4] = [

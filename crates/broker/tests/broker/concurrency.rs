@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use crate::support::{Client, Node, formatted};
 use bytes::Bytes;
 use ottla_protocol::codec::Request;
 use ottla_protocol::frame;
@@ -18,6 +17,7 @@ use ottla_protocol::messages::*;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
 use ottla_protocol::{ByteString, Records};
 use ottla_storage::{Log, LogConfig, LogSlice, OpenLog, ProduceRules, validate};
+use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{MemDisk, Rng};
 use parking_lot::Mutex;
 

@@ -5,7 +5,6 @@ mod admin;
 
 use std::sync::{Arc, Barrier, Once};
 
-use crate::support::{Client, Node, formatted};
 use bytes::Bytes;
 use ottla_broker::jobs::{Job, JobQueue};
 use ottla_protocol::codec::encode_to_bytes;
@@ -18,6 +17,7 @@ use ottla_protocol::messages::fetch_request::{FetchPartition, FetchTopic, Replic
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
 use ottla_protocol::{ErrorCode, MetadataRecord, Records, Uuid};
+use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 const CLUSTER: &str = "BkTIgbM1R8Kca0FJ7O2L0Q";
@@ -900,8 +900,11 @@ fn a_move_of_a_replica_that_is_not_here_gets_kafkas_error() {
         partitions: vec![-1, 0],
         ..Default::default()
     }];
-    let dirs =
-        vec![AlterReplicaLogDir { path: crate::support::DIR.into(), topics, ..Default::default() }];
+    let dirs = vec![AlterReplicaLogDir {
+        path: ottla_test_node::node::DIR.into(),
+        topics,
+        ..Default::default()
+    }];
     let response = node.connect().call(
         &node,
         2,

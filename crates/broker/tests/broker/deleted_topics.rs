@@ -1,12 +1,12 @@
 //! Nothing that was kept by a topic's name is there for the next topic of that name, and who waits
 //! for a deleted one is told.
 
-use crate::support::{Client, Node, formatted};
 use bytes::Bytes;
 use ottla_protocol::ids::Timestamp;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
 use ottla_protocol::{ErrorCode, Records, Uuid};
+use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 const TOPIC: &str = "orders";

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use crate::support::{DIR, Node, formatted_with};
 use ottla_protocol::Records;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -13,6 +12,7 @@ use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_storage::dirs::{LogKind, list_logs};
+use ottla_test_node::node::{DIR, Node, formatted_with};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 const MORE: &str = "/more";

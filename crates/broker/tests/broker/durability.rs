@@ -19,7 +19,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_storage::Disk;
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
-use crate::support::{Client, Node, formatted, formatted_with};
+use ottla_test_node::node::{Client, Node, formatted, formatted_with};
 
 fn call<R: Request>(node: &Node, client: &mut Client, version: i16, request: &R) -> R::Response {
     let frame = encode_request(version, 5, None, request).unwrap().bytes;

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::support::{DIR, Node, formatted, formatted_with};
 use ottla_broker::Partition;
 use ottla_config::{Kind, Support, TopicConfig, UpdateMode};
 use ottla_protocol::ErrorCode;
@@ -13,6 +12,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use ottla_storage::{LogConfig, ProduceRules};
+use ottla_test_node::node::{DIR, Node, formatted, formatted_with};
 
 const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;

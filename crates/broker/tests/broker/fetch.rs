@@ -16,8 +16,8 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 
-use crate::support::{Client, Node, formatted};
 use ottla_broker::Env;
+use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::OpKind;
 
 const PARTITIONS: i32 = 20;

@@ -1,13 +1,13 @@
 //! Groups whose log is being read, or can no longer be written: who waits is told, and what was
 //! acknowledged is there after a restart.
 
-use crate::support::{Client, Node, formatted};
 use bytes::Bytes;
 use ottla_broker::Env;
 use ottla_protocol::codec::Request;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{Compression, batches};
 use ottla_protocol::{ErrorCode, frame};
+use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 const GROUP: &str = "g";

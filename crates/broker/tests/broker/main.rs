@@ -7,10 +7,6 @@
     reason = "tests may panic"
 )]
 
-#[allow(dead_code, reason = "shared with the fuzz targets")]
-#[path = "../support/mod.rs"]
-mod support;
-
 mod admin;
 mod burst;
 mod cluster;

@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use crate::dynamic_config::{BROKER, set};
-use crate::support::{Client, DIR, Node, formatted_with};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -16,6 +15,7 @@ use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_storage::Disk;
+use ottla_test_node::node::{Client, DIR, Node, formatted_with};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 const MORE: &str = "/more";

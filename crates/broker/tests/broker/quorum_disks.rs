@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, OnceLock};
 
-use crate::support::{Client, Node, formatted_for};
 use ottla_broker::jobs::JobQueue;
 use ottla_broker::{Call, TrafficClass};
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::{ErrorCode, messages as m};
+use ottla_test_node::node::{Client, Node, formatted_for};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 const VOTERS: &str = "0@localhost:9000,1@localhost:9001,2@localhost:9002";

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use crate::support::{Client, Node, formatted};
 use bytes::Bytes;
 use ottla_broker::Env;
 use ottla_protocol::codec::Request;
@@ -13,6 +12,7 @@ use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryDat
 use ottla_protocol::messages::*;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_protocol::{ErrorCode, Records, Uuid};
+use ottla_test_node::node::{Client, Node, formatted};
 
 /// A broker and one client, called `c`.
 struct Bench {

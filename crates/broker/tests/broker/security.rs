@@ -6,7 +6,6 @@ mod tokens;
 
 use std::sync::Arc;
 
-use crate::support::{Client, Node, formatted};
 use bytes::Bytes;
 use ottla_broker::request::api::{Rule, TABLE, row};
 use ottla_broker::security::{Machine, Sasl};
@@ -17,6 +16,7 @@ use ottla_protocol::codec::{Message, Request};
 use ottla_protocol::messages as m;
 use ottla_security::sasl::client::{Client as SaslClient, Credentials};
 use ottla_security::sasl::{Hash, Mechanism};
+use ottla_test_node::node::{Client, Node, formatted};
 
 const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
@@ -208,7 +208,7 @@ fn a_node_that_does_not_know_the_rules_yet_lets_in_super_users_only() {
         ("node.id", "2"),
         ("listeners", "PLAINTEXT://localhost:9092"),
     ];
-    let disk = crate::support::formatted_for(2, false);
+    let disk = ottla_test_node::node::formatted_for(2, false);
     let (node, _) = Node::prepare(&disk, &settings, usize::MAX).unwrap();
     assert_eq!(describe(&node, "alice", "t"), ErrorCode::TopicAuthorizationFailed);
     assert_eq!(describe(&node, "admin", "t"), ErrorCode::UnknownTopicOrPartition);

@@ -1,11 +1,11 @@
 //! Share groups on the leader of a partition, with requests as members send them.
 
-use crate::support::{Client, Node, formatted};
 use ottla_broker::observability::health::Cause;
 use ottla_protocol::codec::Request;
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, WalkLimits, batches, records};
 use ottla_protocol::{Records, Uuid, frame};
+use ottla_test_node::node::{Client, Node, formatted};
 use ottla_testkit::{MemDisk, OpKind};
 
 fn call<R: Request>(node: &Node, version: i16, request: &R) -> R::Response {

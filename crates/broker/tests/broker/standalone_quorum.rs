@@ -11,7 +11,7 @@ use ottla_protocol::messages::AlterClientQuotasRequest;
 use ottla_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use ottla_testkit::MemDisk;
 
-use crate::support::{Node, formatted};
+use ottla_test_node::node::{Node, formatted};
 
 /// Opens the metadata log on `disk` with the identity and the settings of `node`, which has another disk.
 fn open(node: &Node, disk: &MemDisk) -> MetadataQuorum {

@@ -1,6 +1,5 @@
 //! Transactions as producers and readers of committed records see them, over a broker in memory.
 
-use crate::support::{Node, formatted};
 use bytes::Bytes;
 use bytestring::ByteString;
 use ottla_protocol::codec::Request;
@@ -9,6 +8,7 @@ use ottla_protocol::ids::{ProducerEpoch, ProducerId, Timestamp};
 use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
 use ottla_protocol::{ErrorCode, Records};
+use ottla_test_node::node::{Node, formatted};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 const TOPIC: &str = "t";

@@ -12,7 +12,7 @@ use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_protocol::{ErrorCode, Records};
 use ottla_testkit::{Errno, Fault, OpKind};
 
-use crate::support::{Client, Node, formatted};
+use ottla_test_node::node::{Client, Node, formatted};
 
 /// Code and sentence of the answer to one record.
 fn produce(node: &Node, client: &mut Client) -> (i16, String) {

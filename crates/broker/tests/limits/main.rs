@@ -8,12 +8,6 @@
 )]
 
 mod requests;
-#[allow(dead_code, reason = "shared with the code generator")]
-#[path = "../../../protocol/codegen/schema.rs"]
-mod schema;
-#[allow(dead_code, reason = "shared with other tests and the fuzz targets")]
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -24,8 +18,8 @@ use ottla_broker::request::api::TABLE;
 use ottla_protocol::frame::encode_request;
 use ottla_protocol::messages as m;
 use ottla_protocol::{ErrorCode, Records};
+use ottla_test_node::node::{Node, formatted};
 use requests::{Elements, Request};
-use support::{Node, formatted};
 
 /// Counts what the current thread holds, and the most it held.
 struct Counting;
@@ -108,11 +102,12 @@ fn node() -> Node {
 /// frame stayed in memory afterwards.
 fn excessive(elements: Elements, bytes_max: usize) -> Vec<String> {
     let messages =
-        schema::parse("rpc", include_str!("../../../protocol/schemas/rpc.schema")).unwrap();
+        ottla_codegen::schema::parse("rpc", include_str!("../../../protocol/schemas/rpc.schema"))
+            .unwrap();
     let mut found = Vec::new();
     for row in TABLE {
-        let is_request = |one: &&schema::Message| {
-            one.kind == schema::Kind::Request && one.key == Some(row.key.key())
+        let is_request = |one: &&ottla_codegen::schema::Message| {
+            one.kind == ottla_codegen::schema::Kind::Request && one.key == Some(row.key.key())
         };
         let message = messages.iter().find(is_request).unwrap();
         for version in

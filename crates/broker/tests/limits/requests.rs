@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes};
 use ottla_protocol::Uuid;
 
-use crate::schema::{Field, Message, Type};
+use ottla_codegen::schema::{Field, Message, Type};
 
 /// The kind of elements in the long array.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

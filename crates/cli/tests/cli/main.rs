@@ -8,7 +8,6 @@
 )]
 #![allow(clippy::disallowed_methods, reason = "these tests use real sockets, files and time")]
 
-#[path = "../support/mod.rs"]
 mod support;
 
 mod backup;

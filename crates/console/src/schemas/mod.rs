@@ -14,8 +14,8 @@ mod protobuf_json;
 mod protobuf_limits;
 mod protobuf_nesting;
 mod registry;
-#[cfg(test)]
-mod samples;
+#[doc(hidden)]
+pub mod samples;
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,5 @@
 //! Recursive schemas and records for them, shared by the tests here and the fuzz target `records`.
+#![allow(clippy::unwrap_used, reason = "only tests and the fuzz target call this")]
 
 use std::sync::LazyLock;
 
@@ -31,7 +32,7 @@ const PROTOBUF: &str = r#"syntax = "proto2";
 
 /// Decodes a format byte (Avro, Protobuf or JSON) followed by a record, and asserts that the output is valid
 /// JSON within the size limit.
-pub(super) fn decode(input: &[u8]) -> Result<String, String> {
+pub fn decode(input: &[u8]) -> Result<String, String> {
     static SCHEMAS: LazyLock<(avro::Schema, protobuf::Schema)> = LazyLock::new(|| {
         let protobuf = protobuf::Schema::new(PROTOBUF.to_owned(), Vec::new());
         (avro::Schema::new(AVRO, &[]).unwrap(), protobuf.unwrap())
@@ -48,7 +49,7 @@ pub(super) fn decode(input: &[u8]) -> Result<String, String> {
 }
 
 /// Valid inputs for [`decode`].
-pub(super) fn seeds() -> Vec<Vec<u8>> {
+pub fn seeds() -> Vec<Vec<u8>> {
     let free = field(6, &field(1, &[field(1, b"k"), field(2, &field(3, b"v"))].concat()));
     let times = [field(7, &[8, 1, 16, 1]), field(8, &[8, 1]), field(4, &[1, 2, 3])].concat();
     let mut seeds = vec![

@@ -1,6 +1,6 @@
 //! Tests of client quotas, SCRAM credentials and reassignments.
 
-use crate::common::Cluster;
+use ottla_fixtures::controller::Cluster;
 use ottla_metadata::QuotaEntity;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_protocol::messages as m;
@@ -189,7 +189,10 @@ fn a_reassignment_ends_when_its_replicas_are_in_sync() {
         (BrokerId(1), LeaderEpoch(1)),
         "a replica is gone"
     );
-    assert_eq!(partition.directories, [crate::common::dir(3), crate::common::dir(1)]);
+    assert_eq!(
+        partition.directories,
+        [ottla_fixtures::controller::dir(3), ottla_fixtures::controller::dir(1)]
+    );
     let none: m::ListPartitionReassignmentsResponse = cluster.request(list);
     assert_eq!(none.topics, []);
 }

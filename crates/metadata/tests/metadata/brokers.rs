@@ -1,6 +1,6 @@
 //! Tests of registration, heartbeats, fencing and controlled shutdown, with Kafka's error codes.
 
-use crate::common::{CLUSTER, Cluster, dir, incarnation, registration};
+use ottla_fixtures::controller::{CLUSTER, Cluster, dir, incarnation, registration};
 use ottla_metadata::{Command, LeaderRecovery, record_name};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, PartitionIndex};
 use ottla_protocol::messages as m;

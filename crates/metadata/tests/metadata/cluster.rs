@@ -1,7 +1,7 @@
 //! Tests of features, controllers, elections, ISR changes and log directories, with Kafka's error
 //! codes.
 
-use crate::common::{Cluster, dir, incarnation, registration};
+use ottla_fixtures::controller::{Cluster, dir, incarnation, registration};
 use ottla_metadata::Command;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
@@ -313,8 +313,10 @@ fn a_delayed_duplicate_of_a_rejected_proposal_is_not_committed() {
 fn directories_are_not_assigned_before_the_metadata_version_supports_them() {
     let levels = [("metadata.version", 16), ("eligible.leader.replicas.version", 0)];
     let bootstrap = ottla_metadata::bootstrap::format_records(&levels);
-    let mut cluster =
-        Cluster::with(ottla_metadata::ControllerConfig { bootstrap, ..crate::common::config() });
+    let mut cluster = Cluster::with(ottla_metadata::ControllerConfig {
+        bootstrap,
+        ..ottla_fixtures::controller::config()
+    });
     cluster.start_broker(1, incarnation(1));
     cluster.create("t", &[&[1]]);
     let log_end = cluster.next;
@@ -356,7 +358,7 @@ fn a_feature_upgrade_waits_until_every_static_voter_has_registered() {
     let mut cluster = Cluster::with(ottla_metadata::ControllerConfig {
         broker,
         kraft_version: 0,
-        ..crate::common::config()
+        ..ottla_fixtures::controller::config()
     });
     assert_eq!(cluster.records(update("share.version", 0, 2)).len(), 1);
     assert_eq!(cluster.records(update("share.version", 1, 1)), []);

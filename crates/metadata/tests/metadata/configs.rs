@@ -1,6 +1,6 @@
 //! Tests of IncrementalAlterConfigs and AlterConfigs, with Kafka's error codes.
 
-use crate::common::Cluster;
+use ottla_fixtures::controller::Cluster;
 use ottla_metadata::{ConfigResource, record_name};
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::alter_configs_request as replace;
@@ -176,9 +176,11 @@ fn internal_topics_are_never_tiered_and_tiered_topics_never_compacted() {
     const METADATA: &str = "__remote_log_metadata";
     let settings = [("remote.log.storage.system.enable", "true")];
     let broker = ottla_config::BrokerConfig::load(None, &settings).unwrap().0.into();
-    let mut cluster =
-        Cluster::with(ottla_metadata::ControllerConfig { broker, ..crate::common::config() });
-    cluster.start_broker(1, crate::common::incarnation(1));
+    let mut cluster = Cluster::with(ottla_metadata::ControllerConfig {
+        broker,
+        ..ottla_fixtures::controller::config()
+    });
+    cluster.start_broker(1, ottla_fixtures::controller::incarnation(1));
     for (name, code) in [("t", 0), (METADATA, 40), ("__consumer_offsets", 40)] {
         let tiered = CreatableTopicConfig {
             name: ENABLE.into(),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::common::Cluster;
+use ottla_fixtures::controller::Cluster;
 use ottla_metadata::snapshot::{image_records, read_image};
 use ottla_metadata::{Image, record_name};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};

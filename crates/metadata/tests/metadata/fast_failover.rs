@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Cluster, config, incarnation, registration};
 use ottla_config::BrokerConfig;
+use ottla_fixtures::controller::{Cluster, config, incarnation, registration};
 use ottla_metadata::fast_failover::Observer;
 use ottla_metadata::{Command, ControllerConfig};
 use ottla_protocol::ids::BrokerId;

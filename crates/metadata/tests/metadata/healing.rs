@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::common::{Cluster, incarnation};
+use ottla_fixtures::controller::{Cluster, incarnation};
 use ottla_metadata::{ConfigResource, PartitionImage, PlanningTask, StorageReport};
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages as m;
@@ -381,7 +381,7 @@ fn cordoning_a_broker_cancels_the_moves_to_it() {
     healing.start(3);
     healing.wait(10);
     assert_eq!(healing.adding(), [3; 4]);
-    let cordoned_log_dirs = Some(vec![crate::common::dir(3)]);
+    let cordoned_log_dirs = Some(vec![ottla_fixtures::controller::dir(3)]);
     let heartbeat = healing.cluster.heartbeat(3);
     healing.cluster.run(m::BrokerHeartbeatRequest { cordoned_log_dirs, ..heartbeat });
     healing.wait(10);

@@ -1,6 +1,6 @@
 //! Handover, periodic elections, reassignment and placement while brokers are down.
 
-use crate::common::{Cluster, incarnation, registration};
+use ottla_fixtures::controller::{Cluster, incarnation, registration};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages as m;
@@ -83,8 +83,10 @@ fn leadership_returns_to_the_preferred_replica_once_it_is_in_sync() {
     for (enabled, leader) in [("true", 1), ("false", 2)] {
         let settings = [("auto.leader.rebalance.enable", enabled)];
         let broker = ottla_config::BrokerConfig::load(None, &settings).unwrap().0.into();
-        let mut cluster =
-            Cluster::with(ottla_metadata::ControllerConfig { broker, ..crate::common::config() });
+        let mut cluster = Cluster::with(ottla_metadata::ControllerConfig {
+            broker,
+            ..ottla_fixtures::controller::config()
+        });
         cluster.start_broker(1, incarnation(1));
         cluster.start_broker(2, incarnation(2));
         cluster.create("t", &[&[1, 2]]);

@@ -7,9 +7,6 @@
     reason = "tests may panic"
 )]
 
-#[path = "../common/mod.rs"]
-mod common;
-
 mod admin;
 mod brokers;
 mod cluster;

@@ -1,6 +1,6 @@
 //! Elections after every in-sync replica may have lost records.
 
-use crate::common::{Cluster, dir, incarnation, registration};
+use ottla_fixtures::controller::{Cluster, dir, incarnation, registration};
 use ottla_metadata::LogReport;
 use ottla_protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages as m;

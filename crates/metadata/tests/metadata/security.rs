@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::common::Cluster;
 use ottla_config::BrokerConfig;
+use ottla_fixtures::controller::Cluster;
 use ottla_metadata::ControllerConfig;
 use ottla_protocol::messages as m;
 use ottla_protocol::messages::create_acls_request::AclCreation;
@@ -74,11 +74,11 @@ fn acls_are_validated_and_deduplicated() {
 fn a_token_can_be_renewed_up_to_its_maximum_lifetime() {
     let secret = [("delegation.token.secret.key", "secret")];
     let (broker, _) = BrokerConfig::load(None, &secret).unwrap();
-    let config = crate::common::config();
+    let config = ottla_fixtures::controller::config();
     let bootstrap = config.bootstrap.clone();
     let config = ControllerConfig {
         node_id: config.node_id,
-        ..ControllerConfig::new(Arc::new(broker), crate::common::CLUSTER, 1, bootstrap)
+        ..ControllerConfig::new(Arc::new(broker), ottla_fixtures::controller::CLUSTER, 1, bootstrap)
     };
     let mut cluster = Cluster::with(config);
     let hours = |count: i64| count * 3_600_000;
@@ -126,7 +126,8 @@ fn without_a_secret_there_are_no_tokens() {
 fn a_token_that_does_not_fit_into_a_record_is_not_created() {
     let secret = [("delegation.token.secret.key", "secret")];
     let broker = Arc::new(BrokerConfig::load(None, &secret).unwrap().0);
-    let mut cluster = Cluster::with(ControllerConfig { broker, ..crate::common::config() });
+    let mut cluster =
+        Cluster::with(ControllerConfig { broker, ..ottla_fixtures::controller::config() });
     let renewers = vec![m::create_delegation_token_request::CreatableRenewers {
         principal_type: "User".into(),
         principal_name: "x".repeat(32_767).into(),

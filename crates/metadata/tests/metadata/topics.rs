@@ -1,6 +1,6 @@
 //! Tests of CreateTopics, DeleteTopics and CreatePartitions, with Kafka's error codes.
 
-use crate::common::{Cluster, dir};
+use ottla_fixtures::controller::{Cluster, dir};
 use ottla_metadata::{Command, ConfigResource};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 use ottla_protocol::messages as m;
@@ -296,7 +296,10 @@ fn uncommitted_topics_exist_for_the_next_command_and_can_be_discarded() {
 fn replicas_are_spread_over_brokers_and_racks() {
     let mut cluster = Cluster::new();
     for (id, rack) in [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")] {
-        let mut request = crate::common::registration(id, crate::common::incarnation(id as u128));
+        let mut request = ottla_fixtures::controller::registration(
+            id,
+            ottla_fixtures::controller::incarnation(id as u128),
+        );
         request.rack = Some(rack.into());
         cluster.records(request);
         cluster.send_heartbeat(id, false, false);

@@ -7,7 +7,6 @@
     reason = "tests may panic"
 )]
 
-#[path = "../support/mod.rs"]
 mod support;
 
 mod examples;

@@ -7,12 +7,7 @@
     reason = "tests may panic"
 )]
 
-#[allow(dead_code, reason = "shared with the fuzz targets")]
-#[path = "../support/mod.rs"]
-mod support;
-
 mod codec;
-mod codegen;
 mod frames;
 mod mutations;
 mod second_codec;

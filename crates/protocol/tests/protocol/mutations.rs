@@ -1,7 +1,7 @@
 //! Damaged vectors never panic, and what still decodes has one stable encoding.
 
-use crate::support::Numbers;
 use bytes::Bytes;
+use ottla_fixtures::messages::Numbers;
 
 /// Replaces, inserts, removes or repeats a few bytes, preferring those that matter as lengths.
 fn damage(numbers: &mut Numbers, bytes: &Bytes) -> Bytes {
@@ -24,8 +24,8 @@ fn damage(numbers: &mut Numbers, bytes: &Bytes) -> Bytes {
 fn damaged_vectors_are_errors_or_encode_stably() {
     let mut numbers = Numbers::seeded(0x0771a);
     let (mut decoded, mut refused) = (0, 0);
-    for vector in crate::support::vectors() {
-        let codec = crate::support::codec_of(&vector.message);
+    for vector in ottla_fixtures::messages::vectors() {
+        let codec = ottla_fixtures::messages::codec_of(&vector.message);
         for _ in 0..40 {
             let bytes = damage(&mut numbers, &vector.bytes);
             let Ok(first) = (codec.round_trip)(bytes.clone(), vector.version) else {
@@ -47,7 +47,7 @@ fn damaged_vectors_are_errors_or_encode_stably() {
 #[test]
 fn noise_never_panics() {
     let mut numbers = Numbers::seeded(0x0771b);
-    for codec in crate::support::codecs() {
+    for codec in ottla_fixtures::messages::codecs() {
         for version in codec.versions.clone() {
             for length in [0, 1, 7, 40, 300] {
                 // Small numbers are plausible lengths, so that decoding gets far.

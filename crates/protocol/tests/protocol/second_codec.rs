@@ -2,17 +2,14 @@
 //! vectors hold and write the same bytes. It is fed valid bytes only, because it reserves memory for
 //! whatever length is claimed.
 
-#[path = "../support/second_codec.rs"]
-mod other_codec;
-
 use std::collections::BTreeSet;
 
-use other_codec::{MISREAD, OTHERS};
+use ottla_fixtures::second_codec::{MISREAD, OTHERS};
 
 #[test]
 fn both_codecs_agree_on_every_version_that_both_have() {
     let mut pairs = BTreeSet::new();
-    for vector in crate::support::vectors() {
+    for vector in ottla_fixtures::messages::vectors() {
         let Some(other) = OTHERS.iter().find(|other| other.name == vector.message) else {
             continue;
         };
@@ -21,7 +18,7 @@ fn both_codecs_agree_on_every_version_that_both_have() {
             continue;
         }
         pairs.insert((other.name, vector.version));
-        let ours = (crate::support::codec_of(&vector.message).round_trip)(
+        let ours = (ottla_fixtures::messages::codec_of(&vector.message).round_trip)(
             vector.bytes.clone(),
             vector.version,
         );

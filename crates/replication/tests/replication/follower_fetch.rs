@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use crate::fake::{Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 use ottla_config::{ThrottledReplicas, TopicConfig};
+use ottla_fixtures::fake::{Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, PartitionData,

@@ -7,9 +7,6 @@
     reason = "tests may panic"
 )]
 
-#[path = "../fake/mod.rs"]
-mod fake;
-
 mod fetcher;
 mod follower_fetch;
 mod leader;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::fake::{BROKER_EPOCH, Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 use ottla_config::TopicConfig;
+use ottla_fixtures::fake::{BROKER_EPOCH, Deps, LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 use ottla_metadata::Command;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::messages::fetch_request::FetchPartition;

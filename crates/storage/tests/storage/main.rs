@@ -7,9 +7,7 @@
     reason = "tests may panic"
 )]
 
-#[path = "../common/mod.rs"]
 mod common;
-#[path = "../compaction/mod.rs"]
 mod compaction;
 
 mod compact_crash;

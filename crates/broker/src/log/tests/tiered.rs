@@ -12,8 +12,8 @@ use ottla_storage::dirs::{FormatParams, format_dirs};
 use ottla_testkit::MemDisk;
 
 use super::Fixture;
-use super::fake::{CLUSTER_ID, DIR, DIR_ID, LOCAL, TOPIC_ID, image, topic};
 use crate::log::{DirectoryWork, LogJob};
+use ottla_fixtures::fake::{CLUSTER_ID, DIR, DIR_ID, LOCAL, TOPIC_ID, image, topic};
 
 const MORE: &str = "/more";
 const MORE_ID: Uuid = Uuid([5; 16]);

@@ -96,7 +96,7 @@ fn a_log_of_a_known_topic_is_kept_when_a_crash_loses_its_topic_id() {
 fn a_log_that_a_failed_directory_kept_is_not_taken_for_the_recreated_topic() {
     let mut cluster = Cluster::start(2);
     cluster.create("first", &[2, 1]);
-    crate::support::add_directory(&cluster.disks[1], 2, "/more");
+    ottla_test_node::node::add_directory(&cluster.disks[1], 2, "/more");
     cluster.restart_with(2, "log.dirs", "/data,/more");
     cluster.create("t", &[1, 2]);
     (0..3).for_each(|offset| assert_eq!(cluster.produce(1, "t", "old"), Some((0, offset))));

@@ -12,7 +12,7 @@ fn full(path: &str) -> Fault {
 fn with_two_directories() -> Cluster {
     let mut cluster = Cluster::start(2);
     cluster.create("first", &[2, 1]);
-    crate::support::add_directory(&cluster.disks[1], 2, MORE);
+    ottla_test_node::node::add_directory(&cluster.disks[1], 2, MORE);
     cluster.restart_with(2, "log.dirs", "/data,/more");
     cluster
 }
@@ -25,8 +25,11 @@ fn begin_move(cluster: &mut Cluster) {
         partitions: vec![0],
         ..Default::default()
     }];
-    let dirs =
-        vec![AlterReplicaLogDir { path: crate::support::DIR.into(), topics, ..Default::default() }];
+    let dirs = vec![AlterReplicaLogDir {
+        path: ottla_test_node::node::DIR.into(),
+        topics,
+        ..Default::default()
+    }];
     cluster.ask(2, 2, &m::AlterReplicaLogDirsRequest { dirs, ..Default::default() }).unwrap();
 }
 
@@ -207,8 +210,8 @@ fn the_metadata_directory_gets_no_new_replicas_and_keeps_its_old_ones() {
             cluster.create("old", &[2]);
             assert_eq!(cluster.produce(2, "old", "x"), Some((0, 0)));
         }
-        crate::support::add_directory(&cluster.disks[1], 2, MORE);
-        cluster.overrides.push((2, "metadata.log.dir", crate::support::DIR));
+        ottla_test_node::node::add_directory(&cluster.disks[1], 2, MORE);
+        cluster.overrides.push((2, "metadata.log.dir", ottla_test_node::node::DIR));
         cluster.restart_with(2, "log.dirs", MORE);
         for topic in ["a", "b", "c"] {
             cluster.create(topic, &[2]);
@@ -243,7 +246,7 @@ fn a_move_between_directories_drops_what_the_follower_truncated() {
     cluster.run_for(1000);
     cluster.heal();
     cluster.until(
-        |cluster| cluster.replica(2, "t").directory().path == Path::new(crate::support::DIR),
+        |cluster| cluster.replica(2, "t").directory().path == Path::new(ottla_test_node::node::DIR),
         "moved",
     );
     let [leader, follower] =

@@ -11,7 +11,6 @@ mod replication;
 
 use std::path::Path;
 
-use crate::support::{Client, Node, directory_of, formatted, formatted_for, formatted_to_change};
 use ottla_broker::{Call, CallError, ListenerKind, Stage, TrafficClass};
 use ottla_protocol::codec::Request;
 use ottla_protocol::ids::{BrokerId, Offset, PartitionIndex};
@@ -45,6 +44,9 @@ use ottla_protocol::{ApiKey, ErrorCode, messages as m};
 use ottla_protocol::{Records, ids::Timestamp};
 use ottla_raft::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
 use ottla_storage::Disk;
+use ottla_test_node::node::{
+    Client, Node, directory_of, formatted, formatted_for, formatted_to_change,
+};
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 /// A request on its way, or waiting for its answer.
@@ -504,7 +506,7 @@ impl Cluster {
     /// The directories on a node's disk of a topic's partition, whatever they are for.
     fn directories(&self, id: i32, topic: &str) -> Vec<String> {
         let disk = &self.disks[id as usize - 1];
-        let entries = disk.list(Path::new(crate::support::DIR)).unwrap();
+        let entries = disk.list(Path::new(ottla_test_node::node::DIR)).unwrap();
         let names = entries.into_iter().map(|entry| entry.name);
         names.filter(|name| name.starts_with(&format!("{topic}-0"))).collect()
     }

@@ -18,7 +18,7 @@ use ottla_testkit::{MemDisk, OpKind, Rng};
 use parking_lot::Mutex;
 
 use super::{NOW, pause};
-use crate::support::{DIR, Node, formatted_with};
+use ottla_test_node::node::{DIR, Node, formatted_with};
 
 const MORE: &str = "/more";
 const SETTINGS: [(&str, &str); 8] = [

@@ -9,7 +9,7 @@ use ottla_protocol::messages as m;
 use ottla_protocol::records::{BatchBuilder, BatchOptions};
 use ottla_protocol::{ErrorCode, Records};
 
-use crate::support::{Client, Node, formatted_for};
+use ottla_test_node::node::{Client, Node, formatted_for};
 
 const CONTROLLER_PORT: u16 = 9011;
 

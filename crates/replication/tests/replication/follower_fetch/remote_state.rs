@@ -24,7 +24,7 @@ use ottla_storage::{EpochCache, LocalRetention, RemoteState};
 use parking_lot::Mutex;
 
 use super::Follower;
-use crate::fake::{LOCAL, SentRequest, TOPIC_ID, image, only, topic};
+use ottla_fixtures::fake::{LOCAL, SentRequest, TOPIC_ID, image, only, topic};
 
 const LAST_TIERED: (&str, &str) = ("follower.fetch.last.tiered.offset.enable", "true");
 

@@ -1,5 +1,4 @@
-#[path = "../../../../storage/tests/common/raw.rs"]
-mod raw;
+use ottla_testkit::raw;
 mod rig;
 
 use std::sync::Arc;

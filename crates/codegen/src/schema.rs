@@ -4,11 +4,11 @@ use std::fmt;
 
 /// A line that cannot be understood.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct SchemaError {
+pub struct SchemaError {
     /// File name and line number.
-    pub(crate) place: String,
+    pub place: String,
     /// What is wrong.
-    pub(crate) what: String,
+    pub what: String,
 }
 
 impl fmt::Display for SchemaError {
@@ -19,15 +19,15 @@ impl fmt::Display for SchemaError {
 
 /// An inclusive range of versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Versions {
-    pub(crate) min: i16,
+pub struct Versions {
+    pub min: i16,
     /// `i16::MAX` for an open range.
-    pub(crate) max: i16,
+    pub max: i16,
 }
 
 /// What kind of message it is: the first word of its block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Request,
     Response,
     Header,
@@ -39,7 +39,7 @@ pub(crate) enum Kind {
 
 /// A field's type.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Type {
+pub enum Type {
     Bool,
     Int8,
     Int16,
@@ -58,44 +58,44 @@ pub(crate) enum Type {
 
 /// A field of a struct.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Field {
-    pub(crate) name: String,
-    pub(crate) ty: Type,
-    pub(crate) versions: Versions,
-    pub(crate) null: Option<Versions>,
-    pub(crate) default: Option<String>,
-    pub(crate) tag: Option<u32>,
-    pub(crate) ignorable: bool,
+pub struct Field {
+    pub name: String,
+    pub ty: Type,
+    pub versions: Versions,
+    pub null: Option<Versions>,
+    pub default: Option<String>,
+    pub tag: Option<u32>,
+    pub ignorable: bool,
     /// Never compact, even in flexible versions.
-    pub(crate) never_flexible: bool,
+    pub never_flexible: bool,
 }
 
 /// A struct: the message itself, or one nested in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Struct {
-    pub(crate) name: String,
-    pub(crate) fields: Vec<Field>,
+pub struct Struct {
+    pub name: String,
+    pub fields: Vec<Field>,
 }
 
 /// One message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Message {
-    pub(crate) kind: Kind,
-    pub(crate) name: String,
-    pub(crate) key: Option<i16>,
+pub struct Message {
+    pub kind: Kind,
+    pub name: String,
+    pub key: Option<i16>,
     /// `None` for removed APIs.
-    pub(crate) valid: Option<Versions>,
-    pub(crate) flexible: Option<i16>,
-    pub(crate) listeners: Vec<String>,
-    pub(crate) latest_unstable: bool,
+    pub valid: Option<Versions>,
+    pub flexible: Option<i16>,
+    pub listeners: Vec<String>,
+    pub latest_unstable: bool,
     /// The message itself first, then the nested ones in the order of the schema.
-    pub(crate) structs: Vec<Struct>,
+    pub structs: Vec<Struct>,
 }
 
 type Result<T> = std::result::Result<T, SchemaError>;
 
 /// Parses one schema file; `file` is its name for error messages.
-pub(crate) fn parse(file: &str, text: &str) -> Result<Vec<Message>> {
+pub fn parse(file: &str, text: &str) -> Result<Vec<Message>> {
     let mut messages: Vec<Message> = Vec::new();
     // The structs that enclose the next line: (index in `structs`, indentation of its fields).
     let mut open: Vec<(usize, usize)> = Vec::new();
@@ -390,7 +390,7 @@ fn recursive(message: &Message, name: &str, depth: usize) -> bool {
 
 impl Type {
     /// The struct that this is, or is an array of.
-    pub(crate) fn struct_name(&self) -> Option<&str> {
+    pub fn struct_name(&self) -> Option<&str> {
         match self {
             Self::Struct(name) => Some(name),
             Self::Array(element) => element.struct_name(),

@@ -6,16 +6,16 @@ use super::names::{camel, snake};
 use super::schema::{Field, Kind, Message, Struct, Type, Versions};
 
 /// A macro that calls another with the names of all messages, for tests over every message.
-pub(crate) fn every_message(messages: &[Message]) -> String {
+pub fn every_message(messages: &[Message]) -> String {
     let names: Vec<&str> = messages.iter().map(|message| message.name.as_str()).collect();
     format!(
-        "macro_rules! every_message {{ ($then:ident) => {{ $then! {{ {} }} }}; }}\n",
+        "#[doc(hidden)] #[macro_export] macro_rules! every_message {{ ($then:ident) => {{ $then! {{ {} }} }}; }}\n",
         names.join(", ")
     )
 }
 
 /// The Rust text of all messages: a module per message, everything top-level re-exported.
-pub(crate) fn messages(messages: &[Message]) -> String {
+pub fn messages(messages: &[Message]) -> String {
     let mut out = String::new();
     for message in messages {
         let module = snake(&message.name);

@@ -7,7 +7,7 @@
     reason = "a test that panics has failed"
 )]
 
-pub(crate) mod raw;
+pub(crate) use ottla_testkit::raw;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,12 +1,8 @@
 //! The generator: what it makes of good schema lines, and what it says about bad ones.
 
-#[allow(dead_code, reason = "the build script uses the rest")]
-#[path = "../../codegen/mod.rs"]
-mod generator;
-
-use generator::emit;
-use generator::names::snake;
-use generator::schema::{self, Kind, Type, Versions};
+use ottla_codegen::emit;
+use ottla_codegen::names::snake;
+use ottla_codegen::schema::{self, Kind, Type, Versions};
 
 const HEAD: &str = "request ARequest | key 0 | valid 0-3 | flexible 2+ | listeners broker\n";
 

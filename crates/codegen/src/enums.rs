@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::schema::{Kind, Message};
 
 /// `enum ApiKey` and the table behind its methods.
-pub(crate) fn api_keys(messages: &[Message]) -> String {
+pub fn api_keys(messages: &[Message]) -> String {
     let mut requests: Vec<&Message> =
         messages.iter().filter(|message| message.kind == Kind::Request).collect();
     requests.sort_by_key(|message| message.key);
@@ -42,7 +42,7 @@ const ROWS: [ApiRow; {}] = [
 }
 
 /// An enum over the metadata records and its codec by type.
-pub(crate) fn metadata_records(messages: &[Message]) -> String {
+pub fn metadata_records(messages: &[Message]) -> String {
     let doc = "A record of `__cluster_metadata`.";
     record_enum(
         "MetadataRecord",
@@ -53,7 +53,7 @@ pub(crate) fn metadata_records(messages: &[Message]) -> String {
 }
 
 /// `<name>Key` and `<name>Value` over the records of a coordinator's log.
-pub(crate) fn coordinator_records(messages: &[Message], name: &str, topic: &str) -> String {
+pub fn coordinator_records(messages: &[Message], name: &str, topic: &str) -> String {
     let of = |kind| messages.iter().filter(move |message: &&Message| message.kind == kind);
     let key_doc = format!("A key of `{topic}`.");
     let value_doc = format!("A value of `{topic}`; its key tells the type.");

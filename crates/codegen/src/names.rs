@@ -1,7 +1,7 @@
 //! Names of the schema as Rust names.
 
 /// `TopicData` as `topic_data`, `KRaftVersion` as `kraft_version`; a keyword gets an underscore.
-pub(crate) fn snake(name: &str) -> String {
+pub fn snake(name: &str) -> String {
     let name = name.replace("KRaft", "Kraft");
     let letters: Vec<char> = name.chars().collect();
     let mut out = String::new();
@@ -25,7 +25,7 @@ pub(crate) fn snake(name: &str) -> String {
 }
 
 /// The name as Kafka's JSON has it: `BrokerId` becomes `brokerId`.
-pub(crate) fn camel(name: &str) -> String {
+pub fn camel(name: &str) -> String {
     let mut letters = name.chars();
     letters.next().map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
 }

@@ -1,12 +1,5 @@
 //! A node without threads and clocks: a broker over a disk in memory, with an environment that a
 //! test moves. Also used by the fuzz targets.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test that panics has failed"
-)]
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -36,17 +29,17 @@ use ottla_storage::dirs::{FormatParams, LogDirs, MetadataDir, OpenDirs, format_d
 use ottla_testkit::{MemDisk, Rng};
 use parking_lot::Mutex;
 
-pub(crate) const DIR: &str = "/data";
+pub const DIR: &str = "/data";
 const CLUSTER: &str = "BkTIgbM1R8Kca0FJ7O2L0Q";
 const START_MS: i64 = 1_700_000_000_000;
 
 /// The environment: time stands still and jobs wait until the test says otherwise.
-pub(crate) struct World {
+pub struct World {
     state: Mutex<WorldState>,
     /// Runs after a job is queued, where another thread could overtake the submitter.
-    pub(crate) after_submit: OnceLock<Box<dyn Fn(JobQueue) + Send + Sync>>,
+    pub after_submit: OnceLock<Box<dyn Fn(JobQueue) + Send + Sync>>,
     /// Milliseconds that are added to the clock, for time that passes inside a job.
-    pub(crate) extra_millis: OnceLock<Box<dyn Fn() -> i64 + Send + Sync>>,
+    pub extra_millis: OnceLock<Box<dyn Fn() -> i64 + Send + Sync>>,
 }
 
 struct WorldState {
@@ -86,44 +79,44 @@ impl World {
         })
     }
 
-    pub(crate) fn advance(&self, millis: i64) {
+    pub fn advance(&self, millis: i64) {
         let mut state = self.state.lock();
         state.millis = state.millis.saturating_add(millis);
     }
 
     /// The configuration that connections are limited by.
-    pub(crate) fn limits(&self) -> Option<BrokerConfig> {
+    pub fn limits(&self) -> Option<BrokerConfig> {
         self.state.lock().limits.clone()
     }
 
     /// What the process log was told last.
-    pub(crate) fn log_levels(&self) -> Option<String> {
+    pub fn log_levels(&self) -> Option<String> {
         self.state.lock().log_levels.clone()
     }
 
     /// The requests to other nodes since the last look.
-    pub(crate) fn take_calls(&self) -> Vec<Call> {
+    pub fn take_calls(&self) -> Vec<Call> {
         std::mem::take(&mut self.state.lock().calls)
     }
 
     /// Why the process would have ended.
-    pub(crate) fn gave_up(&self) -> Option<String> {
+    pub fn gave_up(&self) -> Option<String> {
         self.state.lock().gave_up.clone()
     }
 
     /// How often a request has left its network thread.
-    pub(crate) fn blocking_runs(&self) -> usize {
+    pub fn blocking_runs(&self) -> usize {
         self.state.lock().blocking_runs
     }
 
     /// Starts or ends a hung disk operation in every directory.
-    pub(crate) fn set_disk_hung(&self, is_hung: bool) {
+    pub fn set_disk_hung(&self, is_hung: bool) {
         let mut state = self.state.lock();
         state.hung_since = is_hung.then_some(state.millis);
     }
 
     /// The job that was submitted first.
-    pub(crate) fn next_job(&self) -> Option<Job> {
+    pub fn next_job(&self) -> Option<Job> {
         self.state.lock().jobs.pop_front()
     }
 }
@@ -177,29 +170,29 @@ impl Env for World {
 }
 
 /// A broker and its environment.
-pub(crate) struct Node {
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) world: Arc<World>,
+pub struct Node {
+    pub broker: Arc<Broker>,
+    pub world: Arc<World>,
 }
 
 /// A disk with one formatted directory.
-pub(crate) fn formatted() -> MemDisk {
+pub fn formatted() -> MemDisk {
     formatted_with(&[DIR])
 }
 
 /// A disk that is formatted for one node of several.
-pub(crate) fn formatted_for(node_id: i32, is_controller: bool) -> MemDisk {
+pub fn formatted_for(node_id: i32, is_controller: bool) -> MemDisk {
     let snapshot = bootstrap_snapshot(None);
     formatted_node((node_id, directory_of(node_id)), is_controller.then_some(&snapshot))
 }
 
 /// A disk for a controller of a quorum whose members change, with the first ones that it knows.
-pub(crate) fn formatted_to_change(node: (i32, Uuid), voters: &VoterSet) -> MemDisk {
+pub fn formatted_to_change(node: (i32, Uuid), voters: &VoterSet) -> MemDisk {
     formatted_node(node, Some(&bootstrap_snapshot(Some(voters))))
 }
 
 /// The id of the directory that [`formatted_for`] makes.
-pub(crate) fn directory_of(node_id: i32) -> Uuid {
+pub fn directory_of(node_id: i32) -> Uuid {
     Uuid::from_random([100 + u8::try_from(node_id).unwrap(); 16])
 }
 
@@ -217,7 +210,7 @@ fn formatted_node((node_id, directory): (i32, Uuid), snapshot: Option<&Vec<u8>>)
 }
 
 /// Formats a further log directory of a node.
-pub(crate) fn add_directory(disk: &MemDisk, node_id: i32, path: &str) {
+pub fn add_directory(disk: &MemDisk, node_id: i32, path: &str) {
     let params = FormatParams {
         cluster_id: CLUSTER,
         node_id: BrokerId(node_id),
@@ -229,7 +222,7 @@ pub(crate) fn add_directory(disk: &MemDisk, node_id: i32, path: &str) {
 }
 
 /// A disk with several formatted directories, [`DIR`] first.
-pub(crate) fn formatted_with(dirs: &[&str]) -> MemDisk {
+pub fn formatted_with(dirs: &[&str]) -> MemDisk {
     let disk = MemDisk::with_dirs(dirs);
     let id = |(number, dir): (usize, &&str)| {
         (PathBuf::from(dir), Uuid::from_random([3 + number as u8; 16]))
@@ -272,7 +265,7 @@ impl Node {
     ///
     /// # Errors
     /// What is wrong with the disk's content.
-    pub(crate) fn start(disk: &MemDisk) -> Result<Self, StartError> {
+    pub fn start(disk: &MemDisk) -> Result<Self, StartError> {
         Self::start_with(disk, &[])
     }
 
@@ -280,10 +273,7 @@ impl Node {
     ///
     /// # Errors
     /// What is wrong with the disk's content.
-    pub(crate) fn start_with(
-        disk: &MemDisk,
-        settings: &[(&str, &str)],
-    ) -> Result<Self, StartError> {
+    pub fn start_with(disk: &MemDisk, settings: &[(&str, &str)]) -> Result<Self, StartError> {
         let node = Self::open(disk, settings)?;
         node.run_jobs();
         Ok(node)
@@ -293,7 +283,7 @@ impl Node {
     ///
     /// # Errors
     /// What is wrong with the disk's content.
-    pub(crate) fn open(disk: &MemDisk, settings: &[(&str, &str)]) -> Result<Self, StartError> {
+    pub fn open(disk: &MemDisk, settings: &[(&str, &str)]) -> Result<Self, StartError> {
         Self::open_within(disk, settings, usize::MAX)
     }
 
@@ -301,7 +291,7 @@ impl Node {
     ///
     /// # Errors
     /// What is wrong with the disk's content.
-    pub(crate) fn open_within(
+    pub fn open_within(
         disk: &MemDisk,
         settings: &[(&str, &str)],
         files_max: usize,
@@ -318,7 +308,7 @@ impl Node {
     ///
     /// # Errors
     /// What is wrong with the disk's content.
-    pub(crate) fn prepare(
+    pub fn prepare(
         disk: &MemDisk,
         settings: &[(&str, &str)],
         files_max: usize,
@@ -364,30 +354,30 @@ impl Node {
     }
 
     /// Runs what was submitted, and what that submits.
-    pub(crate) fn run_jobs(&self) {
+    pub fn run_jobs(&self) {
         while let Some(job) = self.world.next_job() {
             self.broker.run(job);
         }
     }
 
     /// A new connection of a client.
-    pub(crate) fn connect(&self) -> Client {
+    pub fn connect(&self) -> Client {
         self.connect_to("PLAINTEXT", ListenerKind::Broker, 9092)
     }
 
     /// A new connection of another node or a tool to the controller's listener.
-    pub(crate) fn connect_controller(&self) -> Client {
+    pub fn connect_controller(&self) -> Client {
         self.connect_to("CONTROLLER", ListenerKind::Controller, 9093)
     }
 
-    pub(crate) fn connect_to(&self, name: &str, kind: ListenerKind, port: u16) -> Client {
+    pub fn connect_to(&self, name: &str, kind: ListenerKind, port: u16) -> Client {
         let name = name.to_owned();
         let listener = Listener { name, kind, advertised: None, port, gateway: None, sasl: None };
         self.connect_as(ottla_broker::ANONYMOUS, listener)
     }
 
     /// A new connection of somebody who has proved who that is, or who has to at this listener.
-    pub(crate) fn connect_as(&self, principal: &str, listener: Listener) -> Client {
+    pub fn connect_as(&self, principal: &str, listener: Listener) -> Client {
         let info = ConnectionInfo {
             id: 1,
             peer: ([127, 0, 0, 1], 20_000).into(),
@@ -405,7 +395,7 @@ impl Node {
     }
 
     /// Lets `millis` pass, and does what is due.
-    pub(crate) fn pass(&self, millis: i64) {
+    pub fn pass(&self, millis: i64) {
         self.world.advance(millis);
         let _ = self.broker.tick();
         self.run_jobs();
@@ -414,10 +404,10 @@ impl Node {
 
 /// Whether the connection was woken since the last look.
 #[derive(Default)]
-pub(crate) struct Flag(AtomicBool);
+pub struct Flag(AtomicBool);
 
 impl Flag {
-    pub(crate) fn take(&self) -> bool {
+    pub fn take(&self) -> bool {
         self.0.swap(false, Ordering::AcqRel)
     }
 }
@@ -429,20 +419,20 @@ impl Wake for Flag {
 }
 
 /// A connection, as the network layer drives it.
-pub(crate) struct Client {
-    pub(crate) connection: Connection,
-    pub(crate) flag: Arc<Flag>,
+pub struct Client {
+    pub connection: Connection,
+    pub flag: Arc<Flag>,
 }
 
 impl Client {
     /// Sends a request without its size; polls until there is nothing more to do now.
-    pub(crate) fn send(&mut self, node: &Node, frame: Bytes) {
+    pub fn send(&mut self, node: &Node, frame: Bytes) {
         self.connection.frame(frame, node.world.now());
         self.settle(node);
     }
 
     /// Runs jobs and polls until neither leads to more.
-    pub(crate) fn settle(&mut self, node: &Node) {
+    pub fn settle(&mut self, node: &Node) {
         node.run_jobs();
         self.connection.poll(node.world.now());
         let mut polls = 0;
@@ -455,24 +445,19 @@ impl Client {
     }
 
     /// Sends a request and gives its answer, which must not wait for time.
-    pub(crate) fn call<R: Request>(
-        &mut self,
-        node: &Node,
-        version: i16,
-        request: &R,
-    ) -> R::Response {
+    pub fn call<R: Request>(&mut self, node: &Node, version: i16, request: &R) -> R::Response {
         self.ask(node, version, request);
         self.answer::<R>(version).expect("the answer waits for something")
     }
 
     /// Sends a request.
-    pub(crate) fn ask<R: Request>(&mut self, node: &Node, version: i16, request: &R) {
+    pub fn ask<R: Request>(&mut self, node: &Node, version: i16, request: &R) {
         let frame = encode_request(version, 5, None, request).unwrap().bytes;
         self.send(node, frame.slice(4..));
     }
 
     /// The answer to the request that was sent first, if it is there.
-    pub(crate) fn answer<R: Request>(&mut self, version: i16) -> Option<R::Response> {
+    pub fn answer<R: Request>(&mut self, version: i16) -> Option<R::Response> {
         let frame = self.response()?;
         let (correlation_id, response) = decode_response::<R>(frame.slice(4..), version).unwrap();
         assert_eq!(correlation_id, 5);
@@ -480,7 +465,7 @@ impl Client {
     }
 
     /// The next response, its size included.
-    pub(crate) fn response(&mut self) -> Option<Bytes> {
+    pub fn response(&mut self) -> Option<Bytes> {
         self.connection.take_response().map(|response| assemble(&response))
     }
 }
