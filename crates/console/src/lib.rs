@@ -38,6 +38,7 @@ mod transport;
 mod unsupported_peers;
 mod workers;
 
+#[allow(deprecated, reason = "the released path of the function")]
 pub use compat::answer;
 pub use console::Console;
 pub use history::History;

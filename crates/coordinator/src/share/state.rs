@@ -172,6 +172,21 @@ struct StoredState {
 }
 
 impl StoredState {
+    /// Creates the initial state of a share partition, which replaces `previous`.
+    fn new(previous: Option<&Self>, state_epoch: i32, start_offset: i64, now: Now) -> Self {
+        Self {
+            snapshot_epoch: previous.map_or(-1, |previous| previous.snapshot_epoch),
+            at: Offset::NONE,
+            created: now.wall.0,
+            updates: 0,
+            state_epoch,
+            leader_epoch: 0,
+            start_offset,
+            complete_count: if start_offset < 0 { -1 } else { 0 },
+            batches: StateBatches::default(),
+        }
+    }
+
     fn snapshot(&self, key: &ShareKey, now: Now) -> LogRecord {
         let batches = self.batches.to_vec();
         let batches = batches.into_iter().map(|batch| share_snapshot_value::StateBatch {
@@ -249,17 +264,7 @@ impl ShareStateShard {
                 {
                     return Ok(stored.summary());
                 }
-                let new = StoredState {
-                    snapshot_epoch: stored.map_or(-1, |stored| stored.snapshot_epoch),
-                    at: Offset::NONE,
-                    created: now.wall.0,
-                    updates: 0,
-                    state_epoch,
-                    leader_epoch: 0,
-                    start_offset,
-                    complete_count: if start_offset < 0 { -1 } else { 0 },
-                    batches: StateBatches::default(),
-                };
+                let new = StoredState::new(stored, state_epoch, start_offset, now);
                 records.push(new.snapshot(key, now));
                 Ok(new.summary())
             }
