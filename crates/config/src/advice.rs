@@ -146,7 +146,9 @@ fn plain(name: &str) -> String {
 }
 
 fn has_variable(name: &str, text: &str) -> bool {
-    let braces = text.split_once("${").is_some_and(|(_, rest)| rest.contains('}'));
+    // In a principal mapping rule, `${name}` refers to a group of the regex.
+    let is_rule = name.contains("principal.") && name.ends_with(".rules");
+    let braces = !is_rule && text.split_once("${").is_some_and(|(_, rest)| rest.contains('}'));
     let in_path = || text.contains('$') || text.split(',').any(|path| trim(path).starts_with('~'));
     braces || (PATHS.contains(&name) && in_path())
 }
@@ -158,6 +160,11 @@ mod tests {
     fn said(pairs: &[(&str, &str)]) -> Vec<String> {
         let given = pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         about(&given, &Provided::default()).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn a_named_group_in_a_mapping_rule_is_no_variable() {
+        assert_eq!(said(&[("ssl.principal.mapping.rules", "RULE:^CN=(?<cn>.*)$/${cn}/")]), [""; 0]);
     }
 
     #[test]
