@@ -6,6 +6,7 @@
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use ottla_protocol::ids::{Now, Offset};
 
@@ -73,6 +74,8 @@ struct AuxiliaryFiles {
     /// The change number and text of `leader-epoch-checkpoint`, if the file is out of date.
     epochs: Option<(u32, String)>,
     snapshot: Option<(Offset, Vec<u8>)>,
+    /// The log's truncation counter, and its value when the flush was captured.
+    truncations: (Arc<AtomicU32>, u32),
 }
 
 /// The active segment's files, besides its records, that closing the log must make durable.
@@ -200,7 +203,9 @@ impl AuxiliaryFiles {
             disk.rename(&temporary(&path), &path)?;
             directory.epochs = *change;
         }
-        let Some((offset, bytes)) = &self.snapshot else {
+        // After a truncation, the snapshot may describe removed records.
+        let is_current = self.truncations.0.load(Ordering::Acquire) == self.truncations.1;
+        let Some((offset, bytes)) = self.snapshot.as_ref().filter(|_| is_current) else {
             return Ok((None, epochs.is_some()));
         };
         let path = self.loc.path(*offset, ext::SNAPSHOT);
@@ -248,14 +253,14 @@ impl Log {
     pub fn shared_flush(&mut self) -> Result<SharedFlush, StorageError> {
         let snapshot = self.snapshot_due(BACKGROUND_SNAPSHOT_DIVISOR);
         self.write_indexes_before(snapshot)?;
-        let (auxiliary, covers) = self.auxiliary_files(snapshot);
+        let (auxiliary, covers) = self.auxiliary_files(snapshot)?;
         Ok(SharedFlush { auxiliary, covers })
     }
 
     fn flush_work_with(&mut self, snapshot: bool) -> Result<FlushWork, StorageError> {
         self.write_indexes_before(snapshot)?;
         let files = self.unsynced_files(snapshot)?;
-        let auxiliary = self.auxiliary_files(snapshot);
+        let auxiliary = self.auxiliary_files(snapshot)?;
         Ok(self.flush_of(files, auxiliary))
     }
 
@@ -282,7 +287,26 @@ impl Log {
         FlushWork { files, auxiliary, needs_dir_sync, sync_parent, covers }
     }
 
-    fn auxiliary_files(&mut self, snapshot: bool) -> (AuxiliaryFiles, Flushed) {
+    /// Deletes the producer snapshot that an unsuccessful flush may have written.
+    pub(crate) fn discard_pending_snapshot(&mut self) -> Result<(), StorageError> {
+        if let Some(offset) = self.pending_snapshot.filter(|offset| !self.has_snapshot(*offset)) {
+            // Wait for a flush that is writing the file.
+            drop(self.loc.directory.lock());
+            self.remove_snapshot(offset)?;
+        }
+        self.pending_snapshot = None;
+        Ok(())
+    }
+
+    fn auxiliary_files(
+        &mut self,
+        snapshot: bool,
+    ) -> Result<(AuxiliaryFiles, Flushed), StorageError> {
+        if snapshot && self.pending_snapshot != Some(self.next_offset) {
+            self.discard_pending_snapshot()?;
+            self.pending_snapshot = Some(self.next_offset);
+        }
+        let truncations = self.truncations.load(Ordering::Acquire);
         self.retention_renames.take_if(|renames| renames.is_done());
         let unsynced = &self.unsynced;
         let end_offset = self.next_offset;
@@ -292,17 +316,18 @@ impl Log {
             epochs: (unsynced.epochs.pending())
                 .then(|| (unsynced.epochs.made, self.epochs.to_text())),
             snapshot: snapshot.then(|| (end_offset, self.producers.to_snapshot())),
+            truncations: (Arc::clone(&self.truncations), truncations),
         };
         let covers = Flushed {
             end_offset,
             log_start: self.log_start,
             dir_entries: unsynced.dir_entries.made,
             epochs: unsynced.epochs.made,
-            truncations: self.truncations.load(std::sync::atomic::Ordering::Acquire),
+            truncations,
             snapshot: snapshot.then_some(end_offset),
             active: self.active_segment_base(),
         };
-        (auxiliary, covers)
+        Ok((auxiliary, covers))
     }
 
     /// Records a successful flush, and advances the recovery point.
@@ -311,19 +336,14 @@ impl Log {
         self.unsynced.dir_entries.synced = done.dir_entries;
         self.unsynced.epochs.synced_to(done.epochs);
         self.unsynced.new_dir = false;
-        if done.truncations != self.truncations.load(std::sync::atomic::Ordering::Acquire) {
-            // The log was truncated during the flush. Records appended since then are not synced,
-            // and the flush's producer snapshot may describe removed records.
-            if let Some(offset) =
-                done.snapshot.filter(|at| self.snapshots.binary_search(at).is_err())
-            {
-                let _ = self.loc.remove(&self.loc.path(offset, ext::SNAPSHOT));
-            }
+        if done.truncations != self.truncations.load(Ordering::Acquire) {
+            // The log was truncated during the flush. Records appended since then are not synced.
             return;
         }
         self.unsynced.flushed = self.unsynced.flushed.max(done.end_offset);
         self.tier.synced_start = self.tier.synced_start.max(done.log_start);
         if let Some(offset) = done.snapshot {
+            self.pending_snapshot.take_if(|pending| *pending == offset);
             self.register_snapshot(offset);
             self.active.since_snapshot = 0;
         }
@@ -361,7 +381,7 @@ impl Log {
 
     fn try_close(&mut self, now: Now) -> Result<(), StorageError> {
         let last = self.trim_active_segment()?;
-        let auxiliary = self.auxiliary_files(last.snapshot);
+        let auxiliary = self.auxiliary_files(last.snapshot)?;
         let work = self.flush_of(self.unsynced_files(last.indexes)?, auxiliary);
         if !work.is_empty() {
             work.run().context("sync", &self.loc.dir)?;
@@ -380,7 +400,7 @@ impl Log {
         self.begin_change()?;
         let trimmed = self.trim_active_segment();
         let last = self.offline_if_fatal(trimmed)?;
-        let (auxiliary, covers) = self.auxiliary_files(last.snapshot);
+        let (auxiliary, covers) = self.auxiliary_files(last.snapshot)?;
         let unsynced = &self.unsynced;
         let durable = auxiliary.is_empty()
             && !last.indexes

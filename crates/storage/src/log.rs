@@ -37,6 +37,8 @@ pub struct Log {
     pub(crate) epochs: EpochCache,
     /// Offsets of the producer snapshot files, increasing.
     pub(crate) snapshots: Vec<Offset>,
+    /// The offset of the producer snapshot of a flush that has not succeeded yet. Its file may exist.
+    pub(crate) pending_snapshot: Option<Offset>,
     pub(crate) active: Active,
     pub(crate) unsynced: Unsynced,
     /// The number of truncations. Slices and background work share it to detect that they are

@@ -152,6 +152,7 @@ impl Log {
             producers: Producers::default(),
             epochs: EpochCache::default(),
             snapshots: files.snapshots.clone(),
+            pending_snapshot: None,
             active: Active::default(),
             unsynced: Unsynced {
                 flushed: options.recovery_point,

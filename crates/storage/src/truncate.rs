@@ -222,6 +222,7 @@ impl Log {
         self.discard_pending_abort()?;
         self.tier = Tier::default();
         self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.discard_pending_snapshot()?;
         self.active = Active::default();
         self.unsynced.cap(end);
         self.next_offset = end;

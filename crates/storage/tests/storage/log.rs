@@ -457,3 +457,32 @@ fn a_truncation_deletes_the_snapshot_of_a_flush_that_overlapped_a_roll() {
     let retry = append(&mut log, &build(idempotent(7, 0, 0), 0, &["truncated"])).unwrap();
     assert!(!retry.duplicate);
 }
+
+#[test]
+fn no_snapshot_of_an_unfinished_flush_survives_a_truncation() {
+    for order in ["written first", "truncated first", "flushed again"] {
+        let (disk, config) =
+            (MemDisk::with_dirs(&["/data"]), LogConfig { snapshot_bytes: 1, ..small() });
+        let (mut log, _) = open(&disk, &config, clean()).unwrap();
+        append(&mut log, &build(idempotent(7, 0, 0), 0, &["truncated"])).unwrap();
+        // The log never learns the result, as when another log of a shared flush fails.
+        let work = log.flush_work().unwrap();
+        if order != "truncated first" {
+            work.run().unwrap();
+        }
+        if order == "flushed again" {
+            append(&mut log, &batch(0, &["truncated"])).unwrap();
+            flush(&mut log);
+        }
+        log.truncate_to(Offset(0)).unwrap();
+        if order == "truncated first" {
+            work.run().unwrap();
+        }
+        log.update_config(small());
+        append(&mut log, &batch(0, &["a", "b"])).unwrap();
+        flush(&mut log);
+        let (mut log, _) = open(&disk.crash_keep_all(), &small(), unclean(Offset(2))).unwrap();
+        let retry = append(&mut log, &build(idempotent(7, 0, 0), 0, &["truncated"])).unwrap();
+        assert!(!retry.duplicate, "{order}");
+    }
+}
