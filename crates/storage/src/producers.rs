@@ -431,8 +431,12 @@ impl Producers {
     /// open.
     pub(crate) fn on_marker(&mut self, marker: &TxnMarker, offset: Offset) -> Option<CompletedTxn> {
         // Invalidate the guard, so that a batch verified before this marker cannot reopen the
-        // transaction.
-        self.verifying.remove(&marker.producer_id);
+        // transaction. Under `transaction.version` 2, a marker has the next transaction's epoch, so
+        // a verification of that epoch stays valid.
+        let is_next = |pending: &Verification| pending.implicit && pending.epoch == marker.epoch;
+        if !self.verifying.get(&marker.producer_id).is_some_and(is_next) {
+            self.verifying.remove(&marker.producer_id);
+        }
         let state = self
             .states
             .entry(marker.producer_id)

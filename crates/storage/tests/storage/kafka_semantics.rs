@@ -436,6 +436,17 @@ fn a_marker_between_verification_and_append_invalidates_the_guard() {
 }
 
 #[test]
+fn under_transaction_version_2_only_a_marker_of_a_later_epoch_invalidates_the_guard() {
+    for (epoch, is_accepted) in [(0, true), (1, false)] {
+        let (_disk, mut log) = verifying();
+        let guard = log.begin_verification(&Unverified { implicit: true, ..FIRST }, Timestamp(T0));
+        let marker = TxnMarker { epoch: ProducerEpoch(epoch), ..marker(7, false) };
+        log.append_marker(&marker, true, EPOCH, at(0)).unwrap();
+        assert_eq!(append_guarded(&mut log, (0, 0), guard).is_ok(), is_accepted, "epoch {epoch}");
+    }
+}
+
+#[test]
 fn a_coordinators_records_in_a_transaction_need_a_guard_too() {
     let (_disk, mut log) = verifying();
     let options = BatchOptions { transactional: true, ..idempotent(7, 0, 0) };
