@@ -232,7 +232,7 @@ impl Command {
             }
             Self::OffsetFetch { group, .. } => Response::OffsetFetch(OffsetFetchResponseGroup {
                 group_id: group.group_id.clone(),
-                error_code: code,
+                error_code: offset_fetch_error(error).code(),
                 ..Default::default()
             }),
             Self::OffsetDelete(_) => Response::OffsetDelete(OffsetDeleteResponse {
@@ -312,7 +312,9 @@ impl Response {
             }
             Self::OffsetFetch(r) => {
                 r.topics.clear();
-                set(&mut r.error_code);
+                if r.error_code == 0 {
+                    r.error_code = offset_fetch_error(error).code();
+                }
             }
             Self::OffsetDelete(r) => {
                 r.topics.clear();
@@ -395,6 +397,14 @@ impl Response {
     }
 }
 
+/// Java consumers before 3.9 do not retry an OffsetFetch after COORDINATOR_NOT_AVAILABLE.
+fn offset_fetch_error(error: ErrorCode) -> ErrorCode {
+    match coordinator_error(error) {
+        ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
+        other => other,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_protocol::messages::offset_commit_request::{
@@ -459,10 +469,12 @@ mod tests {
             assert_eq!(code_in(&rejected), Some(16), "{command:?}");
             let mut failed = command.refuse(ErrorCode::None);
             assert_eq!(code_in(&failed), Some(0), "{command:?}");
+            let want = Some(if matches!(command, Command::OffsetFetch { .. }) { 16 } else { 15 });
+            assert_eq!(code_in(&command.refuse(ErrorCode::RequestTimedOut)), want, "{command:?}");
             failed.fail(ErrorCode::NotEnoughReplicas);
-            assert_eq!(code_in(&failed), Some(15), "{command:?}");
+            assert_eq!(code_in(&failed), want, "{command:?}");
             failed.fail(ErrorCode::MessageTooLarge);
-            assert_eq!(code_in(&failed), Some(15), "the first reason stays: {command:?}");
+            assert_eq!(code_in(&failed), want, "the first reason stays: {command:?}");
         }
     }
     #[test]
