@@ -39,16 +39,21 @@ impl GroupShard {
                 .types_of(&id)
                 .max_by_key(|(kind, size)| (*kind == GroupType::Share, *size > 0, *kind == last));
             let Some((kept, _)) = kept else { continue };
+            // For Kafka, a classic record replaces the group, and a later tombstone of another type
+            // fails the load of the whole partition.
+            let needs_tombstones = |is_empty: bool| kept != GroupType::Classic || !is_empty;
             if kept != GroupType::Classic && self.groups.remove(&id).is_some() {
                 tombstones.push(records::group_tombstone(&id));
             }
             if kept != GroupType::Consumer
                 && let Some(group) = self.consumers.remove(&id)
+                && needs_tombstones(group.is_empty())
             {
                 tombstones.extend(group.tombstones(&id));
             }
             if kept != GroupType::Streams
                 && let Some(group) = self.streams.remove(&id)
+                && needs_tombstones(group.is_empty())
             {
                 tombstones.extend(group.tombstones(&id));
             }

@@ -10,10 +10,10 @@ use ottla_protocol::messages::consumer_group_target_assignment_member_value::Top
 use ottla_protocol::messages::{
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue,
     ConsumerGroupMemberMetadataKey, ConsumerGroupMemberMetadataValue, ConsumerGroupMetadataKey,
-    ConsumerGroupMetadataValue, ConsumerGroupRegularExpressionKey,
-    ConsumerGroupRegularExpressionValue, ConsumerGroupTargetAssignmentMemberKey,
-    ConsumerGroupTargetAssignmentMemberValue, ConsumerGroupTargetAssignmentMetadataKey,
-    ConsumerGroupTargetAssignmentMetadataValue,
+    ConsumerGroupMetadataValue, ConsumerGroupPartitionMetadataKey,
+    ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue,
+    ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupTargetAssignmentMemberValue,
+    ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue,
 };
 
 use super::{Assigned, MemberAssignment, MemberState, Partitions};
@@ -180,8 +180,10 @@ pub(crate) fn member_tombstones(group: &ByteString, id: &ByteString) -> [LogReco
 }
 
 /// Builds the tombstones that delete an empty consumer group.
-pub(crate) fn group_tombstones(id: &ByteString) -> [LogRecord; 2] {
-    [tombstone(&assignment_key(id)), tombstone(&group_key(id))]
+pub(crate) fn group_tombstones(id: &ByteString) -> [LogRecord; 3] {
+    // Only Kafka 4.0 and earlier write this record. If it remained, Kafka would recreate the group.
+    let partitions = ConsumerGroupPartitionMetadataKey { group_id: id.clone() };
+    [tombstone(&assignment_key(id)), tombstone(&partitions), tombstone(&group_key(id))]
 }
 
 fn group_key(id: &ByteString) -> ConsumerGroupMetadataKey {

@@ -3,6 +3,7 @@
 use ottla_coordinator::Command;
 
 use super::{Classic, Group, heartbeat, join};
+use crate::node::Entry;
 use crate::streams;
 
 /// A group of the given type with either a member or an offset.
@@ -53,11 +54,25 @@ fn a_log_with_two_types_loads_as_one_group_and_is_repaired() {
         for is_repaired_now in [false, true, false] {
             group.node.reload(false);
             assert_eq!(group.types(), [expected], "{first:?} {second:?}");
-            assert_eq!(!group.records().is_empty(), is_repaired_now, "{first:?} {second:?}");
+            // Kafka cannot load the tombstones of another type after a classic group.
+            let has_tombstones = is_repaired_now && expected != "classic";
+            assert_eq!(!group.records().is_empty(), has_tombstones, "{first:?} {second:?}");
             assert_eq!(group.node.shard.committed().count(), 1);
         }
         if first.1 {
             assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null");
         }
     }
+}
+
+#[test]
+fn a_deletion_also_removes_the_partition_metadata_that_kafka_4_0_writes() {
+    let mut group = group_of("consumer", false);
+    group.send(Command::DeleteGroups(vec!["g".into()]), 2);
+    let last = group.node.log.last_chunk::<3>().unwrap();
+    let types = last.each_ref().map(|entry| match entry {
+        Entry::Record(_, record) => (record.key[1], record.value.is_none()),
+        Entry::Marker(..) => panic!("expected a record"),
+    });
+    assert_eq!(types, [(6, true), (4, true), (3, true)]);
 }

@@ -201,7 +201,7 @@ fn two_members_share_a_topic_step_by_step() {
     else {
         panic!()
     };
-    assert_eq!((done[0].error_code, &*group.records()), (0, "1T 1T 6T 3T"));
+    assert_eq!((done[0].error_code, &*group.records()), (0, "1T 1T 6T 4T 3T"));
 }
 
 #[test]
@@ -475,7 +475,7 @@ fn a_live_group_changes_its_protocol_and_back() {
     assert_eq!((group.classic_heartbeat(&x), group.state()), (0, "Stable 2/2".into()));
     group.records();
     assert_eq!(group.heartbeat(heartbeat("y", -1, None)), "-1 null");
-    assert_eq!(group.records(), "8T 7T 5T 8T 7T 5T 6T 3T 2");
+    assert_eq!(group.records(), "8T 7T 5T 8T 7T 5T 6T 4T 3T 2");
     assert_eq!(group.describe().error_code, 69);
     group.node.advance(0);
     assert_eq!(group.classic_heartbeat(&x), 27);
@@ -520,7 +520,7 @@ fn an_empty_group_takes_the_type_of_its_next_member() {
     group.records();
     let mut x = Classic::default();
     assert_eq!(group.classic_join(&mut x, &[]).unwrap().error_code, 79);
-    assert_eq!(group.records(), "6T 3T 2");
+    assert_eq!(group.records(), "6T 4T 3T 2");
     group.node.reload(false);
     assert_eq!(group.heartbeat(join("a", "t1")), "2 [1-0 1-1 1-2 1-3]");
     assert_eq!(group.records(), "2T 5 3 7 6 8");
