@@ -670,8 +670,14 @@ fn a_version_2_transaction_reaches_its_coordinator_without_verification() {
     assert_eq!(guard(false), None);
     let stale = guard(true);
     assert!(stale.is_some());
-    log.append_marker(&marker(7, false), false, EPOCH, at(0)).unwrap();
-    assert_eq!(append_guarded(&mut log, (0, 0), stale), Err(ErrorCode::InvalidTxnState));
+    log.append_marker(
+        &TxnMarker { epoch: ProducerEpoch(1), ..marker(7, false) },
+        false,
+        EPOCH,
+        at(0),
+    )
+    .unwrap();
+    assert_eq!(append_guarded(&mut log, (0, 0), stale), Err(ErrorCode::InvalidProducerEpoch));
 }
 
 #[test]
