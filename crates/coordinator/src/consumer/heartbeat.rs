@@ -564,7 +564,10 @@ impl Plan<'_> {
         let is_new = regexes.keys().any(|text| !known.contains_key(text));
         let since = self.group.resolved.plus_millis(REGEX_REFRESH_INTERVAL_MS);
         let is_due = self.now.monotonic >= since;
-        let needs_refresh = !regexes.is_empty() && (is_new || (!self.is_refreshed && is_due));
+        // The refresh uses the sender's ACLs, which for a member without a regex may exclude the
+        // topics of the others.
+        let has_regex = subscription::regex(self.member).is_some();
+        let needs_refresh = is_new || (has_regex && !self.is_refreshed && is_due);
         let Some(filter) = filter.filter(|_| needs_refresh) else {
             return (regexes, self.is_refreshed || known.is_empty());
         };

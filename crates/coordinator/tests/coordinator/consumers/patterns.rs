@@ -83,3 +83,16 @@ fn a_classic_join_does_not_add_unauthorized_topics_to_a_regex_subscription() {
     let topics = member.assignment.topic_partitions.into_iter().map(|topic| topic.topic_name);
     assert_eq!(topics.collect::<Vec<_>>(), ["t2", "t4"]);
 }
+
+#[test]
+fn the_acls_of_a_member_without_a_regex_do_not_limit_a_regex_subscription() {
+    let mut group = Group::new(&[(1, 1), (2, 1)], 0);
+    group.heartbeat(subscribe("a", "t2"));
+    assert_eq!(group.heartbeat(join("b", "t1")), "3 [1-0]");
+    group.node.delete_topics(image(&[(1, 1), (2, 1)]));
+    group.node.advance(1000);
+    let (request, filter) =
+        (heartbeat("b", 3, None).into(), TopicFilter::new(|topic| topic != "t2"));
+    group.send(Command::ConsumerGroupHeartbeat { request, filter }, 1);
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "3 null");
+}
