@@ -282,6 +282,11 @@ impl GroupShard {
         let names = super::subscription::names(group.members.values(), &group.regexes);
         let assigned: BTreeSet<_> =
             currents.iter().flat_map(|(_, current)| partitions(&current.assigned)).collect();
+        // A custom assignor may give a partition two owners. Kafka cannot load such a consumer group.
+        let owned = currents.iter().flat_map(|(_, current)| partitions(&current.assigned));
+        if owned.count() > assigned.len() {
+            return None;
+        }
         let is_complete = classic.is(GroupState::Stable)
             && names.iter().filter_map(|name| image.topic(name)).all(|topic| {
                 topic.partitions().all(|(index, _)| assigned.contains(&(&topic.id, &index.0)))

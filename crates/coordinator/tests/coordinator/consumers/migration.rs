@@ -240,3 +240,23 @@ fn members_that_switch_protocols_end_up_owning_every_partition_once() {
         );
     }
 }
+
+#[test]
+fn a_classic_group_with_two_owners_of_a_partition_is_not_upgraded() {
+    let mut group = Group::new(&[(1, PARTITIONS)], 0);
+    let mut leader = group.start_classic("i");
+    group.classic_join(&mut Classic::of_instance("j"), &[]);
+    let joined = group.classic_join(&mut leader, &[]).unwrap();
+    let mut assignments = assign(&joined);
+    assignments[1].assignment = assignments[0].assignment.clone();
+    let (member_id, generation_id) = (leader.id, leader.generation);
+    let sync = SyncGroupRequest {
+        group_id: "g".into(),
+        member_id,
+        generation_id,
+        assignments,
+        ..Default::default()
+    };
+    group.send(Command::SyncGroup(sync), 3);
+    assert_eq!(group.heartbeat(join("a", "t1")), "error 69");
+}
