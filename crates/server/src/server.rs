@@ -163,13 +163,13 @@ impl Node {
 
 /// Moves the leaderships of partitions and of the quorum to other nodes.
 fn hand_over(broker: &Broker, fail_stop: &FailStop) {
-    if broker.quorum.is_alone() {
+    if broker.quorum.is_alone() && !broker.image().has_active_broker_besides(broker.node_id()) {
         return;
     }
     if broker.stage() == Stage::Serving && broker.epoch() >= 0 {
         lifecycle::controlled_shutdown(broker, fail_stop);
     }
-    if !fail_stop.has_ended() {
+    if !fail_stop.has_ended() && !broker.quorum.is_alone() {
         broker.quorum.step_down();
     }
 }

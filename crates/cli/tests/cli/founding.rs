@@ -6,6 +6,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::support::trio::free_ports;
 use crate::support::{run_command, scratch, until};
 
@@ -183,6 +185,31 @@ fn the_only_voter_does_not_found_the_cluster_again_while_a_broker_fetches_from_i
     let listeners = format!("KAFKA_LISTENERS=PLAINTEXT://{}", broker.broker);
     broker.container(&own, &["KAFKA_PROCESS_ROLES=broker", &listeners]).serves();
     controller.wipe().container(&own, &[]).is_rejected("contacts this node as a voter");
+}
+
+#[test]
+fn the_only_voter_hands_its_replicas_over_before_it_stops() {
+    for assignment in ["0:1", "1:0"] {
+        let [mut voter, mut broker, _] = Node::three("voter-stops");
+        let own = voter.controller.clone();
+        voter.container(&own, &[]).serves();
+        let listeners = format!("KAFKA_LISTENERS=PLAINTEXT://{}", broker.broker);
+        broker.container(&own, &["KAFKA_PROCESS_ROLES=broker", &listeners]).serves();
+        let run = |line: String| {
+            let mut command = Command::new(OTTLA);
+            command.args(line.split(' '));
+            let done = run_command(command, b"");
+            assert_eq!(done.code, 0, "{line}: {}", done.err);
+        };
+        let at = &broker.broker;
+        run(format!(
+            "kafka-topics --bootstrap-server {at} --create --topic t --replica-assignment {assignment}"
+        ));
+        let process = voter.child.as_mut().unwrap();
+        kill_process(Pid::from_child(process), Signal::TERM).unwrap();
+        assert!(process.wait().unwrap().success());
+        run(format!("topic produce t value -b {at}"));
+    }
 }
 
 #[test]

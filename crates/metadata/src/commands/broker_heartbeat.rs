@@ -79,7 +79,11 @@ fn next_state(
             if caught_up && !request.want_fence { State::Unfenced } else { State::Fenced }
         }
         State::Unfenced if wants_shutdown && !request.want_fence => {
-            if env.image.has_leaderships(broker.id) {
+            // If the active controller exits with this broker, the other brokers must first fetch its
+            // removal from the ISRs.
+            let must_wait =
+                broker.id == env.config.node_id && env.image.has_active_broker_besides(broker.id);
+            if must_wait || env.image.has_leaderships(broker.id) {
                 State::ControlledShutdown
             } else {
                 State::ShutdownNow

@@ -233,6 +233,13 @@ impl Image {
         is_lost && partition.replicas.len() > 1
     }
 
+    /// Whether a broker other than `id` is unfenced and not in controlled shutdown.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_active_broker_besides(&self, id: BrokerId) -> bool {
+        self.brokers().any(|broker| broker.id != id && broker.is_active())
+    }
+
     /// All registered controllers, by id.
     pub fn controllers(&self) -> impl Iterator<Item = &ControllerRegistration> {
         self.controllers.values().map(Arc::as_ref)
