@@ -206,7 +206,6 @@ impl LogManager {
         let log_config = topic_config::log_config(topic_config, &config, self.ctx.runtime.random());
         let disk = self.ctx.log_disk.clone();
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
-        recovery.forget(&topic.name, index);
         report_recovery(&topic.name, index, &report);
         let repairer = self.ctx.state_of(replica.directory).map(|state| &state.repairer);
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
@@ -219,6 +218,8 @@ impl LogManager {
         if !has_topic_id {
             PartitionMetadata { topic_id: topic.id }.write_unsynced(self.ctx.disk(), path)?;
         }
+        // Keep the checkpointed offsets until here: after an error, the retry needs them.
+        recovery.forget(&topic.name, index);
         Ok(OpenedLog { log, must_sync: report.must_sync, high_watermark })
     }
 

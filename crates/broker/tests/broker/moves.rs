@@ -552,3 +552,24 @@ fn the_segment_jitter_stays_below_the_roll_interval() {
         assert!((1..60_000).contains(&jitter_ms), "{jitter_ms} ms with {configs:?}");
     }
 }
+
+#[test]
+fn a_log_that_opens_at_the_second_attempt_keeps_its_start_offset() {
+    use m::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+    let (disk, node) = node_with_topic(&[]);
+    let mut client = node.connect();
+    assert!(produce(&node, &mut client, 0..9));
+    let partitions = vec![DeleteRecordsPartition { offset: 5, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
+    client.call(&node, 2, &m::DeleteRecordsRequest { topics, ..Default::default() });
+    node.broker.shut_down();
+
+    let disk = disk.crash_keep_all();
+    disk.remove_file(Path::new("/data/t-0/partition.metadata")).unwrap();
+    disk.fail(
+        Fault::on(OpKind::Write).path("*/t-0/partition.metadata*").error(Errno::NoSpace).times(1),
+    );
+    let node = Node::start_with(&disk, &[DIRS]).unwrap();
+    node.pass(10_000);
+    assert_eq!(partition(&node).offsets(None).unwrap().log_start, Offset(5));
+}
