@@ -9,8 +9,8 @@ use ottla_coordinator::{
     StateBatch,
 };
 use ottla_protocol::ids::Monotonic;
-use ottla_protocol::messages::ShareGroupHeartbeatRequest;
 use ottla_protocol::messages::share_group_heartbeat_response::Assignment;
+use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_protocol::{ByteString, ErrorCode, Uuid};
 use ottla_testkit::Rng;
 
@@ -311,7 +311,7 @@ fn heartbeat(node: &mut GroupNode, epoch: i32) -> (i32, Option<usize>) {
     heartbeat_as(node, "m", epoch)
 }
 
-fn heartbeat_as(node: &mut GroupNode, member: &'static str, epoch: i32) -> (i32, Option<usize>) {
+fn send(node: &mut GroupNode, member: &'static str, epoch: i32) -> ShareGroupHeartbeatResponse {
     let request = ShareGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: member.into(),
@@ -321,6 +321,11 @@ fn heartbeat_as(node: &mut GroupNode, member: &'static str, epoch: i32) -> (i32,
     };
     let (_, mut done) = node.handle(Command::ShareGroupHeartbeat(Box::new(request)), 1);
     let Response::ShareGroupHeartbeat(response) = done.remove(0).1 else { panic!() };
+    response
+}
+
+fn heartbeat_as(node: &mut GroupNode, member: &'static str, epoch: i32) -> (i32, Option<usize>) {
+    let response = send(node, member, epoch);
     assert_eq!(response.error_code, 0, "{response:?}");
     let partitions = |a: Assignment| a.topic_partitions.iter().map(|t| t.partitions.len()).sum();
     (response.member_epoch, response.assignment.map(partitions))
@@ -509,4 +514,60 @@ fn the_group_id_in_a_share_key_may_contain_colons() {
         let found = ottla_coordinator::CoordinatorKind::Share.partition(&key.to_string(), 50);
         assert_eq!(found.is_ok(), is_valid, "{key}");
     }
+}
+
+#[test]
+fn a_member_leaves_with_epoch_minus_one_and_lower_epochs_are_invalid() {
+    let mut node = GroupNode::new(GroupConfig::default());
+    node.delete_topics(image(&[(1, 1)]));
+    let (epoch, _) = heartbeat(&mut node, 0);
+    let errors = [-3, -2, epoch, -1, epoch].map(|epoch| send(&mut node, "m", epoch).error_code);
+    assert_eq!(errors, [42, 42, 0, 0, 25]);
+}
+
+#[test]
+fn aborted_batches_are_archived_and_never_delivered() {
+    let mut p = SharePartition::new(LIMITS, 0, &[]);
+    let batches = p.give_up(&[(0, 3)]).unwrap().batches;
+    let persisted: Vec<_> = batches.iter().map(|b| (b.first, b.last, b.state)).collect();
+    assert_eq!(persisted, [(0, 3, DeliveryState::Archived)]);
+    assert_eq!((p.start(), &*acquire(&mut p, "m", 0)), (4, "4-9:1"));
+}
+
+/// A share coordinator after one write for group `g`, in state epoch 1.
+fn with_state(start_offset: i64, batches: Vec<StateBatch>) -> Node<ShareStateShard> {
+    let mut node = Node::new(ShareStateConfig { updates_per_snapshot: 3 });
+    submit(&mut node, "g", ShareStateAsk::Initialize { state_epoch: 1, start_offset: -1 });
+    let write = ShareStateAsk::Write {
+        state_epoch: 1,
+        leader_epoch: 0,
+        start_offset,
+        complete_count: 0,
+        batches,
+    };
+    assert_eq!(submit(&mut node, "g", write).error, ErrorCode::None);
+    node
+}
+
+#[test]
+fn overlapping_state_batches_merge_by_delivery_count_and_then_by_state() {
+    use DeliveryState::{Acknowledged, Available};
+    let old = StateBatch { first: 0, last: 9, state: Available, count: 2 };
+    for (state, count, wins) in
+        [(Available, 3, true), (Acknowledged, 2, true), (Acknowledged, 1, false)]
+    {
+        let new = StateBatch { first: 3, last: 5, state, count };
+        let split = vec![StateBatch { last: 2, ..old }, new, StateBatch { first: 6, ..old }];
+        let mut node = with_state(0, vec![old, new]);
+        let read = submit(&mut node, "g", ShareStateAsk::Read { leader_epoch: 0 });
+        assert_eq!(read.batches, if wins { split } else { vec![old] }, "{new:?}");
+    }
+}
+
+#[test]
+fn initializing_with_a_higher_state_epoch_resets_the_start_offset() {
+    let mut node = with_state(10, Vec::new());
+    submit(&mut node, "g", ShareStateAsk::Initialize { state_epoch: 2, start_offset: -1 });
+    let state = submit(&mut node, "g", ShareStateAsk::Summarize);
+    assert_eq!((state.state_epoch, state.start_offset), (2, -1));
 }

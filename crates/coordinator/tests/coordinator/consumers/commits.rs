@@ -12,7 +12,7 @@ use ottla_protocol::messages::txn_offset_commit_request::{
 use ottla_protocol::messages::{OffsetCommitRequest, OffsetDeleteRequest, TxnOffsetCommitRequest};
 use ottla_protocol::{ErrorCode, Uuid};
 
-use super::{Classic, Group, heartbeat, join};
+use super::{Classic, Group, classic_group, heartbeat, join};
 use crate::streams;
 
 /// A consumer group and a streams group, each with member `a`.
@@ -44,6 +44,16 @@ fn txn_commit(group: &mut Group, epoch: i32, member: &str, version: i16) -> Vec<
     let response = group.send(Command::TxnOffsetCommit(request), version);
     let Some(Response::TxnOffsetCommit(response)) = response else { panic!() };
     response.topics[0].partitions.iter().map(|partition| partition.error_code).collect()
+}
+
+/// Sends an OffsetDelete for partition 0, which has no offset, and returns its error code.
+fn delete_offset(group: &mut Group, topic: &str) -> i16 {
+    let topic =
+        OffsetDeleteRequestTopic { name: topic.into(), partitions: vec![Default::default()] };
+    let request = OffsetDeleteRequest { group_id: "g".into(), topics: vec![topic] };
+    let response = group.node.query(Command::OffsetDelete(request));
+    let Response::OffsetDelete(response) = response else { panic!() };
+    response.topics[0].partitions[0].error_code
 }
 
 #[test]
@@ -113,16 +123,24 @@ fn a_subscription_without_the_fields_of_its_version_protects_only_its_topics() {
     request.protocols[0].metadata = b"\0\x01\0\0\0\x01\0\x02t1\xff\xff\xff\xff".to_vec().into();
     group.send(Command::JoinGroup(request), 9);
     group.node.advance(0);
-    for (name, error) in [("t1", 86), ("t2", 0)] {
-        let topic =
-            OffsetDeleteRequestTopic { name: name.into(), partitions: vec![Default::default()] };
-        let request = OffsetDeleteRequest { group_id: "g".into(), topics: vec![topic] };
-        let Response::OffsetDelete(response) = group.node.query(Command::OffsetDelete(request))
-        else {
-            panic!()
-        };
-        assert_eq!(response.topics[0].partitions[0].error_code, error, "{name}");
-    }
+    assert_eq!(["t1", "t2"].map(|topic| delete_offset(&mut group, topic)), [86, 0]);
+}
+
+#[test]
+fn offset_delete_is_rejected_for_topics_subscribed_by_name_or_regex() {
+    let mut group = Group::new(&[(1, 1), (2, 1), (3, 1)], 0);
+    let mut request = join("a", "t1");
+    request.subscribed_topic_regex = Some("t[2]".into());
+    group.heartbeat(request);
+    assert_eq!(["t1", "t2", "t3"].map(|topic| delete_offset(&mut group, topic)), [86, 86, 0]);
+}
+
+#[test]
+fn a_classic_group_validates_a_commit_with_only_a_member_id_or_a_generation() {
+    let (mut group, x) = classic_group();
+    assert_eq!(group.commit(&x.id, -1, 0), 22);
+    assert_eq!(txn_commit(&mut group, -1, &x.id, 5), [22, 22]);
+    assert_eq!(txn_commit(&mut group, x.generation, "", 5), [25, 25]);
 }
 
 #[test]

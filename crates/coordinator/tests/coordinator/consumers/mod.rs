@@ -11,9 +11,9 @@ mod timers;
 
 use std::collections::BTreeMap;
 
-use ottla_coordinator::{Command, GroupConfig, Response, TopicFilter};
+use ottla_coordinator::{Command, GroupConfig, GroupShard, Machine, Response, TopicFilter};
 use ottla_metadata::Image;
-use ottla_protocol::log_record::key_type;
+use ottla_protocol::log_record::{ConsumerOffsetsValue, key_type};
 use ottla_protocol::messages::consumer_group_describe_response::DescribedGroup;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -27,7 +27,7 @@ use ottla_protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
     PartitionRecord, SyncGroupRequest, TopicRecord,
 };
-use ottla_protocol::{ByteString, MetadataRecord, Uuid, codec};
+use ottla_protocol::{ByteString, ErrorCode, MetadataRecord, Uuid, codec};
 
 use crate::node::{Entry, GroupNode};
 
@@ -252,7 +252,7 @@ fn members_are_fenced_after_their_session_or_rebalance_timeout() {
     group.node.advance(44_999);
     assert_eq!(group.state(), "Stable 4/4");
     // The append of the member's removal fails, and is retried after 5 s.
-    group.node.failures.push(ottla_protocol::ErrorCode::NotEnoughReplicas);
+    group.node.failures.push(ErrorCode::NotEnoughReplicas);
     group.node.advance(1);
     assert_eq!(group.state(), "Stable 4/4");
     group.node.advance(5_000);
@@ -538,4 +538,45 @@ fn a_subscription_change_revokes_a_deleted_topic_during_another_revocation() {
     assert_eq!(group.heartbeat(request.clone()), "2 null");
     request.subscribed_topic_names = Some(vec!["t1".into()]);
     assert_eq!(group.heartbeat(request), "2 [1-0]");
+}
+
+#[test]
+fn an_unchanged_target_assignment_is_not_rewritten() {
+    let mut group = Group::new(&[(1, 1), (2, 1)], 0);
+    group.heartbeat(join("a", "t1"));
+    group.records();
+    assert_eq!(group.heartbeat(join("b", "t2")), "3 [2-0]");
+    assert_eq!(group.records(), "5 3 7 6 8", "only the new member has a record of type 7");
+}
+
+/// The expected hash is the one that a Kafka broker wrote for this topic.
+#[test]
+fn the_metadata_hash_equals_kafkas() {
+    let topic_id = Uuid::from_u128(0x2270_c23f_248d_4ecb_b823_2c9f_5843_33b6);
+    let mut image = Image::default();
+    let record = TopicRecord { name: "ta".into(), topic_id, ..Default::default() };
+    image.apply(&MetadataRecord::Topic(record)).unwrap();
+    for partition_id in 0..4 {
+        let record = PartitionRecord { partition_id, topic_id, ..Default::default() };
+        image.apply(&MetadataRecord::Partition(record)).unwrap();
+    }
+    let mut group = Group::new(&[], 0);
+    group.node.delete_topics(image);
+    group.heartbeat(join("a", "ta"));
+    let Entry::Record(_, record) = group.node.log[1].clone() else { panic!() };
+    let value = ConsumerOffsetsValue::decode(key_type(&record.key).unwrap(), record.value.unwrap());
+    let Ok((ConsumerOffsetsValue::ConsumerGroupMetadata(value), _)) = value else { panic!() };
+    assert_eq!(value.metadata_hash, -9_036_989_285_835_150_164);
+}
+
+#[test]
+fn a_classic_heartbeat_gets_not_coordinator_if_the_members_removal_is_never_committed() {
+    let (mut group, x) = classic_group();
+    group.node.advance(10_000);
+    assert_eq!(group.classic_heartbeat(&x), 25);
+    let request = HeartbeatRequest { group_id: "g".into(), member_id: x.id, ..Default::default() };
+    let mut response = group.node.query(Command::Heartbeat(request));
+    GroupShard::fail_uncommitted(&mut response, ErrorCode::NotLeaderOrFollower);
+    let Response::Heartbeat(response) = response else { panic!() };
+    assert_eq!(response.error_code, 16);
 }

@@ -2,6 +2,7 @@
 
 use ottla_coordinator::Machine;
 use ottla_protocol::messages::StreamsGroupHeartbeatRequest;
+use ottla_protocol::messages::streams_group_heartbeat_request::Endpoint;
 
 use super::{Group, heartbeat, join};
 
@@ -77,7 +78,6 @@ fn a_new_standby_count_survives_a_failed_append() {
 
 #[test]
 fn the_endpoint_of_a_departed_member_is_withdrawn_although_no_task_moves() {
-    use ottla_protocol::messages::streams_group_heartbeat_request::Endpoint;
     let mut group = Group::new(&[], 0);
     let mut known = 0;
     for member in ["b", "a"] {
@@ -115,4 +115,39 @@ fn an_expired_member_can_shut_down_only_a_running_application() {
         assert_eq!(group.heartbeat(leave.clone()), "error 25");
         assert_eq!(shuts_down(&mut group), is_running);
     }
+}
+
+#[test]
+fn the_previous_member_epoch_is_accepted_after_a_lost_response() {
+    let (mut group, kept) = revoking();
+    assert_eq!(group.heartbeat(heartbeat("a", 2, Some(&kept))), "3 null ()");
+    group.node.reload(false);
+    assert_eq!(group.send(heartbeat("a", 2, Some(&kept))).member_epoch, 3);
+    assert_eq!(group.heartbeat(heartbeat("a", 1, Some(&kept))), "error 110");
+}
+
+#[test]
+fn active_standby_and_warmup_tasks_are_sent_together() {
+    let (mut group, _) = revoking();
+    for (request, is_sent) in [(heartbeat("b", 3, None), false), (join("c"), true)] {
+        let response = group.send(request);
+        let lists = [response.active_tasks, response.standby_tasks, response.warmup_tasks];
+        assert_eq!(lists.map(|tasks| tasks.is_some()), [is_sent; 3]);
+    }
+}
+
+#[test]
+fn an_endpoint_lists_the_source_partitions_of_its_active_tasks() {
+    let mut group = Group::new(&[("in", 2), ("a-repartition", 2), ("a-changelog", 2)], 0);
+    let user_endpoint = Some(Endpoint { host: "a".into(), ..Default::default() });
+    group.send(StreamsGroupHeartbeatRequest { user_endpoint, ..join("a") });
+    group.node.advance(3_000);
+    let mut request = heartbeat("a", 1, None);
+    request.endpoint_information_epoch = -1;
+    let endpoint = group.send(request).partitions_by_user_endpoint.unwrap().remove(0);
+    let active = endpoint.active_partitions.iter();
+    let mut active: Vec<_> = active.map(|t| format!("{}{:?}", t.topic, t.partitions)).collect();
+    active.sort_unstable();
+    assert_eq!(active, ["a-repartition[0, 1]", "in[0, 1]"]);
+    assert!(endpoint.standby_partitions.is_empty());
 }

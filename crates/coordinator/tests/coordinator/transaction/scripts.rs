@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use ottla_coordinator::{
-    AddPartitions, LogRecord, Machine, MarkerOutcome, MarkerResults, Markers, Ticket,
+    AddPartitions, LogPosition, LogRecord, Machine, MarkerOutcome, MarkerResults, Markers, Ticket,
     TopicPartition, TransactionConfig, TransactionFilter, TransactionShard, TxnAction, TxnCommand,
     TxnResponse,
 };
-use ottla_protocol::ids::{ProducerEpoch, ProducerId};
+use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_protocol::log_record::{TransactionStateKey, TransactionStateValue, encode_value};
 use ottla_protocol::messages::{EndTxnRequest, InitProducerIdRequest, ListTransactionsRequest};
 use ottla_protocol::{ByteString, ErrorCode};
@@ -441,4 +441,42 @@ fn every_response_type_reports_rejections_and_failures() {
     let mut listed = TxnResponse::ListTransactions(Ok(Vec::new()));
     listed.fail(ErrorCode::CoordinatorLoadInProgress);
     assert_eq!(code(&listed), 14);
+}
+
+fn position(leader_epoch: LeaderEpoch, uncommitted: std::ops::Range<i64>) -> LogPosition {
+    let (high_watermark, log_end) = (Offset(uncommitted.start), Offset(uncommitted.end));
+    LogPosition { leader_epoch, high_watermark, log_end }
+}
+
+#[test]
+fn a_transaction_is_described_only_once_the_high_watermark_passes_its_record() {
+    let mut script = Script::new();
+    script.node.shard.set_position(position(script.node.epoch, 0..0));
+    script.run("init a");
+    for (high_watermark, id, responds) in [(0, "a", false), (0, "b", true), (1, "a", true)] {
+        script.node.shard.set_position(position(script.node.epoch, high_watermark..1));
+        let describe = TxnCommand::DescribeTransactions(vec![id.into()]);
+        let is_early = script.node.shard.can_respond_early(&describe);
+        assert_eq!(is_early, responds, "{id} at high watermark {high_watermark}");
+    }
+}
+
+#[test]
+fn the_coordinator_epoch_of_markers_follows_the_leader_epoch() {
+    let mut script = Script::new();
+    script.run("init a\nadd a t-0");
+    script.node.shard.set_position(position(LeaderEpoch(7), 2..2));
+    let output = script.run("end a commit");
+    assert!(output.ends_with("coordinator=7 [t-0]"), "{output}");
+}
+
+#[test]
+fn the_backoff_of_a_failed_marker_doubles() {
+    let mut script = Script::new();
+    script.run("init a\nadd a t-0\nend a commit");
+    for backoff_ms in [100, 200, 400] {
+        let early = script.run(&format!("failed a\nadvance {}ms", backoff_ms - 1));
+        assert_eq!(early, "", "{backoff_ms} ms");
+        assert!(script.run("advance 1ms").starts_with("markers: a"), "{backoff_ms} ms");
+    }
 }
