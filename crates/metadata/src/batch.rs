@@ -21,7 +21,7 @@ pub const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub struct BatchPlace {
     /// The offset of the first record.
     pub base: Offset,
-    /// The leader epoch.
+    /// The leader epoch to write in each batch header.
     pub epoch: LeaderEpoch,
     /// The timestamp of all records.
     pub timestamp: Timestamp,
@@ -119,8 +119,8 @@ fn finish(builder: BatchBuilder) -> Result<EncodedBatch, BatchError> {
     Ok(EncodedBatch { base, count, bytes: builder.build()? })
 }
 
-/// Decodes a batch into its end position and its metadata records; a control batch has none. The
-/// caller has already verified the CRC.
+/// Decodes a batch. Returns the log position of its last record, and its metadata records. A
+/// control batch has no metadata records. The caller must have verified the CRC.
 ///
 /// # Errors
 ///

@@ -14,8 +14,10 @@ use crate::record::VersionedRecord;
 const TRANSACTION: &str = "Bootstrap records";
 
 /// Builds the feature records of the bootstrap snapshot that `storage format` writes. `levels`
-/// overrides the default levels by feature name. metadata.version comes first, then the other
-/// features by name. Features at level 0 and kraft.version (a control record) are omitted.
+/// overrides the default levels by feature name.
+///
+/// metadata.version comes first, and the other features follow in name order. Features at level 0
+/// are omitted. kraft.version is also omitted, because a control record stores it.
 #[must_use]
 pub fn format_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
     let level_of = |feature: &Feature| {
@@ -32,9 +34,11 @@ pub fn format_records(levels: &[(&str, i16)]) -> Vec<VersionedRecord> {
         .collect()
 }
 
-/// Builds the records that the first active controller appends to an empty log: the `bootstrap`
-/// records, in a metadata transaction if metadata.version supports it. With ELR, the static
-/// `min_insync_replicas` becomes the cluster-wide default, so that all nodes use the same value.
+/// Builds the records that the first active controller appends to an empty log. These are the
+/// `bootstrap` records, wrapped in a metadata transaction if metadata.version supports that.
+///
+/// If ELR is enabled, an extra record makes the static `min_insync_replicas` the cluster-wide
+/// default, so that all nodes use the same value.
 #[must_use]
 pub fn activation_records(
     bootstrap: &[VersionedRecord],

@@ -17,7 +17,7 @@ use crate::record::VersionedRecord;
 pub struct CommandContext<'a> {
     /// The current monotonic and wall-clock time.
     pub now: Now,
-    /// The offset that the first record of the outcome will get: the end of the metadata log.
+    /// The end offset of the metadata log. The command's first record will be appended here.
     pub next_offset: Offset,
     /// The source of randomness for new ids and replica placement.
     pub random: &'a mut dyn Random,
@@ -75,7 +75,7 @@ impl ApiError {
         Self { code, message: None }
     }
 
-    /// The error message as a response field.
+    /// Returns the error message in the string type that responses use.
     #[must_use]
     pub fn text(&self) -> Option<ByteString> {
         self.message.clone().map(ByteString::from)
@@ -91,16 +91,17 @@ pub enum ControllerError {
     NotActive,
 }
 
-/// The result of a command. The caller appends the records, passes them to
-/// [`crate::Controller::replay`] at once, and responds when the last one is committed. Without
-/// records, it responds once all earlier appends are committed, so that no response exposes
-/// uncommitted state.
+/// The records and the response that a command produces.
+///
+/// The caller appends the records and immediately passes them to [`crate::Controller::replay`]. It
+/// sends the response when the last record is committed. If there are no records, it waits until
+/// all earlier appends are committed, so that no response exposes uncommitted state.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outcome {
     /// The records to append, in order.
     pub records: Vec<VersionedRecord>,
-    /// Whether the records must be applied atomically: in one batch, or in a metadata transaction
-    /// if they need several.
+    /// Whether the records must be applied atomically. If such records do not fit in one batch,
+    /// they need a metadata transaction.
     pub atomic: bool,
     /// The response to send after the commit.
     pub response: Response,
@@ -132,13 +133,13 @@ where
 
 macro_rules! commands {
     ($($(#[$doc:meta])* $name:ident: $request:ident => $response:ident,)*) => {
-        /// An operation on the cluster metadata: an unmodified request, or a controller's internal
-        /// task.
+        /// An operation on the cluster metadata: either a Kafka protocol request, or a task that
+        /// the controller schedules itself.
         #[derive(Debug, Clone, PartialEq)]
         pub enum Command {
             $($(#[$doc])* $name(m::$request),)*
-            /// Write the records of a first activation (see [`crate::bootstrap`]), or abort the
-            /// transaction that the last controller left open.
+            /// Abort any metadata transaction that the previous controller left open. In a new
+            /// cluster, also write the bootstrap records (see [`crate::bootstrap`]).
             Activate,
             /// Append a NoOpRecord to advance an idle log (`metadata.max.idle.interval.ms`).
             NoOp,
@@ -152,8 +153,8 @@ macro_rules! commands {
         #[derive(Debug, Clone, PartialEq)]
         pub enum Response {
             $(#[doc = concat!("The response to [`Command::", stringify!($name), "`].")] $name(m::$response),)*
-            /// No data: the response to an internal command, or to a request that was dropped
-            /// because its records cannot be encoded. The client then gets UNKNOWN_SERVER_ERROR.
+            /// The empty response of an internal command. It is also returned for a request whose
+            /// records cannot be encoded; in that case, the client gets UNKNOWN_SERVER_ERROR.
             Done,
         }
 

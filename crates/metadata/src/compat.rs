@@ -1,4 +1,4 @@
-//! Released methods that the workspace no longer uses.
+//! Deprecated methods that are kept because earlier releases exposed them.
 
 use std::sync::Arc;
 

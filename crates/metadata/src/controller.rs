@@ -23,8 +23,9 @@ use crate::outages::Outages;
 use crate::periodic::ElectionCheck;
 use crate::recovery::Recovery;
 
-/// The controller writes no no-op record while this many batches are uncommitted. Otherwise, on a disk that is
-/// slower than `metadata.max.idle.interval.ms`, each flush could take longer than the one before.
+/// The number of uncommitted batches at which the controller stops writing no-op records. If a
+/// flush takes longer than `metadata.max.idle.interval.ms`, no-op records would otherwise pile up
+/// and make each flush slower than the last.
 const IDLE_PENDING_MAX: usize = 4;
 
 /// The controller's static configuration.
@@ -52,7 +53,8 @@ pub struct ControllerConfig {
     pub token_check_interval: Duration,
     /// The node's static configuration, used for defaults and to validate dynamic configs.
     pub broker: Arc<BrokerConfig>,
-    /// The records of the bootstrap snapshot (feature levels), for the first activation.
+    /// The records of the bootstrap snapshot, such as feature levels. The first active controller
+    /// of a new cluster appends them to the log.
     pub bootstrap: Vec<crate::record::VersionedRecord>,
 }
 
@@ -97,8 +99,8 @@ pub struct Controller {
     /// The metadata after all appended records, including uncommitted ones.
     speculative: Loader,
     committed: Loader,
-    /// The state after each appended batch that is not yet committed, by its last offset. Bounded by
-    /// the quorum's limit on unflushed bytes.
+    /// The last offset of each uncommitted batch, and the metadata state after that batch. The Raft
+    /// layer's limit on unflushed bytes bounds this queue.
     pending: VecDeque<(Offset, Loader)>,
     heartbeats: Heartbeats,
     detector: Detector,
@@ -106,10 +108,11 @@ pub struct Controller {
     healer: Healer,
     outages: Outages,
     active: bool,
-    /// The periodic election checks; empty on a standby controller.
+    /// The periodic checks for preferred and unclean leader elections; empty on a standby
+    /// controller.
     checks: Vec<ElectionCheck>,
     last_append: Monotonic,
-    /// When expired delegation tokens are removed next.
+    /// The time of the next check for expired delegation tokens.
     next_expiry: Monotonic,
 }
 
@@ -140,11 +143,12 @@ impl Controller {
         self.config.kraft_version = level;
     }
 
-    /// Runs a command against the speculative state.
+    /// Runs a command against the latest metadata, including uncommitted records.
     ///
     /// The caller appends the outcome's records to the metadata log, and calls
     /// [`Controller::replay`] for each batch **before the next command**. When the high watermark
-    /// passes the last record, it calls [`Controller::commit`], publishes the image and responds.
+    /// passes the last record, the caller calls [`Controller::commit`], publishes the image and
+    /// responds.
     ///
     /// If an append fails or leadership is lost, the caller calls [`Controller::discard`] and
     /// [`Controller::resign`], and fails all pending requests with NOT_CONTROLLER.
@@ -179,7 +183,8 @@ impl Controller {
             ctx,
         };
         let (records, response) = run(command, &mut env);
-        // A failed append takes the metadata log offline, which no request may cause.
+        // Drop the command if one of its records cannot be encoded. The append would fail and take
+        // the metadata log offline, and a request must never cause that.
         if !records.iter().all(crate::record::VersionedRecord::is_encodable) {
             return Ok(Outcome { records: Vec::new(), atomic: false, response: Response::Done });
         }
@@ -221,7 +226,7 @@ impl Controller {
         moved.then(|| self.committed.image())
     }
 
-    /// Reverts the speculative state to the last committed batch.
+    /// Discards the effects of all replayed batches that are not yet committed.
     pub fn discard(&mut self) {
         self.pending.clear();
         self.speculative = self.committed.clone();
@@ -255,13 +260,15 @@ impl Controller {
         self.checks.clear();
     }
 
-    /// Extends the brokers' sessions by a time in which this controller could not respond to heartbeats.
+    /// Extends every broker's session by `by`, the time for which this controller was unable to
+    /// respond to heartbeats.
     pub fn extend_sessions(&mut self, by: Duration, now: Now) {
         self.heartbeats.extend(by, now.monotonic);
     }
 
-    /// Looks for frozen and isolated brokers; [`Controller::due`] then includes their fencing. `unresponsive` is
-    /// the time since the last call in which this controller could not respond to heartbeats.
+    /// Checks whether a broker with overdue heartbeats is frozen or isolated. If so,
+    /// [`Controller::due`] returns a command that fences the broker. `unresponsive` is how long
+    /// this controller was unable to respond to heartbeats since the previous call.
     pub fn review_silent_brokers(&mut self, unresponsive: Duration, now: Now) {
         if self.detector.next_review().is_some() {
             self.detector.extend(unresponsive, now.monotonic);
@@ -269,13 +276,15 @@ impl Controller {
         }
     }
 
-    /// When to call [`Controller::review_silent_brokers`] again; `None` if no review is needed.
+    /// Returns the time at which to call [`Controller::review_silent_brokers`] again; `None` if no
+    /// call is needed.
     #[must_use]
     pub fn next_silence_review(&self) -> Option<Monotonic> {
         self.detector.next_review().filter(|_| self.active)
     }
 
-    /// Why [`Command::FenceStale`] would fence a broker now, if it would.
+    /// Returns a message that explains why [`Command::FenceStale`] would fence a broker now; `None`
+    /// if no broker is due to be fenced.
     #[must_use]
     pub fn fencing_reason(&self, now: Now) -> Option<String> {
         let timeout = self.config.session_timeout;
@@ -338,7 +347,7 @@ impl Controller {
         due
     }
 
-    /// When to call [`Controller::due`] again.
+    /// Returns the time at which to call [`Controller::due`] again.
     #[must_use]
     pub fn next_deadline(&self) -> Monotonic {
         if !self.active {
@@ -355,19 +364,21 @@ impl Controller {
         due.filter_map(|check| check.run(image, &self.config, now)).map(Command::from).collect()
     }
 
-    /// When to call [`Controller::check_elections`] again.
+    /// Returns the time at which to call [`Controller::check_elections`] again.
     #[must_use]
     pub fn next_election_check(&self) -> Monotonic {
         self.checks.iter().map(|check| check.due).min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// Runs a self-healing step, if one is due. The driver appends its records as in [`Controller::handle`], and
-    /// runs [`HealingStep::planning`] on another thread.
+    /// Runs one iteration of self-healing (automatic replica reassignment), if one is due. The
+    /// caller appends the returned records as described for [`Controller::handle`]. It also runs
+    /// the task in [`HealingStep::planning`], if any, on another thread.
     pub fn heal_without_planning(&mut self, now: Now) -> Option<HealingStep> {
         self.healing_step(now.monotonic, PlanningMode::Deferred)
     }
 
-    /// Like [`Controller::heal_without_planning`], but computes plans itself, which takes seconds on a large cluster.
+    /// Like [`Controller::heal_without_planning`], but computes the reassignment plan on the
+    /// calling thread. Planning takes seconds on a large cluster.
     pub fn heal(&mut self, now: Now) -> Option<HealingStep> {
         self.healing_step(now.monotonic, PlanningMode::Inline)
     }
@@ -377,7 +388,7 @@ impl Controller {
         is_due.then(|| self.healer.step(self.speculative.working(), &self.config, now, mode))
     }
 
-    /// When to call [`Controller::heal`] again.
+    /// Returns the time at which to call [`Controller::heal`] again.
     #[must_use]
     pub fn next_healing_step(&self) -> Monotonic {
         match self.active {
@@ -408,7 +419,8 @@ fn run(command: Command, env: &mut Env<'_, '_>) -> (Vec<crate::record::Versioned
     dispatch!(command, env, run_internal)
 }
 
-/// Whether a command's records must commit atomically. Only internal commands may commit in parts.
+/// Whether the records of the command that produced `response` must commit atomically. This is true
+/// for every request, and false for the controller's internal commands.
 fn is_atomic(response: &Response) -> bool {
     !matches!(response, Response::Done)
 }

@@ -21,23 +21,25 @@ pub(crate) enum Election {
     Online,
     /// Elect the preferred (first) replica if possible.
     Preferred,
-    /// Like `Online`, but fall back to any live replica, which may lose committed records.
+    /// Like `Online`, but elect any live replica if no ISR or ELR member is available. Such an
+    /// election may lose committed records.
     Unclean,
 }
 
-/// The state of the log of a replica that leaves the ISR.
+/// Describes whether a replica that leaves the ISR still has all of its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Departure {
-    /// The log is intact, as far as the controller knows.
+    /// The replica still has all of its records, as far as the controller knows.
     Clean,
-    /// The log may have lost records, so the replica must not be in the ELR.
+    /// The replica may have lost records, for example in an unclean shutdown, so it must not be in
+    /// the ELR.
     Unclean,
-    /// The replica starts empty in another directory, so it is neither in the ELR nor the last known
-    /// leader.
+    /// The replica starts with an empty log in another log directory. It must therefore be neither
+    /// in the ELR nor recorded as the last known leader.
     Lost,
 }
 
-/// A builder of a PartitionChangeRecord: set the target fields, then call
+/// Builds a PartitionChangeRecord. Set the fields to the desired partition state, then call
 /// [`PartitionChange::build`].
 pub(crate) struct PartitionChange<'a> {
     pub(crate) image: &'a Image,
@@ -55,7 +57,7 @@ pub(crate) struct PartitionChange<'a> {
     pub(crate) without: Option<BrokerId>,
     /// A broker that may be elected, although the image still shows it as fenced.
     pub(crate) with: Option<BrokerId>,
-    /// The state of the log on the `without` broker.
+    /// Whether the departing replica, which the field `without` names, may have lost records.
     pub(crate) departure: Departure,
     /// The replica with the longest log, which an unclean election prefers.
     pub(crate) most_complete: Option<BrokerId>,
@@ -124,8 +126,9 @@ impl<'a> PartitionChange<'a> {
         is_change(&record).then(|| VersionedRecord::new(record, version))
     }
 
-    /// Without ELR, keeps the last member in the ISR unless its log is lost. The leader recovery
-    /// state records whether that log is still known to be complete; see [`recovery::is_needed`].
+    /// Keeps the last ISR member in the ISR when ELR is disabled, unless that replica has lost its
+    /// whole log. If the replica may have lost records, sets the leader recovery state to
+    /// RECOVERING, which [`recovery::is_needed`] checks.
     fn keep_last_member(&mut self) {
         if self.departure != Departure::Lost {
             self.isr.clone_from(&self.old.isr);
@@ -138,8 +141,9 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// A reassignment is done when the added replicas are in sync (KIP-455). It waits for the other target
-    /// replicas only if the replication factor shrinks or the ISR would be below its minimum.
+    /// Completes the ongoing reassignment if all added replicas are in the ISR (KIP-455). If the
+    /// replication factor shrinks, or the new ISR would be below min ISR, completion also waits
+    /// until every replica of the target assignment is in the ISR.
     fn complete_reassignment(&mut self) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
@@ -151,7 +155,8 @@ impl<'a> PartitionChange<'a> {
         let suffices = self.adding.len() >= self.removing.len()
             && isr.len() >= self.min_isr
             && in_sync(&self.adding);
-        // The ISR of a partition in recovery names a replica that may be incomplete.
+        // Do not complete a reassignment while the partition awaits unclean recovery, because the
+        // remaining ISR member may have lost records.
         let is_trusted = !isr.is_empty() && !recovery::is_needed(self.image, self.old);
         let done = is_trusted && (suffices || in_sync(&replicas));
         if done {
@@ -161,8 +166,9 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Computes the new ELR. A replica that leaves the ISR below min ISR stays eligible, because it
-    /// has all records below the high watermark, which cannot advance meanwhile.
+    /// Computes the new ELR. If the ISR falls below min ISR, the replicas that leave it join the
+    /// ELR. The high watermark cannot advance below min ISR, so these replicas still have every
+    /// committed record.
     fn target_elr(&self, elr_on: bool) -> Vec<BrokerId> {
         if !elr_on || self.isr.len() >= self.min_isr {
             return Vec::new();
@@ -216,7 +222,8 @@ impl<'a> PartitionChange<'a> {
         if leader != BrokerId::NONE && !self.isr.contains(&leader) {
             self.isr = vec![leader];
             if !is_clean {
-                // The new leader may lack records of the ELR members, which then truncate their logs.
+                // Clear the ELR after an unclean election. Its members may have records that the
+                // new leader lacks, and will truncate those records.
                 elr.clear();
                 self.recovery = Some(LeaderRecovery::Recovering);
             }
@@ -273,8 +280,8 @@ impl<'a> PartitionChange<'a> {
     }
 }
 
-/// A topic's min.insync.replicas: its override, else the cluster-wide default, else the static
-/// value.
+/// Returns a topic's min.insync.replicas. The topic's override has priority, then the cluster-wide
+/// default, then `static_value`.
 pub(crate) fn min_isr(image: &Image, topic: &str, static_value: i32) -> usize {
     const KEY: &str = "min.insync.replicas";
     let value = image

@@ -76,7 +76,8 @@ impl MetadataVersion {
         index.and_then(|index| Self::NAMES.get(index)).copied().unwrap_or("unknown")
     }
 
-    /// Parses a level's name. A release without a suffix, such as `4.4`, means its last level.
+    /// Parses a metadata.version name, such as `4.4-IV2`. A name without the suffix, such as `4.4`,
+    /// selects the highest level of that release.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         let found = Self::NAMES.iter().rposition(|known| {
@@ -86,8 +87,9 @@ impl MetadataVersion {
             .filter(|level| *level <= Self::LATEST)
     }
 
-    /// The latest version of a request that every node supports at this metadata.version, including
-    /// Kafka 3.9 and later. Kafka closes the connection on an unsupported version.
+    /// Returns the latest version of request `R` that every node supports at this metadata.version,
+    /// including nodes that run Kafka 3.9 or later. A newer version is unsafe to send, because
+    /// Kafka closes the connection if it does not support the version.
     #[must_use]
     pub fn request_version<R: Request>(self) -> i16 {
         self.known_version(R::KEY, *R::VERSIONS.end())

@@ -14,7 +14,7 @@ struct Session {
     epoch: i64,
     at: Monotonic,
     offset: Offset,
-    /// Whether the broker has contacted this controller since it became active.
+    /// Whether the broker has contacted this controller since the controller became active.
     has_contacted: bool,
     /// Whether the broker's process is known to have exited, which ends the session early.
     has_exited: bool,
@@ -48,7 +48,8 @@ impl Heartbeats {
     pub(crate) fn touch(&mut self, id: BrokerId, epoch: i64, at: Monotonic, offset: Offset) {
         let known = self.0.get(&id).filter(|session| session.epoch == epoch);
         let shutdown_offset = known.and_then(|session| session.shutdown_offset);
-        // A queued request carries its arrival time, which must not shorten an extended session.
+        // Never shorten the session. For a queued request, `at` is the arrival time, and `extend`
+        // may have extended the session since then.
         let at = known.map_or(at, |session| session.at.max(at));
         self.0.insert(
             id,
@@ -63,14 +64,14 @@ impl Heartbeats {
         }
     }
 
-    /// Extends every session, to at most a full one from `now`.
+    /// Extends every broker session by `by`, but not beyond one session timeout from `now`.
     pub(crate) fn extend(&mut self, by: Duration, now: Monotonic) {
         for session in self.0.values_mut().filter(|session| session.at < now) {
             session.at = session.at.plus(by).min(now);
         }
     }
 
-    /// Whether [`Heartbeats::end`] ended the session.
+    /// Whether the broker's session was ended by [`Heartbeats::end`], because its process exited.
     pub(crate) fn has_exited(&self, id: BrokerId) -> bool {
         self.0.get(&id).is_some_and(|session| session.has_exited)
     }
@@ -79,16 +80,16 @@ impl Heartbeats {
         self.0.remove(&id);
     }
 
-    /// Records the metadata offset at which a broker's controlled shutdown began, unless one is
-    /// set.
+    /// Records the metadata offset at which a broker's controlled shutdown began. Later calls keep
+    /// the first offset.
     pub(crate) fn begin_shutdown(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.0.get_mut(&id) {
             session.shutdown_offset.get_or_insert(offset);
         }
     }
 
-    /// Whether all other active brokers have reached the offset of this broker's controlled
-    /// shutdown.
+    /// Whether all other active brokers have reached the metadata offset at which the controlled
+    /// shutdown of broker `id` began.
     pub(crate) fn may_shut_down(&self, id: BrokerId, image: &Image) -> bool {
         let Some(shutdown_offset) = self.0.get(&id).and_then(|s| s.shutdown_offset) else {
             return true;
@@ -107,7 +108,7 @@ impl Heartbeats {
         self.0.get(&id).is_some_and(|session| now < session.expires_at(timeout))
     }
 
-    /// Whether the broker has contacted this controller since it became active.
+    /// Whether the broker has contacted this controller since the controller became active.
     pub(crate) fn has_contacted(&self, id: BrokerId) -> bool {
         self.0.get(&id).is_some_and(|session| session.has_contacted)
     }

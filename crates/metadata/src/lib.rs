@@ -8,7 +8,7 @@
 //! replay. It validates topic [`names`] and [`features`], chooses the [`placement`] of replicas,
 //! and detects frozen and isolated brokers through [`fast_failover`].
 
-// The scale tests share their driver with an example, which names this crate.
+// The scale tests include source files of an example, which imports this crate as `ottla_metadata`.
 #[cfg(test)]
 extern crate self as ottla_metadata;
 

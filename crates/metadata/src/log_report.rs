@@ -1,7 +1,9 @@
-//! The log positions that a broker reports for its leaderless replicas, for unclean recovery (KIP-966).
+//! The log end positions that a broker reports for its replicas of leaderless partitions. Unclean
+//! recovery (KIP-966) uses them to elect the replica with the most complete log.
 //!
-//! They travel in a private tagged field of BrokerHeartbeat, which Kafka's controllers ignore. The field is
-//! a sequence of big-endian entries in the field order of [`LogReport`]. Another layout needs another tag.
+//! They are sent in an Ottla-specific tagged field of BrokerHeartbeat, which Kafka's controllers
+//! ignore. Each entry holds the fields of [`LogReport`] in order, big-endian. Any change to this
+//! format requires a new tag.
 
 use bytes::{Buf, BufMut};
 use ottla_protocol::Uuid;
@@ -28,11 +30,14 @@ pub struct LogReport {
 }
 
 impl LogReport {
-    /// Maximum reports in one heartbeat. The controller accumulates those of successive heartbeats.
+    /// The maximum number of replicas whose log end positions one heartbeat carries. The controller
+    /// combines the positions from successive heartbeats, so a broker can send the rest later.
     pub const PER_HEARTBEAT_MAX: usize = 10_000;
 
-    /// Adds the first [`Self::PER_HEARTBEAT_MAX`] reports to a heartbeat. Call it once for every heartbeat,
-    /// even without reports: the controller does not wait for a broker that omits the field.
+    /// Adds the first [`Self::PER_HEARTBEAT_MAX`] log end positions to a heartbeat, as a tagged
+    /// field. Call this once for every heartbeat, even if `reports` is empty. If the field is
+    /// missing, the controller assumes that the broker cannot report positions, and does not wait
+    /// for them.
     pub fn attach(reports: &[Self], request: &mut BrokerHeartbeatRequest) {
         let mut data = Vec::new();
         for report in reports.iter().take(Self::PER_HEARTBEAT_MAX) {
@@ -47,8 +52,8 @@ impl LogReport {
             .push(UnknownTaggedField { tag: LOG_REPORT, data: data.into() });
     }
 
-    /// The reports of a heartbeat; `None` if the broker does not send the field. A malformed field holds no
-    /// reports.
+    /// Decodes the log end positions in a heartbeat. Returns `None` if the tagged field is missing,
+    /// and an empty list if it is malformed.
     #[must_use]
     pub fn read(request: &BrokerHeartbeatRequest) -> Option<Vec<Self>> {
         let field = request

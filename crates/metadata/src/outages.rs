@@ -1,5 +1,7 @@
-//! When brokers were fenced and partitions went offline, by the timestamps of the metadata log. Every controller
-//! derives this from the log, so it survives a failover, unlike the times of heartbeats.
+//! Tracks the times at which brokers were fenced and partitions went offline.
+//!
+//! The times are batch timestamps from the metadata log, which every controller replays. They
+//! therefore survive a controller failover, whereas heartbeat times do not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,18 +12,21 @@ use ottla_protocol::{MetadataRecord, Uuid};
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::image::{Image, PartitionId};
 
-/// The start times of ongoing outages; bounded by the registered brokers and leaderless partitions.
+/// The start times of ongoing broker, log directory and partition outages. The maps hold at most
+/// one entry per registered broker or leaderless partition.
 #[derive(Debug, Default)]
 pub(crate) struct Outages {
-    /// When each fenced broker was fenced, or the snapshot's time if it was already fenced then.
+    /// The time at which each fenced broker was fenced. For a broker that was already fenced in the
+    /// loaded snapshot, this is the snapshot's timestamp.
     fenced: BTreeMap<BrokerId, Timestamp>,
     offline: BTreeMap<PartitionId, Timestamp>,
-    /// Each broker's online log directories, and since when they are unchanged.
+    /// Each broker's online log directories, and the time at which that list last changed.
     directories: BTreeMap<BrokerId, (Vec<Uuid>, Timestamp)>,
 }
 
 impl Outages {
-    /// Observes a batch that was written at `at` on top of the image `before`.
+    /// Updates the outage start times from a metadata batch with the timestamp `at`. `before` is
+    /// the image before the batch is applied.
     pub(crate) fn replay(&mut self, before: &Image, records: &[&MetadataRecord], at: Timestamp) {
         self.fenced.retain(|id, _| before.broker(*id).is_some_and(|broker| broker.fenced));
         let written = Some(before.provenance().timestamp).filter(|time| time.0 > 0).unwrap_or(at);

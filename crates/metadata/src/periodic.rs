@@ -10,9 +10,10 @@ use crate::controller::ControllerConfig;
 use crate::election::allows_unclean;
 use crate::image::{Image, Indexed};
 
-/// Maximum elections in one round, so that heartbeats and clients get their turn.
+/// The maximum number of leader elections per periodic check, so that the check does not hold up
+/// heartbeats and client requests.
 const ELECTIONS_MAX: usize = 1000;
-/// The delay before the next round if this one reached `ELECTIONS_MAX`, in milliseconds.
+/// The delay in milliseconds before an election check runs again, if it reached `ELECTIONS_MAX`.
 const NEXT_ROUND_MS: i64 = 100;
 
 /// The election type, with the numeric values of ElectLeaders.
@@ -31,7 +32,7 @@ pub(crate) struct ElectionCheck {
 }
 
 impl ElectionCheck {
-    /// The enabled checks of a controller that becomes active.
+    /// Creates the periodic election checks that `config` enables, for a newly active controller.
     pub(crate) fn all(config: &ControllerConfig, now: Monotonic) -> Vec<Self> {
         let check =
             |kind, interval_ms| Self { kind, interval_ms, due: now.plus_millis(interval_ms) };
@@ -46,7 +47,8 @@ impl ElectionCheck {
         checks
     }
 
-    /// Returns the elections of this round, if any, and schedules the next round.
+    /// Returns an ElectLeaders request for the partitions that need an election, if there are any.
+    /// Also schedules the next check.
     pub(crate) fn run(
         &mut self,
         image: &Image,

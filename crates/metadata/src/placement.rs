@@ -37,7 +37,8 @@ pub enum PlacementError {
     NoBrokers,
 }
 
-/// The brokers of one rack. Each list is rotated by a random amount.
+/// The active and the fenced brokers of one rack. Both lists start at a random broker, so that
+/// different topics get different placements.
 #[derive(Debug)]
 struct Rack {
     active: Vec<BrokerId>,
@@ -73,8 +74,9 @@ pub fn place(
     Ok((0..partitions).map(|partition| place_partition(&racks, partition, replicas)).collect())
 }
 
-/// The log directory of a new replica: the broker's only uncordoned directory, or otherwise
-/// unassigned until the broker reports its choice (KIP-858).
+/// Returns the log directory for a new replica on `broker`. If the broker has exactly one
+/// uncordoned directory, that directory is used. Otherwise, the replica stays unassigned until the
+/// broker reports which directory it chose (KIP-858).
 #[must_use]
 pub fn default_directory(broker: Option<&BrokerRegistration>) -> Uuid {
     let Some(broker) = broker else { return UNASSIGNED_DIRECTORY };
@@ -108,9 +110,10 @@ fn racks(brokers: &[&BrokerRegistration], random: &mut dyn Random) -> Vec<Rack> 
     racks
 }
 
-/// Chooses the replicas of one partition. Leaders rotate over the racks, and followers come from
-/// the subsequent racks. Each pass over the racks advances to the next broker in each rack, and
-/// each pass over a rack's brokers shifts the followers.
+/// Chooses the replicas of one partition. Successive partitions take their leaders from the racks
+/// in round-robin order, and their followers from the racks after the leader's. Within a rack, the
+/// brokers take turns as leader. Once all of them have had a turn, the choice of followers shifts,
+/// so that a leader does not always get the same followers.
 fn place_partition(racks: &[Rack], partition: usize, replicas: usize) -> Vec<BrokerId> {
     let leaders: Vec<&Rack> = racks.iter().filter(|rack| !rack.active.is_empty()).collect();
     let Some(lead_rack) = pick(&leaders, partition) else { return Vec::new() };
@@ -125,7 +128,8 @@ fn place_partition(racks: &[Rack], partition: usize, replicas: usize) -> Vec<Bro
             let rack = pick(racks, first + skipped + chosen.len() - 1 + step)?;
             Some((rack, next_in(rack, &chosen, round)?))
         });
-        // Prefer rack diversity to unfenced brokers, because the assignment outlasts an outage.
+        // Prefer the rack with the fewest replicas of this partition, even if its candidate is
+        // fenced. Fencing is temporary, but the assignment stays.
         let best = candidates.min_by_key(|(rack, id)| {
             let used =
                 chosen.iter().filter(|id| rack.active.contains(id) || rack.fenced.contains(id));

@@ -1,6 +1,6 @@
 //! An injectable source of randomness, which keeps the controller deterministic in tests.
 
-/// A source of random numbers; in production seeded by the system, in tests by the test.
+/// A source of random numbers. The system seeds it in production, and tests choose their own seed.
 pub trait Random {
     /// Returns 64 random bits.
     fn next_u64(&mut self) -> u64;

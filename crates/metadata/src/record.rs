@@ -24,8 +24,8 @@ impl VersionedRecord {
         Self { record: record.into(), version }
     }
 
-    /// Whether the record can be written to the log, which limits a string to 32,767 bytes.
-    /// Partition records are not checked: they have no strings, and come in large numbers.
+    /// Whether the record can be encoded. Encoding fails if a string exceeds 32,767 bytes.
+    /// Partition records are not checked, because they have no strings and are numerous.
     pub(crate) fn is_encodable(&self) -> bool {
         matches!(self.record, MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_))
             || self.record.encode(self.version).is_ok()

@@ -1,8 +1,10 @@
-//! Unclean recovery (KIP-966): chooses a leader when no replica is known to hold every committed record.
+//! Unclean recovery (KIP-966): chooses a leader when no replica is known to hold every committed
+//! record.
 //!
-//! The choice needs the log position of every replica. A replica that left the ISR just before a power
-//! failure may be the only one that still has a record, so the former ISR and ELR members are not enough.
-//! Positions are kept in memory only; brokers repeat them for a new controller.
+//! Recovery compares the log end positions of all replicas, not only of the former ISR and ELR
+//! members. After a power failure, a replica that had just left the ISR may be the only one that
+//! still has a record. The controller keeps the positions only in memory, and brokers send them
+//! again to a new controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,21 +17,23 @@ use crate::image::{Image, Indexed, LeaderRecovery, PartitionId, PartitionImage};
 use crate::log_report::LogReport;
 use crate::outages::Outages;
 
-/// How long recovery waits for a replica that was absent before the partition went offline.
+/// How long unclean recovery waits for a replica that was already unavailable long before the
+/// partition went offline.
 const ABSENT_TIMEOUT: Duration = Duration::from_mins(5);
-/// How often all leaderless partitions are examined.
+/// How often unclean recovery examines all leaderless partitions.
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 const NOTICES_MAX: usize = 1000;
 
-/// The end of a replica's log, ordered by completeness: a log that ends in a later epoch has every
-/// record that was committed before that epoch.
+/// The end position of a replica's log. A greater position means a more complete log. The epoch is
+/// compared first, because a log that ends in a later epoch has every record that was committed
+/// before that epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     last_epoch: LeaderEpoch,
     log_end: Offset,
 }
 
-/// Why a partition stays offline.
+/// The reason why unclean recovery cannot elect a leader for an offline partition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum OfflineReason {
     #[error(
@@ -46,7 +50,8 @@ enum OfflineReason {
     Unsupported(Vec<i32>),
 }
 
-/// The recovery state of a leaderless partition, valid for one leader epoch.
+/// The unclean recovery state of one leaderless partition. It is reset when the leader epoch
+/// changes.
 #[derive(Debug)]
 struct Offline {
     leader_epoch: LeaderEpoch,
@@ -55,22 +60,25 @@ struct Offline {
     logged: Option<OfflineReason>,
 }
 
-/// The state of unclean recovery; bounded by the brokers and the replicas of leaderless partitions.
+/// The controller's state for unclean recovery. Its size is bounded by the number of brokers and
+/// the number of replicas of leaderless partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     offline: BTreeMap<PartitionId, Offline>,
-    /// Whether a broker's heartbeats carry reports.
+    /// For each broker, whether it supports reporting log end positions in its heartbeats.
     can_report: BTreeMap<BrokerId, bool>,
-    /// The brokers whose state or reports have changed since the last scan.
+    /// The brokers whose state or reported log positions have changed since the leaderless
+    /// partitions were last examined.
     changed: BTreeSet<BrokerId>,
     next_full_scan: Monotonic,
     pub(crate) notices: Vec<String>,
 }
 
-/// Whether the partition has neither a leader nor a replica that is known to be complete.
+/// Whether the partition needs unclean recovery: it has no leader, and no replica is known to have
+/// every committed record.
 ///
-/// Without ELR the last member stays in the ISR, as Kafka's controllers expect, and the state RECOVERING
-/// records that it restarted uncleanly.
+/// If ELR is disabled, the last ISR member stays in the ISR, as Kafka's controllers expect. The
+/// leader recovery state RECOVERING then marks that this replica had an unclean shutdown.
 pub(crate) fn is_needed(image: &Image, partition: &PartitionImage) -> bool {
     let is_unknown = match partition.isr.is_empty() {
         true => partition.elr.is_empty() || !image.elr_enabled(),
@@ -79,7 +87,8 @@ pub(crate) fn is_needed(image: &Image, partition: &PartitionImage) -> bool {
     partition.leader().is_none() && partition.replicas.len() > 1 && is_unknown
 }
 
-/// The last leader of a leaderless partition, unless it is known to have lost its log.
+/// Returns the last leader of a leaderless partition, unless that replica is known to have lost its
+/// log.
 pub(crate) fn last_leader(partition: &PartitionImage) -> Option<BrokerId> {
     match (partition.isr.as_slice(), partition.last_known_elr.as_slice()) {
         ([only], _) | ([], [only]) => Some(*only),
@@ -97,7 +106,8 @@ impl Recovery {
         self.scan_soon(id);
     }
 
-    /// Makes the next heartbeat examine the leaderless partitions that have a replica on the broker.
+    /// Schedules an unclean recovery attempt for the leaderless partitions with a replica on broker
+    /// `id`. The attempt runs when the controller handles the next heartbeat.
     pub(crate) fn scan_soon(&mut self, id: BrokerId) {
         self.changed.insert(id);
     }
@@ -106,7 +116,8 @@ impl Recovery {
         !self.changed.is_empty() || now >= self.next_full_scan
     }
 
-    /// Stores the reports of a heartbeat whose broker epoch is current.
+    /// Stores the log end positions that a heartbeat reports for leaderless partitions. The caller
+    /// has validated the broker epoch.
     pub(crate) fn receive(
         &mut self,
         image: &Image,
@@ -146,7 +157,8 @@ impl Recovery {
         offline
     }
 
-    /// The most complete of the active replicas that have reported, for an unclean election.
+    /// Returns the replica with the most complete log, for an unclean election. Only replicas that
+    /// are online and have reported their log end position are considered.
     pub(crate) fn best_active(&self, image: &Image, id: PartitionId) -> Option<BrokerId> {
         let partition = image.partition(id.topic, id.index)?;
         let offline = self.offline.get(&id).filter(|o| o.leader_epoch == partition.leader_epoch)?;
@@ -154,7 +166,8 @@ impl Recovery {
         offline.most_complete(partition).into_iter().find(is_active)
     }
 
-    /// Returns the leaders that can be elected now, and leaves a notice for partitions that stay offline.
+    /// Examines the leaderless partitions, and returns the leaders that unclean recovery can elect
+    /// now. Queues a warning for each partition that must stay offline.
     pub(crate) fn scan(
         &mut self,
         image: &Image,
@@ -198,11 +211,13 @@ impl Recovery {
 }
 
 impl Offline {
-    /// The replicas that have reported, the most complete first. The last leader wins a tie.
+    /// Returns the replicas that have reported their log end positions, with the most complete log
+    /// first. The partition's last leader wins a tie.
     fn most_complete(&self, partition: &PartitionImage) -> Vec<BrokerId> {
         let mut replicas = partition.replicas.clone();
         replicas.retain(|id| self.positions.contains_key(id));
-        // A log that retention emptied has no epoch, but may still have the highest end offset.
+        // If retention has deleted all records of a log, the log has no last epoch, but may still
+        // have the highest end offset. Rank such a log as if it ended in the newest reported epoch.
         let all = || self.positions.values();
         let newest = all().map(|position| position.last_epoch).max().unwrap_or(LeaderEpoch::NONE);
         let rank = |position: &Position| match position.last_epoch {
@@ -248,13 +263,15 @@ impl Scan<'_> {
             .partition(|broker| is_active(broker) && self.can_report.get(broker) == Some(&false));
         let last = last_leader(partition).filter(|id| !self.image.has_lost(partition, *id));
         if let Some(last) = last.filter(|last| unsupported.contains(last)) {
-            // The last leader cannot report its log position, so elect it, as Kafka does.
+            // The last leader's broker does not support reporting log positions, so the logs cannot
+            // be compared. Elect the last leader, as Kafka does.
             return Ok(last);
         }
         let ranked = offline.most_complete(partition);
         let best = ranked.first().copied();
         let best_with_records = best.filter(|best| offline.has_records(*best));
-        // A single empty log may have been wiped, so an empty partition needs a second report.
+        // One empty log may be the result of a wiped disk. Accept that the partition is really
+        // empty only if a second replica also reports an empty log.
         let looks_intact = last.is_some() && (best_with_records.is_some() || ranked.len() > 1);
         absent.retain(|broker| {
             let is_registered = self.image.broker(*broker).is_some();
@@ -268,7 +285,8 @@ impl Scan<'_> {
             (Some(_), _) if last.is_none() => {
                 return Err(OfflineReason::Unsupported(raw_ids(&unsupported)));
             }
-            // All reported logs are empty, so a replica that cannot report is at least as complete.
+            // Every replica that reported its log end position is empty. Elect a replica whose
+            // broker does not support reporting, because its log cannot be shorter.
             (Some(unknown), None) => return Ok(*unknown),
             _ => {}
         }
@@ -279,8 +297,9 @@ impl Scan<'_> {
         winner.ok_or_else(|| OfflineReason::Absent(raw_ids(&winners)))
     }
 
-    /// Whether recovery may stop waiting for a replica that was absent long before the partition
-    /// went offline. The other replicas have since flushed every record that it holds.
+    /// Whether unclean recovery may stop waiting for the replica on `broker`. That is safe if the
+    /// replica became unavailable long before the partition went offline: the other replicas had
+    /// time to flush every record that it holds.
     fn is_long_absent(&self, broker: BrokerId, id: PartitionId, offline: &Offline) -> bool {
         self.now >= offline.since.plus(ABSENT_TIMEOUT)
             && self.outages.absence(self.image, broker, id) >= ABSENT_TIMEOUT

@@ -1,5 +1,5 @@
-//! Runs the scenario of the `controller_scale` example on a small cluster, and counts visits to partitions
-//! instead of time.
+//! Runs the scenario of the `controller_scale` example on a small cluster. The cost of an operation
+//! is measured as the number of partitions that it reads, not as elapsed time.
 
 #[path = "../examples/controller_scale/cluster.rs"]
 mod cluster;
@@ -34,7 +34,8 @@ fn the_work_under_the_lock_follows_the_change() {
     for idle in ["Heartbeats and ticks for five minutes", "Controller failover"] {
         assert_eq!(costs[idle].total, 0, "{idle}");
     }
-    // A shutdown scans the partitions when it begins and when it ends. No heartbeat in between does.
+    // A controlled shutdown reads all partitions twice: when it begins and when it ends. The
+    // heartbeats in between must not read them all again.
     for (operation, scans) in [("Fence one broker", 1), ("Controlled shutdown", 2)] {
         assert_eq!(costs[operation].total / PARTITIONS, scans, "{operation}");
     }

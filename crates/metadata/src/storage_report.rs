@@ -1,8 +1,11 @@
-//! The disk space and replica sizes that a broker reports for self-healing.
+//! The disk space and replica sizes that a broker reports to the controller for self-healing.
 //!
-//! The controller requests a report with an empty private tagged field in a BrokerHeartbeat response. The report
-//! travels in the same tag of a later request; Kafka ignores both. It is big-endian: a `u16` count of disks, their
-//! total and free bytes, then each replica's topic id, partition and size. Another layout needs another tag.
+//! The controller requests a report by adding an empty, Ottla-specific tagged field to a
+//! BrokerHeartbeat response. The broker sends the report under the same tag in a later heartbeat.
+//! Kafka ignores the tag.
+//!
+//! The report is big-endian. It holds a `u16` count of disks, each disk's total and free bytes, and
+//! then each replica's topic id, partition and size. Any change to this format requires a new tag.
 
 use bytes::{Buf, BufMut, Bytes};
 use ottla_planner::Disk;
@@ -15,7 +18,8 @@ use ottla_protocol::private_tags::STORAGE_REPORT;
 const DISK_BYTES: usize = 16;
 const REPLICA_BYTES: usize = 28;
 
-/// The most replicas in one report. The smallest ones are left out, and count as empty.
+/// The maximum number of replica sizes that a broker reports. A broker with more replicas omits the
+/// smallest, and the controller treats those as empty.
 const REPLICAS_MAX: usize = 20_000;
 
 /// One broker's disk space and replica sizes.
@@ -38,13 +42,13 @@ impl StorageReport {
         self.replicas.push((topic, partition, bytes));
     }
 
-    /// Whether the controller requests a report in this response.
+    /// Whether this heartbeat response asks the broker to report its disk space and replica sizes.
     #[must_use]
     pub fn is_requested(response: &BrokerHeartbeatResponse) -> bool {
         response.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == STORAGE_REPORT)
     }
 
-    /// Adds the report to a heartbeat.
+    /// Encodes the disk space and replica sizes into a tagged field of a heartbeat request.
     pub fn attach(mut self, request: &mut BrokerHeartbeatRequest) {
         self.replicas.sort_by_key(|(.., bytes)| std::cmp::Reverse(*bytes));
         let mut data = Vec::new();
@@ -69,7 +73,8 @@ impl StorageReport {
             .push(UnknownTaggedField { tag: STORAGE_REPORT, data: Bytes::new() });
     }
 
-    /// The report of a heartbeat; `None` if it has none or a malformed one.
+    /// Decodes the storage report in a heartbeat; `None` if the tagged field is missing or
+    /// malformed.
     pub(crate) fn read(request: &BrokerHeartbeatRequest) -> Option<Self> {
         let fields = request.unknown_tagged_fields.as_slice();
         let (count, rest) =

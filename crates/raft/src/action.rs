@@ -24,20 +24,22 @@ pub struct Start {
     pub last_epoch: LeaderEpoch,
     /// The latest voter set and its source.
     pub voters: VoterSource,
-    /// The offset of the log's last VotersRecord and the voter set before that record, which
-    /// applies again if the record is truncated.
+    /// The offset of the log's last VotersRecord, and the voter set that the record replaced. If
+    /// the record is truncated, the replaced voter set applies again.
     pub before: Option<(Offset, VoterSource)>,
 }
 
 /// Where the voter set comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum VoterSource {
-    /// `controller.quorum.voters`: kraft.version 0, no voter records.
+    /// The voters come from `controller.quorum.voters` (kraft.version 0). The log has no
+    /// VotersRecord.
     Static(VoterSet),
-    /// The bootstrap snapshot 0-0 that `storage format` wrote: kraft.version 1; the first leader
-    /// copies it into the log.
+    /// The voters come from the bootstrap snapshot that `storage format` wrote at offset 0 and
+    /// epoch 0 (kraft.version 1). The first leader copies them into the log.
     Bootstrap(VoterSet),
-    /// A VotersRecord of the log or of a later snapshot: kraft.version 1.
+    /// The voters come from a VotersRecord in the log, or in a snapshot other than the bootstrap
+    /// snapshot (kraft.version 1).
     Log(VoterSet),
 }
 
@@ -61,8 +63,8 @@ impl VoterSource {
 pub struct Append {
     /// The number of records; at least one.
     pub records: u32,
-    /// The encoded size of the records. Counts towards the next snapshot and towards the limit on
-    /// unflushed bytes.
+    /// The encoded size of the records. It counts towards the size threshold for the next snapshot,
+    /// and towards the limit on unflushed bytes.
     pub bytes: u64,
 }
 
@@ -104,11 +106,13 @@ pub enum Input {
     Written,
     /// The driver failed to append the pending control batch, and the log is unchanged.
     NotWritten,
-    /// A Vote request arrived. The step returns the response as [`Action::Vote`].
+    /// A Vote request arrived. The state machine returns the response as [`Action::Vote`].
     Vote(VoteRequest),
-    /// A BeginQuorumEpoch request arrived. The step returns the result as [`Action::Checked`].
+    /// A BeginQuorumEpoch request arrived. The state machine returns the result as
+    /// [`Action::Checked`].
     Claim(BeginEpochRequest),
-    /// An EndQuorumEpoch request arrived. The step returns the result as [`Action::Checked`].
+    /// An EndQuorumEpoch request arrived. The state machine returns the result as
+    /// [`Action::Checked`].
     EndOfEpoch(EndEpochRequest),
     /// An [`OutboundRequest`] received a response or failed.
     Answered(RequestOutcome),
@@ -119,8 +123,8 @@ pub enum Input {
     Shutdown,
 }
 
-/// A side effect of a step. The driver executes actions in order, as the crate documentation
-/// describes.
+/// A side effect that the Raft state machine asks its caller to perform. The caller executes
+/// actions in order, as the crate documentation describes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Write and fsync `quorum-state` before executing any later action.
@@ -152,7 +156,8 @@ pub enum Action {
         /// The snapshot's end offset, up to which the log start offset may advance.
         start: Offset,
     },
-    /// This node is no longer the leader. The next leader may still commit its uncommitted records.
+    /// This node is no longer the leader. The next leader may still commit the records that this
+    /// node left uncommitted.
     Resigned {
         /// The epoch in which this node was the leader.
         epoch: LeaderEpoch,
@@ -161,9 +166,10 @@ pub enum Action {
     },
     /// Send a request to another voter, and report the response or failure as [`Input::Answered`].
     Ask(OutboundRequest),
-    /// Respond to the Vote request that caused this step.
+    /// Send this response to the Vote request that was just handled.
     Vote(VoteResult),
-    /// Respond to the BeginQuorumEpoch or EndQuorumEpoch request that caused this step.
+    /// Respond with this result to the BeginQuorumEpoch or EndQuorumEpoch request that was just
+    /// handled.
     Checked(Result<(), Rejection>),
 }
 

@@ -1,5 +1,5 @@
-//! The released names of renamed types. Unlike a type alias, a re-export also allows imports of an
-//! enum's variants.
+//! Keeps renamed types available under the names that earlier releases used. These are re-exports,
+//! because enum variants cannot be imported through a type alias.
 
 pub use crate::follower::{FetchAction as Follow, OutboundFetch as FetchOrder};
 pub use crate::message::{

@@ -144,9 +144,9 @@ pub fn decode_control(batch: &BatchView<'_>) -> Result<Vec<ControlRecord>, Contr
     Ok(found)
 }
 
-/// Returns the control records of a snapshot's first batch, which the data batches and a footer
-/// batch follow. With kraft.version 0, the batch has only the header record. An empty voter set is
-/// omitted.
+/// Returns the control records for the first batch of a snapshot. The data batches and a footer
+/// batch come after this batch. With kraft.version 0, only the header record is returned. The
+/// VotersRecord is omitted if `voters` is empty.
 #[must_use]
 pub fn snapshot_header(
     last_timestamp: Timestamp,
@@ -197,7 +197,8 @@ fn decode_one(
     let value = bytes::Bytes::copy_from_slice(value);
     Ok(Some(match ControlType::from_key(key) {
         Some(ControlType::LeaderChange) => {
-            // Decode as version 0. Version 1 adds directory ids, which the VotersRecord also has.
+            // Always decode as version 0. Version 1 only adds the voters' directory ids, which are
+            // also available from the VotersRecord.
             let message: LeaderChangeMessage = decode_prefix(value, 0)?;
             let key = |voter: &change::Voter| ReplicaKey {
                 id: BrokerId(voter.voter_id),

@@ -1,4 +1,4 @@
-//! Keeps a voter whose disk is full or hung from leading. Kafka has no counterpart.
+//! Prevents a voter from being the leader while its disk is full or hung. Kafka has no counterpart.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ impl Quorum {
         self.config.timing.fetch_timeout * 2
     }
 
-    /// Reports a full disk or a hung fsync. This node starts no election for
-    /// [`Quorum::sync_timeout`]. A leader also resigns, provided that the other voters can elect a
-    /// successor without its vote, which it could not persist.
+    /// Reports a full disk or a hung fsync. This node then starts no election for the duration of
+    /// [`Quorum::sync_timeout`]. A leader also resigns, but only if the other live voters form a
+    /// majority. They must elect the successor alone, because this node cannot persist a vote.
     ///
-    /// The returned actions persist nothing, so the driver may call this while another step waits
-    /// for the disk.
+    /// The returned actions write nothing to disk. This method may therefore be called while
+    /// earlier actions are still waiting for the disk.
     pub fn cannot_write(&mut self, now: Now) -> Vec<Action> {
         let mut out = Vec::new();
         self.no_election_before = now.monotonic.plus(self.sync_timeout());

@@ -23,15 +23,17 @@ use crate::voters::ReplicaKey;
 /// request with `i32::MAX` would otherwise prevent all future elections.
 pub const EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX / 2);
 
-/// The delay between losing the leader and starting an election, and the extra delay per voter with
-/// a lower id. Staggering the voters avoids split votes.
+/// A voter that loses its leader starts an election after `ELECTION_DELAY`, plus `ELECTION_STAGGER`
+/// for each voter with a lower id. The different delays avoid split votes.
 const ELECTION_DELAY: Duration = Duration::from_millis(20);
 const ELECTION_STAGGER: Duration = Duration::from_millis(60);
 
-/// How long a voter with an empty log withholds its vote; long enough for several election rounds.
+/// How long a voter with an empty log withholds its vote, in case its disk was wiped. The delay
+/// gives the other voters several election rounds to choose a leader without it.
 const EMPTY_LOG_VOTE_DELAY: Duration = Duration::from_secs(5);
 
-/// How long a candidate with an empty log waits for voters that do not respond.
+/// How long a candidate with an empty log requires a pre-vote from every voter, before it accepts a
+/// majority.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 
 /// The vote tally of this node's current election round, like Kafka's `EpochElection`.
@@ -39,8 +41,8 @@ const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 pub(crate) struct Candidate {
     /// Whether this round is a pre-vote (Kafka's Prospective state).
     is_pre_vote: bool,
-    /// The number of the last request sent before this round. Responses up to that number are
-    /// stale.
+    /// The sequence number of the last request sent before this election round. Responses to that
+    /// request and to earlier ones are not counted as votes.
     last_stale_request: u64,
     /// The voters that granted their vote in this round.
     pub(crate) granted: BTreeSet<BrokerId>,
@@ -70,7 +72,7 @@ impl Quorum {
             return;
         }
         if matches!(self.role, Role::Candidate(_)) {
-            // The previous election timed out.
+            // This node is still a candidate, so its previous election timed out. Count it as lost.
             self.lost_elections = self.lost_elections.saturating_add(1).min(1000);
         }
         if self.log_end.0 == 0 {
@@ -165,8 +167,8 @@ impl Quorum {
         let Some(response) = response else {
             return self.record_vote(number, from, false, now, out);
         };
-        // A voter in epoch 0 has an empty log, so only a rejection from a later epoch suggests that
-        // records exist.
+        // A voter that denies its vote and has an epoch above 0 may have records that this node
+        // lacks. A voter that is still in epoch 0 has an empty log.
         if !response.granted && response.epoch.0 > 0 {
             self.require_unanimous_pre_vote(now);
         }
@@ -281,8 +283,8 @@ impl Quorum {
             (request.last_epoch, request.log_end) >= (self.last_epoch, self.log_end);
         if request.epoch > self.state.epoch {
             if self.is_alone() && self.is_leading() {
-                // Respond as an unattached voter in the request's epoch, but keep leading in the
-                // epoch after it.
+                // The sole voter stays the leader by moving to an epoch above the request's epoch.
+                // It still responds as an unattached voter in the request's epoch would.
                 self.bump_epoch(request.epoch, out);
                 let (leader, epoch) = (None, request.epoch);
                 let granted = refused.is_none() && is_log_up_to_date;
@@ -309,8 +311,9 @@ impl Quorum {
             let wait = self.config.timing.election_timeout;
             self.election_deadline = now.monotonic.plus(wait + self.jitter(wait));
         } else if granted && request.candidate.id < self.config.replica.id {
-            // The followers of an unresponsive leader time out together. Yield to the lower id,
-            // because a split vote would cost a whole election timeout.
+            // The followers of an unresponsive leader time out together, and may split the vote. A
+            // split vote costs a whole election timeout, so this node abandons its own pre-vote in
+            // favor of the candidate with the lower id.
             if matches!(&self.role, Role::Candidate(own) if own.is_pre_vote) {
                 self.role = Role::Follower;
             }
@@ -322,11 +325,12 @@ impl Quorum {
         VoteResult { refused, granted, ..self.denied_vote() }
     }
 
-    /// Whether this voter withholds its vote because its log is empty. A wiped voter may have lost
-    /// acknowledged records, and could elect a candidate that lacks them. The delay is limited,
-    /// because the voter may also be a new node whose vote is needed.
+    /// Whether this voter withholds its vote because its log is empty. If its disk was wiped, it
+    /// has lost acknowledged records, and its vote could elect a candidate that also lacks them. It
+    /// abstains only for a limited time, because it may instead be a new node whose vote is needed.
     fn abstains(&mut self, request: &VoteRequest, now: Now) -> bool {
-        // A log with a single record holds only the LeaderChange of a new cluster.
+        // If the candidate has only one record, that is the LeaderChange record of a new cluster.
+        // An empty local log is then no sign of a wiped disk.
         let may_be_wiped = self.log_end.0 == 0 && request.log_end.0 > 1;
         if may_be_wiped {
             self.require_unanimous_pre_vote(now);
@@ -365,7 +369,8 @@ impl Quorum {
         now: Now,
         out: &mut Vec<Action>,
     ) -> Result<(), Rejection> {
-        // The local log may still lack the record that made the leader a voter.
+        // The leader may be missing from the local voter set, because this node may not yet have
+        // fetched the VotersRecord that added the leader.
         let may_be_new_voter = request.address.is_some() && !self.is_leading() && !self.is_alone();
         self.validate_epoch_request(
             request.leader,
@@ -401,7 +406,8 @@ impl Quorum {
             return Ok(());
         }
         self.fetch.lose_leader();
-        // A late response from the resigned leader must not postpone the election.
+        // Cancel the fetch in flight, so that a late response from the resigned leader cannot
+        // postpone the election.
         self.fetch.stop();
         let place = end.successors.iter().position(|id| *id == self.config.replica.id);
         match place {
@@ -420,14 +426,15 @@ impl Quorum {
         may_be_new_voter: bool,
     ) -> Result<(), Rejection> {
         self.check_sender(leader, epoch)?;
-        // A leader that removes itself leads until the voter set without it is committed.
+        // Accept the current leader even if it is not in the voter set. A leader that removes
+        // itself keeps leading until the removal is committed.
         let is_known = self.state.leader == Some(leader) || self.voter_set().get(leader).is_some();
         if !is_known && !may_be_new_voter {
             return Err(Rejection::NotVoter);
         }
         if epoch > EPOCH_MAX || (epoch > self.state.epoch && leader == self.config.replica.id) {
-            // The epoch is out of range, or names this node as the leader of an epoch that it never
-            // won.
+            // The request is invalid if its epoch exceeds `EPOCH_MAX`. It is also invalid if it
+            // names this node as the leader of a future epoch, which this node cannot have won.
             return Err(Rejection::Invalid);
         }
         self.check_key(recipient)

@@ -18,8 +18,8 @@ use crate::progress::{FetchValidation, SnapshotKey};
 use crate::snapshots::SnapshotTrigger;
 use crate::voters::{KRAFT_VERSIONS, Voter, VoterSet};
 
-/// The minimum interval between a controller's requests to update, add or remove its own voter
-/// entry.
+/// The minimum interval between the UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter requests that
+/// a controller sends about itself.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A Fetch request for the driver to send.
@@ -42,7 +42,7 @@ pub struct OutboundFetch {
 /// A Fetch response, without its records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetched {
-    /// The top-level error code, or else that of the metadata partition.
+    /// The response's top-level error if it has one; otherwise the error of the metadata partition.
     pub error: ErrorCode,
     /// The current leader, if the responder knows it.
     pub leader: Option<BrokerId>,
@@ -84,12 +84,13 @@ pub(crate) struct FetchState {
     /// The round-robin index of the controller to fetch from while the leader is unknown.
     server: usize,
     leader: Option<(BrokerId, Option<Address>)>,
-    /// The number of the fetch that is in flight, or whose response is still being applied.
+    /// The sequence number of the fetch that is in flight, or whose response is still being
+    /// applied.
     in_flight: Option<u64>,
     /// The recipient of the last fetch.
     last_destination: Option<Address>,
-    /// Whether the next fetch waits for an fsync, because its offset acknowledges the appended
-    /// records.
+    /// Whether the next fetch is waiting for an fsync. A fetch acknowledges all records below its
+    /// fetch offset, so those records must be durable first.
     is_syncing: bool,
     next_at: Monotonic,
     /// The time of the last successful response from the current leader.
@@ -115,9 +116,10 @@ impl Quorum {
         self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
     }
 
-    /// Makes an observer whose leader is unresponsive poll the other voters for one election
-    /// timeout. Otherwise their stale responses would redirect it to the old leader, and it would
-    /// find the new leader one fetch timeout late.
+    /// Configures an observer to avoid an unresponsive leader for one election timeout, and to
+    /// fetch from the other voters meanwhile. Without this, a voter that has not noticed the
+    /// failure would redirect the observer to the old leader. The observer would then wait another
+    /// fetch timeout before it finds the new leader.
     pub fn avoid_silent_leaders(&mut self) {
         self.fetch.avoid_for = self.config.timing.election_timeout;
     }
@@ -164,10 +166,12 @@ impl Quorum {
     /// Returns the time at which the next fetch is due; [`Monotonic::NEVER`] while fetching is
     /// blocked.
     pub(crate) fn next_fetch(&self) -> Monotonic {
-        // The fetch offset of a voter acknowledges every record before it. The leader may count an
-        // observing controller as a voter before that controller learns of its promotion.
+        // A voter must flush before it fetches, because the fetch offset acknowledges all earlier
+        // records. A controller that is an observer must flush too: the leader may already have
+        // made it a voter without its knowledge.
         let is_synced = !self.config.is_controller || self.flushed >= self.log_end;
-        // The last remaining voter must still acknowledge the leader's own removal.
+        // A sole voter normally has nobody to fetch from. The exception is a leader that has just
+        // removed itself from the voter set, and needs this voter's fetch to commit the removal.
         let has_peer = !self.is_alone() || self.fetch.leader.is_some();
         let is_ready = self.fetch.in_flight.is_none() && is_synced && has_peer;
         match self.role {
@@ -176,8 +180,8 @@ impl Quorum {
         }
     }
 
-    /// Resets the fetch timeout after a snapshot chunk arrived. Returns false if the download,
-    /// which fetch `number` started, has been cancelled.
+    /// Resets the fetch timeout after a snapshot chunk has arrived. `number` identifies the fetch
+    /// that started the snapshot download. Returns false if the download has been canceled.
     pub fn snapshot_progressed(&mut self, number: u64, now: Now) -> bool {
         let is_awaited = self.is_awaited(number);
         if is_awaited {
@@ -214,9 +218,9 @@ impl Quorum {
         }
     }
 
-    /// Handles a Fetch response. The driver executes the actions first, then the [`FetchAction`].
-    /// No further fetch is due until the driver reports its completion or calls
-    /// [`Quorum::fetch_failed`].
+    /// Handles a Fetch response. The caller executes the returned actions first, then the
+    /// [`FetchAction`]. The next fetch waits until the caller reports that the [`FetchAction`] is
+    /// complete, or calls [`Quorum::fetch_failed`].
     pub fn fetched(
         &mut self,
         number: u64,
@@ -278,8 +282,9 @@ impl Quorum {
 
     /// Adopts the epoch and the leader from a Fetch response, if they are new.
     fn maybe_transition(&mut self, response: &Fetched, now: Now, out: &mut Vec<Action>) {
-        // A candidate may die before another voter learns its epoch. An observer in that epoch would ignore
-        // the leader forever, because it cannot start an election.
+        // An observer does not adopt an epoch that has no leader yet. The candidate could die
+        // before any other voter learns of that epoch. The observer would then ignore the real
+        // leader's lower epoch forever, because an observer cannot start an election.
         let is_election = response.leader.is_none() && response.error != ErrorCode::None;
         if response.epoch > self.state.epoch && (self.may_vote() || !is_election) {
             self.become_unattached(response.epoch, now, out);
@@ -291,15 +296,16 @@ impl Quorum {
         let is_redirect = response.error != ErrorCode::None;
         let awaits_election = self.may_vote() || self.fetch.avoided(now).is_some();
         if is_redirect && awaits_election && self.fetch.lost == Some(leader) {
-            // The responder may not have noticed the leader's failure yet. If the leader is alive,
-            // the rejected pre-votes will name it.
+            // Ignore a redirect to the leader that this node has just lost, because the responder
+            // may not have noticed the failure yet. If that leader is alive, the other voters will
+            // name it when they reject this node's pre-vote.
             return;
         }
         let is_fetch_target = self.fetch.leader.as_ref().is_some_and(|(id, at)| {
             *id == leader && (response.address.is_none() || *at == response.address)
         });
-        // Check the quorum state too: the fetch target may be left over from the same leader's
-        // earlier epoch.
+        // Even if this node already fetches from `leader`, it may have begun to do so in an earlier
+        // epoch. So also check that the quorum state records `leader` for this epoch.
         if !is_fetch_target || self.state.leader != Some(leader) {
             let (before, timeout) = (self.state.leader, self.election_deadline);
             self.become_follower(leader, response.address.clone(), now);
@@ -310,13 +316,15 @@ impl Quorum {
             }
         }
         if !is_redirect && self.fetch.leader_address().is_none() {
-            // A leader that removes itself is in no voter set, but only the leader responds without an error.
+            // The voter set has no address for a leader that has removed itself. Use the address
+            // that this fetch was sent to, because only the leader responds without an error.
             self.fetch.leader = Some((leader, self.fetch.last_destination.clone()));
         }
     }
 
-    /// Sends UpdateRaftVoter if this controller's voter entry is outdated, or AddRaftVoter or
-    /// RemoveRaftVoter for auto-join.
+    /// Sends UpdateRaftVoter if the voter set has outdated endpoints for this controller. With
+    /// auto-join, a controller that is not a voter sends AddRaftVoter instead. If the voter set
+    /// still lists its old directory id, it sends RemoveRaftVoter first.
     fn maybe_update_voter_entry(&mut self, now: Now, out: &mut Vec<Action>) {
         let recently = |at: Monotonic| now.monotonic.since(at) < UPDATE_INTERVAL;
         if self.fetch.updated.is_some_and(recently) {

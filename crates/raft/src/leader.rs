@@ -1,7 +1,7 @@
 //! The leader's appends, high watermark and check quorum, like Kafka's `LeaderState`.
 //!
-//! The high watermark covers only records that a majority of voters has flushed, and advances only
-//! once that includes a record of the current epoch.
+//! The high watermark covers only records that a majority of voters has flushed. It does not
+//! advance until a majority has flushed a record of the current epoch.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -27,8 +27,8 @@ pub(crate) struct Leader {
     pub(crate) since: Monotonic,
     /// The time of the next check that a majority of voters is still fetching.
     pub(crate) next_quorum_check: Monotonic,
-    /// The higher epoch that a sole voter has persisted, but whose LeaderChange is not yet
-    /// appended.
+    /// The epoch to which a sole voter is moving while it stays the leader. The epoch is already in
+    /// `quorum-state`, but its LeaderChange record is not yet appended.
     pub(crate) next_epoch: Option<LeaderEpoch>,
     /// A new voter set whose VotersRecord is not yet appended.
     pub(crate) change: Option<VoterSet>,
@@ -274,8 +274,9 @@ impl Quorum {
         }
     }
 
-    /// Carries over the progress that each added voter made as an observer, and gives the voter a
-    /// full check-quorum period for its next fetch.
+    /// Starts tracking the newly added voters as followers. Each keeps the replication progress
+    /// that it had as an observer. Each also counts as having just fetched, so that it gets a full
+    /// check-quorum period for its next fetch.
     fn track_new_voters(&mut self, voters: &VoterSet, now: Now) {
         let Role::Leader(leader) = &mut self.role else { return };
         let current = self.voters.current().voters();
@@ -299,8 +300,8 @@ impl Quorum {
     /// Becomes the leader of `epoch`, once the driver has appended its LeaderChange batch.
     fn become_leader(&mut self, epoch: LeaderEpoch, now: Now, out: &mut Vec<Action>) {
         let (records, voters) = self.epoch_start();
-        // A sole voter stays active across an epoch bump, because no other leader can have written
-        // records.
+        // If a sole voter only bumps its epoch, its controller stays active, because no other
+        // leader can have written records in between.
         let is_active = self.active_epoch().is_some();
         let epoch_start = self.log_end;
         if voters != *self.voters() {
@@ -352,8 +353,8 @@ impl Quorum {
         (records, VoterSource::Log(voters))
     }
 
-    /// Returns this node's voter entry with its current endpoints, if a dynamic voter set has
-    /// outdated ones.
+    /// Returns this node's voter entry with its currently configured endpoints, if a dynamic voter
+    /// set lists outdated endpoints for this node.
     pub(crate) fn updated_local_voter(&self) -> Option<crate::voters::Voter> {
         let endpoints = &self.config.endpoints;
         let known = self.voter_set().get(self.config.replica.id)?;

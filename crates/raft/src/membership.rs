@@ -39,7 +39,8 @@ pub enum VoterChangeError {
     /// The quorum is already at `kraft.version` 1, so there is nothing to upgrade.
     #[error("the quorum is already dynamic")]
     Free,
-    /// The upgrade needs this voter's directory id, which the leader learns from its first fetch.
+    /// The upgrade to `kraft.version` 1 needs this voter's directory id. The leader does not know
+    /// it yet, because the voter has not fetched.
     #[error("node {0} has not fetched the metadata log from this leader yet")]
     Unheard(BrokerId),
     /// An earlier change is uncommitted. Changes apply one at a time, so that the old and new
@@ -98,7 +99,8 @@ impl VoterHistory {
         self.before.push((offset, before));
     }
 
-    /// Whether `key` is in the current voter set, or in one that an uncommitted change replaced.
+    /// Whether `key` is in the current voter set, or in an earlier voter set whose replacement is
+    /// not yet committed.
     pub(crate) fn any(&self, key: ReplicaKey) -> bool {
         let before = self.before.iter().map(|(_, voters)| voters);
         before.chain([&self.current]).any(|voters| voters.voters().contains(key))

@@ -1,7 +1,7 @@
 //! The Raft state of one node, and the dispatch of its inputs. Corresponds to Kafka's
 //! `KafkaRaftClient` and `QuorumState`.
 //!
-//! A step that changes the epoch, leader or vote persists that change before any other action.
+//! If an input changes the epoch, leader or vote, the first returned action persists that change.
 
 use std::time::Duration;
 
@@ -79,8 +79,8 @@ pub struct Quorum {
     pub(crate) last_epoch: LeaderEpoch,
     /// The offset below which the local log is durable.
     pub(crate) flushed: Offset,
-    /// The offset below which records are known to be committed; `None` until this process learns
-    /// it.
+    /// The offset below which records are known to be committed. It is `None` after startup, until
+    /// the node learns of a commit.
     pub(crate) high_watermark: Option<Offset>,
     pub(crate) unflushed: Unflushed,
     pub(crate) snapshot: SnapshotTrigger,
@@ -132,8 +132,8 @@ pub struct ReplicaDescription {
     pub key: ReplicaKey,
     /// The replica's log end offset; [`Offset::NONE`] if unknown.
     pub log_end: Offset,
-    /// The time of the replica's last fetch; [`Timestamp::NONE`] if unknown, as on any node but the
-    /// leader.
+    /// The time of the replica's last fetch; [`Timestamp::NONE`] if unknown. Only the leader knows
+    /// it.
     pub last_fetch: Timestamp,
     /// The last time at which the replica had reached the leader's log end offset.
     pub last_caught_up: Timestamp,
@@ -228,8 +228,8 @@ impl Quorum {
         Ok(out)
     }
 
-    /// Prepends a write of `quorum-state` if the epoch, leader or vote changed, because the other
-    /// actions depend on it.
+    /// Inserts a write of `quorum-state` at the front of `out` if the epoch, leader or vote has
+    /// changed. The change must be durable before any other action runs.
     pub(crate) fn persist_change(&self, before: &QuorumState, out: &mut Vec<Action>) {
         if self.state != *before {
             out.insert(0, Action::PersistQuorumState(self.state.clone()));
@@ -248,8 +248,8 @@ impl Quorum {
             self.state = QuorumState { leader: None, voted: Some(me), ..self.state.clone() };
         }
         if self.is_alone() {
-            // Always start a new epoch: a crash may have lost unflushed records of the previous
-            // one.
+            // A sole voter always starts a new epoch after a restart, because a crash may have lost
+            // unflushed records of the previous epoch.
             self.become_candidate(now, &mut Vec::new());
             return Ok(());
         }
@@ -340,7 +340,8 @@ impl Quorum {
         self.listener = name;
     }
 
-    /// Selects the endpoint of this node's listener, or else the first. Kafka stores a voter's
+    /// Returns the address of the endpoint that matches this node's controller listener name, or of
+    /// the first endpoint if none matches. The name must be matched because Kafka stores a voter's
     /// endpoints in arbitrary order.
     pub(crate) fn address_in(&self, endpoints: &[Endpoint]) -> Option<Address> {
         let named = endpoints.iter().find(|endpoint| endpoint.listener == self.listener);
@@ -349,7 +350,7 @@ impl Quorum {
 
     /// Returns the next pseudo-random number below `bound`.
     pub(crate) fn random(&mut self, bound: u64) -> u64 {
-        // SplitMix64, which is sufficient for election jitter.
+        // Use the SplitMix64 generator, which is random enough for election jitter.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -368,8 +369,9 @@ impl Quorum {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Whether this node acts as a voter. A removed voter does so until its removal is committed,
-    /// because it may be the only node with the complete log (Raft dissertation, section 4.2.2).
+    /// Whether this node acts as a voter. A removed voter keeps acting as a voter until its removal
+    /// is committed, because it may be the only node with the complete log (Raft dissertation,
+    /// section 4.2.2).
     #[must_use]
     pub fn may_vote(&self) -> bool {
         self.config.is_controller && self.voters.any(self.config.replica)
@@ -393,16 +395,17 @@ impl Quorum {
         self.high_watermark
     }
 
-    /// Returns the high watermark for a Fetch response. A new leader reports none until it has
-    /// committed a record of its epoch: a follower may have seen a higher one from the previous
-    /// leader, and Kafka exits if its high watermark decreases.
+    /// Returns the high watermark for a Fetch response. A new leader returns `None` until it has
+    /// committed a record in its own epoch. Before that, its high watermark may be lower than the
+    /// one that a follower got from the previous leader. A Kafka follower exits if the high
+    /// watermark decreases.
     #[doc(hidden)]
     #[must_use]
     pub fn reported_high_watermark(&self) -> Option<Offset> {
         self.high_watermark.filter(|_| !self.is_leading() || self.active_epoch().is_some())
     }
 
-    /// Epoch, leader and vote, as last given to [`Action::PersistQuorumState`].
+    /// Returns the epoch, leader and vote that were last passed to [`Action::PersistQuorumState`].
     #[must_use]
     pub fn quorum_state(&self) -> &QuorumState {
         &self.state

@@ -35,8 +35,8 @@ pub struct LogFacts {
     pub earliest: Option<SnapshotKey>,
     /// The newest snapshot.
     pub latest: Option<SnapshotKey>,
-    /// The log's highest epoch that does not exceed the follower's last fetched epoch, and its end
-    /// offset.
+    /// The highest epoch in the leader's log that does not exceed the follower's last fetched
+    /// epoch, and the offset at which that epoch ends in the leader's log.
     pub end_of_epoch: (LeaderEpoch, Offset),
 }
 
@@ -72,8 +72,9 @@ impl FetchValidation {
             }
         }
         let (epoch, end) = match log.earliest {
-            // The follower's last epoch ends within the oldest snapshot, so compare with the
-            // snapshot's epoch.
+            // The follower's last epoch ends no later than the oldest snapshot does, so the
+            // leader's log no longer covers it. Check for divergence against the snapshot's epoch
+            // instead.
             Some(first) if log.end_of_epoch == (last_epoch, first.end) => (first.epoch, first.end),
             _ => log.end_of_epoch,
         };

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::voters::{ReplicaKey, VoterSet};
 
-/// The number of epochs that a voter skips after losing `quorum-state`, to avoid voting twice. It
-/// may have voted in epochs beyond its log's last epoch, but pre-votes keep those few.
+/// The number of epochs that a voter skips if it has lost `quorum-state`, so that it cannot vote
+/// twice in one epoch. The voter may have voted in epochs after the last epoch in its log. There
+/// are few such epochs, because a candidate must win a pre-vote before it bumps the epoch.
 const EPOCHS_SKIPPED: i32 = 100;
 
 /// The persistent election state of a node. The default is the state of a newly formatted node.
@@ -44,7 +45,8 @@ impl Default for QuorumState {
     }
 }
 
-/// The file's layout; data_version 0 (kraft.version 0) carries more fields than 1.
+/// The JSON structure of the `quorum-state` file. Several fields exist only in `data_version` 0,
+/// which is used with kraft.version 0.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct File {
@@ -70,10 +72,12 @@ struct FileVoter {
 }
 
 impl QuorumState {
-    /// Chooses the state to start with from the `stored` file and its `backup`, either of which may be missing or
-    /// older than the log. `voter` is this node, if it may have voted.
+    /// Chooses the election state at startup from the `quorum-state` file (`stored`) and its
+    /// `backup`. Either may be missing or older than the log. `voter` is this node's key, or `None`
+    /// if the node cannot have voted.
     ///
-    /// A voter without a usable state skips the epochs in which it may have voted, which costs one election.
+    /// If neither file is usable, a voter skips past the epochs in which it may have voted. Its
+    /// higher epoch then causes one extra election.
     #[must_use]
     pub fn recover(
         stored: Option<Self>,
@@ -81,7 +85,8 @@ impl QuorumState {
         log_epoch: LeaderEpoch,
         voter: Option<ReplicaKey>,
     ) -> Self {
-        // If the epochs are equal, prefer `stored`, because Kafka does not update the backup.
+        // If the epochs are equal, prefer the `quorum-state` file to its backup. The backup may be
+        // stale if Kafka has run on this directory, because Kafka does not update it.
         let newest = backup.into_iter().chain(stored).max_by_key(|state| state.epoch);
         match newest.unwrap_or_default() {
             state if state.epoch >= log_epoch => state,
@@ -115,8 +120,8 @@ impl QuorumState {
         })
     }
 
-    /// Serializes the state in Kafka's format: `data_version` 1 for a dynamic quorum, or 0, which
-    /// also lists the voters, for a static quorum.
+    /// Serializes the state in Kafka's format. A dynamic quorum uses `data_version` 1. A static
+    /// quorum uses `data_version` 0, which also lists the voters.
     #[must_use]
     pub fn to_text(&self, kraft_version: i16, voters: &VoterSet) -> String {
         let dynamic = kraft_version > 0;

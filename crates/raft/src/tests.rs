@@ -56,7 +56,7 @@ fn quorum(voters: VoterSource, epoch: i32, log_end: i64) -> Quorum {
     Quorum::new(config(), start(voters, epoch, log_end)).unwrap()
 }
 
-/// Starts a sole voter and appends the first batch of its epoch, which is returned.
+/// Starts a sole voter, and appends the first batch of its epoch. Returns that batch.
 fn elect(quorum: &mut Quorum) -> ControlBatch {
     quorum.step(Input::Start, at(0)).unwrap();
     let batch = quorum.to_write().expect("the first batch of the epoch");
@@ -601,7 +601,8 @@ fn begin_epoch(leader: i32, epoch: LeaderEpoch) -> Input {
     Input::Claim(BeginEpochRequest { leader: BrokerId(leader), epoch, address: None, meant: None })
 }
 
-/// Returns one of three voters after a Fetch response from leader 2, and the number of that fetch.
+/// Creates a follower in a quorum of three that has received one Fetch response from leader 2.
+/// Returns the follower and the sequence number of that fetch.
 fn follower(place: FetchValidation) -> (Quorum, u64) {
     let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3])), 4, 9);
     let epoch = LeaderEpoch(4);

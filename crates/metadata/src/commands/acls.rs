@@ -23,7 +23,8 @@ use crate::command::ApiError;
 use crate::image::convert::{acl_record, text};
 use crate::record::VersionedRecord;
 
-/// Most ACLs in one DeleteAcls response. An ACL counts once for each filter that matches it.
+/// The maximum number of ACLs in one DeleteAcls response. An ACL counts once for each filter that
+/// matches it.
 const MATCHES_MAX: usize = 100_000;
 
 impl Run for CreateAclsRequest {

@@ -106,7 +106,8 @@ fn change<'a>(
     Ok(Change { name, operation, value })
 }
 
-/// An existing resource whose configs the controller may alter.
+/// The resource whose configs a request alters, after the controller has validated its type and
+/// name.
 enum Target {
     Values(Kind, ConfigResource),
     Broker(BrokerLayer, ConfigResource, BrokerId),
@@ -251,10 +252,11 @@ fn replace(
             let existing = values(env.image, &resource);
             let omitted =
                 existing.keys().filter(|name| !settings.iter().any(|(given, _)| given == name));
-            // ELR requires a cluster-wide min.insync.replicas, so omitting the key does not delete
-            // it.
+            // Keep min.insync.replicas even if the request omits it, because ELR requires a
+            // cluster-wide value.
             let omitted = omitted.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
-            // Self-healing needs its ledger to undo its throttles.
+            // Keep the config in which self-healing stores its state, even if the request omits it.
+            // Self-healing needs that state to remove the replication throttles that it has set.
             let omitted: Vec<String> =
                 omitted.filter(|name| *name != LEDGER_KEY).cloned().collect();
             let mut changes: Vec<Change<'_>> = Vec::new();
@@ -269,8 +271,10 @@ fn replace(
     }
 }
 
-/// Builds the records for a resource's config changes. With ELR (KIP-966), min.insync.replicas
-/// cannot be set per broker, and changing it clears the ELRs, which depend on the old value.
+/// Builds the records for a resource's config changes.
+///
+/// If ELR (KIP-966) is enabled, min.insync.replicas cannot be set per broker. Changing it for a
+/// topic or the cluster clears the affected ELRs, because they were computed from the old value.
 fn records(
     env: &Env<'_, '_>,
     resource: &ConfigResource,
@@ -312,8 +316,8 @@ fn records(
     Ok(records)
 }
 
-/// Clears a topic's ELRs with one record per partition. Kafka writes a ClearElrRecord instead, but
-/// earlier Ottla releases replay that record without bumping the partition epochs.
+/// Clears a topic's ELRs with one PartitionChangeRecord per partition. Kafka's ClearElrRecord is
+/// avoided, because earlier Ottla releases replay it without bumping the partition epochs.
 fn clear_elrs(env: &Env<'_, '_>, topic: &TopicImage) -> Vec<VersionedRecord> {
     let version = env.image.metadata_version().partition_record();
     let with_elr = topic

@@ -23,10 +23,12 @@ use crate::image::replay::NO_LEADER_CHANGE;
 use crate::image::{LeaderRecovery, PartitionImage, TopicImage};
 use crate::record::VersionedRecord;
 
-/// Asks the controller to bump the partition epoch when it rejects a proposal with INELIGIBLE_REPLICA.
+/// Tags the request so that the controller bumps the partition epoch if it rejects the ISR change
+/// with INELIGIBLE_REPLICA.
 ///
-/// The leader drops the proposal on that error. Without the bump, an earlier attempt that timed out could
-/// arrive later, when the replica is eligible again, and be committed without the leader's knowledge.
+/// The leader abandons the ISR change on that error, but an earlier, timed-out copy of the request
+/// may still be in transit. Without the bump, the controller could accept that copy once the
+/// replica is eligible again, and the leader would not know.
 pub fn fence_duplicates(request: &mut AlterPartitionRequest) {
     if !fences_duplicates(request) {
         let field = UnknownTaggedField { tag: FENCE_DUPLICATES, data: bytes::Bytes::new() };
@@ -84,13 +86,15 @@ impl Run for AlterPartitionRequest {
     }
 }
 
-/// Restates the partitions whose current leader has another partition epoch than the controller.
+/// Builds a PartitionRecord for each partition whose leader sent a partition epoch that differs
+/// from the controller's. The record contains the epoch, so all nodes agree after replaying it.
 ///
-/// Usually the leader only lags, and the record changes nothing. But each node counts the epoch
-/// itself, and earlier releases did not count a ClearElrRecord. Such a drift would block ISR
-/// changes forever; a PartitionRecord ends it, because it carries the epoch itself.
+/// Usually the leader's metadata only lags, and the record changes nothing. But the epochs can also
+/// diverge: each node computes them during replay, and earlier releases did not bump them for a
+/// ClearElrRecord. Diverged epochs would block ISR changes forever.
 fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<VersionedRecord> {
-    /// The largest difference that counts as drift, so that no request can exhaust the epoch.
+    /// The largest partition epoch difference that is corrected. Without a limit, one request could
+    /// raise the epoch to `i32::MAX`.
     const DRIFT_MAX: u32 = 100;
     let version = env.image.metadata_version().partition_record();
     let mut records = Vec::new();
@@ -103,7 +107,8 @@ fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<Ver
             let drift = state.partition_epoch.abs_diff(proposal.partition_epoch);
             if is_leader && (1..=DRIFT_MAX).contains(&drift) {
                 let mut record = state.to_record(topic.topic_id, index, version);
-                // The leader drops its proposal only when it sees a higher epoch.
+                // Use a partition epoch above the one in the request. The leader abandons its
+                // pending ISR change only when it sees a higher epoch.
                 record.partition_epoch =
                     state.partition_epoch.max(proposal.partition_epoch.saturating_add(1));
                 records.push(VersionedRecord::new(record, version));
@@ -115,7 +120,7 @@ fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<Ver
 
 /// The result of an accepted ISR proposal.
 enum Altered {
-    /// The change record, if anything changes, and the partition's new state.
+    /// The sender stays the leader. Holds the change record, if any, and the partition's new state.
     Isr(Option<VersionedRecord>, Box<PartitionImage>),
     /// Another member of the ISR becomes the leader.
     HandedOver(VersionedRecord),
@@ -185,14 +190,16 @@ fn alter(
         }
         _ => old.clone(),
     };
-    // The proposal completed a reassignment that removes the sender.
+    // The leader changes here if the new ISR completes a reassignment that removes the current
+    // leader from the replicas.
     if after.leader != leader {
         return Ok(Altered::HandedOver(record));
     }
     Ok(Altered::Isr(Some(record), Box::new(after)))
 }
 
-/// The proposed ISR members with their broker epochs, which are -1 before request version 3.
+/// Returns the proposed ISR members with their broker epochs. Requests before version 3 carry no
+/// broker epochs, so each epoch is then -1.
 fn proposed_isr(proposal: &request::PartitionData) -> Vec<(BrokerId, i64)> {
     if proposal.new_isr_with_epochs.is_empty() {
         return proposal.new_isr.iter().map(|id| (BrokerId(*id), -1)).collect();
@@ -208,7 +215,8 @@ fn check(
 ) -> Result<(), ErrorCode> {
     if proposal.leader_epoch > old.leader_epoch.0 || proposal.partition_epoch > old.partition_epoch
     {
-        // The sender has newer metadata, so another controller has probably become active.
+        // The partition leader knows a newer epoch than this controller does, so another controller
+        // has probably become active.
         return Err(ErrorCode::NotController);
     }
     if proposal.leader_epoch < old.leader_epoch.0 {
@@ -235,8 +243,9 @@ fn check(
     if recovers && isr.len() > 1 { Err(ErrorCode::InvalidRequest) } else { Ok(()) }
 }
 
-/// Whether a replica may be in the proposed ISR: its broker must be active and have the given
-/// broker epoch (KIP-903), and a new member must not be in a failed log directory.
+/// Whether a replica may be in the proposed ISR. Its broker must be active or the current leader,
+/// and must have the given broker epoch (KIP-903). A replica that joins the ISR must also not be in
+/// a failed log directory.
 fn is_eligible(env: &Env<'_, '_>, old: &PartitionImage, id: BrokerId, epoch: i64) -> bool {
     let Some(broker) = env.image.broker(id) else { return false };
     (broker.is_active() || old.leader == id)

@@ -15,7 +15,7 @@ use crate::election::Departure;
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::record::VersionedRecord;
 
-/// The new directory list of each partition that the request has changed so far.
+/// The updated replica log directories of each partition that this request has changed so far.
 type Pending = BTreeMap<(Uuid, PartitionIndex), Vec<Uuid>>;
 
 impl Run for AssignReplicasToDirsRequest {
@@ -77,8 +77,9 @@ impl Run for AssignReplicasToDirsRequest {
     }
 }
 
-/// Removes replicas from the ISR if they were assigned to an offline directory, where they cannot
-/// serve, or away from one, which means that they start empty.
+/// Removes replicas from the ISR if `assignments` moves them into or out of an offline log
+/// directory. A replica in an offline directory cannot serve requests. A replica that was moved out
+/// of an offline directory starts with an empty log.
 fn remove_incomplete(
     env: &Env<'_, '_>,
     broker: BrokerId,

@@ -46,7 +46,8 @@ impl Run for BrokerHeartbeatRequest {
             env.heartbeats.begin_shutdown(id, env.ctx.next_offset);
         }
         let mut response = BrokerHeartbeatResponse {
-            // The broker epoch is the offset of the batch that holds the registration record.
+            // A broker is caught up once it has reached its own registration in the metadata log.
+            // The broker epoch is the offset of the batch that holds that registration.
             is_caught_up: self.current_metadata_offset >= broker.epoch,
             is_fenced: matches!(next, State::Fenced | State::ShutdownNow),
             should_shut_down: next == State::ShutdownNow,
@@ -79,8 +80,9 @@ fn next_state(
             if caught_up && !request.want_fence { State::Unfenced } else { State::Fenced }
         }
         State::Unfenced if wants_shutdown && !request.want_fence => {
-            // If the active controller exits with this broker, the other brokers must first fetch its
-            // removal from the ISRs.
+            // If this broker shares its process with the active controller, both exit together. The
+            // shutdown must then wait until the other brokers have fetched the records that remove
+            // this broker from the ISRs.
             let must_wait =
                 broker.id == env.config.node_id && env.image.has_active_broker_besides(broker.id);
             if must_wait || env.image.has_leaderships(broker.id) {
@@ -100,8 +102,9 @@ fn next_state(
     }
 }
 
-/// Builds the records of a state transition in Kafka's order: partition changes precede fencing but
-/// follow unfencing, and log directory changes come last.
+/// Builds the records that move a broker to the state `next`, in the same order as Kafka. Partition
+/// changes come before a fencing record, but after an unfencing record. Log directory changes come
+/// last.
 fn records(
     request: &BrokerHeartbeatRequest,
     broker: &BrokerRegistration,
@@ -126,8 +129,8 @@ fn records(
     }
     let version = env.image.metadata_version();
     let log_dirs = online_dirs(request, broker).filter(|_| version.has_directories());
-    // A broker that is being unfenced keeps its failed directories until its next heartbeat, so
-    // that no partition changes twice in one batch.
+    // If this heartbeat unfences the broker, handle its failed log directories in the next
+    // heartbeat. Otherwise, one batch could change the same partition twice.
     let is_unfencing = (current_state(broker), next) == (State::Fenced, State::Unfenced);
     let log_dirs = log_dirs.filter(|_| !is_unfencing);
     if log_dirs.is_some() && current_state(broker) == next {
@@ -166,8 +169,8 @@ fn change(
     VersionedRecord::new(record, version)
 }
 
-/// The remaining online directories, if the heartbeat reports a newly failed one. Returns `None` if
-/// all have failed, because the broker then shuts itself down.
+/// Returns the log directories that are still online, if the heartbeat reports a newly failed
+/// directory. Returns `None` if all directories have failed, because the broker then shuts down.
 fn online_dirs(request: &BrokerHeartbeatRequest, broker: &BrokerRegistration) -> Option<Vec<Uuid>> {
     let online = |dir: &&Uuid| !request.offline_log_dirs.contains(dir);
     let left: Vec<Uuid> = broker.log_dirs.iter().filter(online).copied().collect();

@@ -38,7 +38,8 @@ impl Run for CreateTopicsRequest {
         let broker = effective_broker(&env.config.broker, env.image, env.config.node_id);
         let mut records = Vec::new();
         let mut topics = Vec::new();
-        // The names in this request by collision key: they must not collide with each other either.
+        // Maps each topic name, with `.` replaced by `_`, to the original name. This detects
+        // collisions between topics in the same request.
         let mut keys: BTreeMap<String, String> = BTreeMap::new();
         for topic in first_of_each(&self.topics, |topic| &topic.name) {
             let is_duplicate = counts.get(&*topic.name).is_some_and(|count| *count > 1);

@@ -23,8 +23,8 @@ pub(crate) fn run_internal(
     (records, Response::Done)
 }
 
-/// Aborts a metadata transaction that the previous controller left open, and writes the bootstrap
-/// records unless an earlier activation has finalized the feature levels.
+/// Aborts any metadata transaction that the previous controller left open. Also writes the
+/// bootstrap records if the cluster has no finalized feature levels yet.
 fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
     let mut records = Vec::new();
     if env.in_transaction {
@@ -41,7 +41,8 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
 
 fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedRecord> {
     let stale = env.heartbeats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
-    // Fence one broker at a time, so that the next broker's elections see this one as fenced.
+    // Fence only one broker per command. The leader elections for the next broker to be fenced then
+    // see this broker as fenced, and do not elect it.
     let id = stale.first().copied().or_else(|| env.detector.take_verdict(env.image));
     let Some(broker) = id.and_then(|id| env.image.broker(id)).filter(|broker| !broker.fenced)
     else {

@@ -20,13 +20,14 @@ pub(super) fn fence_record(broker: &BrokerRegistration) -> VersionedRecord {
     })
 }
 
-/// Removes a fenced or stopping broker from all ISRs. Its logs count as intact.
+/// Removes a fenced or stopping broker from all ISRs. The controller assumes that the broker has
+/// lost no records, so its replicas may join the ELR.
 pub(super) fn remove_broker(env: &Env<'_, '_>, id: BrokerId) -> Vec<VersionedRecord> {
     remove_replicas(env, env.image, id, |_, _| Some(Departure::Clean))
 }
 
-/// Removes a broker's replicas in the `failed` directories from their ISRs. A partition's only
-/// replica stays the leader, so that clients get the storage error from its broker.
+/// Removes a broker's replicas in the `failed` log directories from their ISRs. A partition with a
+/// single replica keeps its leader, so that clients get the storage error from that broker.
 pub(super) fn remove_failed_directories(
     env: &Env<'_, '_>,
     id: BrokerId,
@@ -38,8 +39,9 @@ pub(super) fn remove_failed_directories(
     })
 }
 
-/// Removes those replicas of a broker for which `departure` returns a value from the ISR and, unless they
-/// leave cleanly, from the ELR.
+/// Removes the replicas of broker `id` from their ISRs. For each partition, `departure` returns the
+/// state of the replica's log, or `None` to skip the partition. A replica that may have lost
+/// records is also removed from the ELR.
 pub(super) fn remove_replicas(
     env: &Env<'_, '_>,
     image: &Image,
@@ -64,8 +66,9 @@ pub(super) fn remove_replicas(
             else {
                 continue;
             };
-            // A clean departure affects only ISR members, and must not erase an earlier unclean
-            // shutdown.
+            // A replica that stops cleanly needs no record unless it is in the ISR. Also skip a
+            // partition that awaits unclean recovery: the record would erase the evidence of an
+            // earlier unclean shutdown.
             if departure == Departure::Clean && (!in_isr || recovery::is_needed(image, partition)) {
                 continue;
             }
@@ -98,7 +101,9 @@ pub(super) fn elect_on_unfence(env: &Env<'_, '_>, id: BrokerId) -> Vec<Versioned
     hosted.filter_map(elect).collect()
 }
 
-/// The elections that unclean recovery can decide once `earlier`, the records of `broker`'s heartbeat, are applied.
+/// Builds election records for the leaderless partitions for which unclean recovery can now choose
+/// a leader. `earlier` holds the records that `broker`'s heartbeat has already produced; the
+/// elections take those records into account.
 pub(super) fn elect_recovered(
     env: &mut Env<'_, '_>,
     broker: BrokerId,
@@ -113,7 +118,8 @@ pub(super) fn elect_recovered(
     }
     let Some(image) = env.image_after(earlier) else { return Vec::new() };
     let leaders = env.recovery.scan(&image, env.outages, now);
-    // Scan these partitions again, in case appending the election records fails.
+    // Examine these partitions again at the next heartbeat, so that the elections are retried if
+    // their records fail to append.
     leaders.values().for_each(|leader| env.recovery.scan_soon(*leader));
     let elect = |(id, leader): (PartitionId, BrokerId)| {
         let topic = image.topic_by_id(id.topic)?;

@@ -44,7 +44,7 @@ pub(crate) use internal::run_internal;
 pub(crate) use reassignments::reassign;
 pub use scram::credential_record;
 
-/// Most partitions that one request may add.
+/// The maximum number of partitions that one request may create.
 pub(crate) const NEW_PARTITIONS_MAX: usize = 10_000;
 
 /// The controller state that is available to a command handler.
@@ -69,13 +69,15 @@ pub(crate) trait Run {
 }
 
 impl Env<'_, '_> {
-    /// Returns the broker's registration, or STALE_BROKER_EPOCH unless it has the given epoch.
+    /// Returns the broker's registration. Fails with STALE_BROKER_EPOCH if the broker is not
+    /// registered with `epoch`.
     fn broker(&self, id: i32, epoch: i64) -> Result<&BrokerRegistration, ErrorCode> {
         let found = self.image.broker(BrokerId(id)).filter(|broker| broker.epoch == epoch);
         found.ok_or(ErrorCode::StaleBrokerEpoch)
     }
 
-    /// The image with `records` applied, for a command whose later changes depend on its earlier ones.
+    /// Returns a copy of the image with `records` applied. A command uses it to build further
+    /// records that depend on `records`.
     fn image_after(&self, records: &[VersionedRecord]) -> Option<Image> {
         let mut image = self.image.clone();
         records.iter().try_for_each(|record| image.apply(&record.record)).ok()?;
@@ -100,7 +102,8 @@ fn invalid(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, message)
 }
 
-/// Appends the records of one item of a request. Returns the item's error code and message.
+/// Adds the records for one item of a request, such as a topic, to `records` if the item succeeded.
+/// Returns the error code and message for the item's entry in the response.
 fn append_item(
     records: &mut Vec<VersionedRecord>,
     item: Result<impl IntoIterator<Item = VersionedRecord>, ApiError>,
@@ -123,7 +126,8 @@ fn count<K: Ord>(names: impl Iterator<Item = K>) -> BTreeMap<K, usize> {
     counts
 }
 
-/// Returns the first item with each name, in order, so that a response lists a duplicate once.
+/// Returns the items in order, keeping only the first item with each name. The response then has
+/// one entry per name.
 fn first_of_each<T>(items: &[T], name: impl Fn(&T) -> &str) -> Vec<&T> {
     let mut seen = std::collections::BTreeSet::new();
     items.iter().filter(|item| seen.insert(name(item).to_owned())).collect()

@@ -68,7 +68,8 @@ fn unknown_partition() -> ApiError {
     ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic or partition does not exist")
 }
 
-/// Builds the record that reassigns a partition to `target`, or cancels its reassignment if there is no target.
+/// Builds the record that reassigns a partition to the replicas in `target`. If `target` is `None`,
+/// the record cancels the ongoing reassignment.
 pub(crate) fn reassign(
     image: &Image,
     config: &ControllerConfig,

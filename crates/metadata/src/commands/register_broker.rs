@@ -53,8 +53,8 @@ impl Run for BrokerRegistrationRequest {
     }
 }
 
-/// Determines from a new incarnation's registration whether its replica of a partition may have
-/// lost records.
+/// Determines whether a restarted broker may have lost records of `partition`, based on the
+/// broker's registration request.
 fn departure(
     request: &BrokerRegistrationRequest,
     image: &Image,
@@ -66,14 +66,16 @@ fn departure(
     if partition.replicas.len() > 1 && image.metadata_version().has_directories() {
         let is_present = |dir: &Uuid| request.log_dirs.contains(dir);
         match partition.directory_of(id) {
-            // The replica's directory is unknown, so all of the broker's previous directories must
-            // be present.
+            // The replica's log directory is unknown. Its log therefore counts as intact only if
+            // the broker still has all of its previous directories.
             None | Some(UNASSIGNED_DIRECTORY | MIGRATING_DIRECTORY) => {
                 is_clean &= known.is_some_and(|known| known.log_dirs.iter().all(is_present));
             }
-            // A directory that had failed was not flushed at shutdown.
+            // If the directory had failed before the restart, it was not flushed at shutdown, so
+            // the replica may have lost records.
             Some(dir) if is_present(&dir) => is_clean &= !image.has_lost(partition, id),
-            // The directory may return. Until then, `has_lost` keeps the replica from being elected.
+            // The replica's log directory is missing, but may come back with its data. Until then,
+            // `Image::has_lost` prevents the replica from being elected.
             Some(_) => is_clean = false,
         }
     }
@@ -89,13 +91,14 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
     }
     let id = BrokerId(request.broker_id);
     if let Some(known) = env.image.broker(id) {
-        // The broker of a combined node shares this process. If its registered incarnation has not
-        // contacted this controller, that incarnation has exited and its session need not expire
-        // first.
+        // On a combined node, the broker runs in this controller's process. If the registered
+        // incarnation never contacted this controller, it belonged to a process that has exited.
+        // The new incarnation then need not wait for the old session to expire.
         let dead = id == env.config.node_id && !env.heartbeats.has_contacted(id);
         let live =
             env.heartbeats.has_valid_session(id, env.ctx.now.monotonic, env.config.session_timeout);
-        // Early fencing does not end the session: the process may only be paused.
+        // A broker that fast failover has fenced keeps its id until its session expires, because
+        // its process may only be paused.
         let holds_id = known.is_active() || env.detector.is_fenced_early(known);
         if live && !dead && holds_id && known.incarnation != request.incarnation_id {
             return Err(ErrorCode::DuplicateBrokerRegistration);
@@ -123,8 +126,8 @@ fn check_directories(id: BrokerId, dirs: &[Uuid], env: &Env<'_, '_>) -> Result<(
     Ok(())
 }
 
-/// Checks that the broker supports every finalized feature level. It supports only level 0 of a
-/// feature that it does not list.
+/// Checks that the broker supports every finalized feature level. If the request does not list a
+/// feature, the broker supports only level 0 of that feature.
 fn check_features(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), ErrorCode> {
     let supports = |name: &str, level: i16| {
         let listed = request.features.iter().find(|feature| *feature.name == *name);

@@ -24,8 +24,8 @@ const ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16384;
 impl Run for AlterUserScramCredentialsRequest {
     type Response = AlterUserScramCredentialsResponse;
 
-    /// Returns one result per user. If any change for a user is invalid, none of that user's is
-    /// applied.
+    /// Returns one result per user. If any change for a user is invalid, all changes for that user
+    /// are rejected.
     fn run(
         &self,
         env: &mut Env<'_, '_>,

@@ -49,7 +49,7 @@ impl Run for CreateDelegationTokenRequest {
     fn run(&self, env: &mut Env<'_, '_>) -> (Vec<VersionedRecord>, CreateDelegationTokenResponse) {
         let requester = env.ctx.principal.to_owned();
         let owner = match (&self.owner_principal_type, &self.owner_principal_name) {
-            // An empty owner stands for the requester (KIP-373).
+            // If the request names no owner, the requester owns the token (KIP-373).
             (Some(kind), Some(name)) if !name.is_empty() => format!("{kind}:{name}"),
             _ => requester.clone(),
         };
@@ -101,7 +101,8 @@ impl Run for CreateDelegationTokenRequest {
     }
 }
 
-/// The token with this HMAC. HMACs are not stored, so each one is computed: a millisecond for a thousand tokens.
+/// Finds the delegation token with this HMAC. HMACs are not stored, so the search computes the HMAC
+/// of each token. That takes about a millisecond per thousand tokens.
 fn find_token(
     env: &Env<'_, '_>,
     settings: &Settings,

@@ -20,10 +20,11 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-/// The levels of metadata.version that changed the format of metadata records. No downgrade goes below one.
+/// The metadata.version levels that changed the format of metadata records. A cluster that has
+/// reached one of these levels cannot be downgraded below it.
 const FORMAT_CHANGES: [i16; 10] = [8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 
-/// The parts of the whole request on which the validation of one feature depends.
+/// The request-wide values that are needed to validate each feature update.
 #[derive(Clone, Copy)]
 struct Proposal {
     /// The level of metadata.version after the request.
@@ -135,8 +136,8 @@ fn apply(
     }
     check_node_support(env, name, level)?;
     if name == KRAFT_VERSION {
-        // kraft.version is stored in control records, which the quorum writes after this
-        // validation.
+        // Only validate a kraft.version upgrade here. The Raft layer applies the upgrade
+        // afterwards, by writing control records.
         return match proposal.validate_only {
             true => Ok(Vec::new()),
             false => invalid(format!("the quorum has not raised kraft.version to {level}; retry")),

@@ -1,6 +1,8 @@
-//! The controller's part in fast failover: it assigns observers to silent brokers and weighs their reports.
+//! The controller's side of fast failover. If a broker's heartbeats stop, the controller asks other
+//! brokers (observers) to contact it. Their results decide whether the broker is fenced before its
+//! session expires.
 //!
-//! The state is not in the log, so a new controller starts without it.
+//! This state is not stored in the metadata log, so a new active controller starts without it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,29 +16,30 @@ use crate::controller::ControllerConfig;
 use crate::election::allows_unclean;
 use crate::image::{BrokerRegistration, Image};
 
-/// How long a broker must have sent no heartbeat before it is fenced early. Each recent false
-/// positive for that broker doubles the time.
+/// The minimum time without a heartbeat before fast failover fences a broker. The time doubles for
+/// each recent case in which that broker was fenced but turned out to be alive.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// How long a false positive (early fencing of a broker that then returned) is remembered.
+/// How long the controller remembers that fast failover fenced a broker that was still alive.
 const FALSE_POSITIVE_RETENTION: Duration = Duration::from_mins(5);
 
-/// The age at which an observation no longer counts.
+/// The age beyond which the controller ignores the result of a broker's reachability check.
 const OBSERVATION_AGE_MAX: Duration = Duration::from_millis(1500);
 
 /// How late a broker's heartbeat may be while it still counts as responsive.
 const RESPONSIVE_WITHIN: Duration = Duration::from_millis(1500);
 
-/// How often the detector runs while a broker's heartbeat is overdue.
+/// How often fast failover reconsiders fencing while a broker's heartbeat is overdue.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The maximum number of brokers that check one suspect.
+/// The maximum number of brokers that are asked to contact a broker whose heartbeat is overdue.
 const OBSERVERS_MAX: usize = 3;
 
-/// The smallest cluster in which a single broker is a minority.
+/// The minimum number of brokers for fast failover. In a smaller cluster, the brokers that remain
+/// after one failure are not a majority.
 const BROKERS_MIN: usize = 3;
 
-/// Decides when a silent broker is fenced before its session expires.
+/// Decides whether to fence a broker whose heartbeats have stopped, before its session expires.
 #[derive(Debug, Default)]
 pub(crate) struct Detector {
     node_id: Option<BrokerId>,
@@ -44,18 +47,19 @@ pub(crate) struct Detector {
     /// The static `unclean.leader.election.enable`.
     unclean_election: bool,
     session_timeout: Duration,
-    /// The heartbeat interval of a broker that was not told that fast failover is active.
+    /// The regular heartbeat interval (`broker.heartbeat.interval.ms`). A broker uses it until the
+    /// controller tells it that fast failover is active.
     slow_interval: Duration,
-    /// Whether a broker reported that fast failover was active. Brokers that this controller has not heard from
-    /// then count as taking part.
+    /// Whether any broker has reported that fast failover was already active. If so, brokers that
+    /// have not yet sent this controller a heartbeat are assumed to support fast failover.
     was_active: bool,
-    /// The detector's state for each registered broker.
+    /// The failure detection state of each registered broker.
     peers: BTreeMap<BrokerId, Peer>,
     verdict: Option<Verdict>,
     next_review: Option<Monotonic>,
 }
 
-/// The decision to fence a broker early, with its evidence.
+/// The decision to fence a broker before its session expires, and the evidence for it.
 #[derive(Debug)]
 pub(crate) struct Verdict {
     pub(crate) id: BrokerId,
@@ -69,33 +73,36 @@ struct Peer {
     /// Whether the broker supports fast failover; `None` until its first heartbeat to this
     /// controller.
     takes_part: Option<bool>,
-    /// When the broker's next heartbeat is due, excluding time in which the controller was
-    /// unresponsive.
+    /// The time at which the broker's next heartbeat is due. It is postponed while the controller
+    /// itself is unresponsive.
     expected_at: Monotonic,
-    /// When the controller last responded to the broker. The value is also that response's token.
+    /// The time of the last heartbeat response to the broker. The response carries this value as a
+    /// token, which the broker echoes in its next heartbeat.
     responded_at: Monotonic,
-    /// The broker's latest observations of other brokers, all made after `observed_after`.
+    /// The latest results of this broker's attempts to reach other brokers. The broker reported
+    /// them after `observed_after`.
     observations: Vec<Observation>,
     observed_after: Monotonic,
     suspicion: Suspicion,
-    /// How often the broker was fenced early but returned within its session. The count expires at
-    /// `false_positives_until`.
+    /// The number of times that fast failover fenced the broker, but the broker sent another
+    /// heartbeat before its session expired. The count resets at `false_positives_until`.
     false_positives: u32,
     false_positives_until: Monotonic,
 }
 
-/// The progress of failure detection for a broker; reset by each of its heartbeats.
+/// The state of failure detection for one broker. Each heartbeat from that broker resets it.
 #[derive(Debug, Default)]
 struct Suspicion {
     observers: Vec<BrokerId>,
     is_backdated: bool,
-    /// Whether fencing the broker would not help any partition, or could cause an unclean election.
+    /// Whether fast failover must leave the broker unfenced, because fencing would help no
+    /// partition or could cause an unclean election.
     is_irreplaceable: bool,
     is_fenced_early: bool,
 }
 
 impl Detector {
-    /// Creates the detector of a controller that becomes active.
+    /// Creates the failure detector for a newly active controller.
     pub(crate) fn new(config: &ControllerConfig, image: &Image, now: Monotonic) -> Self {
         let interval_ms = config.broker.get(ottla_config::keys::BROKER_HEARTBEAT_INTERVAL_MS);
         let expected_at = now.plus(HEARTBEAT_INTERVAL);
@@ -114,8 +121,8 @@ impl Detector {
         }
     }
 
-    /// Handles a heartbeat with a valid broker epoch, and adds the suspects to check to the
-    /// response.
+    /// Handles a heartbeat with a valid broker epoch. Lists in the response the overdue brokers
+    /// that the sender should try to reach.
     pub(crate) fn on_heartbeat(
         &mut self,
         image: &Image,
@@ -140,7 +147,8 @@ impl Detector {
         let is_active = takes_part && self.is_active(image);
         let interval = if is_active { HEARTBEAT_INTERVAL } else { self.slow_interval };
         if let Some(peer) = self.peers.get_mut(&id) {
-            // A heartbeat that waited for the controller carries its arrival time, which must not undo `extend`.
+            // Never move the deadline backwards. For a queued heartbeat, `now` is the arrival time,
+            // and `extend` may have postponed the deadline since then.
             peer.expected_at = peer.expected_at.max(now.plus(interval));
         }
         if !is_active {
@@ -155,7 +163,8 @@ impl Detector {
         Assignment { controller, token: now.0, suspects }.attach(response);
     }
 
-    /// Postpones the heartbeat deadlines by a time in which the controller could not respond.
+    /// Postpones the heartbeat deadlines by `by`, the time for which the controller was
+    /// unresponsive.
     pub(crate) fn extend(&mut self, by: Duration, now: Monotonic) {
         let latest = now.plus(HEARTBEAT_INTERVAL);
         for peer in self.peers.values_mut().filter(|peer| peer.expected_at < latest) {
@@ -163,12 +172,14 @@ impl Detector {
         }
     }
 
-    /// When to call [`Detector::review`] again; `None` if fast failover is disabled or the cluster too small.
+    /// Returns the time at which to call [`Detector::review`] again; `None` if fast failover is
+    /// disabled or the cluster is too small.
     pub(crate) fn next_review(&self) -> Option<Monotonic> {
         self.next_review
     }
 
-    /// Assigns observers to overdue brokers, and decides whether to fence one of them.
+    /// For each broker with an overdue heartbeat, chooses other brokers that try to reach it. Also
+    /// decides whether to fence one of the overdue brokers.
     pub(crate) fn review(&mut self, image: &Image, now: Monotonic) {
         self.verdict = None;
         self.peers.retain(|id, peer| image.broker(*id).is_some_and(|b| b.epoch == peer.epoch));
@@ -191,13 +202,14 @@ impl Detector {
         self.next_review = Some(next);
     }
 
-    /// The result of the last review, unless the broker has sent a heartbeat since.
+    /// Returns the fencing decision of the last [`Detector::review`], if any. A heartbeat from the
+    /// affected broker cancels the decision.
     pub(crate) fn verdict(&self) -> Option<&Verdict> {
         self.verdict.as_ref()
     }
 
-    /// Returns the broker to fence, unless an ISR has shrunk since the review so that fencing could
-    /// cause an unclean election.
+    /// Takes the pending fencing decision and returns the broker to fence. Returns `None` if an ISR
+    /// has shrunk since the decision, so that fencing could now cause an unclean election.
     pub(crate) fn take_verdict(&mut self, image: &Image) -> Option<BrokerId> {
         let id = self.verdict.take()?.id;
         if self.risks_unclean_election(image, id) {
@@ -207,7 +219,8 @@ impl Detector {
         Some(id)
     }
 
-    /// Whether this controller fenced the broker process early and has not heard from it since.
+    /// Whether fast failover fenced this incarnation of the broker, and the broker has sent no
+    /// heartbeat since.
     pub(crate) fn is_fenced_early(&self, broker: &BrokerRegistration) -> bool {
         let peer = self.peers.get(&broker.id).filter(|peer| peer.epoch == broker.epoch);
         peer.is_some_and(|peer| peer.suspicion.is_fenced_early)
@@ -224,8 +237,9 @@ impl Detector {
         self.is_possible(image) && image.brokers().filter(|broker| !broker.fenced).all(takes_part)
     }
 
-    /// Counts the silence that this node's own broker measured before the node became the active controller.
-    /// That broker began its checks when the suspect was already overdue.
+    /// Moves heartbeat deadlines earlier for brokers that were already unreachable before this
+    /// controller became active. The broker on this node (`own_id`) has measured how long they were
+    /// unreachable. Its checks began only after `OVERDUE_AFTER`, so that time is added.
     fn backdate(&mut self, own_id: BrokerId) {
         let Some(own) = self.peers.get(&own_id) else { return };
         let (observations, now) = (own.observations.clone(), own.responded_at);
@@ -255,9 +269,11 @@ impl Detector {
         }
     }
 
-    /// Chooses the brokers that check a suspect. It prefers brokers with timely heartbeats, on
-    /// other nodes than the controller, and in other racks than the suspect. Among equals, the ids
-    /// after the suspect's come first, which spreads the checks of several suspects.
+    /// Chooses the brokers that try to reach `suspect`, a broker whose heartbeat is overdue.
+    ///
+    /// In order of priority, a chosen broker should send timely heartbeats, not share the
+    /// controller's node, and not share the suspect's rack. Ties go to the ids that follow the
+    /// suspect's id, so that different suspects are checked by different brokers.
     fn choose_observers(
         &self,
         image: &Image,
@@ -301,7 +317,8 @@ impl Detector {
         is_confirmed.then_some(Verdict { id: broker.id, silence, observers: agreeing })
     }
 
-    /// Whether most of the brokers that would be unfenced without fast failover send heartbeats.
+    /// Whether a majority of brokers sends timely heartbeats. The total counts the unfenced
+    /// brokers, and the brokers that fast failover has fenced but whose sessions have not expired.
     fn has_responsive_majority(&self, image: &Image, now: Monotonic) -> bool {
         let in_session = self.peers.iter().filter(|(id, peer)| {
             image.is_alive(**id) || peer.holds_session(self.session_timeout, now)
@@ -309,7 +326,8 @@ impl Detector {
         2 * self.responsive(image, now).count() > in_session.count()
     }
 
-    /// Whether the broker shares an ISR with a responsive broker, which can then continue without it.
+    /// Whether fencing broker `id` is useful and safe. It must share an ISR with a responsive
+    /// broker that can take over, and fencing must not risk an unclean election.
     fn is_replaceable(&self, image: &Image, id: BrokerId, now: Monotonic) -> bool {
         let can_continue = |other: &BrokerId| {
             *other != id && self.peers.get(other).is_some_and(|peer| peer.is_responsive(now))
@@ -352,8 +370,9 @@ impl std::fmt::Display for Verdict {
 }
 
 impl Peer {
-    /// Records a heartbeat. Observations with an old token are dropped: they were delayed, or meant
-    /// for another controller.
+    /// Records a heartbeat. Its reachability results are kept only if it echoes the token of the
+    /// latest response. Any other token means that the heartbeat was delayed, or was meant for
+    /// another controller.
     fn receive(&mut self, report: Option<Report>, now: Monotonic) {
         self.takes_part = Some(report.is_some());
         self.suspicion = Suspicion::default();
@@ -380,7 +399,7 @@ impl Peer {
         self.takes_part.is_some() && now < self.expected_at.plus(RESPONSIVE_WITHIN)
     }
 
-    /// Whether the broker was fenced early, and its session would still be valid.
+    /// Whether fast failover has fenced the broker, but its session has not yet expired.
     fn holds_session(&self, timeout: Duration, now: Monotonic) -> bool {
         self.suspicion.is_fenced_early && self.silence(now) < timeout
     }

@@ -1,9 +1,10 @@
-//! Fast failover: the controller fences a frozen or isolated broker before its session expires, if other
-//! brokers cannot reach it either.
+//! Fast failover: the controller fences a frozen or isolated broker before its session expires, if
+//! other brokers cannot reach it either.
 //!
-//! The [`Detector`] runs on the active controller, and an [`Observer`] on every broker. They communicate in a
-//! tagged field of BrokerHeartbeat. Early fencing writes the same records as an expired session, so a wrong
-//! decision costs a leader election, but no committed record.
+//! The [`Detector`] runs on the active controller, and an [`Observer`] runs on every broker. They
+//! communicate through a tagged field of BrokerHeartbeat. Fast failover writes the same records as
+//! a session expiry. Fencing a healthy broker by mistake therefore causes leader elections, but
+//! loses no committed records.
 
 mod detector;
 mod observer;
@@ -18,13 +19,14 @@ use ottla_protocol::ids::BrokerId;
 /// The heartbeat interval while fast failover is active.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How late a heartbeat or its response may be before observers check the silent node.
+/// The time by which a heartbeat or heartbeat response must be late before other brokers try to
+/// reach the node that should have sent it.
 const OVERDUE_AFTER: Duration = Duration::from_millis(500);
 
-/// How long an observer must have waited for a response to count a broker as unreachable.
+/// How long a broker must fail to respond to reachability checks before it counts as unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(1500);
 
-/// The most brokers that one observer checks at a time.
+/// The maximum number of other brokers whose reachability one broker checks at a time.
 const SUSPECTS_MAX: usize = 64;
 
 /// A broker incarnation that may have failed, and whose reachability other brokers check.
@@ -32,6 +34,6 @@ const SUSPECTS_MAX: usize = 64;
 pub struct Suspect {
     /// The broker's id.
     pub id: BrokerId,
-    /// The broker epoch of the suspected incarnation.
+    /// The broker epoch of the incarnation that may have failed.
     pub epoch: i64,
 }

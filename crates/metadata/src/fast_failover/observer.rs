@@ -1,7 +1,9 @@
-//! A broker's part in fast failover: it checks suspects and reports the results in its heartbeats.
+//! The broker's side of fast failover. The broker tries to reach other brokers that may have failed
+//! (suspects), and reports the results in its heartbeats.
 //!
-//! The controller names the suspects. The observer suspects the active controller itself when a heartbeat gets
-//! no response, so that the next controller finds the evidence ready.
+//! The controller lists the suspects in its heartbeat responses. If a heartbeat gets no response,
+//! the broker also checks the active controller's node. The results are then already available when
+//! the next controller becomes active.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,46 +15,53 @@ use super::wire::{Assignment, Observation, Report};
 use super::{HEARTBEAT_INTERVAL, OVERDUE_AFTER, SUSPECTS_MAX, Suspect, UNREACHABLE_AFTER};
 use crate::image::Image;
 
-/// The interval of ticks, and the least time between two checks of a suspect.
+/// The interval between calls to [`Observer::tick`], and the minimum time between two reachability
+/// checks of the same broker.
 const TICK: Duration = Duration::from_millis(250);
 
-/// A longer time between two ticks means that this process was paused.
+/// If two calls to [`Observer::tick`] are further apart than this, the process is assumed to have
+/// been paused.
 const PAUSE: Duration = Duration::from_millis(750);
 
-/// How long an observer keeps checking a broker after it was last named as a suspect.
+/// How long reachability checks of a broker continue after it was last suspected of having failed.
 const WATCH_TIME: Duration = Duration::from_secs(2);
 
-/// The heartbeat interval while a suspect is silent.
+/// The shortened heartbeat interval that this broker uses while another broker fails its
+/// reachability checks, so that the controller gets the results sooner.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Decides which brokers to check, and measures for how long they have been silent.
+/// Schedules this broker's reachability checks of other brokers, and measures how long each of them
+/// has failed to respond.
 #[derive(Debug, Default)]
 pub struct Observer {
-    /// The controller of the last heartbeat response; `None` unless fast failover is active.
+    /// The controller that sent the last heartbeat response; `None` unless fast failover is active.
     controller: Option<BrokerId>,
     token: u64,
-    /// When the oldest heartbeat without a response was sent.
+    /// The send time of the oldest heartbeat that has received no response.
     awaiting_since: Option<Monotonic>,
     ticked_at: Monotonic,
-    /// The state of the checks for each suspect; at most [`SUSPECTS_MAX`] entries.
+    /// The state of the reachability checks for each broker that may have failed. The map has at
+    /// most [`SUSPECTS_MAX`] entries.
     watches: BTreeMap<Suspect, Watch>,
 }
 
 #[derive(Debug, Default)]
 struct Watch {
     until: Monotonic,
-    /// The time of the next check; `None` while one is in flight.
+    /// The time of the next reachability check; `None` while a check is in flight.
     next_at: Option<Monotonic>,
-    /// When the oldest check without a response was sent.
+    /// The send time of the oldest reachability check that has received no response.
     silent_since: Option<Monotonic>,
     reached_at: Option<Monotonic>,
 }
 
 impl Observer {
-    /// The timeout of a check. It leaves time for TLS and SASL handshakes over a long distance.
+    /// The timeout of a reachability check. It allows for TLS and SASL handshakes on a high-latency
+    /// link.
     pub const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-    /// Announces in a heartbeat that this broker takes part, and adds its observations.
+    /// Adds the results of this broker's reachability checks to a heartbeat. Even without results,
+    /// the added field tells the controller that this broker supports fast failover.
     pub fn report(&mut self, request: &mut BrokerHeartbeatRequest, now: Monotonic) {
         self.discard_if_paused(now);
         self.awaiting_since.get_or_insert(now);
@@ -84,8 +93,9 @@ impl Observer {
         Some(if is_silent { REPORT_INTERVAL } else { HEARTBEAT_INTERVAL })
     }
 
-    /// Returns the checks to send now. The caller completes each with [`Observer::on_reached`],
-    /// [`Observer::on_unreachable`] or [`Observer::on_inconclusive`].
+    /// Returns the brokers that the caller should try to reach now. The caller reports each result
+    /// with [`Observer::on_reached`], [`Observer::on_unreachable`] or
+    /// [`Observer::on_inconclusive`].
     pub fn tick(&mut self, image: &Image, node_id: BrokerId, now: Monotonic) -> Vec<Suspect> {
         self.discard_if_paused(now);
         if self.controller_overdue_at() <= now
@@ -107,7 +117,7 @@ impl Observer {
         due
     }
 
-    /// When to call [`Observer::tick`] again.
+    /// Returns the time at which to call [`Observer::tick`] again.
     #[must_use]
     pub fn next_tick(&self, now: Monotonic) -> Monotonic {
         let overdue_at = Some(self.controller_overdue_at()).filter(|at| *at > now);
@@ -115,20 +125,22 @@ impl Observer {
         overdue_at.into_iter().chain(tick).min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// Records that the suspect's process responded to a check.
+    /// Records that the broker `suspect` responded to a reachability check.
     pub fn on_reached(&mut self, suspect: Suspect, now: Monotonic) {
         if let Some(watch) = self.complete(suspect, now) {
             (watch.silent_since, watch.reached_at) = (None, Some(now));
         }
     }
 
-    /// Records that a check timed out, or that nothing listens at the suspect's address.
+    /// Records that a reachability check of the broker `suspect` timed out, or that nothing listens
+    /// at its address.
     pub fn on_unreachable(&mut self, suspect: Suspect, now: Monotonic) {
         self.complete(suspect, now);
     }
 
-    /// Records a failure that a running broker can cause too, such as a closed connection or rejected
-    /// credentials. The silence so far no longer counts.
+    /// Records that a reachability check failed in a way that a live broker can also cause, such as
+    /// a closed connection or rejected credentials. Resets the time for which the broker counts as
+    /// unreachable.
     pub fn on_inconclusive(&mut self, suspect: Suspect, now: Monotonic) {
         if let Some(watch) = self.complete(suspect, now) {
             watch.silent_since = None;
@@ -153,7 +165,8 @@ impl Observer {
         since.map_or(Monotonic::NEVER, |since| since.plus(OVERDUE_AFTER))
     }
 
-    /// Restarts every measurement after a pause, during which responses may have arrived unnoticed.
+    /// Resets the measured unreachable times if this process was paused. Other brokers may have
+    /// responded during the pause without this process noticing.
     fn discard_if_paused(&mut self, now: Monotonic) {
         if now.since(std::mem::replace(&mut self.ticked_at, now)) > PAUSE {
             for watch in self.watches.values_mut() {

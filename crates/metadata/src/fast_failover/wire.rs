@@ -1,7 +1,9 @@
-//! The private tagged field of fast failover in BrokerHeartbeat, which Kafka and older releases ignore.
+//! Encodes the Ottla-specific tagged field that fast failover adds to BrokerHeartbeat. Kafka and
+//! older Ottla releases ignore the field.
 //!
-//! A broker sends the field if it takes part, and the controller responds with it while fast failover is
-//! active. Both layouts are big-endian: a header, then fixed-size entries. Another layout needs another tag.
+//! A broker sends the field if it supports fast failover. The controller includes it in responses
+//! while fast failover is active. In both directions, the field is big-endian and holds a header
+//! followed by fixed-size entries. Any change to this format requires a new tag.
 
 use std::time::Duration;
 
@@ -13,31 +15,33 @@ use ottla_protocol::private_tags::FAST_FAILOVER;
 
 use super::{SUSPECTS_MAX, Suspect};
 
-/// A broker's observations, sent in the tagged field of a heartbeat request.
+/// The results of a broker's reachability checks, sent in a tagged field of its heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Report {
-    /// The token of the last response; zero if fast failover was not active. It proves to the controller that
-    /// the observations are newer than that response.
+    /// The token echoed from the last heartbeat response; zero if fast failover was not active. It
+    /// proves to the controller that `observations` is newer than that response.
     pub(super) token: u64,
     pub(super) observations: Vec<Observation>,
 }
 
-/// An observer's state for one suspect.
+/// The result of one broker's attempts to reach another broker that may have failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Observation {
     pub(super) suspect: Suspect,
-    /// How long the observer has been running without a response to its checks.
+    /// How long the checked broker has failed to respond. Time in which the checking broker was
+    /// paused does not count.
     pub(super) silence: Duration,
-    /// Whether the suspect responded recently.
+    /// Whether the checked broker recently responded to a reachability check.
     pub(super) was_reached: bool,
 }
 
-/// The controller's instructions for an observer, sent in the tagged field of a heartbeat response.
+/// Tells a broker which other brokers it should try to reach. The controller sends it in a tagged
+/// field of a heartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Assignment {
     pub(super) controller: BrokerId,
     pub(super) token: u64,
-    /// The brokers to check.
+    /// The brokers with overdue heartbeats that the recipient should try to reach.
     pub(super) suspects: Vec<Suspect>,
 }
 
@@ -55,7 +59,8 @@ impl Report {
             .push(UnknownTaggedField { tag: FAST_FAILOVER, data: data.into() });
     }
 
-    /// The report of a heartbeat; `None` if it has none or a malformed one.
+    /// Decodes the fast failover field of a heartbeat request; `None` if it is missing or
+    /// malformed.
     pub(super) fn read(request: &BrokerHeartbeatRequest) -> Option<Self> {
         let (mut header, entries) = split::<8, 17>(request.unknown_tagged_fields.as_slice())?;
         let observations = entries.map(|mut entry| Observation {
@@ -80,7 +85,8 @@ impl Assignment {
             .push(UnknownTaggedField { tag: FAST_FAILOVER, data: data.into() });
     }
 
-    /// The assignment of a response; `None` if it has none or a malformed one.
+    /// Decodes the fast failover field of a heartbeat response; `None` if it is missing or
+    /// malformed.
     pub(super) fn read(response: &BrokerHeartbeatResponse) -> Option<Self> {
         let (mut header, entries) = split::<12, 12>(response.unknown_tagged_fields.as_slice())?;
         Some(Self {
@@ -91,7 +97,8 @@ impl Assignment {
     }
 }
 
-/// Splits the field into a header of `HEADER` bytes and at most [`SUSPECTS_MAX`] entries of `ENTRY` bytes.
+/// Finds the fast failover tagged field, and splits it into a header of `HEADER` bytes and at most
+/// [`SUSPECTS_MAX`] entries of `ENTRY` bytes.
 fn split<const HEADER: usize, const ENTRY: usize>(
     fields: &[UnknownTaggedField],
 ) -> Option<(&[u8], impl Iterator<Item = &[u8]>)> {

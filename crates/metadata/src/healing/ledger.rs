@@ -1,8 +1,9 @@
-//! The state of self-healing that survives a controller failover.
+//! The ledger: the part of the self-healing state that survives a controller failover.
 //!
-//! The ledger is the value of a cluster-wide dynamic setting, so Kafka nodes and earlier releases carry it along.
-//! It is a list of entries, separated by spaces: `filled:BROKER`, `rate:BROKER:BYTES_PER_SECOND` and
-//! `move:TOPIC_ID:PARTITION:BROKER:OWNS_THROTTLE`, after the word `v1`. Other entries are ignored.
+//! The ledger is stored as a cluster-wide dynamic config, so Kafka nodes and earlier releases
+//! preserve it. The value is `v1`, followed by space-separated entries of the forms
+//! `filled:BROKER`, `rate:BROKER:BYTES_PER_SECOND` and
+//! `move:TOPIC_ID:PARTITION:BROKER:OWNS_THROTTLE`. Unknown entries are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,20 +17,22 @@ pub(crate) const KEY: &str = "ottla.self.healing.state";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
-    /// The brokers that have their share of the replicas. All others count as new.
+    /// The brokers that already hold their share of the replicas. Self-healing treats every other
+    /// broker as new, and moves replicas to it.
     pub(super) filled: BTreeSet<i32>,
     /// The follower throttle rates that self-healing has set, by broker.
     pub(super) rates: BTreeMap<BrokerId, i64>,
     pub(super) moves: Vec<Move>,
 }
 
-/// A replica that self-healing is adding.
+/// A replica that a self-healing reassignment is adding to a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) topic: Uuid,
     pub(super) partition: PartitionIndex,
     pub(super) destination: BrokerId,
-    /// Whether self-healing added the replica to the topic's throttle list, and so must remove it.
+    /// Whether self-healing added this replica to `follower.replication.throttled.replicas`. If so,
+    /// it must remove the entry when the reassignment ends.
     pub(super) owns_throttle: bool,
 }
 
@@ -42,7 +45,8 @@ impl Ledger {
         image.config_value(&ConfigResource::default_broker(), KEY).map(Self::parse)
     }
 
-    /// The record that stores `ledger`, or deletes the stored one.
+    /// Builds the ConfigRecord that stores the self-healing state, or deletes it if `ledger` is
+    /// `None`.
     pub(super) fn record(ledger: Option<&Self>) -> VersionedRecord {
         ConfigResource::default_broker().to_record(KEY, ledger.map(Self::to_text).as_deref())
     }

@@ -1,8 +1,12 @@
-//! Self-healing: the active controller re-replicates the partitions of a dead broker and fills new brokers.
+//! Self-healing: the active controller reassigns replicas away from dead brokers, and onto new
+//! brokers.
 //!
-//! Each step releases the throttles of completed moves and starts the next moves of a plan. What must survive a
-//! failover is in the [`Ledger`], which changes in the same batch as the reassignments and their throttles. A new
-//! controller measures downtimes from its activation and plans again.
+//! It runs in periodic iterations, called steps. Each step removes the throttles of completed
+//! reassignments and starts the next planned reassignments.
+//!
+//! The [`Ledger`] holds the state that must survive a controller failover. It is written in the
+//! same batch as the reassignments and their throttles. A new active controller computes a new
+//! plan, and measures broker downtime from its own activation.
 
 mod ledger;
 mod planning;
@@ -29,38 +33,43 @@ use crate::image::{ConfigResource, Image};
 use crate::placement::is_cordoned;
 use crate::record::VersionedRecord;
 
-/// The interval between steps while there is work, and the longest interval otherwise.
+/// Self-healing runs every `BUSY_INTERVAL` while it has work, and at least every `IDLE_INTERVAL`
+/// otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// A plan is dropped at this age, because its sizes and disk space are out of date.
+/// The age at which a reassignment plan is discarded, because the replica sizes and free disk space
+/// that it was based on are out of date.
 const PLAN_LIFETIME: Duration = Duration::from_secs(300);
-/// The pause after a plan without changes, unless the goal changes or a move ends. It grows by a millisecond per
-/// partition, so that planning takes a small share of one core.
+/// The delay before planning again after the planner found nothing to reassign. The delay ends
+/// early if the planning goal changes or a reassignment ends. One millisecond per partition is
+/// added, so that planning uses only a small share of one core.
 const REPLAN_BACKOFF: Duration = Duration::from_secs(15);
-/// The most moves in a plan that fills brokers, and the most reassignments that one step submits.
+/// The maximum number of reassignments that one self-healing iteration starts. It also limits the
+/// size of a plan that moves replicas to new brokers.
 const CHANGES_MAX: usize = 1000;
 
-/// The result of one self-healing step.
+/// The result of one iteration of self-healing (automatic replica reassignment).
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct HealingStep {
     /// The records to append, atomically.
     pub records: Vec<VersionedRecord>,
-    /// Log messages about the plans that the step began.
+    /// Log messages that describe the reassignment plans that self-healing has just adopted.
     pub events: Vec<String>,
-    /// Why self-healing cannot proceed, if that has changed since the last step.
+    /// A warning that explains why self-healing cannot proceed. A repeated warning is omitted.
     pub warning: Option<String>,
-    /// A plan to compute without the controller's lock.
+    /// A task that computes a reassignment plan. Run it without holding the controller's lock.
     pub planning: Option<PlanningTask>,
 }
 
-/// Whether a self-healing step computes its plan itself or leaves that to the caller.
+/// Selects whether self-healing computes a reassignment plan itself or leaves that to the caller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum PlanningMode {
-    /// The caller runs [`HealingStep::planning`] on another thread.
+    /// The caller computes the reassignment plan, by running [`HealingStep::planning`] on another
+    /// thread.
     #[default]
     Deferred,
-    /// The step computes the plan before it returns.
+    /// Self-healing computes the reassignment plan on the calling thread.
     Inline,
 }
 
@@ -74,22 +83,25 @@ struct Settings {
     rate: i64,
 }
 
-/// The state of self-healing that only the active controller has.
+/// The in-memory state of self-healing. It exists only on the active controller.
 #[derive(Debug, Default)]
 pub(crate) struct Healer {
     next_step: Monotonic,
-    /// When this controller first saw each broker fenced or unregistered.
+    /// The time at which this controller first saw each unavailable broker fenced or unregistered.
     down_since: BTreeMap<BrokerId, Monotonic>,
-    /// When too many brokers were last down. The delay starts again then, because the rest may be about to return.
+    /// The last time at which self-healing was paused because too many brokers were down.
+    /// `ottla.self.healing.delay.ms` restarts from this time, because the brokers that are still
+    /// down may be about to return too.
     last_paused: Monotonic,
-    /// The goal of `changes`, and when to plan for it again at the latest.
+    /// The goal of the current reassignment plan (`changes`), and the time at which the plan
+    /// expires.
     planned: Option<(Goal, Monotonic)>,
     changes: VecDeque<Change>,
     reports: Reports,
     planning: Option<Planning>,
     mode: PlanningMode,
-    /// The ledger after the last step, kept as a fallback in case a client deletes the stored
-    /// ledger.
+    /// A copy of the persistent self-healing state. It is used if a client deletes the dynamic
+    /// config that stores the state.
     ledger: Option<Ledger>,
     warning: Option<String>,
 }
@@ -110,7 +122,8 @@ impl Settings {
 }
 
 impl Healer {
-    /// When [`Healer::step`] is due; never, if self-healing is off and has nothing to clean up.
+    /// Returns the time at which to call [`Healer::step`] again; [`Monotonic::NEVER`] if
+    /// self-healing is disabled and has nothing to clean up.
     pub(crate) fn next_step(&self, image: &Image, config: &ControllerConfig) -> Monotonic {
         let enable = keys::OTTLA_SELF_HEALING_ENABLE;
         let dynamic = [ConfigResource::broker(config.node_id), ConfigResource::default_broker()];
@@ -123,7 +136,8 @@ impl Healer {
         if is_enabled || has_ledger { self.next_step } else { Monotonic::NEVER }
     }
 
-    /// Takes the storage report of a heartbeat, and requests one in the response if a plan waits for it.
+    /// Stores the disk space and replica sizes that a heartbeat reports. If planning still needs
+    /// this data from the broker, requests it in the response.
     pub(crate) fn on_heartbeat(
         &mut self,
         request: &BrokerHeartbeatRequest,
@@ -178,7 +192,8 @@ impl Healer {
         result
     }
 
-    /// Chooses what to work on: dead brokers first, and new ones only while no broker is down.
+    /// Chooses the goal of the next reassignments. Replacing the replicas of dead brokers has
+    /// priority. Replicas move to new brokers only while no broker that holds replicas is down.
     fn goal(
         &mut self,
         step: &mut Step<'_>,
@@ -202,7 +217,8 @@ impl Healer {
             return None;
         }
         if !down.is_empty() {
-            // Wait for every broker that is down: a reassignment that keeps a replica there may never complete.
+            // Wait until every unavailable broker has been down long enough to count as dead.
+            // Otherwise, a reassignment could keep a replica on such a broker and never complete.
             let is_dead =
                 |since: &Monotonic| now.since(self.last_paused.max(*since)) >= settings.delay;
             return down.values().all(is_dead).then(|| Goal::Drain(down.into_keys().collect()));
@@ -213,12 +229,13 @@ impl Healer {
         if brokers.is_empty() {
             self.warning = None;
         }
-        // Do not fill new brokers while an operator's reassignments are in progress.
+        // Do not move replicas to new brokers while an operator's reassignments are in progress.
         let goal = (!brokers.is_empty()).then_some(Goal::Fill { brokers, moves_max: CHANGES_MAX });
         goal.filter(|_| !step.has_foreign_reassignments())
     }
 
-    /// Plans for `goal` if no usable plan exists, and starts as many changes as the limit allows.
+    /// Begins planning for `goal` if there is no current plan. Then starts as many planned
+    /// reassignments as `ottla.self.healing.moves.max` allows.
     fn pursue(
         &mut self,
         goal: Goal,
@@ -252,7 +269,9 @@ impl Healer {
         }
     }
 
-    /// Collects storage reports, begins a plan for `goal` with them, and adopts the plan once it is computed.
+    /// Advances the planning of reassignments for `goal`, which can take several calls. It first
+    /// collects the brokers' disk usage, then starts the planning task, and finally adopts the
+    /// plan.
     fn advance_planning(
         &mut self,
         goal: Goal,
@@ -283,8 +302,9 @@ impl Healer {
         self.changes = plan.changes.into();
     }
 
-    /// Reports a new plan, and warns about partitions that it cannot move. While `is_moving`,
-    /// ongoing reassignments cause no warning, because self-healing may have started them.
+    /// Adds a log message about a new plan to `result`, and a warning about partitions that cannot
+    /// be reassigned. `is_moving` means that self-healing has reassignments in progress. In that
+    /// case, partitions that are already being reassigned cause no warning.
     fn report_plan(&mut self, goal: &Goal, plan: &Plan, is_moving: bool, result: &mut HealingStep) {
         let task = match goal {
             Goal::Drain(brokers) => {

@@ -1,6 +1,8 @@
-//! Computes a self-healing plan from an immutable image, so that the quorum's lock need not be held.
+//! Computes a reassignment plan for self-healing. Planning uses an immutable metadata image, so it
+//! can run without the quorum's lock.
 //!
-//! The metadata may change meanwhile. `Step::start` therefore checks each change against the current image.
+//! The metadata may change during planning. `Step::start` therefore checks each planned
+//! reassignment against the current image.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -10,7 +12,8 @@ use ottla_planner::{BrokerState, Goal, Plan};
 use super::reports::Reports;
 use crate::image::Image;
 
-/// The computation of a plan, which takes seconds on a large cluster. A later step picks up the result.
+/// A task that computes a reassignment plan, which takes seconds on a large cluster. The controller
+/// picks up the plan in a later self-healing iteration.
 #[must_use = "self-healing makes no progress unless the task runs"]
 pub struct PlanningTask {
     image: Image,
@@ -20,13 +23,15 @@ pub struct PlanningTask {
     result: Arc<OnceLock<Planned>>,
 }
 
-/// The healer's handle of a [`PlanningTask`]. Dropping it cancels a task that has not started.
+/// The controller's handle to a [`PlanningTask`]. Dropping the handle cancels the task if it has
+/// not started.
 #[derive(Debug)]
 pub(super) struct Planning {
     pub(super) goal: Goal,
-    /// Whether self-healing was copying replicas in the task's image.
+    /// Whether self-healing had reassignments in progress when planning began.
     pub(super) was_moving: bool,
-    /// Whether a replica move has ended since planning began, so that the plan may be stale.
+    /// Whether one of self-healing's reassignments has ended since planning began. If so, the plan
+    /// may be stale.
     pub(super) has_move_ended: bool,
     result: Arc<OnceLock<Planned>>,
 }
@@ -34,13 +39,15 @@ pub(super) struct Planning {
 #[derive(Debug)]
 pub(super) struct Planned {
     pub(super) plan: Plan,
-    /// The brokers of a [`Goal::Fill`] that have their share of the replicas.
+    /// The new brokers in a [`Goal::Fill`] that need no more replicas, because they hold their
+    /// share.
     pub(super) filled: BTreeSet<i32>,
     pub(super) partitions: usize,
 }
 
 impl PlanningTask {
-    /// Computes the plan, unless the controller has resigned or changed its goal.
+    /// Computes the reassignment plan. Does nothing if the controller no longer needs the plan,
+    /// because it has resigned or changed its goal.
     pub fn run(self) {
         if Arc::strong_count(&self.result) == 1 {
             return;
@@ -53,7 +60,8 @@ impl PlanningTask {
             && plan.changes.is_empty()
             && layout.partitions.iter().all(|one| !one.is_reassigning)
         {
-            // A broker that sent no storage report stays new, for example until Ottla replaces Kafka on it.
+            // A broker that did not report its disk space could not receive replicas, so it still
+            // counts as new. For example, a Kafka broker gets its share once it runs Ottla.
             filled.extend(brokers.iter().filter(|id| layout.state(**id) == BrokerState::Available));
         }
         self.result.get_or_init(|| Planned { plan, filled, partitions: layout.partitions.len() });
@@ -84,12 +92,12 @@ impl Planning {
         (Self { goal: goal.clone(), was_moving, has_move_ended: false, result }, task)
     }
 
-    /// Whether the task has run or was dropped.
+    /// Whether the planning task has finished, or was dropped without running.
     pub(super) fn has_ended(&self) -> bool {
         Arc::strong_count(&self.result) == 1
     }
 
-    /// The result of a task that has ended; `None` if it was dropped.
+    /// Returns the computed plan; `None` if the planning task was dropped without running.
     pub(super) fn finish(self) -> Option<Planned> {
         Arc::into_inner(self.result)?.into_inner()
     }

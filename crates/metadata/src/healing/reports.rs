@@ -1,4 +1,5 @@
-//! Collects the brokers' storage reports, and builds the planner's layout from them.
+//! Collects disk space and replica sizes from the brokers, and builds the cluster description that
+//! the reassignment planner needs.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,12 @@ use crate::image::{BrokerRegistration, Image};
 use crate::placement::is_cordoned;
 use crate::storage_report::StorageReport;
 
-/// One round of storage reports. Bounded by the registered brokers.
+/// The disk space and replica sizes that are collected for one reassignment plan. Holds at most one
+/// report per registered broker.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    /// When the round began; `None` between rounds.
+    /// The time at which the controller began to request storage reports; `None` while it is not
+    /// collecting any.
     since: Option<Monotonic>,
     received: BTreeMap<BrokerId, StorageReport>,
 }
@@ -41,8 +44,9 @@ impl Reports {
         }
     }
 
-    /// Begins a round, or ends it and returns its reports. A round ends when every active broker has reported, or
-    /// after two session timeouts: Kafka brokers and brokers with a hung disk never report.
+    /// Starts or continues collecting storage reports. Returns them once every active broker has
+    /// reported, or after two session timeouts. The time limit is needed because Kafka brokers and
+    /// brokers with a hung disk never report.
     pub(super) fn collect(
         &mut self,
         image: &Image,
@@ -58,8 +62,8 @@ impl Reports {
         Some(std::mem::take(self))
     }
 
-    /// Builds the planner's view of the cluster. With `needs_full_isr`, the planner skips
-    /// under-replicated partitions.
+    /// Builds the cluster description for the reassignment planner. If `needs_full_isr` is set,
+    /// under-replicated partitions are marked so that the planner skips them.
     pub(super) fn layout(
         &self,
         image: &Image,
@@ -93,8 +97,8 @@ impl Reports {
         layout
     }
 
-    /// Describes a broker for the planner. A broker whose disk space is unknown receives no
-    /// replicas.
+    /// Describes a broker for the reassignment planner. A broker whose disk space is unknown is
+    /// marked as cordoned, so that it receives no replicas.
     fn broker(&self, broker: &BrokerRegistration) -> Broker {
         let disks =
             self.received.get(&broker.id).map_or_else(Vec::new, |report| report.disks.clone());

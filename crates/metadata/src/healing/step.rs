@@ -1,6 +1,8 @@
-//! Builds the records of one self-healing step: reassignments, their throttles (KIP-73) and the ledger.
+//! Builds the metadata records for one iteration of self-healing. The records start or cancel
+//! reassignments, set replication throttles (KIP-73), and store self-healing's own state.
 //!
-//! Only the follower side is throttled. An operator's rates and list entries are never changed or removed.
+//! Self-healing sets only follower throttles. It never changes or removes a throttle rate or a
+//! throttled-replicas entry that an operator has set.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +22,7 @@ const RATE: &str = "follower.replication.throttled.rate";
 const THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 pub(super) struct Step<'a> {
-    /// The metadata with the records of this step applied.
+    /// The metadata image, including the records that this self-healing iteration has built so far.
     pub(super) image: Image,
     pub(super) config: &'a ControllerConfig,
     pub(super) ledger: Ledger,
@@ -29,9 +31,9 @@ pub(super) struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    /// Begins a step. `holders` are the brokers with replicas; when self-healing is first enabled,
-    /// all other brokers count as new. `previous` is the last step's ledger, used if a client has
-    /// deleted the stored one.
+    /// Begins a self-healing iteration. `holders` are the brokers that hold replicas. When
+    /// self-healing is first enabled, all other brokers count as new. `previous` is the state from
+    /// the last iteration, which is used if a client has deleted the stored state.
     pub(super) fn new(
         image: &Image,
         config: &'a ControllerConfig,
@@ -42,7 +44,8 @@ impl<'a> Step<'a> {
         let first =
             || Ledger { filled: holders.iter().map(|id| id.0).collect(), ..Ledger::default() };
         let mut ledger = stored.clone().or(previous).unwrap_or_else(first);
-        // A decommissioned broker is new again when it returns or is uncordoned.
+        // Forget brokers that are unregistered or cordoned and hold no replicas. If such a broker
+        // returns or is uncordoned, it counts as new and receives replicas again.
         ledger.filled.retain(|id| {
             let is_open = image.broker(BrokerId(*id)).is_some_and(|broker| !is_cordoned(broker));
             is_open || holders.contains(&BrokerId(*id))
@@ -50,7 +53,7 @@ impl<'a> Step<'a> {
         Self { image: image.clone(), config, ledger, stored, records: Vec::new() }
     }
 
-    /// The number of replicas that self-healing is copying.
+    /// Returns the number of replicas that self-healing's ongoing reassignments are adding.
     pub(super) fn moves(&self) -> usize {
         self.ledger.moves.len()
     }
@@ -62,8 +65,10 @@ impl<'a> Step<'a> {
         self.image.reassigning_partitions().any(|id| !own.contains(&(id.topic, id.index)))
     }
 
-    /// Cancels the moves whose destination `is_abandoned` or has lost the replica's directory, and releases the
-    /// throttles of all moves that have ended. Returns whether any has.
+    /// Cleans up the reassignments that self-healing started. Cancels a reassignment if
+    /// `is_abandoned` returns true for the new replica's broker, or if the new replica's log
+    /// directory is offline. Removes the throttles of all completed or canceled reassignments, and
+    /// returns whether there were any.
     pub(super) fn settle_moves(&mut self, is_abandoned: impl Fn(BrokerId) -> bool) -> bool {
         let before = self.moves();
         for one in std::mem::take(&mut self.ledger.moves) {
@@ -84,8 +89,12 @@ impl<'a> Step<'a> {
         self.moves() < before
     }
 
-    /// Completes the moves that wait only for a replica on a `dead` broker, by removing that replica instead of
-    /// the planned one. Such a move would otherwise stay below min ISR, and occupy its slot, forever.
+    /// Unblocks reassignments whose new replicas are in sync, but whose target assignment includes
+    /// a `dead` broker. The replica on the dead broker is removed, and the in-sync replica that was
+    /// to be removed is kept.
+    ///
+    /// Otherwise, the target assignment would never reach min ISR. The reassignment would then
+    /// count against the limit on concurrent reassignments forever.
     pub(super) fn redirect_moves(&mut self, dead: &BTreeSet<i32>) {
         for one in self.ledger.moves.clone() {
             let Some(topic) = self.image.topic_by_id(one.topic) else { continue };
@@ -107,8 +116,9 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Starts a planned reassignment, unless the partition or its destinations have changed since the plan.
-    /// Returns whether it did.
+    /// Starts a planned reassignment, and returns whether it was started. The reassignment is
+    /// skipped if the partition has changed since planning, or if a destination broker is no longer
+    /// active.
     pub(super) fn start(&mut self, change: &Change) -> bool {
         let index = PartitionIndex(change.index);
         let Some(topic) = self.image.topic(&change.topic) else { return false };
@@ -127,13 +137,15 @@ impl<'a> Step<'a> {
         else {
             return false;
         };
-        // The throttle comes first, so that no broker sees the new replica without it.
+        // Write the throttle before the reassignment, so that the new replica never fetches
+        // unthrottled.
         for destination in change.adding().map(BrokerId) {
             let one = Move { topic: topic_id, partition: index, destination, owns_throttle: false };
             let owns_throttle = self.set_throttled(one, true);
             self.ledger.moves.push(Move { owns_throttle, ..one });
         }
-        // A broker that loses replicas while it is down is filled again when it returns.
+        // If a replica is moved off a broker that is down, treat that broker as new, so that it
+        // receives replicas again when it returns.
         for id in change.removing().filter(|id| !self.image.is_alive(BrokerId(*id))) {
             self.ledger.filled.remove(&id);
         }
@@ -141,7 +153,8 @@ impl<'a> Step<'a> {
         true
     }
 
-    /// Sets and removes the throttle rates, stores the ledger, and returns all records and that ledger.
+    /// Ends the self-healing iteration by updating the brokers' throttle rates and the stored
+    /// self-healing state. Returns all records of the iteration, and the new state.
     pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedRecord>, Option<Ledger>) {
         let moved = std::mem::take(&mut self.records);
         let destinations: BTreeSet<_> =
@@ -154,7 +167,9 @@ impl<'a> Step<'a> {
             let has_default =
                 self.image.config_value(&ConfigResource::default_broker(), RATE).is_some();
             if !is_own && (current.is_some() || has_default) {
-                // A tool that overrides the rate, such as `ottla cluster drain`, restores it when it ends.
+                // Someone else has set the throttle rate, so leave it unchanged. Still remember the
+                // rate that self-healing had set: a tool such as `ottla cluster drain` restores
+                // that rate when it finishes, and self-healing must then recognize it.
                 let overridden = owned.get(&id).filter(|_| current.is_some());
                 self.ledger.rates.extend(overridden.map(|rate| (id, *rate)));
                 continue;
@@ -174,14 +189,16 @@ impl<'a> Step<'a> {
         (self.records, ledger)
     }
 
-    /// Cancels a move. That fails while only the new replicas are in sync.
+    /// Cancels a reassignment, and returns whether that succeeded. Canceling fails if none of the
+    /// original replicas is in the ISR.
     fn cancel(&mut self, one: Move) -> bool {
         let Some(topic) = self.image.topic_by_id(one.topic) else { return true };
         let canceled = reassign(&self.image, self.config, topic, one.partition, None, false);
         canceled.map(|record| self.push(record)).is_ok()
     }
 
-    /// Adds the replica to its topic's throttle list, or removes it. Returns whether the list changed.
+    /// Adds the new replica to its topic's `follower.replication.throttled.replicas`, or removes it
+    /// if `is_throttled` is false. Returns whether the config changed.
     fn set_throttled(&mut self, one: Move, is_throttled: bool) -> bool {
         let Some(topic) = self.image.topic_by_id(one.topic) else { return false };
         let resource = ConfigResource::topic(&topic.name);
@@ -196,7 +213,8 @@ impl<'a> Step<'a> {
         entries.extend(is_throttled.then_some(entry.as_str()));
         let value = (!entries.is_empty()).then(|| entries.join(","));
         let record = resource.to_record(THROTTLED_REPLICAS, value.as_deref());
-        // If an operator's entries fill the list, the replica is copied without a throttle.
+        // An operator's entries can make the throttled-replicas list too long for a ConfigRecord.
+        // In that case, the new replica catches up without a throttle.
         let fits = record.is_encodable();
         self.push(fits.then_some(record));
         fits

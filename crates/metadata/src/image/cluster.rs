@@ -32,8 +32,8 @@ pub struct VersionRange {
 pub struct BrokerRegistration {
     /// The broker's node id.
     pub id: BrokerId,
-    /// The broker epoch: the metadata offset of the registration, which rises with each
-    /// incarnation.
+    /// The broker epoch, which is the metadata log offset of the registration. Each new incarnation
+    /// of the broker gets a higher epoch.
     pub epoch: i64,
     /// The incarnation id, which is random for each start of the process.
     pub incarnation: Uuid,

@@ -37,7 +37,7 @@ fn copied(bytes: &Bytes) -> Bytes {
 }
 
 impl LeaderRecovery {
-    /// The state's numeric value in records and requests.
+    /// Returns the number that represents this leader recovery state in records and requests.
     #[must_use]
     pub const fn code(self) -> i8 {
         match self {
@@ -46,7 +46,8 @@ impl LeaderRecovery {
         }
     }
 
-    /// Parses the numeric value of a record or request; `None` if it is unknown.
+    /// Parses a leader recovery state from its number in a record or request; `None` if it is
+    /// unknown.
     #[must_use]
     pub const fn from_code(code: i8) -> Option<Self> {
         match code {

@@ -1,5 +1,6 @@
-//! Compares two images, in place of Kafka's `MetadataDelta`. A comparison also works after loading
-//! a snapshot, when no records connect the images. It skips the map nodes that they share.
+//! Computes the changes between two images, for which Kafka uses `MetadataDelta`. Comparing images
+//! needs no log records, so it also works after a snapshot is loaded. The comparison skips the data
+//! that both images share in memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::{ConfigResource, Image};
 pub struct Difference {
     /// The topics that were created or deleted, or whose partitions changed.
     pub topics: BTreeSet<Uuid>,
-    /// Names of topics whose configuration differs.
+    /// The names of the topics whose dynamic configs changed.
     pub topic_configs: BTreeSet<Arc<str>>,
     /// Whether a per-broker or cluster-wide dynamic config changed.
     pub broker_configs: bool,
@@ -50,8 +51,9 @@ impl Image {
         found
     }
 
-    /// Whether both images share their topics, brokers and configurations in memory, which takes constant time.
-    /// Equal images may not share them, for example after a snapshot was loaded.
+    /// Whether both images point to the same topic, broker and config maps in memory. The check
+    /// takes constant time. It can return false for equal images, for example after a snapshot was
+    /// loaded.
     #[must_use]
     pub fn shares_layout_with(&self, other: &Self) -> bool {
         self.topics.ptr_eq(&other.topics)

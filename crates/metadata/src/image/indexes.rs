@@ -1,7 +1,9 @@
-//! Indexes over an image's partitions, so that heartbeats and periodic checks need not visit them all.
+//! Indexes over an image's partitions, so that heartbeats and periodic checks need not visit every
+//! partition.
 //!
-//! There is no index from a broker to its partitions, like Kafka's `BrokersToIsrs`. Every node would store an entry
-//! per replica, and only fencing, shutdown and registration would read it.
+//! Unlike Kafka (`BrokersToIsrs`), Ottla has no index from a broker to its partitions. Such an
+//! index would cost every node one entry per replica, and would only speed up fencing, shutdown and
+//! registration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +20,8 @@ pub(crate) struct PartitionId {
     pub(crate) index: PartitionIndex,
 }
 
-/// A partition found through an index, with its topic and state.
+/// A partition's id, topic and state, as returned by lookups such as
+/// `Image::leaderless_partitions`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Indexed<'a> {
     pub(crate) id: PartitionId,
@@ -26,7 +29,8 @@ pub(crate) struct Indexed<'a> {
     pub(crate) partition: &'a PartitionImage,
 }
 
-/// The partition indexes. They depend only on current state, so equal images have equal indexes.
+/// Lookup tables that are derived from the partition states. They do not depend on the order of
+/// past changes, so equal images have equal indexes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Indexes {
     leaderships: Counts,
@@ -38,7 +42,7 @@ pub(super) struct Indexes {
     reassigning: OrdSet<PartitionId>,
 }
 
-/// A positive count per broker.
+/// The number of leaderships or replicas on each broker. A broker with none has no entry.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Counts(Arc<BTreeMap<BrokerId, usize>>);
 
@@ -48,7 +52,8 @@ impl Image {
         self.indexes.leaderships.0.contains_key(&id)
     }
 
-    /// The brokers that hold a replica, apart from replicas that a reassignment is adding.
+    /// Returns the brokers that hold at least one replica. Replicas that a reassignment is still
+    /// adding do not count.
     pub(crate) fn replica_holders(&self) -> impl Iterator<Item = BrokerId> {
         self.indexes.replicas.0.keys().copied()
     }
@@ -66,7 +71,7 @@ impl Image {
         self.indexes.reassigning.iter().copied()
     }
 
-    /// Looks up partitions, in the order of topic ids and indexes.
+    /// Looks up the partitions in `ids`, ordered by topic id and then by partition index.
     fn resolve<'a>(&'a self, ids: &'a OrdSet<PartitionId>) -> impl Iterator<Item = Indexed<'a>> {
         let mut last: Option<&TopicImage> = None;
         ids.iter().filter_map(move |&id| {
@@ -78,7 +83,8 @@ impl Image {
 }
 
 impl Indexes {
-    /// Records a partition's change. `old` is `None` for a new partition, and `new` for a deleted one.
+    /// Updates the indexes after a partition has changed. `old` is `None` if the partition was
+    /// created, and `new` is `None` if it was deleted.
     pub(super) fn update(
         &mut self,
         id: PartitionId,

@@ -98,11 +98,11 @@ impl ConfigResource {
 /// The dynamic configs of one resource, by key.
 pub type ConfigMap = BTreeMap<String, String>;
 
-/// The cluster metadata that results from replaying the log. The maps are persistent, so a clone
-/// shares everything that it does not change, and one image per batch is cheap even with 200,000
-/// partitions.
+/// The cluster metadata that results from replaying the log. A clone shares all unchanged data with
+/// the original. One image per batch is therefore cheap, even with 200,000 partitions.
 ///
-/// The image also keeps state that Ottla never reads, because its snapshots must be complete.
+/// The image also keeps state that Ottla never reads, because snapshots are written from the image
+/// and must be complete.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Image {
     provenance: Provenance,
@@ -111,7 +111,8 @@ pub struct Image {
     pub(crate) topics: OrdMap<Uuid, Arc<TopicImage>>,
     topic_ids: OrdMap<Arc<str>, Uuid>,
     indexes: Indexes,
-    /// Topic names by [`crate::names::collision_key`].
+    /// The topic names that contain `.` or `_`, grouped by [`crate::names::collision_key`] to
+    /// detect name collisions.
     colliding: OrdMap<Arc<str>, Arc<Vec<Arc<str>>>>,
     brokers: OrdMap<BrokerId, Arc<BrokerRegistration>>,
     controllers: OrdMap<BrokerId, Arc<ControllerRegistration>>,
@@ -127,9 +128,9 @@ pub struct Image {
 /// The most recently allocated block of producer ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerIdBlock {
-    /// The broker that got the last block.
+    /// The broker to which this block of producer ids was allocated.
     pub broker: BrokerId,
-    /// The epoch of that broker at the allocation.
+    /// The broker's epoch at the time when the producer ids were allocated.
     pub broker_epoch: i64,
     /// The first producer id that has not been allocated.
     pub next: i64,
@@ -223,7 +224,8 @@ impl Image {
     }
 
     /// Whether the broker's replica is assigned to a log directory that is offline or missing.
-    /// Always false for a partition's only replica, which stays electable.
+    /// Always false if the partition has a single replica, so that this replica can still be
+    /// elected.
     #[must_use]
     pub fn has_lost(&self, partition: &PartitionImage, id: BrokerId) -> bool {
         let is_assigned = |dir: &Uuid| ![UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY].contains(dir);

@@ -314,7 +314,8 @@ impl Image {
     }
 
     fn feature_record(&mut self, record: &m::FeatureLevelRecord) {
-        // Only control records set kraft.version, but older Kafka also wrote it here (KAFKA-18979).
+        // Level 0 disables a feature. Also ignore kraft.version, which only control records may
+        // set; older Kafka versions wrote FeatureLevelRecords for it too (KAFKA-18979).
         if record.feature_level == 0 || record.name == crate::features::KRAFT_VERSION {
             self.features.remove::<str>(&record.name);
         } else {

@@ -32,7 +32,7 @@ pub struct DelegationToken {
     pub requester: String,
     /// The principals that may renew the token, besides its owner.
     pub renewers: Vec<String>,
-    /// When the token was issued, in milliseconds since the Unix epoch.
+    /// The time at which the token was issued, in milliseconds since the Unix epoch.
     pub issued: i64,
     /// The timestamp beyond which the token cannot be renewed.
     pub max: i64,

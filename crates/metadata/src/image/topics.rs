@@ -74,8 +74,9 @@ impl TopicImage {
         self.partitions.iter().map(|(index, partition)| (*index, visit(partition)))
     }
 
-    /// The partitions that are new or differ from those of `before`, an earlier state of this topic, in the order of
-    /// their indexes. The cost follows the number of changes, unless one of the two came from another snapshot.
+    /// Returns the partitions that were added or changed since `before`, an earlier state of this
+    /// topic, in index order. The cost is proportional to the number of changes. If a snapshot was
+    /// loaded between the two states, all partitions must be compared.
     pub fn changed_partitions<'a>(
         &'a self,
         before: &'a Self,
@@ -116,7 +117,8 @@ impl PartitionImage {
     }
 }
 
-/// Dereferences a partition. The unit tests count these visits as a measure of work.
+/// Dereferences a partition. Unit tests count the calls, to measure how many partitions an
+/// operation reads.
 #[inline]
 fn visit(partition: &Arc<PartitionImage>) -> &PartitionImage {
     #[cfg(test)]
