@@ -30,7 +30,8 @@ pub struct Appended {
     pub base_offset: Offset,
     /// Offset of the last record.
     pub last_offset: Offset,
-    /// Set when the topic uses LogAppendTime, and, as Kafka does, for a duplicate.
+    /// The log append time for the response. It is set if the topic uses LogAppendTime. As in
+    /// Kafka, it is also set for a duplicate batch, to the original batch's timestamp.
     pub log_append_time: Option<Timestamp>,
     /// The log start offset.
     pub log_start_offset: Offset,
@@ -41,9 +42,12 @@ pub struct Appended {
 }
 
 impl Log {
-    /// Returns the guard that the first batch of a transaction presents once its coordinator has responded;
-    /// `None` if the batch needs no request to the coordinator. With `transaction.version` 2 that request adds
-    /// the partition to the transaction, so it is needed even if verification is disabled.
+    /// Starts verifying a transaction with its coordinator (KIP-890), and returns a guard. Once the
+    /// coordinator has responded, the caller appends `batch` with this guard. Returns `None` if no
+    /// request to the coordinator is needed.
+    ///
+    /// With `transaction.version` 2, the request also adds the partition to the transaction, so it
+    /// is needed even if verification is disabled.
     pub fn begin_verification(
         &mut self,
         batch: &Unverified,
@@ -122,8 +126,8 @@ impl Log {
         }
         let Some(run) = run else { return Ok(Vec::new()) };
         let must_roll = self.must_roll(&run, u32::try_from(batches.len()).unwrap_or(u32::MAX), now);
-        // An empty segment takes the single-batch path, because its first batch sets the time-based
-        // roll deadline for the batches after it.
+        // If the active segment is empty, the caller must append the batches one by one. The first
+        // batch's timestamp starts the `segment.ms` period, so a later batch may require a roll.
         if self.offline_if_fatal(must_roll)? || self.active_segment()?.size == 0 {
             return Ok(Vec::new());
         }
@@ -241,22 +245,25 @@ impl Log {
         self.maybe_roll(run, now)
     }
 
-    /// Rolls a new segment if `run` does not fit the active one. Returns whether it rolled.
+    /// Rolls a new segment if the batches in `run` do not fit into the active segment. Returns
+    /// whether it rolled.
     fn maybe_roll(&mut self, run: &Run, now: Now) -> Result<bool, AppendError> {
         let must = self.must_roll(run, 1, now);
         if !self.offline_if_fatal(must)? {
             return Ok(false);
         }
-        // A follower's first batch may lie beyond the log end. Start the segment at the log end all the same, if
-        // its indexes can span the distance: a gap between segments looks like a lost tail to recovery.
+        // A follower may receive a batch that starts above its log end offset. Recovery could
+        // mistake a gap between segments for lost records, so the new segment still starts at the
+        // log end offset, unless the batch's relative offsets would overflow an `i32`.
         let is_too_far = run.last_offset.0.saturating_sub(self.next_offset.0) > i64::from(i32::MAX);
         let base = if is_too_far { run.base_offset } else { self.next_offset };
         self.roll_at(base, now)?;
         Ok(true)
     }
 
-    /// Whether appending `run` requires a new segment, because of the active segment's size, age,
-    /// offset range or index capacity. The append may add up to `entries` entries to each index.
+    /// Whether appending the batches in `run` requires a new segment, because of the active
+    /// segment's size, age, offset range or index capacity. The append may add up to `entries`
+    /// entries to each index.
     fn must_roll(&self, run: &Run, entries: u32, now: Now) -> Result<bool, StorageError> {
         let segment = self.active_segment()?;
         let config = &self.config;
@@ -280,7 +287,7 @@ impl Log {
         // Cache the last time index entry now. Opening the file can fail for lack of descriptors,
         // and such a failure must not happen after the batch is written.
         segment.time_index.last(&self.loc)?;
-        // The time index reserves one slot for the entry that is added when the segment is rolled.
+        // The time index reserves space for the entry that is added when the segment is rolled.
         Ok(segment.index.len(&self.loc)?.saturating_add(entries) > config.segment_index_bytes / 8
             || segment.time_index.len(&self.loc)?.saturating_add(entries)
                 >= config.segment_index_bytes / 12)
@@ -322,8 +329,9 @@ impl Log {
         self.unsynced.dir_entries.change();
         let segment =
             Segment::create(&self.loc, base, &self.config, now.wall).or_else(|error| {
-                // Smaller batches may still go to the old segment. After a restart, a leftover
-                // `.log` file at `base` would hide them.
+                // The roll failed, so delete the new segment's files. The old segment stays active,
+                // and may receive offsets at or above `base`. After a restart, a leftover `.log`
+                // file at `base` would hide those records.
                 self.remove_segment_files(&Segment::existing(base, 0, now.wall))
                     .map_err(full_is_fatal)?;
                 Err(error)
@@ -410,9 +418,9 @@ impl Log {
         }
     }
 
-    /// If the batch is an abort marker, writes its `.txnindex` entry first. Otherwise a full disk could
-    /// accept the marker without the entry, and consumers would read the aborted records. The entry counts
-    /// once the marker is in the log.
+    /// If the batch is an abort marker, writes its `.txnindex` entry first. Otherwise a full disk
+    /// could accept the marker without the entry, and consumers would read the aborted records.
+    /// Readers ignore the entry until the marker is appended.
     fn prewrite_abort_entry(
         &mut self,
         header: &BatchHeader,
@@ -500,7 +508,8 @@ impl Run {
         Self { base_offset, last_offset, len: size as usize, max_timestamp }
     }
 
-    /// Extends the run `before` by the batch `entry`, or starts a new run with that batch.
+    /// Adds the batch `entry` to the consecutive batches that `before` describes. If `before` is
+    /// `None`, the result describes only `entry`.
     fn with(before: Option<Self>, entry: &Entry) -> Self {
         let next = Self::of(entry);
         let Some(before) = before else { return next };

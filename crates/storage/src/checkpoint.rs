@@ -15,7 +15,8 @@ use crate::disk::Disk;
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// The checkpoint of high watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
-/// The checkpoint of log start offsets that lie above the first segment's base offset.
+/// The checkpoint file of log start offsets. It lists only the partitions whose log start offset is
+/// above their first segment's base offset.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
 /// The checkpoint of each compacted partition's first dirty offset.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use crate::disk::DiskFile;
 
-/// The minimum number of bytes to load from a `.log` file, since readers continue sequentially.
+/// The minimum number of bytes to load after a page cache miss in a `.log` file. Consumers read
+/// sequentially, so they will soon need the following bytes too.
 const AHEAD_BYTES: u64 = 128 << 10;
 
 /// A file range that a read needs and that is not in the page cache.
@@ -49,12 +50,13 @@ impl fmt::Display for ColdRead {
 
 impl std::error::Error for ColdRead {}
 
-/// How much of a file a cold read loads into the page cache.
+/// Selects how much of a file is loaded after a read misses the page cache.
 #[derive(Clone, Copy)]
 pub(crate) enum Prefetch {
-    /// The whole file, for an index that is searched.
+    /// Loads the whole file. This suits an index, because a binary search may read any part of it.
     Whole,
-    /// The requested range and the bytes after it.
+    /// Loads the bytes that the read requested, and reads ahead to at least [`AHEAD_BYTES`] in
+    /// total.
     Ahead,
 }
 

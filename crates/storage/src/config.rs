@@ -10,36 +10,38 @@ pub struct LogConfig {
     pub segment_bytes: u32,
     /// `segment.ms`: age at which the active segment is rolled.
     pub segment_ms: i64,
-    /// Subtracted from `segment_ms`; the caller draws it from 0 to `segment.jitter.ms`.
+    /// The jitter that is subtracted from `segment_ms`. The caller picks a random value between 0
+    /// and `segment.jitter.ms`.
     pub segment_jitter_ms: i64,
     /// `index.interval.bytes`: the number of appended bytes between two index entries.
     pub index_interval_bytes: u32,
     /// `segment.index.bytes`: allocated size of an active segment's index files.
     pub segment_index_bytes: u32,
-    /// `retention.ms`; -1 keeps forever.
+    /// `retention.ms`: the age at which a segment is deleted; -1 is unlimited.
     pub retention_ms: i64,
-    /// `retention.bytes`; -1 is unlimited.
+    /// `retention.bytes`: the log size above which old segments are deleted; -1 is unlimited.
     pub retention_bytes: i64,
     /// `max.message.bytes`: largest batch a client may append.
     pub max_message_bytes: u32,
-    /// `cleanup.policy` contains `delete`.
+    /// Whether `cleanup.policy` contains `delete`.
     pub cleanup_delete: bool,
-    /// `cleanup.policy` contains `compact`.
+    /// Whether `cleanup.policy` contains `compact`.
     pub cleanup_compact: bool,
     /// `flush.messages`: the number of unflushed records that triggers a flush.
     pub flush_messages: i64,
-    /// `flush.ms`: the time since the last flush after which unflushed records trigger one.
+    /// `flush.ms`: a log with unflushed records is flushed once its last flush is this old.
     pub flush_ms: i64,
-    /// `file.delete.delay.ms`: wait between the rename to `.deleted` and the removal.
+    /// `file.delete.delay.ms`: the delay between renaming a file to `.deleted` and deleting it.
     pub file_delete_delay_ms: i64,
     /// `preallocate`: new segments are created at full size.
     pub preallocate: bool,
     /// The number of appended bytes after which a flush writes a producer snapshot. This bounds how
     /// much of a segment crash recovery scans to rebuild the producer state and indexes.
     pub snapshot_bytes: u32,
-    /// The maximum number of tracked producers. At the limit, expired producers are evicted first,
-    /// then the longest-idle eighth, but never one with an open transaction. An evicted producer
-    /// may continue at any sequence number, as after `producer.id.expiration.ms`.
+    /// The maximum number of producers whose state the log keeps. Above the limit, expired
+    /// producers are evicted first. If that is not enough, the eighth of the producers that have
+    /// been idle longest are evicted. A producer with an open transaction is never evicted. An
+    /// evicted producer may continue at any sequence number, as after `producer.id.expiration.ms`.
     pub producers_max: u32,
     /// `producer.id.expiration.ms`: the idle time after which a producer's state expires.
     pub producer_expiry_ms: i64,
@@ -51,14 +53,15 @@ pub struct LogConfig {
     pub local_retention: Option<LocalRetention>,
 }
 
-/// How long a tiered log keeps local segments that are copied to remote storage.
+/// The limits for keeping segments on the local disk after they are uploaded to remote storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LocalRetention {
     /// The effective `local.retention.ms`; -1 is unlimited.
     pub ms: i64,
     /// The effective `local.retention.bytes`; -1 is unlimited.
     pub bytes: i64,
-    /// `remote.log.copy.disable`: `retention.ms` and `retention.bytes` apply instead of the limits above.
+    /// `remote.log.copy.disable`. If true, `retention.ms` and `retention.bytes` apply to the local
+    /// segments instead of `local.retention.ms` and `local.retention.bytes`.
     pub is_copy_disabled: bool,
 }
 

@@ -143,8 +143,8 @@ pub enum DirsError {
 }
 
 impl DirsError {
-    /// Whether a full disk or a lack of descriptors is the cause: the operation may succeed later. Any other
-    /// I/O error takes the directory offline.
+    /// Whether the operation may succeed later, because it only ran out of disk space or file
+    /// descriptors. Any other I/O error takes the log directory offline.
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         matches!(self, Self::Io { source, .. } if crate::error::is_temporary(source))

@@ -63,13 +63,15 @@ pub trait Disk: Send + Sync + 'static {
     /// Makes creations, renames and removals in this directory durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Makes all files and directory entries below `path` durable with one call, such as `syncfs`.
-    /// Does nothing and returns false if that is unsupported, or slower than the `syncs` individual
-    /// syncs that it would replace. After an error, nothing may be assumed durable.
+    /// `syncs` is the number of individual syncs that the call would replace. Does nothing and
+    /// returns false if the call is unsupported, or slower than the individual syncs. After an
+    /// error, nothing may be assumed durable.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool>;
     /// Whether a file or directory exists at `path`.
     fn exists(&self, path: &Path) -> io::Result<bool>;
-    /// Takes the exclusive lock on `path`, creating the file. The lock ends when the value is
-    /// dropped or the process dies. `WouldBlock` when another process holds it.
+    /// Locks the file at `path` exclusively, and creates the file if it is missing. The lock is
+    /// released when the returned value is dropped or the process exits. Fails with `WouldBlock` if
+    /// another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>>;
     /// Space of the file system that holds `path`.
     fn space(&self, path: &Path) -> io::Result<Space>;
@@ -83,7 +85,8 @@ pub trait DiskFile: Send + Sync + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
-    /// The start of the hole at the end of a sparse file; the length if there is none or it is unknown.
+    /// Returns the position at which the trailing hole of a sparse file starts. Returns the file's
+    /// length if there is no such hole, or if holes cannot be detected.
     #[doc(hidden)]
     fn data_end(&self) -> io::Result<u64> {
         self.len()

@@ -81,7 +81,8 @@ pub enum StorageError {
         /// Directory of the log.
         path: PathBuf,
     },
-    /// A read without the partition's lock overlapped a change of the log. The disk is healthy.
+    /// The log was truncated, moved or deleted while it was being read without the partition lock.
+    /// This does not indicate a disk failure.
     #[error("{path} was truncated, moved or deleted while it was read")]
     Changed {
         /// The file that was being read.
@@ -113,9 +114,11 @@ impl StorageError {
     }
 }
 
-/// A directory cannot be created, because its file system ignores case and has the name in another spelling.
+/// A directory cannot be created, because the file system is case-insensitive and an existing name
+/// differs only in case.
 ///
-/// As an [`io::Error`] it counts as temporary, so the broker retries the partition and the disk stays online.
+/// When converted to an [`io::Error`], this error is classified as temporary. The broker therefore
+/// retries creating the partition, and the log directory stays online.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the file system ignores case and already has {existing}; delete one of the two topics, or put \
@@ -174,7 +177,8 @@ pub enum ProducerStateError {
         producer_id: ProducerId,
         /// First sequence number of the batch.
         got: i32,
-        /// Last sequence number in the log, -1 if none in this epoch.
+        /// The producer's last sequence number in the log; -1 if it has none in this producer
+        /// epoch.
         last: i32,
     },
     /// The producer is fenced: the log has a higher epoch for its id.
@@ -198,7 +202,7 @@ pub enum ProducerStateError {
         /// First offset of the open transaction.
         first_offset: Offset,
     },
-    /// The first batch of a transaction that was not verified with its coordinator (KIP-890).
+    /// The batch would start a transaction that the coordinator has not verified (KIP-890).
     #[error("the batch of producer {producer_id} is not part of an open or verified transaction")]
     NotVerified {
         /// The producer id.

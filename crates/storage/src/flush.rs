@@ -1,7 +1,8 @@
 //! Flushes and closes a log, like Kafka's `UnifiedLog.flush` and `close`.
 //!
-//! A flush is captured under the partition lock, runs on another thread without the lock, and then
-//! advances the recovery point through [`Log::flushed`].
+//! A flush has three phases. The log first collects the files to sync, under the partition lock.
+//! Another thread then syncs them without the lock. Finally, [`Log::flushed`] advances the recovery
+//! point.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -18,12 +19,11 @@ use crate::log::Log;
 use crate::renames::NamesWork;
 use crate::unsynced_files::UnsyncedFiles;
 
-/// A background flush writes a producer snapshot once
-/// [`LogConfig::snapshot_bytes`](crate::LogConfig::snapshot_bytes), divided by this number, have
-/// been appended.
+/// Background flushes divide [`LogConfig::snapshot_bytes`](crate::LogConfig::snapshot_bytes) by
+/// this number, so they write producer snapshots more often than other flushes do.
 const BACKGROUND_SNAPSHOT_DIVISOR: u32 = 64;
-/// The estimated number of fsyncs to flush one log: its records and, at times, its indexes,
-/// auxiliary files and directory.
+/// The estimated number of fsyncs to flush one log. A flush syncs the `.log` file, and sometimes
+/// the indexes, producer snapshot, leader epoch checkpoint and directory.
 const SYNCS_PER_LOG: usize = 4;
 const EPOCH_FILE: &str = "leader-epoch-checkpoint";
 
@@ -38,16 +38,16 @@ pub struct Flushed {
     epochs: u32,
     truncations: u32,
     snapshot: Option<Offset>,
-    /// The base offset of the segment that was active when the flush was captured.
+    /// The base offset of the segment that was active when the flush was prepared.
     active: Offset,
 }
 
-/// The syncs that make a log durable up to an offset. It holds the files open, so it can run
-/// without the partition lock while appends continue.
+/// A prepared flush, which makes a log durable up to an offset. It holds the files open, so it can
+/// run without the partition lock while appends continue.
 ///
-/// A sealed segment is synced in full. The active segment's offset and time indexes are synced only
-/// before a producer snapshot is written: recovery trusts the index entries below the latest
-/// snapshot, and rebuilds the rest.
+/// All files of an inactive segment are synced. The active segment's offset and time indexes are
+/// synced only if the flush writes a producer snapshot. This is enough, because recovery keeps only
+/// the index entries below the latest snapshot's offset, and rebuilds the rest.
 pub struct FlushWork {
     files: UnsyncedFiles,
     auxiliary: AuxiliaryFiles,
@@ -57,7 +57,8 @@ pub struct FlushWork {
     pub covers: Flushed,
 }
 
-/// One log's part of a flush of many logs with [`SharedFlush::run`]. It holds no file open.
+/// A prepared flush of one log, which [`SharedFlush::run`] runs together with the flushes of other
+/// logs. It holds no file open.
 pub struct SharedFlush {
     auxiliary: AuxiliaryFiles,
     /// The log state that is durable once the flush succeeds.
@@ -68,17 +69,19 @@ pub struct SharedFlush {
 /// the producer snapshot.
 struct AuxiliaryFiles {
     loc: LogLocation,
-    /// The pending renames of segments that retention deleted. These segments may be unsynced, so
-    /// recovery must not find them below the new recovery point.
+    /// The pending renames to `.deleted` of the segments that retention removed. The flush runs
+    /// them before the recovery point advances. These segments may never have been synced, and
+    /// recovery assumes that any segment below the recovery point is intact.
     retention_renames: Option<NamesWork>,
-    /// The change number and text of `leader-epoch-checkpoint`, if the file is out of date.
+    /// The leader epoch cache's change counter, and the text to write to `leader-epoch-checkpoint`.
+    /// `None` if the file is up to date.
     epochs: Option<(u32, String)>,
     snapshot: Option<(Offset, Vec<u8>)>,
-    /// The log's truncation counter, and its value when the flush was captured.
+    /// The log's truncation counter, and its value when the flush was prepared.
     truncations: (Arc<AtomicU32>, u32),
 }
 
-/// The active segment's files, besides its records, that closing the log must make durable.
+/// Whether closing the log must sync the active segment's indexes and write a producer snapshot.
 struct Closing {
     indexes: bool,
     snapshot: bool,
@@ -97,8 +100,9 @@ impl FlushWork {
     /// Runs the flush. File contents are synced before the directory entries that refer to them.
     ///
     /// # Errors
-    /// A full disk while writing an auxiliary file is retriable. After any other error, especially
-    /// a failed sync, nothing may be assumed durable, and the directory must go offline.
+    /// A full disk while writing the leader epoch checkpoint or the producer snapshot is retriable.
+    /// After any other error, especially a failed sync, nothing may be assumed durable, and the
+    /// directory must go offline.
     pub fn run(&self) -> io::Result<()> {
         let loc = &self.auxiliary.loc;
         self.files.make_durable(loc)?;
@@ -128,8 +132,9 @@ impl FlushWork {
     }
 }
 
-/// Syncs `partition.metadata`, which a new log gets without an fsync. Without it, flushed records could be taken for
-/// those of a later topic with the same name.
+/// Syncs `partition.metadata`, which is written without an fsync when a log is created. If a crash
+/// lost this file's topic id, the log's records could be attributed to a later topic with the same
+/// name.
 fn sync_topic_id(loc: &LogLocation) -> io::Result<()> {
     match loc.disk.open(&loc.dir.join(PARTITION_METADATA), OpenMode::Read) {
         Ok(file) => file.sync().map_err(fatal_sync_error),
@@ -140,8 +145,8 @@ fn sync_topic_id(loc: &LogLocation) -> io::Result<()> {
 
 impl SharedFlush {
     /// Flushes many logs below `root` with one or two file system syncs, instead of several fsyncs
-    /// per log. Returns false if [`Disk::sync_tree`] declines; the caller must then flush each log
-    /// individually.
+    /// per log. Returns false if [`Disk::sync_tree`] is unsupported or would be slower; the caller
+    /// must then flush each log individually.
     ///
     /// # Errors
     /// See [`FlushWork::run`]. After an error, none of the logs may be assumed durable.
@@ -173,8 +178,8 @@ impl AuxiliaryFiles {
         self.retention_renames.is_none() && self.epochs.is_none() && self.snapshot.is_none()
     }
 
-    /// Returns the captured leader epoch checkpoint, unless a truncation has since written a newer
-    /// one.
+    /// Returns the leader epoch checkpoint that this flush must write, if any. Returns `None` if a
+    /// truncation has written a newer checkpoint since the flush was prepared.
     fn newer_epochs(&self, directory: &Directory) -> Option<&(u32, String)> {
         let epochs = self.epochs.as_ref()?;
         (!directory.has_later_epochs(epochs.0)).then_some(epochs)
@@ -192,9 +197,11 @@ impl AuxiliaryFiles {
         write_whole(self.loc.disk.as_ref(), &path, text.as_bytes()).map(Some)
     }
 
-    /// Renames the leader epoch checkpoint into place, and writes the producer snapshot. The
-    /// checkpoint and the indexes must already be synced, because recovery trusts the indexes below
-    /// a snapshot. Returns the snapshot file to sync, and whether the directory changed.
+    /// Renames the temporary leader epoch checkpoint to its final name, and writes the producer
+    /// snapshot. Returns the snapshot file to sync, and whether the directory changed.
+    ///
+    /// The temporary checkpoint must already be synced. The indexes must be synced too, because
+    /// recovery does not rebuild the index entries below a producer snapshot's offset.
     fn publish(&self, directory: &mut Directory) -> io::Result<(Option<Arc<dyn DiskFile>>, bool)> {
         let disk = self.loc.disk.as_ref();
         let epochs = self.newer_epochs(directory);
@@ -203,7 +210,8 @@ impl AuxiliaryFiles {
             disk.rename(&temporary(&path), &path)?;
             directory.epochs = *change;
         }
-        // After a truncation, the snapshot may describe removed records.
+        // Skip the producer snapshot if the log was truncated after this flush was prepared,
+        // because the snapshot may describe removed records.
         let is_current = self.truncations.0.load(Ordering::Acquire) == self.truncations.1;
         let Some((offset, bytes)) = self.snapshot.as_ref().filter(|_| is_current) else {
             return Ok((None, epochs.is_some()));
@@ -218,7 +226,7 @@ impl AuxiliaryFiles {
 }
 
 impl Log {
-    /// Captures a flush of all records up to the current log end offset.
+    /// Prepares a flush of all records up to the current log end offset, for the caller to run.
     ///
     /// # Errors
     /// A segment file cannot be opened or written.
@@ -246,7 +254,7 @@ impl Log {
         Ok(())
     }
 
-    /// Like [`Log::background_flush_work`], but captures a flush for [`SharedFlush::run`].
+    /// Like [`Log::background_flush_work`], but prepares a flush for [`SharedFlush::run`].
     ///
     /// # Errors
     /// See [`Log::flush_work`].
@@ -265,7 +273,7 @@ impl Log {
     }
 
     /// Writes the buffered index entries if the flush includes a producer snapshot, because
-    /// recovery trusts the indexes below a snapshot.
+    /// recovery does not rebuild the index entries below a snapshot's offset.
     fn write_indexes_before(&mut self, snapshot: bool) -> Result<(), StorageError> {
         let bytes = self.config.segment_index_bytes;
         match self.segments.last_mut().filter(|_| snapshot) {
@@ -290,7 +298,8 @@ impl Log {
     /// Deletes the producer snapshot that an unsuccessful flush may have written.
     pub(crate) fn discard_pending_snapshot(&mut self) -> Result<(), StorageError> {
         if let Some(offset) = self.pending_snapshot.filter(|offset| !self.has_snapshot(*offset)) {
-            // Wait for a flush that is writing the file.
+            // A running flush holds this lock while it writes the snapshot file, so wait for the
+            // lock.
             drop(self.loc.directory.lock());
             self.remove_snapshot(offset)?;
         }
@@ -337,7 +346,8 @@ impl Log {
         self.unsynced.epochs.synced_to(done.epochs);
         self.unsynced.new_dir = false;
         if done.truncations != self.truncations.load(Ordering::Acquire) {
-            // The log was truncated during the flush. Records appended since then are not synced.
+            // The log was truncated during the flush, so the flushed offsets may now hold new,
+            // unsynced records. The recovery point must not advance.
             return;
         }
         self.unsynced.flushed = self.unsynced.flushed.max(done.end_offset);
@@ -391,8 +401,8 @@ impl Log {
         Ok(())
     }
 
-    /// Like [`Log::close`], but returns the flush for [`SharedFlush::run`]; `None` if the log is
-    /// already durable.
+    /// Like [`Log::close`], but leaves the final flush to the caller, who runs it with
+    /// [`SharedFlush::run`]. Returns `None` if the log is already durable.
     ///
     /// # Errors
     /// An I/O error.
@@ -445,7 +455,8 @@ impl Log {
         Ok(())
     }
 
-    /// Adds a written snapshot to the sorted list. A roll during a flush may have added a later one.
+    /// Inserts `offset` into the sorted list of producer snapshots. It may not be the highest
+    /// offset, because a segment roll can write a later snapshot while a flush is running.
     pub(crate) fn register_snapshot(&mut self, offset: Offset) {
         if let Err(at) = self.snapshots.binary_search(&offset) {
             self.snapshots.insert(at, offset);
@@ -459,9 +470,11 @@ impl Log {
         self.drop_old_snapshots();
     }
 
-    /// Whether a flush should write a producer snapshot: `snapshot_bytes / divisor` bytes were
-    /// appended since the last one. Recovery can only use a snapshot at or below the checkpointed
-    /// recovery point, so flushes write at most one above that point.
+    /// Whether a flush should write a producer snapshot. A snapshot is due once
+    /// `snapshot_bytes / divisor` bytes were appended since the previous snapshot.
+    ///
+    /// No snapshot is due while the previous one lies above the checkpointed recovery point,
+    /// because recovery cannot use snapshots above that point.
     fn snapshot_due(&self, divisor: u32) -> bool {
         let last = self.snapshots.last().copied().unwrap_or(Offset::NONE);
         self.active.since_snapshot >= (self.config.snapshot_bytes / divisor).max(1)
@@ -488,8 +501,8 @@ impl Log {
     pub(crate) fn write_epochs(&mut self) -> Result<(), StorageError> {
         if self.unsynced.epochs.pending() {
             let path = self.loc.dir.join(EPOCH_FILE);
-            // Take a new change number, so that a running flush does not overwrite the file with
-            // older epochs.
+            // Increment the change counter. A running flush then sees that its copy of the leader
+            // epochs is older, and does not overwrite the checkpoint file.
             self.unsynced.epochs.change();
             let mut directory = self.loc.directory.lock();
             replace(self.loc.disk.as_ref(), &path, self.epochs.to_text().as_bytes())

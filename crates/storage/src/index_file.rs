@@ -25,19 +25,20 @@ pub(crate) trait Entry: Copy {
     /// The extension of the index file.
     const EXT: &'static str;
     fn encode(self, base: Offset, out: &mut Vec<u8>);
-    /// Decodes an entry. Returns `None` for an unused slot, which is all zeros.
+    /// Decodes an entry. Returns `None` for unused, preallocated space, which is all zeros.
     fn decode(bytes: &[u8], base: Offset) -> Option<Self>;
     fn offset(self) -> Offset;
 }
 
-/// `.index`: last offset of a batch and the position where that batch starts.
+/// An entry of the offset index. It maps a batch's last offset to the batch's file position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub(crate) offset: Offset,
     pub(crate) position: u32,
 }
 
-/// `.timeindex`: the largest timestamp so far and the last offset of its batch.
+/// An entry of the time index. It holds the segment's largest timestamp so far, and the last offset
+/// of the batch with that timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: Timestamp,
@@ -57,7 +58,8 @@ impl Entry for OffsetEntry {
         let (relative, rest) = bytes.split_first_chunk()?;
         let (position, _) = rest.split_first_chunk()?;
         let position = u32::from_be_bytes(*position);
-        // The first batch of a segment has no entry, so no entry has position 0.
+        // Position 0 means that the entry is unused, because a segment's first batch is never
+        // indexed.
         (position > 0)
             .then(|| Self { offset: base.plus(i64::from(i32::from_be_bytes(*relative))), position })
     }
@@ -269,7 +271,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(*self.newest.get_or_init(|| newest))
     }
 
-    /// Number of leading entries for which `before` holds.
+    /// Returns the number of index entries, counted from the start, that satisfy `before`.
     pub(crate) fn partition_point(
         &self,
         loc: &LogLocation,
@@ -292,7 +294,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(low)
     }
 
-    /// The entry in `slot`.
+    /// Returns the index entry with the zero-based number `slot`.
     pub(crate) fn get(&self, loc: &LogLocation, slot: u32) -> Result<Option<E>, StorageError> {
         let written = self.written(loc)?;
         if let Some(buffered) = slot.checked_sub(written) {
@@ -302,7 +304,7 @@ impl<E: Entry> IndexFile<E> {
             .at("read", || loc.path(self.base, E::EXT))
     }
 
-    /// All entries in the file, for the checks of recovery.
+    /// Reads all entries in the index file, so that recovery can validate them.
     pub(crate) fn read_all(&self, loc: &LogLocation) -> Result<Vec<E>, StorageError> {
         let len = self.written(loc)? as usize * E::SIZE as usize;
         let path = loc.path(self.base, E::EXT);
@@ -319,7 +321,8 @@ impl<E: Entry> IndexFile<E> {
         loc.open_lazily(&self.file, self.base, E::EXT, OpenMode::Create)
     }
 
-    /// See [`LazyFile::take_evicted`].
+    /// Whether the open-file cache has closed this file since the last call. See
+    /// [`LazyFile::take_evicted`].
     pub(crate) fn take_evicted(&self) -> bool {
         self.file.take_evicted()
     }
@@ -342,9 +345,9 @@ impl<E: Entry> IndexFile<E> {
     }
 }
 
-/// Counts the entries before the zero padding of an index file. A trimmed file is recognized by its
-/// used last slot. Otherwise an exponential search starts at the front, because most untrimmed
-/// files are almost empty.
+/// Counts the entries before the zero padding of an index file that has space for `slots` entries.
+/// If the last entry is nonzero, the file has no padding. Otherwise an exponential search starts at
+/// the front, because most padded files are almost empty.
 fn used_slots<E: Entry>(file: &dyn DiskFile, base: Offset, slots: u32) -> std::io::Result<u32> {
     let used = |slot| Ok::<_, std::io::Error>(read_slot::<E>(file, base, slot)?.is_some());
     if slots == 0 || used(slots - 1)? {

@@ -10,15 +10,15 @@ use crate::index_file::{Entry, OffsetEntry, TimeEntry};
 use crate::producers::{ProducerState, Producers};
 use crate::txn_index::{self, AbortedTxn};
 
-/// The entries of an `.index` file of the segment at `base`: last offset of a batch, and the position
-/// in the log where the batch starts. Ends at the first unused entry.
+/// Decodes the `.index` file of the segment at `base`, up to the first unused entry. Each result is
+/// a batch's last offset and the batch's position in the `.log` file.
 #[must_use]
 pub fn offset_index(bytes: &[u8], base: Offset) -> Vec<(Offset, u32)> {
     entries::<OffsetEntry>(bytes, base).map(|entry| (entry.offset, entry.position)).collect()
 }
 
-/// The entries of a `.timeindex` file of the segment at `base`: the largest timestamp so far, and the
-/// last offset of its batch. Ends at the first unused entry.
+/// Decodes the `.timeindex` file of the segment at `base`, up to the first unused entry. Each
+/// result is the largest timestamp so far and the last offset of the batch with that timestamp.
 #[must_use]
 pub fn time_index(bytes: &[u8], base: Offset) -> Vec<(Timestamp, Offset)> {
     entries::<TimeEntry>(bytes, base).map(|entry| (entry.timestamp, entry.offset)).collect()

@@ -25,10 +25,11 @@ pub(crate) mod ext {
     pub(crate) const SEGMENT: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];
 }
 
-/// The suffix of a compacted segment's files until its source segments are deleted.
+/// The suffix of a compacted segment's files until the old segments that it replaces are deleted.
 pub(crate) const SWAP: &str = ".swap";
 
-/// A file system, with the open-file and tail caches that its logs share.
+/// A file system, with two caches that its logs share: open file handles and recently appended
+/// bytes.
 #[derive(Clone)]
 pub struct LogDisk {
     /// The file system that holds the logs.
@@ -67,21 +68,24 @@ pub(crate) struct LogLocation {
     /// The base offset of the segment whose files may still have the `.swap` suffix; -1 if there is
     /// none.
     swapping: Arc<AtomicI64>,
-    /// Locked while files are written or renamed without the partition's lock.
+    /// A background flush or rename holds this lock while it changes files in the partition
+    /// directory, because it does not hold the partition lock.
     pub(crate) directory: Arc<Mutex<Directory>>,
 }
 
 /// The state of a partition directory that the log shares with its background flushes and renames.
 #[derive(Debug)]
 pub(crate) struct Directory {
-    /// Whether the path still belongs to this log. It is cleared before the directory is renamed.
+    /// Whether the directory's path still belongs to this log. The flag is cleared before the
+    /// directory is renamed, so that background work stops writing to the old path.
     pub(crate) is_owned: bool,
-    /// The change number of the leader epochs last written to `leader-epoch-checkpoint`.
+    /// The leader epoch cache's change counter when `leader-epoch-checkpoint` was last written.
     pub(crate) epochs: u32,
 }
 
 impl Directory {
-    /// Whether `leader-epoch-checkpoint` is newer than the change number `change`.
+    /// Whether `leader-epoch-checkpoint` holds a later version of the leader epoch cache than
+    /// version `change`.
     pub(crate) const fn has_later_epochs(&self, change: u32) -> bool {
         self.epochs.wrapping_sub(change).cast_signed() > 0
     }
@@ -100,8 +104,8 @@ impl LogLocation {
         Self { may_block: false, ..self.clone() }
     }
 
-    /// Returns the path of a segment's file, with the `.swap` suffix while that segment is being
-    /// swapped in.
+    /// Returns the path of a segment's file. The path has the `.swap` suffix while compaction is
+    /// installing that segment.
     pub(crate) fn path(&self, base: Offset, ext: &str) -> PathBuf {
         let mut name = file_name(base, ext);
         if self.swapping.load(Ordering::Acquire) == base.0 && ext::SEGMENT.contains(&ext) {
@@ -110,8 +114,9 @@ impl LogLocation {
         self.dir.join(name)
     }
 
-    /// Sets the segment whose files are opened under their `.swap` names first. The caller holds
-    /// the partition lock.
+    /// Sets the base offset of the compacted segment that is being installed. Opening a file of
+    /// that segment tries the `.swap` name before the final name. The caller holds the partition
+    /// lock.
     pub(crate) fn set_swapping(&self, base: Option<Offset>) {
         self.swapping.store(base.map_or(-1, |base| base.0), Ordering::Release);
     }
@@ -147,7 +152,8 @@ impl LogLocation {
         Ok(self.reader_for(file, if ext == ext::LOG { Prefetch::Ahead } else { Prefetch::Whole }))
     }
 
-    /// Wraps `file` so that uncached reads fail instead of blocking, if this location is [`Self::cached`].
+    /// Returns `file` unchanged, unless this location came from [`Self::cached`]. In that case,
+    /// wraps `file` so that a read fails instead of blocking when it misses the page cache.
     pub(crate) fn reader_for(
         &self,
         file: Arc<dyn DiskFile>,

@@ -26,7 +26,7 @@ use crate::txn_index::AbortedTxn;
 /// The log of one partition. The caller holds the partition's lock around every call.
 pub struct Log {
     pub(crate) loc: LogLocation,
-    /// The same location, for reads that must not block on the disk.
+    /// A copy of `loc` whose reads fail on a page cache miss instead of blocking on the disk.
     pub(crate) cached: LogLocation,
     pub(crate) config: Arc<LogConfig>,
     /// The segments, sorted by base offset. Never empty; the last one is the active segment.
@@ -37,15 +37,16 @@ pub struct Log {
     pub(crate) epochs: EpochCache,
     /// Offsets of the producer snapshot files, increasing.
     pub(crate) snapshots: Vec<Offset>,
-    /// The offset of the producer snapshot of a flush that has not succeeded yet. Its file may exist.
+    /// The offset of the producer snapshot that belongs to a running or failed flush. The snapshot
+    /// file may or may not exist.
     pub(crate) pending_snapshot: Option<Offset>,
     pub(crate) active: Active,
     pub(crate) unsynced: Unsynced,
-    /// The number of truncations. Slices and background work share it to detect that they are
-    /// stale.
+    /// Counts the truncations of this log. Reads and background work that run without the partition
+    /// lock compare this counter with an earlier value to detect a concurrent truncation.
     pub(crate) truncations: Arc<AtomicU32>,
     pub(crate) offline: bool,
-    /// The swap of a compacted segment, while one is in progress.
+    /// The unfinished replacement of old segments with their compacted segment, if there is one.
     pub(crate) swap: Option<Box<Swap>>,
     /// The renames to `.deleted` of the segments that retention last removed. They may not have run
     /// yet.
@@ -67,20 +68,21 @@ pub(crate) struct Active {
     pub(crate) tail: Tail,
     /// Whether a failed append may have left bytes after the last valid batch.
     pub(crate) has_partial_write: bool,
-    /// The abort index entry that was written for a marker which is not in the log yet.
+    /// Tracks a transaction index entry that was written for an abort marker that is not appended
+    /// yet.
     pub(crate) pending_abort: PendingAbortEntry,
 }
 
-/// The state of the active segment's `.txnindex` beyond its valid entries. An entry is written
-/// before its abort marker, and becomes valid only once the marker is appended.
+/// Whether the active segment's `.txnindex` ends with an entry that is not valid yet. An entry is
+/// written before its abort marker, and becomes valid only once the marker is appended.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum PendingAbortEntry {
-    /// The file ends with its valid entries.
+    /// The transaction index contains only valid entries.
     #[default]
     Nothing,
-    /// The file may end with a whole or partial entry whose marker was not appended.
+    /// The transaction index may end with a whole or partial entry whose marker was not appended.
     Maybe,
-    /// The file ends with this entry, whose marker is not appended yet.
+    /// The transaction index ends with this entry, whose marker is not appended yet.
     Written(AbortedTxn),
 }
 
@@ -120,7 +122,7 @@ impl Changes {
         self.made = self.made.wrapping_add(1);
     }
 
-    /// Marks the changes up to number `change` as durable.
+    /// Records that a sync has made the first `change` changes durable.
     pub(crate) const fn synced_to(&mut self, change: u32) {
         if change.wrapping_sub(self.synced).cast_signed() > 0 {
             self.synced = change;
@@ -159,7 +161,7 @@ impl Log {
         self.segments.iter().map(|segment| u64::from(segment.size)).sum()
     }
 
-    /// When a flush last succeeded, or the log was opened.
+    /// Returns the time of the last successful flush or, before the first one, of opening the log.
     #[must_use]
     pub const fn last_flush(&self) -> Monotonic {
         self.unsynced.last_flush
@@ -213,7 +215,7 @@ impl Log {
         self.producers.len()
     }
 
-    /// Whether any open transaction was last written to earlier than `before`.
+    /// Whether the producer of any open transaction has written nothing since the time `before`.
     #[must_use]
     pub fn has_transaction_since(&self, before: Timestamp) -> bool {
         self.producers.has_transaction_since(before)
@@ -242,15 +244,19 @@ impl Log {
         self.epochs.epoch_at(offset)
     }
 
-    /// The largest epoch not above `epoch` and the offset where it ends; (-1, -1) if unknown.
+    /// Returns the largest known leader epoch that is at most `epoch`, and its end offset. Returns
+    /// (-1, -1) if `epoch` is undefined or newer than all known epochs.
     #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         self.epochs.end_offset_for(epoch, self.next_offset)
     }
 
-    /// Like [`Log::end_offset_for_epoch`], on the leader of `leader_epoch`. An empty log does not
-    /// record its leader epochs, but a former leader or a replica written by Kafka may still
-    /// request one. Such an epoch has no records, so it ends at the log end offset.
+    /// Like [`Log::end_offset_for_epoch`], for a broker that leads the partition in `leader_epoch`.
+    /// Also accepts an epoch up to `leader_epoch` that is newer than all recorded epochs. Such an
+    /// epoch has no records, so it ends at the log end offset.
+    ///
+    /// This is needed because an empty log does not record its leader epochs. A former leader, or a
+    /// replica whose log Kafka wrote, may still request one of them.
     #[must_use]
     pub fn end_offset_as_leader(
         &self,
@@ -319,15 +325,15 @@ impl Log {
         self.segments.iter_mut().for_each(Segment::release);
     }
 
-    /// Stops background flushes and renames from writing to the log's path, and waits for any that
-    /// is writing now. Call this before renaming the directory, since another log may reuse the
-    /// path.
+    /// Stops background flushes and renames from writing to the log's path, and waits for a write
+    /// that is in progress. Call this before renaming the directory, since another log may reuse
+    /// the path.
     pub fn leave_directory(&self) {
         self.leave_directory_later()();
     }
 
-    /// Returns [`Log::leave_directory`] as a closure, so that the caller can release the partition's lock
-    /// before it waits for an fsync.
+    /// Returns a closure that does the work of [`Log::leave_directory`]. That work may wait for a
+    /// running fsync, so the caller can release the partition lock before it calls the closure.
     pub fn leave_directory_later(&self) -> impl FnOnce() + use<> {
         let directory = Arc::clone(&self.loc.directory);
         move || directory.lock().is_owned = false

@@ -55,7 +55,7 @@ impl<'a> Cursor<'a> {
         Some(head)
     }
 
-    /// A zig-zag varint of up to 64 bits.
+    /// Reads a zig-zag varint of up to 64 bits.
     fn varint(&mut self) -> Option<i64> {
         let mut raw = 0_u64;
         for shift in (0..64).step_by(7) {

@@ -5,9 +5,9 @@
 //! limit. A flush or response that is using an evicted file keeps its own handle.
 //!
 //! Closing a file does not discard its dirty pages. Linux reports a failed writeback to the next
-//! fsync, even on a newly opened descriptor, but not if it has evicted the inode in between. A
-//! flush of a file that was closed therefore syncs the whole file system, which reports the error
-//! regardless.
+//! fsync, even on a newly opened descriptor, but the error is lost if the kernel evicts the inode
+//! while the file is closed. To flush a file that was closed, the log therefore syncs the whole
+//! file system. That sync reports the error even if the inode was evicted.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,7 +43,8 @@ impl OpenFiles {
     fn admit(&self, slot: &Arc<Slot>) {
         let mut closed = Vec::new();
         let mut slots = self.slots.lock();
-        // Two passes are enough, because the first one clears each slot's `used` flag.
+        // Two passes over the queue are enough to find a file to close, because the first pass
+        // clears each file's `used` flag.
         for _ in 0..2 * slots.len() {
             if slots.len() < self.max {
                 break;
@@ -56,7 +57,8 @@ impl OpenFiles {
                     found.was_evicted.store(true, Ordering::Relaxed);
                     closed.push(file.take());
                 }
-                // The file is in use or was used recently, so it gets a second chance.
+                // The file is in use or was used recently, so it stays open and moves to the back
+                // of the queue.
                 _ => slots.push_back(oldest),
             }
         }
@@ -70,7 +72,7 @@ impl OpenFiles {
 struct Slot {
     file: Mutex<Option<Arc<dyn DiskFile>>>,
     used: AtomicBool,
-    /// Whether the file was evicted since the last flush.
+    /// Whether the open-file cache has closed this file since the last flush.
     was_evicted: AtomicBool,
 }
 
@@ -102,7 +104,7 @@ impl LazyFile {
         Ok(opened)
     }
 
-    /// Whether the file was evicted since the last call.
+    /// Whether the open-file cache has closed this file since the last call.
     pub(crate) fn take_evicted(&self) -> bool {
         self.0.get().is_some_and(|slot| slot.was_evicted.swap(false, Ordering::Relaxed))
     }

@@ -143,7 +143,7 @@ pub struct TxnMarker {
     pub producer_id: ProducerId,
     /// The producer epoch of the marker.
     pub epoch: ProducerEpoch,
-    /// Commit or abort.
+    /// Whether the marker commits or aborts the transaction.
     pub end: TxnEnd,
     /// The epoch of the transaction coordinator that sent the marker.
     pub coordinator_epoch: i32,
@@ -164,9 +164,9 @@ pub struct CompletedTxn {
     pub end: TxnEnd,
 }
 
-/// A token that admits the first batch of a transaction (KIP-890). The log issues it before the
-/// coordinator verifies the transaction, and invalidates it if a marker ends the transaction in the
-/// meantime. It is valid for one append to the issuing log.
+/// A token that permits appending the first batch of a transaction (KIP-890). The log issues it
+/// before the coordinator verifies the transaction, and invalidates it if a marker ends the
+/// transaction in the meantime. It is valid for one append to the issuing log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
 
@@ -184,14 +184,15 @@ pub struct Unverified {
     pub implicit: bool,
 }
 
-/// A pending verification, like Kafka's `VerificationStateEntry`.
+/// A transaction that awaits verification by its coordinator, like Kafka's
+/// `VerificationStateEntry`.
 #[derive(Debug)]
 struct Verification {
     guard: VerificationGuard,
     since: Timestamp,
     epoch: ProducerEpoch,
-    /// The lowest sequence number seen during the verification. Later batches are rejected until
-    /// that one is appended, to preserve their order.
+    /// The lowest base sequence of the producer's batches that await verification. To preserve
+    /// their order, batches with a higher sequence are rejected until this batch is appended.
     first_sequence: i32,
     implicit: bool,
 }
@@ -214,7 +215,8 @@ pub(crate) struct Producers {
     /// Maps the first offset of each completed transaction to its marker's offset, until the high
     /// watermark passes the marker.
     unreplicated: BTreeMap<Offset, Offset>,
-    /// The pending verifications. Snapshots omit them, because a retried batch is verified again.
+    /// The transactions that await verification by their coordinator (KIP-890). Producer snapshots
+    /// omit them, because a retried batch is verified again.
     verifying: BTreeMap<ProducerId, Verification>,
     next_guard: u64,
 }
@@ -288,7 +290,8 @@ impl Producers {
         if let Some(state) = state {
             state.check_sequence(batch.producer_epoch, first)?;
         }
-        // Ignore a verification from another epoch, which a delayed batch may have started.
+        // Ignore a pending transaction verification for another producer epoch. A delayed batch may
+        // have started it.
         let verification = self.verifying.get(&batch.producer_id);
         let Some(verification) = verification.filter(|v| v.epoch == batch.producer_epoch) else {
             return Ok(());
@@ -323,8 +326,9 @@ impl Producers {
     ) -> Result<(), ProducerStateError> {
         let Some(state) = self.get(marker.producer_id) else { return Ok(()) };
         check_epoch(state, marker.epoch)?;
-        // An equal epoch without an open transaction is a retried marker, which is accepted.
-        // The largest epoch cannot be bumped, so rejecting it would leave the transaction hanging.
+        // If no transaction is open, a marker with the current producer epoch is a retry, and is
+        // accepted. Epoch `i16::MAX` cannot be bumped, so a marker with that epoch is accepted too.
+        // Rejecting it would leave the transaction hanging.
         let must_exceed = bumped && state.epoch != ProducerEpoch(i16::MAX);
         if must_exceed && marker.epoch == state.epoch && state.txn_first_offset.is_some() {
             return Err(ProducerStateError::MarkerNotBumped {
@@ -348,8 +352,8 @@ impl Producers {
     }
 
     /// Starts or joins the verification of a transaction, and returns its guard. Returns `None` if
-    /// the transaction is already open in this log. With `max` verifications pending, the oldest is
-    /// evicted, which invalidates its guard.
+    /// the transaction is already open in this log. If `max` verifications are already pending, the
+    /// oldest one is evicted, and its guard becomes invalid.
     pub(crate) fn verify(
         &mut self,
         batch: &Unverified,
@@ -430,9 +434,9 @@ impl Producers {
     /// Applies the marker at `offset`, and returns the transaction that it completes, if one was
     /// open.
     pub(crate) fn on_marker(&mut self, marker: &TxnMarker, offset: Offset) -> Option<CompletedTxn> {
-        // Invalidate the guard, so that a batch verified before this marker cannot reopen the
-        // transaction. Under `transaction.version` 2, a marker has the next transaction's epoch, so
-        // a verification of that epoch stays valid.
+        // Invalidate the producer's verification guard, so that a batch verified before this marker
+        // cannot reopen the transaction. Under `transaction.version` 2, a marker has the next
+        // transaction's epoch, so a verification of that epoch stays valid.
         let is_next = |pending: &Verification| pending.implicit && pending.epoch == marker.epoch;
         if !self.verifying.get(&marker.producer_id).is_some_and(is_next) {
             self.verifying.remove(&marker.producer_id);
@@ -467,8 +471,9 @@ impl Producers {
         open.into_iter().chain(unreplicated).min()
     }
 
-    /// Returns the transaction index entry for the aborted `txn`. As in Kafka, only open
-    /// transactions hold back its last stable offset, because completed ones are already indexed.
+    /// Returns the transaction index entry for the aborted `txn`. As in Kafka, the entry's last
+    /// stable offset considers only open transactions. Completed but unreplicated transactions can
+    /// be ignored, because the aborted ones among them are already in the index.
     pub(crate) fn index_entry(&self, txn: &CompletedTxn) -> AbortedTxn {
         let open =
             self.open.iter().map(|&(first, _)| first).find(|&first| first != txn.first_offset);
@@ -506,8 +511,8 @@ impl Producers {
         self.states.values().map(Box::as_ref)
     }
 
-    /// Removes the producers that have no open transaction and have been idle for `expiry_ms`, and
-    /// the verifications pending for that long.
+    /// Removes the producers that have no open transaction and have been idle for `expiry_ms`. Also
+    /// removes the transaction verifications that have been pending for `expiry_ms`.
     pub(crate) fn expire(&mut self, wall: Timestamp, expiry_ms: i64) {
         self.verifying.retain(|_, begun| wall.0.saturating_sub(begun.since.0) < expiry_ms);
         self.states.retain(|_, state| {

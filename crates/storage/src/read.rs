@@ -25,7 +25,7 @@ pub struct LogSlice {
     pub file: Arc<dyn DiskFile>,
     /// The file position at which the range starts.
     pub position: u64,
-    /// Number of bytes; 0 when there is nothing to read.
+    /// The length of the range in bytes; 0 if there is nothing to read.
     pub len: u32,
     /// The base offset of the first batch, which may be below the requested offset.
     pub base_offset: Offset,
@@ -33,7 +33,8 @@ pub struct LogSlice {
     pub recent: bool,
     /// Whether the range ends inside its first batch, because the batch exceeds `max_bytes`.
     pub first_batch_incomplete: bool,
-    /// Whether the range reaches the read's upper bound in the active segment.
+    /// Whether this slice is in the active segment and extends to the read's upper bound, such as
+    /// the high watermark.
     pub is_last: bool,
     continues: bool,
     tail: Option<Arc<TailBytes>>,
@@ -42,7 +43,9 @@ pub struct LogSlice {
 }
 
 impl LogSlice {
-    /// Whether the reader's upper bound is in a later segment, so that waiting cannot add to this range.
+    /// Whether the read's upper bound, such as the high watermark, lies in a later segment than
+    /// this slice. A slice covers only one segment, so waiting for new records cannot make it
+    /// longer.
     #[doc(hidden)]
     #[must_use]
     pub const fn continues(&self) -> bool {
@@ -56,7 +59,7 @@ impl LogSlice {
         self.truncations.load(Ordering::Acquire) == self.truncations_seen
     }
 
-    /// Returns the slice's bytes if they are in the tail cache.
+    /// Returns the slice's bytes if they are in the in-memory cache of recently appended bytes.
     #[must_use]
     pub fn cached(&self) -> Option<Bytes> {
         self.tail.as_ref()?.read(self.position, self.len).filter(|_| self.is_intact())
@@ -246,8 +249,8 @@ impl LogReader<'_> {
         Ok(Some(slice))
     }
 
-    /// Returns the file position of the first batch that reaches offset `bound`, or the segment's
-    /// size if none does.
+    /// Returns the file position of the first batch whose last offset is at least `bound`, or the
+    /// segment's size if there is none.
     fn end_position(
         &self,
         segment: &Segment,
@@ -346,8 +349,9 @@ impl LogReader<'_> {
         self.aborted_transactions(slice.base_offset, bound)
     }
 
-    /// Returns an exclusive upper bound for the offsets in `slice`: the base offset of the next
-    /// indexed batch, if there is one.
+    /// Returns an offset that is greater than all offsets in `slice`. This is the base offset of
+    /// the first batch after the slice that has an offset index entry; `None` if there is no such
+    /// batch.
     fn end_of(&self, slice: &LogSlice, segment: &Segment) -> Result<Option<Offset>, StorageError> {
         let end = slice.position + u64::from(slice.len);
         let slot =

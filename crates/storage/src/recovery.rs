@@ -56,10 +56,11 @@ pub struct Cut {
     pub end_offset: Offset,
     /// The reason for the truncation.
     pub why: String,
-    /// Bytes removed, later segments included.
+    /// The number of bytes that the truncation removed, including any later segments that it
+    /// deleted.
     pub removed_bytes: u64,
-    /// The `.corrupt` files that preserve the removed bytes, if those contain valid batches. Empty
-    /// for a torn tail.
+    /// The `.corrupt` files in which recovery saved the removed bytes. Empty if the removed bytes
+    /// contained no valid batch, as after a torn write.
     pub kept: Vec<PathBuf>,
 }
 
@@ -68,8 +69,8 @@ impl Log {
     ///
     /// After a clean shutdown, this scans only the end of the active segment. Otherwise it
     /// validates every batch from the recovery point, truncates an invalid tail, and rebuilds the
-    /// indexes and producer state from the latest usable producer snapshot. The caller must honor
-    /// [`RecoveryReport::must_sync`].
+    /// indexes and producer state from the latest usable producer snapshot. The caller must flush
+    /// the log if [`RecoveryReport::must_sync`] is set.
     ///
     /// # Errors
     /// An I/O error, or [`StorageError::Corrupt`] for a file that cannot be parsed.
@@ -94,8 +95,8 @@ impl Log {
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
-            // Only the new segment's file name records a nonzero start offset, so it must be
-            // durable.
+            // A nonzero log start offset is recorded only in the new segment's file name, so the
+            // caller must make that file durable.
             report.must_sync = log.log_start > Offset::ZERO;
             return Ok((log, report));
         }
@@ -118,8 +119,8 @@ impl Log {
         log.extend_lineage()?;
         log.load_producers(rebuilt_from.map(|from| from.max(options.recovery_point)))?;
         log.expire_producers(options.now.wall);
-        // If no record lies above the recovery point, an earlier flush has synced both data and
-        // directory.
+        // The log needs a flush only if it was truncated or has records above the recovery point.
+        // Otherwise an earlier flush has already synced its files and its directory.
         report.must_sync =
             log.unsynced.flushed < log.next_offset || report.cut.is_some() || below_start;
         Ok((log, report))
@@ -175,7 +176,8 @@ impl Log {
         let start = options.log_start_offset.max(self.stored_log_start());
         (self.log_start, self.next_offset) = (start, start);
         if self.is_tiered() && (files.has_epochs || !files.snapshots.is_empty()) {
-            // A crash interrupted a full truncation or the installation of remote state.
+            // The tiered log has leader epochs or producer snapshots, but no segment. A crash
+            // interrupted a full truncation or `install_remote_state`, so delete these stale files.
             self.remove_tiered_files()?;
         }
         self.segments.push(Segment::create(&self.loc, start, &self.config, options.now.wall)?);
@@ -206,8 +208,8 @@ impl Log {
         }
     }
 
-    /// Rebuilds the offset and time indexes of each segment for which either is missing or has an
-    /// invalid size.
+    /// Rebuilds a segment's offset index and time index if either file is missing or has an invalid
+    /// size. Checks every segment.
     fn check_index_files(
         &mut self,
         files: &Files,
@@ -281,8 +283,9 @@ impl Log {
         recovery_point: Offset,
         report: &mut RecoveryReport,
     ) -> Result<Offset, StorageError> {
-        // Include a segment that ends exactly at the recovery point: if it was rolled after the
-        // flush, its last time index entry may be lost.
+        // Also recover a segment that ends exactly at the recovery point. If that segment was
+        // rolled after the last flush, the crash may have lost the time index entry that the roll
+        // added.
         let first = self.segment_at(recovery_point.plus(-1));
         let mut from = self.segments.get(first).map_or(recovery_point, |segment| segment.base);
         let interval = self.config.index_interval_bytes;
@@ -335,8 +338,10 @@ impl Log {
         Ok(from)
     }
 
-    /// Returns the offset below which the indexes of segment `at` are durable: that of the latest
-    /// producer snapshot inside the segment, up to the recovery point. See [`crate::FlushWork`].
+    /// Returns the offset below which the indexes of segment `at` are known to be durable. A flush
+    /// syncs the indexes before it writes a producer snapshot (see [`crate::FlushWork`]). The
+    /// result is therefore the offset of the segment's latest snapshot at or below the recovery
+    /// point.
     fn indexes_synced_to(&self, at: usize, recovery_point: Offset) -> Option<Offset> {
         let base = self.segments.get(at)?.base;
         let next = self.segments.get(at + 1).map(|next| next.base);
@@ -346,9 +351,9 @@ impl Log {
         self.snapshots.iter().rfind(inside).copied()
     }
 
-    /// Trims the bytes after the valid batches of segment `at` if they are only preallocated space,
-    /// and returns whether they were. Zeros where records are known to have existed are data loss
-    /// instead.
+    /// Trims unused preallocated space from the end of segment `at`, and returns whether it did.
+    /// Trailing zeros are not trimmed if the recovery point or the next segment's base offset shows
+    /// that records are missing, because the zeros then indicate data loss.
     fn trim_preallocated(
         &self,
         at: usize,
@@ -367,9 +372,9 @@ impl Log {
         Ok(is_unused)
     }
 
-    /// Replaces the leader epochs of the scanned range with those found in its batches. The
-    /// checkpoint's entries for that range may describe lost records, and so have wrong start
-    /// offsets.
+    /// Rebuilds the leader epoch cache for the recovered offsets from the batch headers. The
+    /// entries from `leader-epoch-checkpoint` may describe records that the crash lost, so their
+    /// start offsets may be wrong.
     fn rebuild_epochs(&mut self, summary: &ScanSummary) {
         let known = |&&(epoch, _): &&(LeaderEpoch, Offset)| epoch >= LeaderEpoch(0);
         let Some(&(_, first)) = summary.epochs.iter().find(known) else { return };
@@ -426,8 +431,8 @@ impl Log {
             }
             self.remove_segment_files(segment)?;
         }
-        // Make the `.corrupt` files durable before truncating. The flush that `must_sync` requests
-        // then syncs the truncation.
+        // Make the `.corrupt` files durable before truncating. The truncation itself is synced
+        // later, by the flush that `RecoveryReport::must_sync` requires.
         self.loc.sync_dir()?;
         file.set_len(u64::from(position)).context("truncate", &path)?;
         let end_offset = self.next_offset;
@@ -450,8 +455,8 @@ impl Log {
         let mut start = first.min(self.next_offset);
         while let Some(&snapshot) = self.snapshots.last() {
             let path = self.loc.path(snapshot, ext::SNAPSHOT);
-            // A snapshot below the first segment is unusable, because the batches after it are
-            // deleted.
+            // A producer snapshot below the first segment is unusable, because the batches between
+            // the snapshot and that segment are deleted and cannot be replayed.
             if snapshot <= newest_usable
                 && snapshot >= first
                 && let Ok(producers) = Producers::from_snapshot(&self.loc.read(&path)?)
@@ -507,7 +512,7 @@ struct Reindexer<'a> {
     verify_crc: bool,
 }
 
-/// The results of scanning a segment, apart from its rebuilt indexes.
+/// The offsets and leader epochs that recovery collects while it reindexes a segment.
 struct ScanSummary {
     next: Offset,
     first: Option<Offset>,
@@ -538,8 +543,8 @@ impl Reindexer<'_> {
         }
         let file = segment.file(self.loc)?;
         let mut scanner = Scanner::new(file.as_ref(), start, end, SCAN_CHUNK);
-        // A scan that resumes mid-segment starts at a batch whose index entry was just removed, so
-        // force a new entry.
+        // If `start` is not 0, recovery has just removed the index entry of the batch at `start`.
+        // `u32::MAX` exceeds the index interval, so that batch is indexed again.
         let mut since = if start > 0 { u32::MAX } else { 0 };
         loop {
             let (position, entry) = match scanner.step().context("read", &path)? {
@@ -566,9 +571,10 @@ impl Reindexer<'_> {
         }
     }
 
-    /// Returns the file position at which validation starts, and removes the index entries from
-    /// there on, which a crash may have left stale. This is the last indexed batch below
-    /// `indexed_to` if the indexes are consistent up to it, and 0 otherwise.
+    /// Returns the file position from which recovery must validate the segment. This is the
+    /// position of the last indexed batch below offset `indexed_to`, or 0 if the indexes are
+    /// inconsistent. Also removes the index entries from that position on, because a crash may have
+    /// left them stale.
     fn trusted_start(
         &self,
         segment: &mut Segment,
@@ -617,8 +623,9 @@ impl Reindexer<'_> {
         Ok((same && timed && intact).then_some((hint.position, hint.offset)))
     }
 
-    /// Truncates the transaction index at the first entry without a matching marker in the log. A
-    /// torn entry can look like a valid one for another offset.
+    /// Truncates the transaction index at the first entry without a matching marker in the log.
+    /// This check is needed because a partially written entry can look like a valid one for another
+    /// offset.
     fn check_aborted(&self, segment: &mut Segment) -> Result<(), StorageError> {
         if segment.txn_len == 0 {
             return Ok(());
@@ -695,8 +702,8 @@ struct Files {
 }
 
 impl Files {
-    /// Classifies the files of a partition directory, after resolving interrupted swaps and
-    /// deleting temporary files.
+    /// Lists the segments and producer snapshots of a partition directory. First resolves the
+    /// `.swap` files of an interrupted compaction, and deletes temporary files.
     fn classify(
         loc: &LogLocation,
         entries: Vec<DirEntry>,
@@ -743,8 +750,8 @@ impl Files {
         let newest = self.snapshots.last().copied();
         let mut kept = Vec::with_capacity(self.snapshots.len());
         for &offset in &self.snapshots {
-            // After a crash, the latest snapshot may be ahead of the log, so older ones may still
-            // be needed.
+            // After a crash, the latest producer snapshot may lie beyond the log end offset, so
+            // older ones may still be needed.
             if !clean || self.segments.contains_key(&offset) || Some(offset) == newest {
                 kept.push(offset);
             } else {

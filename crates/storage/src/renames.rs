@@ -14,8 +14,9 @@ use crate::error::{Context, StorageError};
 use crate::location::LogLocation;
 
 /// A planned sequence of renames, deletions and directory syncs. The first caller of
-/// [`NamesWork::run`] executes it, and concurrent callers wait. If it is still pending, the log
-/// runs it before changing other segments, and a flush runs it before advancing the recovery point.
+/// [`NamesWork::run`] executes it, and concurrent callers wait. The log runs a pending sequence
+/// itself before it changes other segments. A flush runs retention's pending sequence before the
+/// recovery point advances.
 #[derive(Clone)]
 pub struct NamesWork(Arc<Plan>);
 
@@ -27,7 +28,7 @@ struct Plan {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Progress {
-    /// The changes from this index on are still to be made.
+    /// The operations in `Plan::changes` from this index on have not run yet.
     From(usize),
     Done,
     Failed,
@@ -56,8 +57,9 @@ impl NamesWork {
         self.0.progress.try_lock().is_some_and(|progress| *progress == Progress::Done)
     }
 
-    /// Runs the operations, unless they have already run. Does nothing if the log has left its
-    /// directory, because no startup will load these files.
+    /// Runs the operations, unless they have already run. Does nothing after
+    /// [`crate::Log::leave_directory`], because no later startup will load the files in that
+    /// directory.
     ///
     /// # Errors
     /// An I/O error. After running out of descriptors, the next call resumes at the failed

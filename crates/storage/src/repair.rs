@@ -1,8 +1,13 @@
-//! Repairs stored empty batches that clients cannot read (see [`correct_empty_batch`]).
+//! Repairs stored empty batches that clients cannot parse: control batches or compressed batches
+//! without records (see [`correct_empty_batch`]).
 //!
-//! [`Log::require_repair`] marks a log's segments. Reads of a marked segment are corrected in memory until a
-//! [`SegmentRepair`] has scanned it and, if necessary, renamed a corrected copy over it. A write in place could
-//! tear, and would change a backup made of hard links. The copy has the same size and keeps the indexes.
+//! [`Log::require_repair`] marks a log's segments as needing a check. Reads of a marked segment
+//! correct such batches in memory. A [`SegmentRepair`] searches the segment for them and, if it
+//! finds one, replaces the `.log` file with a corrected copy. The copy has the same size, so the
+//! indexes stay valid.
+//!
+//! The file is not modified in place, because a crash could tear the write, and because the write
+//! would also change a backup made of hard links.
 
 mod corrected_file;
 
@@ -21,10 +26,12 @@ use crate::location::{LogLocation, ext};
 use crate::log::Log;
 use crate::scan::{SEEK_CHUNK, Scanner, Step};
 
-/// The extension of a corrected copy. Opening a log removes an unfinished one.
+/// The extension of the temporary file to which a repair writes the corrected segment. Opening a
+/// log deletes any leftover file with this extension.
 const COPY: &str = "log.tmp";
 
-/// The repair of one segment. Alternate [`SegmentRepair::step`] and [`Log::advance_repair`].
+/// A task that corrects one segment's empty batches that clients cannot parse. The caller calls
+/// [`SegmentRepair::step`] and [`Log::advance_repair`] in turn until the repair ends.
 #[doc(hidden)]
 pub struct SegmentRepair {
     loc: LogLocation,
@@ -43,11 +50,12 @@ pub struct SegmentRepair {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RepairStatus {
-    /// More steps remain.
+    /// The repair is not finished: call [`SegmentRepair::step`] again.
     Working,
-    /// The segment has no unreadable batch, or it changed meanwhile.
+    /// The segment was not rewritten, because it needs no correction or it changed during the
+    /// repair.
     Skipped,
-    /// A corrected copy has replaced this file.
+    /// The segment file at this path was replaced with a corrected copy.
     Repaired(PathBuf),
 }
 
@@ -58,9 +66,11 @@ enum Phase {
 }
 
 impl Log {
-    /// Marks the existing segments as possibly containing unreadable empty batches. Does no I/O.
+    /// Marks all existing segments for repair, because they may contain empty batches that clients
+    /// cannot parse. Does no I/O.
     ///
-    /// No [`SegmentRepair`] of this log may be in progress: it could replace the output of a compaction.
+    /// Do not call this while a [`SegmentRepair`] of this log is running. That repair could then
+    /// overwrite a newly compacted segment with a copy of the old segment.
     #[doc(hidden)]
     pub fn require_repair(&mut self) {
         self.segments.iter_mut().for_each(|segment| segment.unrepaired_bytes = segment.size);
@@ -73,7 +83,8 @@ impl Log {
         self.segments.iter().any(|segment| segment.unrepaired_bytes > 0)
     }
 
-    /// Returns a checksum of the segments' base offsets and sizes, which appends and compactions change.
+    /// Returns a checksum of the segments' base offsets and sizes. The checksum changes when the
+    /// log is appended to or compacted.
     #[doc(hidden)]
     #[must_use]
     pub fn fingerprint(&self) -> u32 {
@@ -81,7 +92,7 @@ impl Log {
         values.fold(0, |crc, value| crc32c_append(crc, &value.to_be_bytes()))
     }
 
-    /// Starts repairing the first marked segment, if there is one.
+    /// Starts repairing the first segment that [`Log::require_repair`] marked, if there is one.
     ///
     /// # Errors
     /// The segment cannot be opened.
@@ -95,7 +106,8 @@ impl Log {
         Ok(Some(SegmentRepair {
             loc: self.loc.clone(),
             base: segment.base,
-            // Open the file again: uncached reads disable its read-ahead.
+            // Use a separate file handle, because the repair's uncached reads disable read-ahead on
+            // the handle.
             source: self.loc.open(&path, OpenMode::Read)?,
             path,
             position: 0,
@@ -106,10 +118,11 @@ impl Log {
         }))
     }
 
-    /// Applies the result of a successful step to the log.
+    /// Advances `repair` after a successful [`SegmentRepair::step`]. Once the corrected copy of the
+    /// segment is complete, this replaces the segment file with it.
     ///
     /// # Errors
-    /// An I/O error. Drop the repair; the segment stays marked.
+    /// An I/O error. The caller must drop `repair`. The segment stays marked for a later repair.
     #[doc(hidden)]
     pub fn advance_repair(
         &mut self,
@@ -130,7 +143,8 @@ impl Log {
             && self.truncations.load(Ordering::Acquire) == repair.truncations_seen
             && self.loc.dir == repair.loc.dir;
         let at = self.segment_at(repair.base);
-        // A compacted replacement may have the same base offset, but never has unrepaired bytes.
+        // Compaction may have replaced the segment with a new one at the same base offset. The new
+        // segment is recognized by its `unrepaired_bytes` of 0, and must not be overwritten.
         let segment = self
             .segments
             .get_mut(at)
@@ -157,8 +171,9 @@ impl Log {
             Phase::Copying { .. } => {
                 self.loc.rename(&self.loc.path(repair.base, COPY), &repair.path)?;
                 segment.release_log();
-                // Sync before the lock is released, or a crash could undo a truncation of the new file. If
-                // this fails for lack of descriptors, the next flush repeats it.
+                // Sync the rename while the partition lock is held. Otherwise the new file could be
+                // truncated, and a crash could then restore the old, untruncated file. If the sync
+                // fails for lack of file descriptors, the next flush repeats it.
                 self.unsynced.dir_entries.change();
                 self.loc.sync_dir()?;
                 segment.unrepaired_bytes = 0;
@@ -169,10 +184,13 @@ impl Log {
 }
 
 impl SegmentRepair {
-    /// Scans or copies about `budget` bytes, and returns their number. Needs no lock, and blocks on the disk.
+    /// Processes about `budget` bytes of the segment, and returns the number of bytes processed. A
+    /// repair first searches for a batch to correct, and then writes a corrected copy of the
+    /// segment. This blocks on the disk, and needs no partition lock.
     ///
     /// # Errors
-    /// An I/O error, or too little disk space for the copy. Drop the repair; the segment stays marked.
+    /// An I/O error, or too little disk space for the copy. The caller must drop this repair. The
+    /// segment stays marked for a later repair.
     pub fn step(&mut self, budget: u32) -> Result<u32, StorageError> {
         let start = self.position;
         let until = start.saturating_add(budget.max(1)).min(self.end);
@@ -192,7 +210,8 @@ impl SegmentRepair {
             Scanner::new(&*self.source, self.position, self.end, SEEK_CHUNK).uncached();
         while self.position < until {
             let Step::Entry { position, entry } = scanner.step_headers()? else {
-                // Stop at a corrupt header. Reporting it is the scrubber's job.
+                // Stop at a corrupt batch header. The background verification in `scrub.rs` reports
+                // it.
                 self.end = self.position;
                 break;
             };
@@ -207,7 +226,8 @@ impl SegmentRepair {
 
     fn copy(&self, corrected: &CorrectedFile, copy: &dyn DiskFile, until: u32) -> io::Result<()> {
         let (position, size) = (u64::from(self.position), u64::from(self.end));
-        // Require twice the segment's size, so that the copy leaves disk space for producers.
+        // Require free space of twice the segment's size, so that the copy leaves disk space for
+        // producers.
         if position == 0 && self.loc.disk.space(&self.loc.dir)?.available < 2 * size {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -219,7 +239,8 @@ impl SegmentRepair {
         copy.write_at(&[IoSlice::new(&bytes)], position)?;
         if until == self.end {
             copy.set_len(size)?;
-            // Records without timestamps expire by the modification time.
+            // Preserve the modification time, because retention uses it for records without
+            // timestamps.
             self.source.modified()?.map_or(Ok(()), |at| copy.set_modified(at))?;
             copy.sync()?;
         }

@@ -19,7 +19,7 @@ pub(crate) const SEEK_CHUNK: usize = 4096;
 pub(crate) const SCAN_CHUNK: usize = 256 << 10;
 /// Batches larger than this are skipped rather than read when only headers are needed.
 const HEADERS_ONLY: u32 = 8 << 10;
-/// The read size for a header that follows a large, skipped batch.
+/// The read size for the next batch header after the scanner has skipped a large batch's records.
 const SEEK_HEADER: usize = 512;
 /// The largest batch that is read whole for its CRC check. Larger ones are read in chunks, because
 /// their length may be corrupt.
@@ -56,10 +56,11 @@ impl Entry {
     }
 
     /// Returns an error message if the entry starts below `expected`, or ends too far from the
-    /// segment's `base` offset. The CRC does not cover the base offset, so it needs this check.
+    /// segment's `base` offset. The CRC does not cover the base offset, so only this check detects
+    /// a corrupt base offset.
     pub(crate) fn offset_error(&self, base: Offset, expected: Offset) -> Option<String> {
-        // Gaps are valid: compaction leaves them, and a legacy compressed message carries only its
-        // last offset.
+        // An offset above `expected` is valid. Compaction leaves offset gaps, and a compressed
+        // message of format 0 or 1 carries only its last offset.
         if self.base_offset < expected {
             return Some(format!(
                 "offset {} is out of order, expected at least {expected}",
@@ -82,7 +83,8 @@ impl Entry {
         self.is_empty() && self.max_timestamp == Timestamp::NONE
     }
 
-    /// Whether compaction has rewritten the batch. Producers send a record for every offset.
+    /// Whether compaction has rewritten the batch. A producer sends a record for every offset, so a
+    /// batch with fewer records than offsets was compacted. A delete horizon also shows compaction.
     pub(crate) fn is_compacted(&self) -> bool {
         self.header.is_some_and(|header| {
             header.records_count <= header.last_offset_delta || header.has_delete_horizon()
@@ -113,7 +115,8 @@ impl Entry {
             }
             return Ok(Self::from(&header));
         }
-        // Offset, length, CRC, magic and attributes come before the timestamp of format 1.
+        // In message format 1, the timestamp starts at byte 18, after the offset, length, CRC,
+        // magic and attributes.
         let timestamp = bytes.get(18..26).and_then(|b| b.try_into().ok()).map(i64::from_be_bytes);
         Ok(Self {
             base_offset: bounds.offset,
@@ -151,7 +154,7 @@ pub(crate) struct Scanner<'f> {
 }
 
 impl<'f> Scanner<'f> {
-    /// Starts at `position`, which must be the start of an entry.
+    /// Creates a scanner that starts at file position `position`, which must be a batch boundary.
     pub(crate) const fn new(file: &'f dyn DiskFile, position: u32, end: u32, chunk: usize) -> Self {
         Self {
             file,
@@ -164,7 +167,8 @@ impl<'f> Scanner<'f> {
         }
     }
 
-    /// Reads with [`DiskFile::read_uncached`].
+    /// Makes the scanner read with [`DiskFile::read_uncached`], so that it does not fill the page
+    /// cache.
     pub(crate) const fn uncached(mut self) -> Self {
         self.is_uncached = true;
         self
@@ -210,13 +214,13 @@ impl<'f> Scanner<'f> {
         Ok(step)
     }
 
-    /// All bytes of the entry at `position`.
+    /// Reads the whole batch at file position `position`, including its header.
     pub(crate) fn read_entry(&mut self, position: u32, entry: &Entry) -> io::Result<&[u8]> {
         self.bytes(position, entry.size as usize)
     }
 
-    /// Applies the entry at `position` to `producers`. Returns the transaction that it completes,
-    /// if it is a marker.
+    /// Applies the batch at `position` to the producer state. If the batch is a transaction marker,
+    /// returns the transaction that it completes.
     pub(crate) fn replay(
         &mut self,
         position: u32,

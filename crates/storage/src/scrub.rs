@@ -14,11 +14,12 @@ use crate::location::ext;
 use crate::log::Log;
 use crate::scan::{Entry, Scanner, Step};
 
-/// The size of one read.
+/// The number of bytes that segment verification reads from the file at a time.
 const CHUNK: usize = 64 << 10;
 
-/// A larger batch is read only if a batch header or the segment's end follows it. No checksum covers the
-/// length, and a corrupt one could claim a gigabyte.
+/// A batch that declares more than this size is read only if another batch header or the segment's
+/// end follows it. The CRC does not cover the length field, so a corrupt length could otherwise
+/// cause a read of a gigabyte.
 const TRUSTED_BYTES_MAX: u32 = 8 << 20;
 
 /// The outcome of [`Log::begin_scrub`].
@@ -31,13 +32,13 @@ pub enum ScrubStart {
     Unavailable(String),
 }
 
-/// A cursor that verifies a segment up to its size at the start of the scrub. It has its own file
-/// descriptor.
+/// A cursor that checks a segment's batches for corruption. It ignores batches that are appended
+/// after its creation. It has its own file descriptor.
 pub struct SegmentScrub {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     base: Offset,
-    /// The base offset of the next segment, or the log end offset.
+    /// The next segment's base offset. For the active segment, this is the log end offset.
     end: Offset,
     log_start: Offset,
     size: u32,
@@ -56,11 +57,11 @@ pub struct BatchLocation {
     pub segment: Offset,
     /// The position in the segment's file.
     pub position: u32,
-    /// The first offset that may be affected.
+    /// The first offset that the corruption may affect.
     pub first_offset: Offset,
-    /// The checksum of the header bytes at `position`, or 0 if they are unreadable. A different
-    /// value on recheck means that the segment was rewritten, so `position` may no longer be the
-    /// start of a batch.
+    /// The checksum of the header bytes at `position`, or 0 if they are unreadable. If a later
+    /// check computes a different value, the segment was rewritten, and `position` may no longer be
+    /// the start of a batch.
     pub fingerprint: u32,
 }
 
@@ -70,13 +71,14 @@ pub struct BatchLocation {
 pub struct CorruptBatch {
     /// The location of the corrupt batch.
     pub location: BatchLocation,
-    /// The last offset that may be affected: the segment's last one if the batch's extent is unknown.
+    /// The last offset that the corruption may affect. If the end of the corrupt batch is unknown,
+    /// this is the segment's last offset.
     pub last_offset: Offset,
     /// The segment's file.
     pub path: PathBuf,
     /// The description of the corruption.
     pub reason: String,
-    /// Whether the disk returned an error instead of wrong bytes.
+    /// Whether reading the batch failed with an I/O error, as opposed to returning corrupt bytes.
     pub is_unreadable: bool,
 }
 
@@ -134,21 +136,23 @@ impl SegmentScrub {
         self.base
     }
 
-    /// Whether the verified part has an empty batch that clients cannot read.
+    /// Whether the batches verified so far include an empty batch that clients cannot parse.
     #[doc(hidden)]
     #[must_use]
     pub const fn needs_repair(&self) -> bool {
         self.needs_repair
     }
 
-    /// Whether the segment's end was reached, or a truncation has invalidated the remaining bytes.
+    /// Whether the verification is over, because it reached the segment's end or the log was
+    /// truncated.
     #[must_use]
     pub fn is_finished(&self) -> bool {
         self.position >= self.size || !self.is_intact()
     }
 
-    /// Verifies batches until `budget` bytes are done or one is corrupt. Returns the bytes verified and that
-    /// batch. The segment may have left the log meanwhile, so confirm the batch with [`Self::recheck`].
+    /// Verifies about `budget` bytes of batches, and stops early at a corrupt batch. Returns the
+    /// number of bytes verified, and the corrupt batch if there is one. The segment may have been
+    /// deleted or replaced meanwhile, so confirm the corruption with [`Self::recheck`].
     pub fn step(&mut self, budget: u64) -> (u64, Option<CorruptBatch>) {
         let (file, start) = (Arc::clone(&self.file), self.position);
         let mut scanner = Scanner::new(&*file, start, self.size, CHUNK).uncached();
@@ -161,7 +165,8 @@ impl SegmentScrub {
             };
             let bytes = u64::from(self.position - start);
             if self.position == position {
-                // Without a valid length, the next batch cannot be found.
+                // The corrupt batch has no valid length, so the next batch cannot be found. Skip
+                // the rest of the segment.
                 (self.position, self.expected) = (self.size, self.end);
             }
             let fingerprint = self.fingerprint(position).unwrap_or(0);
@@ -221,7 +226,8 @@ impl SegmentScrub {
         self.position = position + entry.size;
         self.expected = match verdict {
             Ok(()) => entry.next_offset(),
-            // The batch's own offsets are not reliable, but the next batch's base offset bounds them.
+            // The corrupt batch's offsets are unreliable, so continue from the next batch's base
+            // offset if that is plausible.
             Err(_) => {
                 let is_plausible = |after: &Offset| (self.expected..=self.end).contains(after);
                 after.filter(is_plausible).unwrap_or(self.expected)
@@ -233,7 +239,8 @@ impl SegmentScrub {
     /// Returns an error message if the batch's offsets, which its CRC does not cover, are out of
     /// order. `after` is the next batch's base offset.
     fn offset_error(&self, entry: &Entry, after: Option<Offset>) -> Option<String> {
-        // Of two batches that overlap, the first is the corrupt one only if a gap precedes it.
+        // If this batch's offsets overlap the next batch's, either base offset may be corrupt. This
+        // batch is reported only if an offset gap also precedes it.
         let has_gap = entry.base_offset > self.expected;
         let bound = after.filter(|_| has_gap).map_or(self.end, |after| after.min(self.end));
         let last = entry.last_offset;
@@ -243,8 +250,8 @@ impl SegmentScrub {
         })
     }
 
-    /// Returns the last offset that a corrupt batch may cover: the one before the next batch or, if
-    /// that is unknown, the segment's last offset.
+    /// Returns the last offset that a corrupt batch may contain. This is the next batch's base
+    /// offset minus one, or the segment's last offset if the next batch is unknown.
     fn last_affected(&self, first_offset: Offset) -> Offset {
         let next = if self.expected > first_offset { self.expected } else { self.end };
         next.plus(-1).max(first_offset)

@@ -52,8 +52,9 @@ impl LogReader<'_> {
     /// # Errors
     /// An I/O error.
     pub fn max_timestamp(&self) -> Result<Option<FoundTimestamp>, StorageError> {
-        // A segment's largest timestamp is only an upper bound, because an empty batch keeps the
-        // timestamp of its compacted records.
+        // A segment's largest timestamp may belong to a record that no longer exists, because a
+        // batch that compaction emptied keeps its timestamp. Treat the value only as an upper
+        // bound.
         let mut candidates = BinaryHeap::new();
         for (at, segment) in self.log.segments.iter().enumerate().filter(|(_, it)| it.size > 0) {
             candidates.push((segment.largest(self.loc)?.timestamp, Reverse(at)));
@@ -70,7 +71,8 @@ impl LogReader<'_> {
         Ok(None)
     }
 
-    /// Finds the segment's first record from offset `start` on whose timestamp is at least `target`.
+    /// Finds the segment's first record with an offset of at least `start` and a timestamp of at
+    /// least `target`.
     fn search_segment(
         &self,
         segment: &Segment,
@@ -112,7 +114,8 @@ fn search_batch(
     let bytes = upconvert(bytes, log_start, &LIMITS).ok()?;
     let batch = BatchView::parse(&bytes).ok()?;
     let header = batch.header();
-    // Compaction may have taken the first record, or all of them.
+    // With LogAppendTime, all records share one timestamp, so the header is enough to find the
+    // offset. This holds only if compaction has removed none of the batch's records.
     let whole = i64::from(header.records_count) == i64::from(header.last_offset_delta) + 1;
     if whole && header.timestamp_type() == TimestampType::LogAppendTime {
         return Some(found(header.base_offset.max(log_start), header.max_timestamp));

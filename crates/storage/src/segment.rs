@@ -16,25 +16,26 @@ use crate::scan::{Entry, SEEK_CHUNK, Scanner, Step};
 /// One segment of a log.
 pub(crate) struct Segment {
     pub(crate) base: Offset,
-    /// Bytes of valid entries in the log file.
+    /// The total size in bytes of the valid batches in the `.log` file.
     pub(crate) size: u32,
     pub(crate) index: IndexFile<OffsetEntry>,
     pub(crate) time_index: IndexFile<TimeEntry>,
-    /// Bytes in the aborted transaction index.
+    /// The total size in bytes of the valid entries in the transaction index.
     pub(crate) txn_len: u32,
     /// The time at which the segment was created or loaded. Time-based rolling uses it if the
     /// records have no timestamps.
     pub(crate) created: Timestamp,
-    /// Whether all files of this sealed segment are synced.
+    /// Whether all files of this segment are synced. This applies only to inactive segments.
     pub(crate) durable: bool,
     /// Whether the producer snapshot at the segment's base offset, if there is one, is synced.
     pub(crate) snapshot_durable: bool,
-    /// The leading bytes that may contain unreadable empty batches; see [`crate::repair`].
+    /// The number of bytes at the start of the `.log` file that may still contain empty batches
+    /// that clients cannot parse. See [`crate::repair`].
     pub(crate) unrepaired_bytes: u32,
     log: LazyFile,
     largest: OnceLock<TimeEntry>,
-    /// The largest timestamp after the last offset index entry, if loading the log scanned those
-    /// batches.
+    /// The largest timestamp of the batches after the last offset index entry. It is set only if
+    /// those batches were read when the log was opened.
     tail_largest: Option<TimeEntry>,
     first_timestamp: OnceLock<Timestamp>,
 }
@@ -120,8 +121,8 @@ impl Segment {
                 {
                     return Ok(Some((position, entry)));
                 }
-                // The batches from the hint to the segment's end are valid, so the target lies
-                // after all of them.
+                // All batches from the indexed position to the segment's end are valid and below
+                // `target`, so the segment does not contain `target`.
                 Found::End => return Ok(None),
                 Found::At(..) | Found::Invalid(_) => {}
             }
@@ -178,8 +179,8 @@ impl Segment {
         })
     }
 
-    /// Returns the segment's largest timestamp with the last offset of its batch; timestamp -1 at
-    /// the base offset if there is none.
+    /// Returns the segment's largest timestamp, and the last offset of the batch that has it. If no
+    /// batch has a timestamp, returns -1 and the segment's base offset.
     pub(crate) fn largest(&self, loc: &LogLocation) -> Result<TimeEntry, StorageError> {
         if let Some(largest) = self.largest.get() {
             return Ok(*largest);
@@ -191,7 +192,8 @@ impl Segment {
         Ok(*self.largest.get_or_init(|| tail.unwrap_or(last)))
     }
 
-    /// Scans for the largest timestamp of a batch that has records.
+    /// Reads all batch headers of the segment, and returns the largest timestamp of the non-empty
+    /// batches.
     pub(crate) fn largest_of_records(
         &self,
         loc: &LogLocation,
@@ -226,8 +228,8 @@ impl Segment {
         self.tail_largest = None;
     }
 
-    /// Tracks the largest timestamp of the batches after the last index entry, while the log is
-    /// loaded.
+    /// Tracks the largest timestamp of the batches after the last index entry, which are read when
+    /// the log is opened.
     pub(crate) fn on_tail_entry(&mut self, entry: &Entry) {
         if self.tail_largest.is_none_or(|tail| entry.max_timestamp > tail.timestamp) {
             self.tail_largest =
@@ -247,7 +249,8 @@ impl Segment {
         Ok(largest.timestamp > indexed.map_or(Timestamp::NONE, |last| last.timestamp))
     }
 
-    /// Largest timestamp of the first batch that is not a placeholder. Time-based rolling counts from it.
+    /// Returns the largest timestamp of the segment's first batch, from which `segment.ms` is
+    /// measured. Skips empty batches that compaction left without a timestamp.
     pub(crate) fn first_timestamp(&self, loc: &LogLocation) -> Result<Timestamp, StorageError> {
         if let Some(first) = self.first_timestamp.get() {
             return Ok(*first);
@@ -256,7 +259,8 @@ impl Segment {
         Ok(*self.first_timestamp.get_or_init(|| first))
     }
 
-    /// Largest timestamp of the first batch that ends at or after `offset` and is not a placeholder.
+    /// Returns the largest timestamp of the first batch that ends at or after `offset`. Skips empty
+    /// batches that compaction left without a timestamp.
     pub(crate) fn timestamp_from(
         &self,
         loc: &LogLocation,
@@ -343,7 +347,8 @@ impl Segment {
     }
 }
 
-/// The inputs that decide whether a batch gets an index entry.
+/// The byte counts that decide whether a batch gets an index entry. It gets one if `since` exceeds
+/// `interval`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Indexing {
     /// Bytes appended since the last index entry.

@@ -18,7 +18,7 @@ struct BatchPosition {
     position: u32,
 }
 
-/// The location of one of the active segment's newest batches.
+/// The base offset and file range of a batch that was recently appended to the active segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TailBatch {
     pub(crate) base_offset: Offset,
@@ -26,10 +26,11 @@ pub(crate) struct TailBatch {
     pub(crate) end: u32,
 }
 
-/// The newest batches of the active segment.
+/// A cache of the offsets and file positions of the active segment's newest batches.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
-    /// Allocated by the first append, so that an idle log uses no memory for it.
+    /// The ring buffer of batch positions. The first append allocates it, so that an idle log uses
+    /// no memory for it.
     ring: Option<Box<Ring>>,
 }
 
@@ -38,12 +39,13 @@ struct Ring {
     batches: [BatchPosition; BATCHES_MAX],
     /// The total number of batches pushed. The latest is at index `(pushed - 1) % BATCHES_MAX`.
     pushed: usize,
-    /// The log's entry in the tail cache, created by the first read.
+    /// The cache of this log's most recently appended bytes. The first read near the log end
+    /// creates it.
     bytes: OnceLock<Arc<TailBytes>>,
 }
 
 impl Tail {
-    /// Remembers the batch that was just appended at `position`.
+    /// Caches the offsets and file position of the batch that was just appended.
     pub(crate) fn push(&mut self, base_offset: Offset, last_offset: Offset, position: u32) {
         let ring = self.ring.get_or_insert_default();
         if let Some(batch) = ring.batches.get_mut(ring.pushed % BATCHES_MAX) {
@@ -52,16 +54,16 @@ impl Tail {
         ring.pushed += 1;
     }
 
-    /// Copies the bytes just written at `position` to the tail cache, if the log has a caught-up
-    /// reader.
+    /// Caches the bytes that were just written at `position`, if a consumer or follower is reading
+    /// near the log end.
     pub(crate) fn written(&self, position: u32, parts: &[IoSlice<'_>]) {
         if let Some(bytes) = self.ring.as_ref().and_then(|ring| ring.bytes.get()) {
             bytes.written(position, parts);
         }
     }
 
-    /// Returns the log's tail cache entry for a reader that is `behind` bytes from the log end;
-    /// `None` if the reader lags too far.
+    /// Returns the cache of this log's recently appended bytes, for a reader that is `behind` bytes
+    /// from the log end. Returns `None` if the reader lags by more than the cache can hold.
     pub(crate) fn bytes(&self, cache: &TailCache, behind: u32) -> Option<Arc<TailBytes>> {
         let ring = self.ring.as_ref().filter(|_| behind as usize <= LOG_BYTES_MAX)?;
         let bytes = ring.bytes.get_or_init(Arc::default);

@@ -1,9 +1,9 @@
-//! Caches the latest bytes of logs with caught-up readers, so that a small fetch needs no file
-//! read.
+//! Caches the most recently appended bytes of a log, so that a small fetch near the log end needs
+//! no file read.
 //!
-//! Caching starts with the first small read at the log end, and stops once a whole buffer goes
-//! unread, so a log without such readers copies nothing. Bytes are written to the file first, so
-//! evicting a buffer loses no data.
+//! Caching starts with the first such fetch. It stops once more bytes than the buffer holds are
+//! appended without a fetch. A log without caught-up readers therefore copies nothing. Bytes are
+//! written to the file before they are cached, so evicting a buffer loses no data.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -15,23 +15,25 @@ use parking_lot::Mutex;
 
 /// The maximum number of cached bytes per log. Larger reads are cheaper with `sendfile`.
 pub(crate) const LOG_BYTES_MAX: usize = 16 << 10;
-/// The maximum number of cached logs, for a total of 4 MiB.
+/// The maximum number of logs whose recently appended bytes are cached. Together they use at most 4
+/// MiB.
 const LOGS_MAX: usize = 256;
-/// A full cache admits a log on only one in this many misses. Otherwise logs that are read in turn
-/// would keep evicting each other.
+/// Once the cache is full, only one in this many cache misses adds the missed log to the cache.
+/// Otherwise logs that are read in turn would keep evicting each other.
 const ADMITS_EVERY: usize = 64;
 
 /// Limits how many of a node's logs have their latest bytes cached.
 #[derive(Default)]
 pub(crate) struct TailCache {
-    /// The cached logs, in order of admission.
+    /// The buffers of the cached logs, in the order in which they were added. The oldest is evicted
+    /// first.
     admitted: Mutex<VecDeque<Weak<TailBytes>>>,
-    /// The number of reads of logs that were not cached.
+    /// The number of cache misses: reads near the end of a log whose bytes were not being cached.
     misses: AtomicUsize,
 }
 
-/// The latest bytes of an active segment; `None` while the log is not cached. A roll or truncation
-/// replaces this value.
+/// A cache of the bytes most recently appended to a log's active segment. It holds `None` while the
+/// log is not cached. A roll or truncation starts a new, empty cache.
 #[derive(Debug, Default)]
 pub(crate) struct TailBytes(Mutex<Option<Buffer>>);
 
@@ -45,8 +47,8 @@ struct Buffer {
 }
 
 impl TailCache {
-    /// Records a read by a caught-up reader, and starts caching appends to `tail` if the admission
-    /// policy allows.
+    /// Records a read near the log end, and starts caching the log's appends in `tail`. If the
+    /// cache is full, only one in [`ADMITS_EVERY`] reads of uncached logs starts caching.
     pub(crate) fn admit(&self, tail: &Arc<TailBytes>) {
         match &mut *tail.0.lock() {
             Some(buffer) => return buffer.unread = 0,

@@ -1,9 +1,12 @@
-//! A log whose older segments are in remote storage (KIP-405).
+//! The local part of a log whose older segments are in remote storage (KIP-405).
 //!
-//! The log start offset of a tiered log may lie below its first segment. The leader epochs (the lineage) still
-//! begin at the log start offset, and the producer snapshot at the first segment's base offset summarizes the
-//! records that are no longer local. Startup trusts both, so a first segment must never be on disk without
-//! them: they become durable before it does, and are removed after it.
+//! The log start offset of a tiered log may lie below its first local segment. Two files describe
+//! the records that are no longer local. `leader-epoch-checkpoint` holds the leader epochs from the
+//! log start offset on, which the code calls the lineage. The producer snapshot at the first local
+//! segment's base offset holds the producer state.
+//!
+//! Startup relies on both files, so the first local segment must never be on disk without them.
+//! They are made durable before that segment is, and are deleted after it.
 
 mod copy;
 mod retention;
@@ -28,22 +31,22 @@ use crate::truncate::Truncation;
 pub struct SegmentSummary {
     /// The base offset.
     pub base: Offset,
-    /// The base offset of the next segment, or the log end offset.
+    /// The next segment's base offset. For the active segment, this is the log end offset.
     pub next: Offset,
     /// The size of the segment's batches.
     pub size_bytes: u32,
-    /// Whether a later segment exists.
+    /// Whether the segment has been rolled, and so is no longer the active segment.
     pub is_sealed: bool,
 }
 
 /// The state that a replica needs to continue a log whose earlier records are in remote storage.
 #[derive(Debug, Clone)]
 pub struct RemoteState {
-    /// The first offset in either tier.
+    /// The log start offset, which covers both remote and local storage.
     pub log_start: Offset,
     /// The first offset that the replica stores locally.
     pub next_offset: Offset,
-    /// The leader epochs of at least `log_start..next_offset`.
+    /// The leader epochs. They must cover the offsets `log_start..next_offset`, and may cover more.
     pub epochs: EpochCache,
     /// The producer snapshot at `next_offset`, in Kafka's format.
     pub producer_snapshot: Bytes,
@@ -53,14 +56,14 @@ pub struct RemoteState {
 #[derive(Debug, Default)]
 pub(crate) struct Tier {
     pub(crate) highest_remote: Option<Offset>,
-    /// A lower bound for the first start offset in the durable `leader-epoch-checkpoint`. It never
-    /// exceeds the log start offset.
+    /// The `leader-epoch-checkpoint` on disk is known to have no epoch that starts below this
+    /// offset. This offset never exceeds the log start offset.
     pub(crate) synced_start: Offset,
 }
 
 impl RemoteState {
-    /// Validates the state, and returns the leader epochs of exactly `log_start..next_offset` and
-    /// the producer state.
+    /// Validates this state, and returns its leader epochs and decoded producer snapshot. The
+    /// epochs are trimmed to the offsets `log_start..next_offset`.
     fn parse(&self) -> Result<(EpochCache, Producers), String> {
         let (start, next) = (self.log_start, self.next_offset);
         if start < Offset::ZERO || start > next {
@@ -106,20 +109,23 @@ impl Log {
         }
     }
 
-    /// Returns the last offset that is copied to remote storage, or -1 if none is. `None` until it is set, and
-    /// again after a truncation that removes records or a change of [`Log::is_tiered`].
+    /// Returns the highest offset that was uploaded to remote storage, or -1 if nothing was
+    /// uploaded. Returns `None` until [`Log::set_highest_remote_offset`] is called. A truncation
+    /// that removes records, or a change of [`Log::is_tiered`], resets the value to `None`.
     #[must_use]
     pub const fn highest_remote_offset(&self) -> Option<Offset> {
         self.tier.highest_remote
     }
 
-    /// Raises or lowers the offset up to which local retention may delete. Has no effect unless the log is tiered.
+    /// Sets the highest offset that was uploaded to remote storage. Local retention may delete
+    /// segments up to this offset. The value may decrease. Has no effect unless the log is tiered.
     pub fn set_highest_remote_offset(&mut self, offset: Offset) {
         self.tier.highest_remote = self.is_tiered().then_some(offset);
     }
 
-    /// Lowers the log start offset of a tiered log to `start`, for records that exist only in remote storage.
-    /// `earlier` holds their leader epochs. Returns false, and changes nothing, unless it covers `start`.
+    /// Lowers the log start offset of a tiered log to `start`, for records that exist only in
+    /// remote storage. `earlier` holds their leader epochs. Returns false, and changes nothing, if
+    /// `earlier` has no leader epoch for offset `start`.
     pub fn lower_log_start_offset(&mut self, start: Offset, earlier: &EpochCache) -> bool {
         let Some(epochs) = self.lineage_from(start, earlier) else { return false };
         (self.epochs, self.log_start) = (epochs, start);
@@ -148,9 +154,9 @@ impl Log {
         Some(epochs)
     }
 
-    /// Whether the durable `leader-epoch-checkpoint` may still cover deleted segments. If the log
-    /// were opened as tiered after a crash, it would treat their offsets as remote. A flush
-    /// rewrites the checkpoint.
+    /// Whether the `leader-epoch-checkpoint` on disk may still cover the offsets of deleted
+    /// segments. If the log were opened as tiered after a crash, it would wrongly assume that those
+    /// offsets are in remote storage. A flush rewrites the checkpoint.
     #[must_use]
     pub fn has_stale_lineage(&self) -> bool {
         let first = self.segments.first().map_or(self.log_start, |first| first.base);
@@ -170,12 +176,14 @@ impl Log {
         })
     }
 
-    /// Empties the log and continues it at `state.next_offset`, durably. A crash leaves a prefix of the old
-    /// log, an empty log at its log start offset, or the complete new state.
+    /// Deletes all local records, and durably restarts the log at `state.next_offset` with the
+    /// leader epochs and producer state in `state`. A crash during this call leaves a prefix of the
+    /// old log, an empty log at its log start offset, or the complete new state.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the log is not tiered or `state` is invalid; the log is then unchanged and
-    /// stays online. After a full disk, the log is empty at `state.log_start`. Other I/O errors take it offline.
+    /// [`StorageError::Corrupt`] if the log is not tiered or `state` is invalid; the log is then
+    /// unchanged and stays online. After a full disk, the log is empty at `state.log_start`. Other
+    /// I/O errors take it offline.
     pub fn install_remote_state(
         &mut self,
         state: &RemoteState,
@@ -186,18 +194,19 @@ impl Log {
         self.finish_renames()?;
         let installed = self.try_install(state, epochs, producers, created);
         if installed.as_ref().is_err_and(|error| !error.is_fatal()) {
-            // Reset the log to empty. If that fails too, the next modification completes the
-            // truncation.
+            // The installation failed partway, so truncate the whole log. If the truncation fails
+            // too, the next modification of the log completes it.
             let _ = self.run_truncation(Truncation::Fully(state.log_start, created));
         }
         self.offline_if_fatal(installed)
     }
 
-    /// Returns the state with which a copy of this log can begin at the local log start offset; `None` if all
-    /// records are local.
+    /// Returns the leader epochs and producer state that a copy of this log needs in order to start
+    /// at the local log start offset. Returns `None` if all records are local.
     ///
     /// # Errors
-    /// The producer snapshot cannot be read, or the lineage does not reach below the first segment.
+    /// The producer snapshot cannot be read, or no leader epoch starts below the first local
+    /// segment.
     pub fn state_at_local_start(&self) -> Result<Option<RemoteState>, StorageError> {
         let next_offset = self.local_log_start_offset();
         if next_offset <= self.log_start {
@@ -208,7 +217,8 @@ impl Log {
         } else {
             Vec::new()
         };
-        // Without a valid snapshot, the copy learns the producers from the local records, as recovery does.
+        // If the producer snapshot is missing or corrupt, return an empty producer state. The log
+        // that receives it then rebuilds the state from the local records, as recovery does.
         let producers = Producers::from_snapshot(&stored).unwrap_or_default();
         let state = RemoteState {
             log_start: self.log_start,
@@ -254,7 +264,8 @@ impl Log {
         match Segment::create(&self.loc, next, &self.config, created) {
             Ok(segment) => self.segments.push(segment),
             Err(error) => {
-                // The log file may exist. Listing the segment lets the caller's truncation remove it.
+                // The `.log` file may exist despite the error. Add the segment to the list, so that
+                // the caller deletes the file when it truncates the log.
                 self.segments.push(Segment::existing(next, 0, created));
                 return Err(error);
             }
@@ -264,8 +275,8 @@ impl Log {
         self.sync(Now { monotonic: self.unsynced.last_flush, wall: created })
     }
 
-    /// Durably removes the segments, newest first, and only then the snapshots and the lineage. Needs no disk
-    /// space. The caller creates the next first segment.
+    /// Durably deletes all segments, newest first. Only then deletes the producer snapshots and
+    /// `leader-epoch-checkpoint`. This works on a full disk. The caller must create a new segment.
     pub(crate) fn remove_tiered_files(&mut self) -> Result<(), StorageError> {
         self.remove_segments()?;
         self.remove_snapshots()?;
@@ -273,7 +284,7 @@ impl Log {
         self.unsynced.epochs.change();
         let mut directory = self.loc.directory.lock();
         self.loc.remove(&epoch_path(&self.loc))?;
-        // A running flush must not write the leader epochs that it captured earlier.
+        // Prevent a running flush from recreating the checkpoint file with the old leader epochs.
         directory.epochs = self.unsynced.epochs.made;
         self.loc.sync_dir()
     }
@@ -291,10 +302,12 @@ impl Log {
         self.snapshots.binary_search(&offset).is_ok()
     }
 
-    /// Restores the leader epochs of the local records that precede the lineage of a tiered log.
+    /// Rebuilds missing entries at the start of a tiered log's leader epoch cache from the local
+    /// batches.
     ///
-    /// A crash may keep a truncated lineage but lose the log start offset that caused the truncation. A segment
-    /// without leader epochs can be neither copied nor deleted, and neither can the segments after it.
+    /// Raising the log start offset removes the older leader epochs. A crash may persist that
+    /// removal but lose the new log start offset, which leaves records without a leader epoch
+    /// entry. Their segment, and every later segment, could then be neither uploaded nor deleted.
     pub(crate) fn extend_lineage(&mut self) -> Result<(), StorageError> {
         let first = self.epochs.entries().first();
         let end = first.map_or(self.next_offset, |entry| entry.start_offset);
@@ -339,8 +352,8 @@ impl Log {
         Ok(Some(epochs))
     }
 
-    /// Returns the log start offset that the files imply: the first segment's base offset or, in a tiered log,
-    /// the start of the lineage if that is lower.
+    /// Derives the log start offset from the log's files. This is the first segment's base offset.
+    /// In a tiered log, it is the first leader epoch's start offset if that is lower.
     pub(crate) fn stored_log_start(&self) -> Offset {
         let first = self.segments.first().map(|segment| segment.base);
         let lineage = self.epochs.entries().first().filter(|_| self.is_tiered());

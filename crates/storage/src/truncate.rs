@@ -1,7 +1,8 @@
 //! Removes records from either end of a log, like Kafka's `UnifiedLog.truncateTo`,
 //! `maybeIncrementLogStartOffset` and `deleteOldSegments`.
 //!
-//! Segments are deleted durably one at a time, from the outside in, so that a crash leaves no gap.
+//! Segments are deleted durably one at a time. Retention starts with the oldest segment and
+//! truncation with the newest, so a crash cannot leave a gap in the log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,10 +25,11 @@ use crate::txn_index;
 /// The delayed deletion of files that were renamed to `.deleted`.
 pub struct DeleteWork {
     pub(crate) disk: Arc<dyn Disk>,
-    /// The renames to `.deleted`, if they may still be pending.
+    /// The renames that give `files` their `.deleted` suffix. If they are still pending, they run
+    /// before the deletion.
     pub(crate) names: Option<NamesWork>,
     /// The earliest time to call [`DeleteWork::run`]: `file.delete.delay.ms` after the segments
-    /// left the log.
+    /// were removed from the log.
     pub due: Monotonic,
     /// The paths of the files to delete.
     pub files: Vec<PathBuf>,
@@ -58,7 +60,7 @@ pub struct Retired {
     pub files: DeleteWork,
 }
 
-/// The target of a truncation.
+/// Specifies which records a truncation removes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Truncation {
     /// Keeps the records below this offset.
@@ -75,7 +77,8 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Returns `retention.ms` and `retention.bytes`, if `cleanup.policy` has `delete`.
+    /// Returns `retention.ms` and `retention.bytes`. Both are unlimited unless `cleanup.policy`
+    /// contains `delete`.
     pub(crate) const fn total(config: &LogConfig) -> Self {
         if config.cleanup_delete {
             Self { ms: config.retention_ms, bytes: config.retention_bytes }
@@ -85,7 +88,8 @@ impl Limits {
     }
 }
 
-/// Whether the retention of a tiered log can wait for a flush.
+/// Whether retention may wait for a flush before it deletes a tiered log's segments below the log
+/// start offset. It does not wait on a full disk, because the flush may need disk space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Urgency {
     Normal,
@@ -104,8 +108,9 @@ impl Log {
     pub fn truncate_to(&mut self, end: Offset) -> Result<(), StorageError> {
         self.begin_change()?;
         if end >= self.next_offset {
-            // A former leader may have an epoch without records at its log end, which the new
-            // leader does not know.
+            // No records need to be removed. However, a former leader may have started a leader
+            // epoch at its log end without writing to it. The new leader does not know that epoch,
+            // so remove it.
             if self.epochs.truncate_from_end(end) {
                 self.unsynced.epochs.change();
             }
@@ -117,8 +122,9 @@ impl Log {
         }
     }
 
-    /// Returns the offset at which the log restarts empty, if a truncation to `end` leaves no segment. A tiered
-    /// log has no producer state below its first segment, so it goes back to its log start offset.
+    /// If a truncation to `end` must delete all segments, returns the offset at which the empty log
+    /// restarts. Otherwise returns `None`. A tiered log restarts no higher than its log start
+    /// offset, because it has no producer state for offsets below its first local segment.
     #[must_use]
     pub fn restart_offset(&self, end: Offset) -> Option<Offset> {
         let first = self.segments.first()?.base;
@@ -155,8 +161,8 @@ impl Log {
             let found = segment.find(&self.loc, end)?;
             let size = found.map_or(segment.size, |(position, _)| position);
             end = found.map_or(end, |(_, entry)| end.min(entry.base_offset));
-            // Save the batch-aligned offset, because a retry would no longer find the removed
-            // batch.
+            // `end` was rounded down to the base offset of the batch that contains it. Save the
+            // rounded value, because a retry cannot compute it once that batch is removed.
             self.pending_truncation = Some(Truncation::To(end));
             truncate_segment(segment, &self.loc, size, end)?;
         }
@@ -190,7 +196,8 @@ impl Log {
         if self.is_tiered() {
             self.remove_tiered_files()?;
         } else {
-            // A producer snapshot must not outlive the records that it summarizes.
+            // Delete the producer snapshots first, so that no snapshot remains for records that are
+            // deleted.
             self.remove_snapshots()?;
             self.remove_segments()?;
         }
@@ -255,12 +262,16 @@ impl Log {
         true
     }
 
-    /// Removes the oldest segments that lie below the log start offset or, if `cleanup.policy` has
-    /// `delete`, exceed the retention time or size. Never removes records at or above the high
-    /// watermark. Returns `None` if no segment is removed.
+    /// Removes old segments from the start of the log. Returns `None` if no segment is removed.
     ///
-    /// A tiered log deletes only copied segments by age and size, and keeps its log start offset.
-    /// Call [`Log::retention_wait`] afterwards.
+    /// A segment is removed if it lies below the log start offset. If `cleanup.policy` contains
+    /// `delete`, a segment is also removed if it exceeds the retention time or size. Records at or
+    /// above the high watermark are never removed.
+    ///
+    /// With tiered storage, the time and size limits remove only segments that were uploaded to
+    /// remote storage. Their records stay readable, so the log start offset does not change. Call
+    /// [`Log::retention_wait`] afterwards to learn whether further removals need a flush or a
+    /// producer snapshot.
     ///
     /// # Errors
     /// An I/O error.
@@ -274,8 +285,9 @@ impl Log {
         self.offline_if_fatal(done)
     }
 
-    /// Like [`Log::enforce_retention`], but a tiered log deletes the segments below its log start offset
-    /// without waiting for a flush, which may need disk space.
+    /// Like [`Log::enforce_retention`], but a tiered log deletes the segments below its log start
+    /// offset without waiting for a flush. The flush may need disk space, so it could fail on a
+    /// full disk.
     ///
     /// # Errors
     /// As [`Log::enforce_retention`].
@@ -309,8 +321,8 @@ impl Log {
         }
         let mut changes = Vec::new();
         if self.unsynced.dir_entries.pending() {
-            // The remaining segments' directory entries must be durable before older segments are
-            // deleted.
+            // Sync the directory first. Otherwise a crash could persist the deletion of the old
+            // segments, but lose the creation of the remaining ones.
             changes.push(Change::Sync);
         }
         let mut files = Vec::new();
@@ -341,8 +353,8 @@ impl Log {
         Ok(Some(Retired { names, files: DeleteWork { disk, names: renames, due, files } }))
     }
 
-    /// Rolls an expired active segment. Ignores a full disk if the log has sealed segments, because
-    /// deleting those frees the space for the next attempt.
+    /// Rolls an expired active segment. If the disk is full and the log has older segments, the
+    /// error is ignored. Deleting the older segments frees space for the next attempt to roll.
     pub(crate) fn roll_expired(&mut self, now: Now) -> Result<(), StorageError> {
         match self.roll_at(self.next_offset, now) {
             Err(error) if !error.is_fatal() && self.segments.len() > 1 => Ok(()),
@@ -350,7 +362,8 @@ impl Log {
         }
     }
 
-    /// Counts the leading segments that exceed `limits` or lie below the log start offset.
+    /// Counts the oldest segments that exceed the retention `limits` or lie below the log start
+    /// offset.
     pub(crate) fn deletable(
         &self,
         limits: Limits,
@@ -389,7 +402,8 @@ impl Log {
     }
 
     /// Returns the files to delete with `segment`. These include the producer snapshots below
-    /// offset `next`, which are unusable without the segment and are unregistered here.
+    /// offset `next`, which are unusable without the segment. Also removes those snapshots from
+    /// `self.snapshots`.
     fn take_deleted_files(&mut self, segment: &Segment, next: Offset) -> Vec<PathBuf> {
         let mut paths = self.segment_files(segment);
         let old = self.snapshots.partition_point(|&snapshot| snapshot < next);
@@ -413,9 +427,12 @@ impl Log {
         self.loc.remove(&self.loc.path(offset, ext::SNAPSHOT))
     }
 
-    /// Deletes the last segment's files, and syncs the deletion of its `.log` file first. Otherwise
-    /// a crash could restore the records without their indexes, after a gap, or after newer
-    /// appends.
+    /// Deletes the files of `segment`, which is the last segment of the log.
+    ///
+    /// The `.log` file is deleted first, and that deletion is synced, so that the file cannot
+    /// reappear after a crash. A file that reappeared could lack its indexes. It could also leave
+    /// an offset gap after the truncated log, or conflict with records appended after the
+    /// truncation.
     fn drop_segment(&self, segment: &Segment) -> Result<(), StorageError> {
         self.loc.remove(&self.loc.path(segment.base, ext::LOG))?;
         self.loc.sync_dir()?;
@@ -429,8 +446,8 @@ impl Log {
 }
 
 /// Truncates a segment to `size` bytes and offset `end`, and syncs its `.log` file. The offset and
-/// time indexes are synced with the next producer snapshot, since recovery rebuilds the entries
-/// above the latest usable one.
+/// time indexes need no sync until the next producer snapshot is written, because recovery rebuilds
+/// all index entries above the latest usable snapshot.
 fn truncate_segment(
     segment: &mut Segment,
     loc: &crate::location::LogLocation,

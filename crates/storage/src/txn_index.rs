@@ -24,15 +24,15 @@ pub struct AbortedTxn {
     pub first_offset: Offset,
     /// Offset of the abort marker.
     pub last_offset: Offset,
-    /// The last stable offset when the marker was written. A search for a range that ends at or
-    /// below this offset can stop at this entry.
+    /// The last stable offset when the marker was written. Transactions in later index entries
+    /// start at or above this offset, so a search for lower offsets can stop at this entry.
     pub last_stable_offset: Offset,
 }
 
 impl AbortedTxn {
     pub(crate) fn encode(&self) -> [u8; ENTRY_BYTES] {
         let mut out = [0; ENTRY_BYTES];
-        // The first two bytes are the version, 0.
+        // The first two bytes hold the entry's format version, which is 0.
         let fields = [
             self.producer_id.0,
             self.first_offset.0,
@@ -64,7 +64,8 @@ impl AbortedTxn {
     }
 }
 
-/// Writes `txn` at position `len`, the end of the valid entries in segment `base`'s index.
+/// Appends `txn` to the transaction index of the segment at `base`. `len` is the size in bytes of
+/// the index's valid entries.
 pub(crate) fn append(
     loc: &LogLocation,
     base: Offset,
@@ -76,23 +77,25 @@ pub(crate) fn append(
     file.write_at(&[IoSlice::new(&txn.encode())], len.into()).context("write", &path)
 }
 
-/// Trims segment `base`'s index to `len` bytes, which removes an entry whose marker was never
-/// appended.
+/// Trims the transaction index of the segment at `base` to `len` bytes, which removes an entry
+/// whose marker was never appended.
 pub(crate) fn trim(loc: &LogLocation, base: Offset, len: u32) -> Result<(), StorageError> {
     let path = loc.path(base, ext::TXN_INDEX);
     if len == 0 {
-        // The file may not exist, and creating it would fail on a full disk.
+        // Delete the file instead of truncating it. It may not exist, and creating it would fail on
+        // a full disk.
         return loc.remove(&path);
     }
     let file = loc.open(&path, OpenMode::ReadWrite)?;
     file.set_len(len.into()).context("truncate", &path)
 }
 
-/// Entries read at once by [`scan`].
+/// The number of transaction index entries that [`scan`] reads at a time.
 const SCAN_ENTRIES: usize = 120;
 
-/// Passes the entries in the first `len` bytes of segment `base`'s index to `each`, in marker order, from the
-/// first marker at or above `from`. Stops and returns false as soon as `each` does.
+/// Calls `each`, in order, for the transaction index entries whose abort marker is at or above
+/// offset `from`. `base` identifies the segment, and `len` is the valid size of its index in bytes.
+/// If `each` returns false, stops and returns false.
 pub(crate) fn scan(
     loc: &LogLocation,
     base: Offset,
@@ -142,14 +145,14 @@ pub(crate) fn decode_all(bytes: &[u8], path: &Path) -> Result<Vec<AbortedTxn>, S
     entries.collect()
 }
 
-/// The entries of segment `base`, in the order of their markers.
+/// Reads the transaction index of the segment at `base`. The entries are ordered by marker offset.
 pub(crate) fn read(loc: &LogLocation, base: Offset) -> Result<Vec<AbortedTxn>, StorageError> {
     let path = loc.path(base, ext::TXN_INDEX);
     decode_all(&loc.read(&path)?, &path)
 }
 
-/// Truncates the index at the first entry that is at or above `end`, or is invalid, such as zeros
-/// left by a crash. Returns the new size in bytes.
+/// Truncates the transaction index at the first entry that is invalid or whose marker is at or
+/// above `end`. A crash can leave invalid entries, such as zeros. Returns the new size in bytes.
 pub(crate) fn truncate(loc: &LogLocation, base: Offset, end: Offset) -> Result<u32, StorageError> {
     let bytes = loc.read(&loc.path(base, ext::TXN_INDEX))?;
     let entries = bytes.chunks_exact(ENTRY_BYTES).map_while(AbortedTxn::decode);
@@ -162,7 +165,8 @@ pub(crate) fn truncate(loc: &LogLocation, base: Offset, end: Offset) -> Result<u
     keep_first(loc, base, keep.count())
 }
 
-/// Keeps the first `keep` entries, durably. Returns the new length.
+/// Durably truncates the transaction index to its first `keep` entries. Returns the new size in
+/// bytes.
 pub(crate) fn keep_first(
     loc: &LogLocation,
     base: Offset,

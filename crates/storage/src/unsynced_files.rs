@@ -1,4 +1,4 @@
-//! The segment files that a flush syncs, with a limit on the descriptors that it holds.
+//! Collects and syncs the segment files of a flush, and limits how many of them are open at once.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,18 +11,22 @@ use crate::location::{LogLocation, ext};
 use crate::log::Log;
 use crate::segment::Segment;
 
-/// A flush holds the files of at most this many segments open. Without a limit, a log that is far ahead of its
-/// disk would need more descriptors than the process has, and could never be flushed again.
+/// A flush holds the files of at most this many segments open. Without a limit, a log with very
+/// many unflushed segments could need more descriptors than the process has, and could never be
+/// flushed again.
 const OPEN_SEGMENTS_MAX: usize = 16;
 
 /// The files of a log's segments that are not durable yet.
 #[derive(Default)]
 pub(crate) struct UnsyncedFiles {
-    /// The files of the newest segments.
+    /// The open files of the newest unsynced segments.
     open: Vec<Arc<dyn DiskFile>>,
-    /// The paths of the older unsynced segments' files, some of which may not exist.
+    /// The files of the unsynced segments beyond the newest [`OPEN_SEGMENTS_MAX`]. The flush does
+    /// not hold them open. Some of the paths may not exist.
     older: Vec<PathBuf>,
-    /// Whether a file was closed since it was written: see [`crate::OpenFiles`].
+    /// Whether [`crate::OpenFiles`] closed one of the files before it was synced. If so, the flush
+    /// syncs the whole file system, because an fsync of the reopened file could miss a writeback
+    /// error.
     was_evicted: bool,
 }
 
@@ -31,8 +35,9 @@ impl UnsyncedFiles {
         self.open.is_empty()
     }
 
-    /// Whether the flush must also sync the directory. It skips an older segment that is deleted meanwhile, so a
-    /// crash must not bring that segment back.
+    /// Whether the flush must also sync the partition directory. If a segment file that the flush
+    /// does not hold open is deleted, the flush cannot sync that file. The deletion must then be
+    /// durable, or a crash could restore the file with unsynced content.
     pub(crate) const fn needs_directory_sync(&self) -> bool {
         !self.older.is_empty()
     }
@@ -48,7 +53,8 @@ impl UnsyncedFiles {
         if is_synced { Ok(()) } else { self.sync_older(loc) }
     }
 
-    /// Syncs the older segments' files, with only one open at a time.
+    /// Syncs the segment files that the flush did not hold open because of [`OPEN_SEGMENTS_MAX`].
+    /// Opens only one file at a time.
     fn sync_older(&self, loc: &LogLocation) -> io::Result<()> {
         for path in &self.older {
             match loc.disk.open(path, OpenMode::ReadWrite) {
@@ -77,7 +83,8 @@ impl Log {
             let extensions = ext::SEGMENT.into_iter().chain([ext::SNAPSHOT]);
             files.older.extend(extensions.map(|ext| self.loc.path(segment.base, ext)));
         }
-        // Clear the eviction flags last, so that a retry after a failed open still sees them.
+        // `take_evicted` clears the flags that it reads, so call it only after all files are open.
+        // If an open fails, the next flush still sees which files the open-file cache closed.
         for segment in sealed.chain([active]) {
             files.was_evicted |= segment.take_evicted();
         }
@@ -112,8 +119,8 @@ impl Log {
 /// The parts of a segment to sync.
 #[derive(Clone, Copy)]
 struct Parts {
-    /// The log file and the transaction index.
+    /// Whether to sync the `.log` file and the transaction index.
     records: bool,
-    /// The offset index and the time index.
+    /// Whether to sync the offset index and the time index.
     indexes: bool,
 }

@@ -23,7 +23,7 @@ pub struct ProduceRules {
     pub version: i16,
     /// `max.message.bytes`: the largest accepted batch.
     pub max_message_bytes: u32,
-    /// `cleanup.policy` contains `compact`: every record needs a key.
+    /// Whether `cleanup.policy` contains `compact`, in which case every record needs a key.
     pub compact: bool,
     /// `message.timestamp.type`: whether records keep their create time or get the log append time.
     pub timestamp_type: TimestampType,
@@ -119,7 +119,7 @@ pub enum ProduceError {
     /// At least one record has a timestamp outside the allowed range.
     #[error("records with invalid timestamps were rejected")]
     Timestamps(Vec<RejectedRecord>),
-    /// Records without a key for a compacted topic.
+    /// The topic is compacted, and these records have no key.
     #[error("records without a key were rejected, because the topic is compacted")]
     Keys(Vec<RejectedRecord>),
 }
@@ -146,8 +146,8 @@ impl ProduceError {
         }
     }
 
-    /// Whether the Produce response for this error includes the log start offset, instead of -1, as
-    /// observed on Kafka.
+    /// Whether the Produce response for this error includes the log start offset, instead of -1.
+    /// This matches Kafka's observed behavior.
     #[must_use]
     pub const fn reports_log_start(&self) -> bool {
         match self {
@@ -202,7 +202,7 @@ impl ValidatedBatch<'_> {
         self.inflated_bytes
     }
 
-    /// The header; base offset and leader epoch are not set yet.
+    /// Returns the batch header. Its base offset and leader epoch are not assigned yet.
     #[must_use]
     pub const fn header(&self) -> &BatchHeader {
         &self.header
@@ -303,8 +303,9 @@ pub fn is_single_batch(bytes: &[u8], version: i16) -> bool {
     only_batch(bytes, &ProduceRules { version, ..ProduceRules::default() }).is_ok()
 }
 
-/// Parses all records, and checks their sizes. Decompresses a second time only if the first pass
-/// cannot rule out a record above `record_bytes_max`.
+/// Parses all records of the batch, and checks that none exceeds `record_bytes_max`. The first pass
+/// gives only an upper bound for the record sizes. The batch is decompressed a second time only if
+/// that bound exceeds the limit.
 fn walk_with_record_limit(
     batch: &BatchView<'_>,
     limits: &WalkLimits,
@@ -318,7 +319,8 @@ fn walk_with_record_limit(
         let len = u64::from(record.key_len.unwrap_or(0)) + u64::from(record.value_len.unwrap_or(0));
         (total, largest) = (total + len, largest.max(len));
     })?;
-    // No record is larger than the batch without the other records' keys and values.
+    // The decompressed batch size, minus the keys and values of all records but the largest, is an
+    // upper bound for any record's size. Check each record only if this bound exceeds the limit.
     if summary.inflated_bytes.saturating_sub(total - largest) > record_bytes_max {
         check_record_sizes(batch, limits, record_bytes_max)?;
     }
@@ -369,8 +371,9 @@ fn check_size(size: usize, rules: &ProduceRules) -> Result<(), ProduceError> {
     Ok(())
 }
 
-/// Checks keys and timestamps. As in Kafka, a missing key is a record's first error, and any record with an
-/// invalid timestamp decides the batch's error code.
+/// Validates the records' keys and timestamps. As in Kafka, a record that lacks a required key is
+/// reported only for the key. If any other record has an invalid timestamp, the whole batch fails
+/// with INVALID_TIMESTAMP.
 fn check_records(
     batch: &BatchView<'_>,
     rules: &ProduceRules,

@@ -14,13 +14,14 @@ use crate::producers::TxnEnd;
 use crate::scan::Entry;
 
 impl Log {
-    /// Appends a leader's batches with their offsets and epochs, and corrects unreadable empty ones. Ignores
-    /// an incomplete last batch. Returns `None` if there is no whole batch.
+    /// Appends batches fetched from the leader, and preserves their offsets and leader epochs.
+    /// Empty batches that clients cannot parse get a corrected header. An incomplete last batch is
+    /// ignored. Returns `None` if `records` has no complete batch.
     ///
     /// # Errors
-    /// [`AppendError::Corrupt`]; [`AppendError::UnexpectedOffset`] for an offset below the log end (compaction
-    /// may leave gaps); or an I/O error. If the disk is too full for an abort marker, the batches before it
-    /// remain appended.
+    /// [`AppendError::Corrupt`]; [`AppendError::UnexpectedOffset`] for an offset below the log end
+    /// (compaction may leave gaps); or an I/O error. If the disk is too full for an abort marker,
+    /// the batches before it remain appended.
     pub fn append_as_follower(
         &mut self,
         records: &[u8],
@@ -31,7 +32,8 @@ impl Log {
         self.rewind_to_first_batch(records, now)?;
         let Some(run) = self.check_run(records)? else { return Ok(None) };
         let records = correct_empty_batches(records.get(..run.len).unwrap_or_default());
-        // No size check: the leader may have accepted these batches under a larger `segment.bytes`.
+        // Do not reject batches larger than `segment.bytes`, because the leader may have accepted
+        // them under a larger value.
         let rolled = self.maybe_roll(&run, now)?;
         let mut rest = &*records;
         while let Some((part, after)) = rest.split_at_checked(len_until_abort(rest))
@@ -69,8 +71,9 @@ impl Log {
             || (self.unsynced.dir_entries.pending() && rolls())
     }
 
-    /// Restarts an empty log at the base offset of the first batch, if the log starts inside that batch.
-    /// DeleteRecords can leave the leader's log start offset there (KAFKA-6975).
+    /// If the log is empty and its start offset lies inside the first fetched batch, restarts the
+    /// log at that batch's base offset. This is needed because DeleteRecords can move the leader's
+    /// log start offset into the middle of a batch (KAFKA-6975).
     fn rewind_to_first_batch(&mut self, records: &[u8], now: Now) -> Result<(), StorageError> {
         if self.log_start == self.next_offset
             && let Some((first, _)) = parsed(records).next()
@@ -83,7 +86,7 @@ impl Log {
         Ok(())
     }
 
-    /// Verifies the checksums and the order of the whole entries in `records`.
+    /// Verifies the checksums and the offset order of the complete batches in `records`.
     fn check_run(&self, records: &[u8]) -> Result<Option<Run>, AppendError> {
         let mut run: Option<Run> = None;
         for bytes in entries(records) {
@@ -105,7 +108,8 @@ impl Log {
         Ok(run)
     }
 
-    /// Appends entries of which only the first may be an abort marker.
+    /// Appends the batches in `records` with one write. Only the first batch may be an abort
+    /// marker, because a marker's transaction index entry must be written before the marker.
     fn append_replicated(&mut self, records: &[u8], now: Now) -> Result<(), AppendError> {
         if let Some((Entry { header: Some(header), .. }, payload)) = parsed(records).next() {
             self.prewrite_abort_entry(&header, payload)?;
@@ -119,7 +123,8 @@ impl Log {
     }
 }
 
-/// Returns the leading valid entries, each with the bytes that follow a batch's header.
+/// Iterates over the batches in `records`, and yields each batch's header and encoded records.
+/// Stops at the first batch that cannot be parsed.
 fn parsed(records: &[u8]) -> impl Iterator<Item = (Entry, &[u8])> {
     entries(records).map_while(|bytes| {
         let bytes = bytes.ok()?;
@@ -127,7 +132,8 @@ fn parsed(records: &[u8]) -> impl Iterator<Item = (Entry, &[u8])> {
     })
 }
 
-/// Returns the size of the entries before the next abort marker, not counting a marker at the very start.
+/// Returns the number of bytes in `records` before the next abort marker. The first batch is always
+/// included, even if it is an abort marker.
 fn len_until_abort(records: &[u8]) -> usize {
     let mut len = 0;
     for (entry, payload) in parsed(records) {

@@ -19,39 +19,40 @@ pub(crate) const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 30 }
 /// The record filter of one compaction pass.
 pub(crate) struct Filter<'a> {
     pub(crate) map: &'a OffsetMap,
-    /// The highest offset that the offset map covers.
+    /// The highest offset that was read into the key-to-offset map. Later records are retained.
     pub(crate) latest: Offset,
     /// The start time of the compaction pass.
     pub(crate) now: Timestamp,
-    /// The delete horizon for tombstones and obsolete markers that have none yet; `None` retains
-    /// them forever.
+    /// The delete horizon (KIP-534) to set on a batch that has a tombstone or an obsolete
+    /// transaction marker, and no horizon yet. With `None`, such records are retained forever.
     pub(crate) horizon: Option<Timestamp>,
 }
 
 /// The part of a batch that compaction retains.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Retained {
-    /// The whole batch, byte for byte.
+    /// Compaction retains the batch unchanged.
     Same,
-    /// A rewritten batch.
+    /// Compaction replaces the batch with these bytes.
     Changed(Vec<u8>),
     /// The batch is removed.
     Nothing,
 }
 
-/// The result of filtering a batch: the retained part and, for an abort marker that is still
-/// needed, its transaction index entry.
+/// The result of compacting one batch. If the batch is an abort marker that is still needed,
+/// `aborted` is its transaction index entry.
 pub(crate) struct Filtered {
     pub(crate) retained: Retained,
     pub(crate) aborted: Option<AbortedTxn>,
 }
 
 impl Filter<'_> {
-    /// Filters the next batch in offset order. `producer_end` is the last data offset of the
-    /// batch's producer.
+    /// Decides which records of `batch` to retain. Batches must be passed in offset order.
+    /// `producer_end` is the offset of the last data record that the batch's producer wrote.
     ///
-    /// The last batch of an output segment is retained at least as an empty placeholder. Recovery
-    /// uses its offsets to find the segments that a swap replaces, and to rule out a lost tail.
+    /// The last batch of a compacted segment (`ends_segment`) is kept, even if it becomes empty.
+    /// Recovery uses that batch's last offset to find the old segments that the compacted segment
+    /// replaces, and to confirm that no records were lost at the segment's end.
     pub(crate) fn batch(
         &self,
         batch: &BatchView<'_>,
@@ -78,7 +79,8 @@ impl Filter<'_> {
         let retained =
             if discard { Retained::Nothing } else { self.retain(batch, is_obsolete_marker)? };
         let retained = match retained {
-            // A new replica learns the producer's last sequence number from this header.
+            // Keep the producer's last batch as an empty batch, because a new replica learns the
+            // producer's last sequence number from the batch header.
             Retained::Nothing if producer_end == Some(header.last_offset()) => emptied(header)?,
             Retained::Nothing if ends_segment => match placeholder(header) {
                 same if same == batch.bytes() => Retained::Same,

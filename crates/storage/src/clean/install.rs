@@ -1,16 +1,17 @@
-//! Replaces source segments with their compacted segment, like Kafka's `LocalLog.replaceSegments`.
+//! Replaces old segments with the new segment that compaction wrote from them, like Kafka's
+//! `LocalLog.replaceSegments`.
 //!
-//! The swap has three stages, each ending with a directory sync:
+//! This replacement is called a swap. It has three stages, each ending with a directory sync:
 //!
-//! 1. The new files are renamed from `.cleaned` to `.swap`.
-//! 2. The source files are renamed to `.deleted`.
-//! 3. The new files lose the `.swap` suffix.
+//! 1. The new segment's files are renamed from `.cleaned` to `.swap`.
+//! 2. The old (source) segments' files are renamed to `.deleted`.
+//! 3. The new segment's files lose the `.swap` suffix.
 //!
-//! Recovery rolls back a swap that crashed before the first sync, and completes any other. Renames
-//! and syncs block on the file system's journal, so they run without the partition lock
-//! ([`crate::renames`]). Meanwhile the log reads the new segment under its `.swap` names
-//! ([`crate::location::LogLocation::path`]). Any other operation that removes or replaces segments
-//! first completes or rolls back the swap.
+//! After a crash, recovery rolls back a swap whose first stage is incomplete, and completes any
+//! other swap. Renames and syncs block on the file system's journal, so they run without the
+//! partition lock ([`crate::renames`]). Meanwhile the log reads the new segment under its `.swap`
+//! names ([`crate::location::LogLocation::path`]). Any other operation that removes or replaces
+//! segments first completes or rolls back the swap.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,47 +29,50 @@ use crate::truncate::DeleteWork;
 
 /// The outcome of one [`Log::install_step`].
 pub enum Installing {
-    /// The caller must run these renames, without the partition lock, before the next step.
+    /// The caller must run these renames without the partition lock, and then call
+    /// [`Log::install_step`] again.
     Names(NamesWork),
     /// The compacted segment is installed. The caller deletes the replaced files later.
     Done(DeleteWork),
-    /// The log was truncated or the source segments were deleted, so the caller must abandon the
-    /// compaction.
+    /// The caller must abandon the compaction, because the log was truncated or the segments that
+    /// were being compacted were deleted.
     Abandoned,
 }
 
-/// A segment swap in progress.
+/// The state of an unfinished replacement of old segments with their compacted segment.
 pub(crate) struct Swap {
     stage: Stage,
-    /// The renames that complete `stage`. They may not have run yet.
+    /// The file renames of the current `stage` of the segment replacement. They may not have run
+    /// yet.
     names: NamesWork,
     base: Offset,
     sources: Vec<Source>,
     output: Output,
-    /// The `.deleted` paths of the source segments' files.
+    /// The `.deleted` paths of the old segments that the compacted segment replaces.
     replaced: Vec<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// The new files have `.swap` names.
+    /// The compacted segment's files are renamed to `.swap`. The log still reads the old segments.
     Staged,
-    /// The swap is being rolled back, and some `.swap` files may already be deleted.
+    /// The compacted segment is being discarded. Some of its `.swap` files may already be deleted.
     Undoing,
-    /// The log reads from the new segment, and the source files are renamed to `.deleted`.
+    /// The log reads the compacted segment, and the old segments' files are renamed to `.deleted`.
     Switched,
-    /// The new files have their final names.
+    /// The compacted segment's files are renamed from `.swap` to their final names.
     Renamed,
 }
 
 impl Log {
-    /// Advances the swap of a segment that [`CleanWork::step`] reported as ready by one stage.
-    /// First runs the previous stage's renames, if the caller has not.
+    /// Runs the next stage of replacing old segments with their compacted segment. Call this once
+    /// [`CleanWork::step`] reports that the compacted segment is ready. If the caller has not run
+    /// the previous stage's renames, this method runs them first.
     ///
     /// # Errors
-    /// An I/O error. Running out of descriptors, or of disk space while renaming the source
-    /// segments, only pauses the swap. Any other error takes the log offline, because the renames
-    /// are incomplete.
+    /// An I/O error. The call can be retried if file descriptors ran out, or if the disk was full
+    /// while the old segments were renamed. Any other error takes the log offline, because the
+    /// renames are incomplete.
     pub fn install_step(
         &mut self,
         work: &mut CleanWork,
@@ -101,7 +105,7 @@ impl Log {
     }
 
     /// Runs all stages of [`Log::install_step`], including the renames, on this thread. Returns
-    /// `None` if the swap was abandoned.
+    /// `None` if the compacted segment was discarded instead of installed.
     ///
     /// # Errors
     /// See [`Log::install_step`].
@@ -122,9 +126,12 @@ impl Log {
         }
     }
 
-    /// Runs the pending renames of retention and compaction, so that the caller can change the
-    /// segment files. A swap is completed if the log already uses the new segment, and rolled back
-    /// otherwise.
+    /// Runs the file renames that retention or compaction left pending, so that the caller can
+    /// safely change the segment files.
+    ///
+    /// Compaction may be partway through replacing old segments with a compacted segment. If the
+    /// log already reads the compacted segment, the replacement is completed. Otherwise the
+    /// compacted segment is deleted.
     pub(crate) fn finish_renames(&mut self) -> Result<(), StorageError> {
         let result = self.try_finish_renames();
         self.offline_if_fatal(result)
@@ -149,9 +156,11 @@ impl Log {
         Ok(())
     }
 
-    /// Rolls back a swap. The `.log.swap` file is durably deleted first, or recovery could install
-    /// it with the source segment's indexes. Recovery deletes orphaned `.swap` indexes, so their
-    /// deletion needs no sync.
+    /// Deletes the `.swap` files of a compacted segment that will not be installed.
+    ///
+    /// The `.log.swap` file is durably deleted first. Otherwise recovery could install it together
+    /// with the old segment's indexes. Deleting the `.swap` indexes needs no sync, because recovery
+    /// deletes them if their `.log.swap` file is missing.
     fn undo_swap(&mut self) -> Result<(), StorageError> {
         let Some(swap) = &mut self.swap else { return Ok(()) };
         swap.stage = Stage::Undoing;
@@ -185,8 +194,8 @@ impl Log {
         self.swap.as_ref().is_some_and(|swap| self.find_sources(&swap.sources).is_some())
     }
 
-    /// Returns the index of the first source segment, if all sources are still in the log,
-    /// unchanged and sealed.
+    /// Finds `sources`, the segments that are being compacted, and returns the position of the
+    /// first one in `self.segments`. Returns `None` if any of them is missing, changed or active.
     fn find_sources(&self, sources: &[Source]) -> Option<usize> {
         let base = sources.first()?.base;
         let first = self.segments.binary_search_by_key(&base, |segment| segment.base).ok()?;
@@ -224,8 +233,9 @@ impl Log {
         Installing::Names(names)
     }
 
-    /// Returns the files of the replaced segments, and unregisters their producer snapshots. The
-    /// first segment's snapshot stays, because the new segment has the same base offset.
+    /// Returns the files of the segments that compaction replaced, and removes their producer
+    /// snapshots from `self.snapshots`. The first segment's snapshot stays, because the compacted
+    /// segment has the same base offset.
     fn take_replaced_files(&mut self, replaced: &[Segment]) -> Vec<PathBuf> {
         let mut all = Vec::new();
         for (at, segment) in replaced.iter().enumerate() {
@@ -240,10 +250,12 @@ impl Log {
         all
     }
 
-    /// Plans the removal of the `.swap` suffixes. The `.log.swap` file is renamed last, because
-    /// recovery completes the swap as long as that file exists. Without it, recovery deletes the
-    /// `.swap` indexes and rebuilds the missing ones. Losing the transaction index is safe, since
-    /// compaction has removed the aborted records.
+    /// Plans the renames that remove the `.swap` suffix from the compacted segment's files.
+    ///
+    /// The `.log.swap` file is renamed last, because recovery completes the renames as long as that
+    /// file exists. If it is gone, recovery deletes any remaining `.swap` indexes and rebuilds the
+    /// missing indexes. Losing the transaction index in this way is safe, because compaction has
+    /// removed the aborted records.
     fn rename_swap(&mut self) -> Installing {
         let Some(swap) = &mut self.swap else { return Installing::Abandoned };
         let swapped = |ext| Output::name(&self.loc, swap.base, ext, SWAP);
@@ -251,7 +263,8 @@ impl Log {
         let renames = swap.output.files().map(|ext| Change::Rename(swapped(ext), own(ext)));
         let mut changes: Vec<Change> = renames.collect();
         if swap.output.txn_len() == 0 && swap.output.files().any(|ext| ext == ext::TXN_INDEX) {
-            // The empty transaction index existed only to overwrite the source segment's.
+            // Delete the empty transaction index. It was created only to overwrite the old
+            // segment's transaction index.
             changes.push(Change::Remove(own(ext::TXN_INDEX)));
         }
         changes.push(Change::Sync);

@@ -4,14 +4,14 @@
 //! A compaction pass has three phases:
 //!
 //! 1. [`Log::cleanable`] and [`Log::start_cleaning`] run under the partition lock. They decide
-//!    whether the log is dirty enough, and capture the sealed segments below the last stable
-//!    offset.
-//! 2. [`CleanWork::step`] runs without the lock, in bounded steps. It builds the offset map of the
-//!    dirty range, then filters each group of segments into one `.cleaned` segment.
-//! 3. [`Log::install_step`] runs under the lock. It swaps the new segment in, unless the log was
-//!    truncated or the group was deleted meanwhile.
+//!    whether the log is dirty enough, and list the inactive segments below the last stable offset.
+//! 2. [`CleanWork::step`] runs without the lock, and does a bounded amount of I/O per call. It maps
+//!    each key in the dirty range to its latest offset. It then splits the segments into groups,
+//!    and copies the retained records of each group into one `.cleaned` segment.
+//! 3. [`Log::install_step`] runs under the lock. It replaces the old segments with the `.cleaned`
+//!    segment, unless the log was truncated or the old segments were deleted meanwhile.
 //!
-//! A reader's slice of a replaced segment stays valid, because the slice holds the file open.
+//! A fetch that is reading a replaced segment can finish, because it holds the file open.
 
 mod filter;
 mod install;

@@ -3,11 +3,12 @@
 use ottla_protocol::ids::Offset;
 use sha2::{Digest, Sha256};
 
-/// Bytes of one entry: 128 bits of the key's hash and an offset, as in Kafka's map.
+/// The size of one offset map entry in bytes. An entry holds 128 bits of the key's hash and an
+/// offset, as in Kafka's map.
 pub(crate) const SLOT_BYTES: u64 = 24;
 
-/// The two halves of a key's hash, and its offset plus one. Zero in the third field marks an empty
-/// slot.
+/// One hash table entry. The first two fields are the key's 128-bit hash. The third field is the
+/// key's latest offset plus one, or zero if the entry is unused.
 type Slot = (u64, u64, i64);
 
 /// A hash table with open addressing and linear probing. It stores 128 bits of each key's SHA-256
@@ -19,7 +20,8 @@ pub(crate) struct OffsetMap {
 }
 
 impl OffsetMap {
-    /// Creates a map of at most `bytes`, and no larger than `records` distinct keys require.
+    /// Creates a map that is just large enough for `records` distinct keys, but uses at most
+    /// `bytes` of memory.
     pub(crate) fn new(bytes: u64, load_factor: f64, records: u64) -> Self {
         let load_factor = load_factor.clamp(0.1, 0.95);
         let needed = (records as f64 / load_factor).ceil() as u64 + 1;
@@ -41,8 +43,9 @@ impl OffsetMap {
         self.used == 0
     }
 
-    /// Records that `key` occurs at `offset`. A full map grows, so that a pass can always map its
-    /// first batch. The caller checks [`Self::remaining_capacity`] before each later batch.
+    /// Records that `key` occurs at `offset`. A full map grows, so that the keys of a compaction's
+    /// first batch always fit. The caller checks [`Self::remaining_capacity`] before each later
+    /// batch.
     pub(crate) fn put(&mut self, key: &[u8], offset: Offset) {
         let hash = hash(key);
         let at = self.slot_of(hash);

@@ -1,5 +1,5 @@
-//! Writes the output segment of a compaction. As in Kafka, its files have the suffix `.cleaned`
-//! until they are complete.
+//! Writes the new segment that a compaction produces. As in Kafka, its files have the suffix
+//! `.cleaned` until they are complete.
 
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -15,10 +15,10 @@ use crate::location::{LogLocation, ext, file_name};
 use crate::scan::Entry;
 use crate::txn_index::AbortedTxn;
 
-/// The size of each output file's write buffer.
+/// The size of the write buffer for each file of a compacted segment.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// An append-only output file with a write buffer.
+/// One file of the segment that compaction is writing. Appends to it are buffered.
 struct OutputFile {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -59,7 +59,7 @@ impl OutputFile {
 /// The segment that a compaction is writing. Batches must be added in offset order.
 pub(crate) struct Output {
     pub(crate) base: Offset,
-    /// Whether any batch was removed or rewritten.
+    /// Whether compaction removed or rewrote any batch while it wrote this segment.
     pub(crate) changed: bool,
     loc: LogLocation,
     interval: u32,
@@ -73,12 +73,12 @@ pub(crate) struct Output {
     indexed: Timestamp,
 }
 
-/// The suffix of output files until the whole segment is written and synced.
+/// The suffix of a compacted segment's files until the whole segment is written and synced.
 pub(crate) const CLEANED: &str = ".cleaned";
 
 impl Output {
-    /// Creates the output files. `txn_index` forces a transaction index, which must overwrite the
-    /// source segment's even if no entry is retained.
+    /// Creates the `.cleaned` files of a new segment. If `txn_index` is true, a transaction index
+    /// is created even if it stays empty, because it must overwrite the old segment's index.
     pub(crate) fn create(
         loc: &LogLocation,
         base: Offset,
@@ -107,7 +107,7 @@ impl Output {
         loc.dir.join(format!("{}{suffix}", file_name(base, ext)))
     }
 
-    /// Returns the extensions of the output files, with the `.log` file last.
+    /// Returns the extensions of this segment's files, with the `.log` file last.
     pub(crate) fn files(&self) -> impl Iterator<Item = &'static str> + use<> {
         let txn_index = self.txn_index.is_some().then_some(ext::TXN_INDEX);
         [ext::INDEX, ext::TIME_INDEX].into_iter().chain(txn_index).chain([ext::LOG])
@@ -137,7 +137,7 @@ impl Output {
             self.largest =
                 Some(TimeEntry { timestamp: entry.max_timestamp, offset: entry.last_offset });
         }
-        // Reserve one time index slot for the final entry that `finish` adds.
+        // Reserve space in the time index for the final entry that `finish` adds.
         let has_capacity =
             (self.index.len() + 8).max(self.time_index.len() + 24) <= u64::from(self.index_bytes);
         if self.since_index > self.interval && position > 0 && has_capacity {
@@ -168,8 +168,8 @@ impl Output {
         Ok(())
     }
 
-    /// Writes and syncs the output files, so that they can replace the source segments. The
-    /// directory is synced later, after the rename to `.swap`.
+    /// Writes and syncs the compacted segment's files, so that they can replace the old segments.
+    /// The directory is synced later, after the rename to `.swap`.
     pub(crate) fn finish(&mut self) -> Result<(), StorageError> {
         self.index_time();
         let parts = [&mut self.log, &mut self.index, &mut self.time_index];
@@ -179,7 +179,8 @@ impl Output {
         Ok(())
     }
 
-    /// Deletes the output files. Errors are ignored, because the next startup deletes leftovers.
+    /// Deletes this segment's `.cleaned` files. Errors are ignored, because the next startup
+    /// deletes leftovers.
     pub(crate) fn remove(&self) {
         for ext in self.files() {
             let _ = self.loc.remove(&Self::name(&self.loc, self.base, ext, CLEANED));

@@ -17,7 +17,8 @@ pub struct CleanRules {
     pub min_dirty_ratio: f64,
     /// `min.compaction.lag.ms`: records younger than this are not compacted.
     pub min_lag_ms: i64,
-    /// `max.compaction.lag.ms`: a log with older dirty records is cleaned whatever the ratio.
+    /// `max.compaction.lag.ms`: if a dirty record is older than this, the log is compacted
+    /// regardless of its dirty ratio.
     pub max_lag_ms: i64,
     /// `delete.retention.ms`: how long tombstones and obsolete markers are retained after their
     /// first compaction.
@@ -41,7 +42,7 @@ impl Default for CleanRules {
     }
 }
 
-/// How far a log is compacted (`cleaner-offset-checkpoint`).
+/// The offset up to which a log is compacted, as stored in `cleaner-offset-checkpoint`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanProgress {
     /// The first offset that is not compacted yet. Keys are unique below it.
@@ -52,7 +53,8 @@ pub struct CleanProgress {
 }
 
 impl CleanProgress {
-    /// Restores the progress of a freshly opened log from `cleaner-offset-checkpoint`.
+    /// Restores the compaction progress of a newly opened log from its offset in
+    /// `cleaner-offset-checkpoint`.
     #[must_use]
     pub const fn from_checkpoint(first_dirty: Offset) -> Self {
         Self { first_dirty, truncations: 0 }
@@ -81,16 +83,18 @@ pub struct CleanBacklog {
     pub range: Cleanable,
     /// The size of the dirty range in bytes.
     pub dirty_bytes: u64,
-    /// The time by which the oldest dirty segment exceeds `max.compaction.lag.ms`.
+    /// The number of milliseconds by which the age of the oldest dirty segment exceeds
+    /// `max.compaction.lag.ms`.
     pub delay_ms: i64,
-    /// Whether the delay or the dirty ratio calls for a compaction.
+    /// Whether the log must be compacted, because it exceeds `max.compaction.lag.ms` or
+    /// `min.cleanable.dirty.ratio`.
     pub is_due: bool,
 }
 
 impl Log {
-    /// Returns the dirty range if the log is due for compaction. The range has only sealed segments
-    /// that lie entirely below the last stable offset, the recovery point, and the first record
-    /// younger than `min.compaction.lag.ms`.
+    /// Returns the dirty range if the log is due for compaction. The range has only inactive
+    /// segments that lie entirely below the last stable offset, the recovery point, and the first
+    /// record younger than `min.compaction.lag.ms`.
     ///
     /// # Errors
     /// An I/O error.
@@ -105,7 +109,8 @@ impl Log {
         Ok(backlog.filter(|backlog| backlog.is_due).map(|backlog| backlog.range))
     }
 
-    /// Like [`Log::cleanable`], but also measures a log that is not dirty enough yet.
+    /// Like [`Log::cleanable`], but returns the dirty range and its size even if the log is not due
+    /// for compaction yet.
     ///
     /// # Errors
     /// An I/O error, or a corrupt batch header.
@@ -147,9 +152,10 @@ impl Log {
         Ok(Some(CleanBacklog { range, dirty_bytes, delay_ms, is_due }))
     }
 
-    /// Starts a compaction pass by capturing the segments and producer state that it needs. First
-    /// finishes any interrupted swap, because recovery discards `.swap` files that it finds beside
-    /// `.cleaned` files.
+    /// Starts a compaction pass by capturing the segments and producer state that it needs.
+    ///
+    /// First resolves any `.swap` files of an earlier, interrupted compaction. The new pass creates
+    /// `.cleaned` files, and recovery discards `.swap` files that it finds beside `.cleaned` files.
     ///
     /// # Errors
     /// An I/O error.
@@ -201,7 +207,8 @@ impl Log {
         ))
     }
 
-    /// Whether `progress` still describes this log: neither a truncation nor recovery has removed records since.
+    /// Whether the first dirty offset in `progress` is still valid. It becomes invalid when a
+    /// truncation or crash recovery removes records from the log.
     #[doc(hidden)]
     #[must_use]
     pub fn is_compacted_to(&self, progress: CleanProgress) -> bool {

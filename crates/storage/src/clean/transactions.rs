@@ -10,30 +10,33 @@ use crate::marker::marker_of;
 use crate::producers::TxnEnd;
 use crate::txn_index::AbortedTxn;
 
-/// The transaction state at the current position of a scan. The scan stays below the last stable
-/// offset, so the outcome of every transaction is known.
+/// The state of the transactions at the offset that the cleaner is reading. The cleaner reads only
+/// below the last stable offset, so the outcome of every transaction is known.
 #[derive(Default)]
 pub(crate) struct Transactions {
-    /// The aborted transactions that the scan has not reached yet, sorted by first offset.
+    /// The aborted transactions that the cleaner has not reached yet, sorted by first offset.
     upcoming: VecDeque<AbortedTxn>,
-    /// The aborted transactions that span the scan position, each with whether the scan has seen
-    /// one of its batches.
+    /// The aborted transactions that are ongoing at the offset that the cleaner is reading. The
+    /// flag is true once the cleaner has read a batch of the transaction.
     aborted: BTreeMap<ProducerId, (AbortedTxn, bool)>,
-    /// The producers with a committed batch whose marker the scan has not reached yet.
+    /// The producers for which the cleaner has read a batch of a committed transaction, but not yet
+    /// the commit marker.
     committed: BTreeSet<ProducerId>,
 }
 
 /// Whether compaction must retain a control batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Control {
-    /// The batch must be retained. An abort marker also keeps this transaction index entry.
+    /// The control batch must be retained. For an abort marker, the value is the entry to write to
+    /// the compacted segment's transaction index.
     Needed(Option<AbortedTxn>),
-    /// No batch of the marker's transaction remains, or the control batch is empty.
+    /// The control batch is no longer needed, because it is empty or compaction has removed all
+    /// batches of its transaction.
     Obsolete,
 }
 
 impl Transactions {
-    /// Creates the state for a scan that starts at offset `from`.
+    /// Creates the transaction state for reading the log from offset `from`.
     pub(crate) fn new(aborted: &[AbortedTxn], from: Offset) -> Self {
         let mut upcoming: Vec<AbortedTxn> =
             aborted.iter().filter(|txn| txn.last_offset >= from).copied().collect();
@@ -81,8 +84,8 @@ impl Transactions {
 
     fn begin_up_to(&mut self, offset: Offset) {
         while let Some(txn) = self.upcoming.pop_front_if(|txn| txn.first_offset <= offset) {
-            // Replace the producer's previous aborted transaction if it has ended, even if the scan
-            // did not see its marker.
+            // Replace the producer's previous aborted transaction if it has ended, even if the
+            // cleaner did not read its abort marker.
             match self.aborted.get(&txn.producer_id) {
                 Some((open, _)) if open.last_offset >= txn.first_offset => {}
                 _ => drop(self.aborted.insert(txn.producer_id, (txn, false))),

@@ -23,8 +23,8 @@ use crate::location::{LogLocation, ext};
 use crate::scan::{Entry, SCAN_CHUNK, Scanner, Step};
 use crate::txn_index::AbortedTxn;
 
-/// The reason why a compaction pass failed. The log stays valid, and keeps the segments that were
-/// already swapped in.
+/// The reason why a compaction pass failed. The log stays valid, and keeps the compacted segments
+/// that were already installed.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     /// A segment file disappeared because the log was truncated or deleted during the pass. This is
@@ -65,13 +65,14 @@ impl From<StorageError> for CleanError {
 pub enum Cleaning {
     /// More work remains: call [`CleanWork::step`] again.
     Working,
-    /// A new segment is complete: call [`crate::Log::install_cleaned`] under the lock.
+    /// A compacted segment is complete. The caller must call [`crate::Log::install_cleaned`] under
+    /// the partition lock.
     Ready,
-    /// The pass is complete: checkpoint [`CleanWork::progress`].
+    /// The compaction pass is complete. The caller must checkpoint [`CleanWork::progress`].
     Finished,
 }
 
-/// A source segment, as captured at the start of the compaction pass.
+/// A segment to compact, as it was at the start of the compaction pass.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Source {
     pub(super) base: Offset,
@@ -81,16 +82,16 @@ pub(super) struct Source {
     pub(super) created: Timestamp,
 }
 
-/// The measurements of a compaction.
+/// The statistics of one compaction pass.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[non_exhaustive]
 pub struct CleanStats {
-    /// The bytes of the segments that were filtered.
+    /// The total size in bytes of the batches that compaction has processed, retained or not.
     pub read_bytes: u64,
-    /// The bytes that were retained.
+    /// The number of bytes written to the compacted segments.
     pub written_bytes: u64,
-    /// The used part of the deduplication buffer, from 0 to 1.
+    /// The fraction of `log.cleaner.dedupe.buffer.size` that the offset map uses, from 0 to 1.
     pub buffer_utilization: f64,
 }
 
@@ -115,7 +116,7 @@ pub(super) struct Snapshot {
     pub(super) truncations_seen: u32,
 }
 
-/// The source segment and file position of the next batch to read.
+/// The location of the next batch that compaction reads: a segment and a position in its file.
 #[derive(Debug, Clone, Copy)]
 struct Cursor {
     source: usize,
@@ -123,13 +124,13 @@ struct Cursor {
 }
 
 enum Phase {
-    /// Building the offset map from the dirty range.
+    /// The cleaner is reading the dirty range to map each key to its latest offset.
     Map(Cursor),
-    /// Copying the retained records of a segment group to the output segment.
+    /// The cleaner is copying the retained records of the segments in `group` to one new segment.
     Copy { group: Range<usize>, at: Cursor, output: Output },
-    /// The group's output segment is complete and waits to be swapped in.
+    /// The new segment `output` is complete, and is ready to replace the segments in `group`.
     Ready { group: Range<usize>, output: Output },
-    /// Between segment groups: the next step starts a group or finishes the pass.
+    /// No segment is being written. The cleaner next starts a new segment, or finishes the pass.
     Next,
 }
 
@@ -139,7 +140,7 @@ pub struct CleanWork {
     settings: Settings,
     pub(super) snapshot: Snapshot,
     map: OffsetMap,
-    /// The highest offset that the offset map covers.
+    /// The highest offset that was read into the key-to-offset map.
     latest: Offset,
     transactions: Transactions,
     phase: Phase,
@@ -170,8 +171,8 @@ impl CleanWork {
         }
     }
 
-    /// Continues the pass until about `budget` bytes are read and written, or an output segment is
-    /// complete. Blocks on the disk, so call it without the partition lock.
+    /// Continues the compaction until it has done about `budget` bytes of I/O, or has completed a
+    /// new segment. This blocks on the disk, so call it without the partition lock.
     ///
     /// # Errors
     /// See [`CleanError`]. The caller must then call [`Self::abandon`].
@@ -202,7 +203,7 @@ impl CleanWork {
         std::mem::take(&mut self.moved_bytes)
     }
 
-    /// Returns the measurements so far.
+    /// Returns the statistics of this compaction pass so far.
     #[doc(hidden)]
     #[must_use]
     pub fn stats(&self) -> CleanStats {
@@ -210,7 +211,7 @@ impl CleanWork {
         CleanStats { buffer_utilization: used.min(1.0), ..self.stats }
     }
 
-    /// Returns the first dirty offset to checkpoint once the pass has finished.
+    /// Returns the first dirty offset to checkpoint once the compaction pass has finished.
     #[must_use]
     pub fn progress(&self) -> CleanProgress {
         CleanProgress {
@@ -219,25 +220,26 @@ impl CleanWork {
         }
     }
 
-    /// Aborts the pass, and deletes the output segment that is not installed yet.
+    /// Aborts the compaction pass, and deletes the new segment if it is not installed in the log
+    /// yet.
     pub fn abandon(self) {
         if let Phase::Copy { output, .. } | Phase::Ready { output, .. } = &self.phase {
             output.remove();
         }
     }
 
-    /// Whether the log was truncated since the pass started.
+    /// Whether the log was truncated since this compaction pass started.
     #[must_use]
     pub fn is_stale(&self) -> bool {
         self.snapshot.truncations.load(Ordering::Acquire) != self.snapshot.truncations_seen
     }
 
-    /// Whether a segment is complete and not installed yet.
+    /// Whether a compacted segment is completely written and waits to be installed in the log.
     pub(super) const fn is_ready(&self) -> bool {
         matches!(self.phase, Phase::Ready { .. })
     }
 
-    /// Takes the complete segment and the sources it replaces.
+    /// Takes the completed compacted segment, together with the old segments that it replaces.
     pub(super) fn take_ready(&mut self) -> Option<(Vec<Source>, Output)> {
         match std::mem::replace(&mut self.phase, Phase::Next) {
             Phase::Ready { group, output } => {
@@ -308,8 +310,9 @@ impl CleanWork {
         Ok(false)
     }
 
-    /// Splits the segments up to the end of the offset map into groups, each of which fits into one
-    /// output segment.
+    /// Splits the segments to compact into groups of consecutive segments, such that each group
+    /// fits into one new segment. Segments that start after the last offset in the offset map are
+    /// omitted.
     fn plan_groups(&mut self) {
         let sources = &self.snapshot.sources;
         let end = sources.partition_point(|source| source.base <= self.latest);
@@ -337,7 +340,9 @@ impl CleanWork {
         self.phase = Phase::Next;
     }
 
-    /// Returns the size of a source's larger index. An estimate is enough: [`Output`] bounds its own indexes.
+    /// Returns the size of the segment's offset index or time index, whichever is larger. An
+    /// estimate is enough, because [`Output`] enforces the size limit on the indexes that it
+    /// writes.
     fn index_bytes(&self, source: &Source) -> u64 {
         let size =
             |ext| self.loc.open(&self.loc.path(source.base, ext), OpenMode::Read).ok()?.len().ok();
@@ -364,7 +369,7 @@ impl CleanWork {
         } else {
             self.end_group(&group, &mut output)
         };
-        // Keep the output after an error too, so that `abandon` can delete its files.
+        // After an error, keep `output` in `self.phase`, so that `abandon` can delete its files.
         match copied {
             Ok(Copied::Same) => output.remove(),
             Ok(Copied::Changed) => self.phase = Phase::Ready { group, output },
@@ -428,8 +433,9 @@ impl CleanWork {
         Ok(output.push(entry, bytes)?)
     }
 
-    /// Finishes the output of a group. No swap is needed if the output is identical to the group's
-    /// only source segment.
+    /// Completes and syncs `output`, the new segment that was compacted from the segments in
+    /// `group`. If `group` is a single segment and compaction changed nothing in it, returns
+    /// [`Copied::Same`] instead, because that segment need not be replaced.
     fn end_group(&self, group: &Range<usize>, output: &mut Output) -> Result<Copied, CleanError> {
         let sources = self.snapshot.sources.get(group.clone()).unwrap_or_default();
         if let [only] = sources
@@ -498,17 +504,17 @@ impl CleanWork {
     }
 }
 
-/// The outcome of one copy step for a segment group.
+/// The progress of copying retained records from old segments into one compacted segment.
 enum Copied {
-    /// The group has more batches to copy.
+    /// The old segments have more batches to copy.
     More,
-    /// The new segment is complete.
+    /// The compacted segment is complete, and must replace the old segments.
     Changed,
-    /// The output is identical to the group's only source segment.
+    /// Compaction read a single segment and changed nothing, so that segment stays in the log.
     Same,
 }
 
-/// Converts a message of format 0 or 1, as Kafka's cleaner does (KIP-724).
+/// Converts a message of format 0 or 1 to a record batch, as Kafka's cleaner does (KIP-724).
 fn as_batch<'a>(bytes: &'a [u8], source: &Source) -> Result<Cow<'a, [u8]>, String> {
     upconvert(bytes, source.base, &LIMITS).map_err(|error| error.to_string())
 }

@@ -59,8 +59,8 @@ pub struct OpenDirs<'a> {
 
 impl LogDirs {
     /// Validates each directory's `meta.properties` and locks the directory. As in Kafka, an
-    /// unreadable directory goes offline, unless it holds the metadata log or is the last one. A
-    /// directory without an id (from before KIP-858) gets one from `fresh_id`.
+    /// unreadable directory goes offline, unless it holds the metadata log or is the last usable
+    /// directory. A directory without an id (from before KIP-858) gets one from `fresh_id`.
     ///
     /// # Errors
     /// A directory is unformatted, belongs to another cluster or node, duplicates a directory id,
@@ -162,8 +162,9 @@ impl LogDirs {
         self.dirs.iter().find(|dir| dir.directory_id == Some(id))
     }
 
-    /// Takes a directory offline until a restart, and returns whether it was online. An offline
-    /// directory keeps its first reason. It also stays locked, since its files may still be open.
+    /// Takes a directory offline until a restart, and returns whether it was online. If it is
+    /// already offline, `reason` is ignored. The directory stays locked, since its files may still
+    /// be open.
     pub fn set_offline(&mut self, path: &Path, reason: String) -> bool {
         let dir = self.dirs.iter_mut().find(|dir| dir.path == path && dir.is_online());
         dir.map(|dir| dir.state = DirState::Offline(reason)).is_some()
@@ -334,8 +335,9 @@ fn identify(
     Ok(meta)
 }
 
-/// Rejects the directory `path` of a ZooKeeper-based broker, unless the node has a metadata log
-/// segment. Without migrated metadata, all of the broker's partitions would become stray.
+/// Checks that the log directory `path`, which a ZooKeeper-based broker created, was migrated to
+/// KRaft. The check fails if the node has no metadata log segment. Without the migrated metadata,
+/// the broker would treat all of its partitions as stray.
 fn check_migrated(disk: &dyn Disk, path: &Path, metadata_dir: &Path) -> Result<(), DirsError> {
     let log = metadata_dir.join(METADATA_LOG);
     if disk.exists(&log).at("look for", &log)?

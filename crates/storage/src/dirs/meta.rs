@@ -14,10 +14,10 @@ use crate::disk::Disk;
 /// The name of the file that identifies a log directory.
 pub const META_PROPERTIES: &str = "meta.properties";
 
-/// The version that formatting writes.
+/// The `meta.properties` version that a newly formatted directory gets.
 const VERSION: &str = "1";
-/// The version of a ZooKeeper-based broker, which has `broker.id` instead of `node.id`. Kafka keeps
-/// it after the migration to KRaft.
+/// The `meta.properties` version that a ZooKeeper-based broker writes. It has `broker.id` instead
+/// of `node.id`. Kafka keeps this version after the migration to KRaft.
 const ZOOKEEPER_VERSION: &str = "0";
 
 /// Directory ids below this value are reserved (KIP-858).
@@ -32,8 +32,8 @@ pub struct MetaProperties {
     pub node_id: BrokerId,
     /// `directory.id`; directories older than KIP-858 have none.
     pub directory_id: Option<Uuid>,
-    /// Other properties that are preserved when the file is rewritten: unrecognized ones, and
-    /// `version` if it is 0.
+    /// The additional properties to preserve when `meta.properties` is rewritten. These are the
+    /// unrecognized properties and, for a version 0 file, `version`.
     pub unknown: Vec<(String, String)>,
 }
 

@@ -27,12 +27,13 @@ pub(super) const STRAY: &str = "-stray";
 pub enum LogKind {
     /// The current log of a replica.
     Normal,
-    /// A log that awaits deletion. The topic name may be truncated.
+    /// A log that awaits deletion. The topic name in its directory name may be truncated.
     Delete,
-    /// Copy target of a move between directories; becomes the replica when it has caught up.
+    /// A future log, which is the destination of a move between log directories. It replaces the
+    /// current log once it has caught up.
     Future,
     /// A log that an earlier startup found not to be assigned to this broker. It is kept but not
-    /// loaded. The topic name may be truncated.
+    /// loaded. The topic name in its directory name may be truncated.
     Stray,
 }
 
@@ -52,7 +53,7 @@ pub struct FoundLog {
 /// The subdirectories of a log directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// Logs, sorted by directory name, without the metadata log.
+    /// The partition directories, sorted by name. The metadata log is not included.
     pub logs: Vec<FoundLog>,
     /// Whether the directory contains the metadata log.
     pub has_metadata_log: bool,

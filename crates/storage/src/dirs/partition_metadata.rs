@@ -39,8 +39,9 @@ impl PartitionMetadata {
         files::replace(disk, &log_dir.join(PARTITION_METADATA), text.as_bytes())
     }
 
-    /// Writes the file of a new log without syncing it: the log's first flush does that. Two fsyncs for each of
-    /// thousands of new partitions would be most of the time that their creation takes.
+    /// Writes `partition.metadata` for a new log, but leaves the sync to the log's first flush.
+    /// Syncing here would take two fsyncs per partition, which would dominate the time to create
+    /// thousands of partitions.
     ///
     /// # Errors
     /// A disk operation failed.

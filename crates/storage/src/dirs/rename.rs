@@ -13,9 +13,11 @@ use crate::disk::{Disk, OpenMode};
 /// The size of the copy buffer.
 const COPY_BYTES: usize = 1 << 20;
 
-/// Durably renames a partition directory in the log directory `dir`. If the rename fails with
-/// EXDEV, a stray log is copied instead, and a deleted log is removed at once, leaving an empty
-/// directory with the new name.
+/// Durably renames a partition directory in the log directory `dir`.
+///
+/// If the file system rejects the rename with EXDEV, the fallback depends on the new name. For a
+/// `-stray` name, the files are copied and the originals deleted. For a `-delete` name, the files
+/// are deleted at once, and an empty directory gets the new name.
 ///
 /// # Errors
 /// The rename or the sync of `dir` failed.
@@ -24,7 +26,8 @@ pub fn rename_log(disk: &dyn Disk, dir: &Path, from: &str, to: &str) -> Result<(
     sync_names(disk, dir)
 }
 
-/// As [`rename_log`], but the caller makes the name durable, with one [`sync_names`] for many logs.
+/// Like [`rename_log`], but does not sync `dir`. The caller can then make many renames durable with
+/// one call to [`sync_names`].
 ///
 /// # Errors
 /// The rename failed.

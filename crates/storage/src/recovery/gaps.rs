@@ -1,10 +1,12 @@
-//! Decides whether a gap between two unflushed segments is a tail that a power failure lost.
+//! Decides whether an offset gap between two unflushed segments means that a power failure lost the
+//! end of the first segment.
 //!
-//! Ottla's followers and its cleaner keep segments adjacent, but Kafka and earlier releases leave gaps in
-//! compacted logs. `cleanup.policy` may have changed since, so the files decide:
+//! Ottla's followers and cleaner leave no gaps between segments. Kafka and earlier Ottla releases
+//! do leave gaps in compacted logs. `cleanup.policy` may have changed since the compaction, so
+//! recovery also examines the files:
 //!
-//! 1. If the segment's indexes name an offset in the gap, records were lost.
-//! 2. Otherwise they were lost only if nothing shows that the log was ever compacted.
+//! 1. If the first segment's indexes contain an offset in the gap, records were lost.
+//! 2. Otherwise, records count as lost only if nothing shows that the log was ever compacted.
 
 use ottla_protocol::ids::Offset;
 
@@ -46,7 +48,8 @@ impl Gaps {
         }
         let may_be_loss = !gap.is_empty()
             && gap.end > self.recovery_point
-            // A gap beyond the segment's maximum offset range cannot be that segment's lost tail.
+            // A segment's relative offsets fit an `i32`. If the gap ends beyond that range, records
+            // lost from this segment cannot explain the gap.
             && gap.end.0 - segment.base.0 - 1 <= i64::from(i32::MAX);
         let is_loss = may_be_loss && (gap.contains(&last_indexed) || !self.was_compacted(log)?);
         Ok(is_loss.then(|| {
@@ -57,8 +60,9 @@ impl Gaps {
         }))
     }
 
-    /// Searches the recovered range for a rewritten batch, or for a gap inside a segment. It scans at most
-    /// once: without a result, recovery ends at this gap.
+    /// Whether the segments under recovery show signs of compaction: a rewritten batch, or an
+    /// offset gap inside a segment. The search runs at most once. A positive result is cached, and
+    /// a negative result makes recovery truncate the log and stop.
     fn was_compacted(&mut self, log: &Log) -> Result<bool, StorageError> {
         let mut segments = log.segments.iter().skip(self.first);
         while !self.was_compacted
@@ -72,7 +76,8 @@ impl Gaps {
                 && entry.offset_error(segment.base, next).is_none()
             {
                 if entry.base_offset > next || entry.is_compacted() {
-                    // Verify the CRC, because a torn header can look like a compacted batch.
+                    // Verify the CRC, because a partially written header can look like a compacted
+                    // batch.
                     self.was_compacted =
                         scanner.verify(position, &entry).context("read", &path)?.is_ok();
                     break;

@@ -16,7 +16,7 @@ pub(super) struct InvalidTail {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     start: u32,
-    /// The start of the hole that preallocation leaves at the end of the file; it is never read.
+    /// The position at which the file's unwritten, preallocated space starts. Reading stops here.
     data_end: u32,
     file_size: u32,
 }
@@ -41,7 +41,7 @@ impl InvalidTail {
         Ok(true)
     }
 
-    /// Whether a batch with a correct checksum starts at any position.
+    /// Whether a batch with a correct checksum starts at any byte of the segment's invalid tail.
     pub(super) fn has_valid_batch(&self) -> Result<bool, StorageError> {
         let mut scanner = Scanner::new(&*self.file, self.start, self.file_size, SEEK_CHUNK);
         for start in self.chunks() {
@@ -53,7 +53,8 @@ impl InvalidTail {
                 if magic_of(header) == Some(2)
                     && let Ok(entry) = Entry::parse(header)
                     && entry.size <= self.file_size - position
-                    // The high byte of the attributes is unused. This rules out most random bytes cheaply.
+                    // The high byte of a valid batch's attributes is zero. Checking it rejects most
+                    // random data before the expensive checksum.
                     && entry.header.is_some_and(|header| header.attributes >> 8 == 0)
                     && scanner.verify(position, &entry).context("read", &self.path)?.is_ok()
                 {

@@ -1,5 +1,5 @@
-//! Deletes temporary files and completes interrupted segment swaps at startup, like the first
-//! passes of Kafka's `LogLoader.load`.
+//! Deletes temporary files and installs the `.swap` segments of an interrupted compaction at
+//! startup, like the first passes of Kafka's `LogLoader.load`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,11 +11,12 @@ use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext, parse_name};
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 
-/// Deletes `.deleted`, `.cleaned` and `.tmp` files, and completes interrupted swaps.
+/// Deletes `.deleted`, `.cleaned` and `.tmp` files, and installs the `.swap` segments that an
+/// interrupted compaction left.
 ///
-/// A `.log.swap` file is installed unless a `.cleaned` file at the same or a lower offset shows
-/// that the swap was incomplete. A `.swap` index without its `.log.swap` is deleted, because it may
-/// not match the current segment. Missing indexes are rebuilt later.
+/// A `.swap` segment is deleted instead if a `.cleaned` file exists at the same or a lower offset,
+/// because the segment may then be incomplete. A `.swap` index without its `.log.swap` is deleted,
+/// because it may not match the current segment. Missing indexes are rebuilt later.
 pub(crate) fn resolve(loc: &LogLocation, entries: &[DirEntry]) -> Result<(), StorageError> {
     let names = || entries.iter().filter(|entry| !entry.is_dir).map(|entry| entry.name.as_str());
     let first_cleaned = names()
@@ -49,14 +50,15 @@ pub(crate) fn resolve(loc: &LogLocation, entries: &[DirEntry]) -> Result<(), Sto
         }
     }
     loc.sync_dir()?;
-    // Rename the `.log.swap` files last, so that recovery repeats these steps after another crash.
+    // Rename the `.log.swap` files last. If the broker crashes before this point, the next startup
+    // still finds them and repeats their installation.
     for base in swapped {
         loc.rename(&swap_path(loc, base, ext::LOG), &loc.path(base, ext::LOG))?;
     }
     loc.sync_dir()
 }
 
-/// Deletes the source segments that the `.swap` segment at `base` replaces.
+/// Deletes the old segments that the `.swap` segment at `base` replaces.
 fn drop_replaced(
     loc: &LogLocation,
     entries: &[DirEntry],

@@ -1,8 +1,9 @@
 //! Rebuilds lost transaction indexes, as Kafka's `LogLoader.recoverSegment` does.
 //!
-//! A segment without aborted transactions has no `.txnindex`, so that file counts as lost only if
-//! the segment's offset or time index is lost too. It must therefore be durable again before those
-//! are rebuilt.
+//! A segment without aborted transactions has no `.txnindex`. A missing `.txnindex` therefore
+//! counts as lost only if the segment's offset index or time index is lost too. The transaction
+//! index must be durably rebuilt before the other two indexes. Otherwise another crash would leave
+//! no evidence that it was lost.
 
 use ottla_protocol::ids::Offset;
 
@@ -18,8 +19,8 @@ use crate::segment::Segment;
 use crate::txn_index::ENTRY_LEN;
 
 impl Log {
-    /// Rebuilds each transaction index that is lost, or has an invalid size after a clean shutdown.
-    /// Skips the segments that crash recovery replays in full.
+    /// Rebuilds the transaction indexes that were lost. After a clean shutdown, also rebuilds those
+    /// with an invalid size. Skips the segments that crash recovery replays in full.
     pub(super) fn restore_txn_indexes(
         &mut self,
         files: &Files,

@@ -1,4 +1,7 @@
-//! A view of a segment file in which the unreadable empty batches are corrected.
+//! Corrects batch headers in memory while a segment file is read.
+//!
+//! Clients cannot parse a batch that has no records but is flagged as compressed or as a control
+//! batch. Reads through this module return a valid header for such a batch. The file is unchanged.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -11,22 +14,24 @@ use crate::cold::{CachedFile, Prefetch};
 use crate::disk::DiskFile;
 use crate::scan::{SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 
-/// A read-only view of a segment file that corrects empty batches on the fly. It exposes no
-/// descriptor, because `sendfile` would bypass the corrections.
+/// A read-only wrapper of a segment file. Its reads correct the headers of empty batches that
+/// clients cannot parse. It exposes no file descriptor, because `sendfile` would bypass the
+/// corrections.
 pub(crate) struct CorrectedFile {
     file: Arc<dyn DiskFile>,
     corrections: Mutex<Corrections>,
 }
 
 struct Corrections {
-    /// The file range that has not been scanned for unreadable batches yet.
+    /// The file range that has not been searched yet for batch headers that need a correction.
     unscanned: Range<u32>,
     /// The corrected batches with their file positions, in position order.
     batches: Vec<(u64, [u8; BATCH_HEADER_LEN])>,
 }
 
 impl CorrectedFile {
-    /// Corrects the batches within `positions`, which must start at a batch.
+    /// Wraps `file`, so that reads correct the batch headers in the byte range `positions`. The
+    /// range must start at a batch boundary.
     pub(crate) const fn new(file: Arc<dyn DiskFile>, positions: Range<u32>) -> Self {
         Self {
             file,
@@ -34,7 +39,8 @@ impl CorrectedFile {
         }
     }
 
-    /// Frees the corrections that end before `position`; later reads must not start below it.
+    /// Frees the corrected batch headers that lie entirely before file position `position`. Later
+    /// reads must not start below `position`.
     pub(super) fn release_below(&self, position: u64) {
         self.corrections.lock().batches.retain(|(at, batch)| at + batch.len() as u64 > position);
     }
@@ -56,7 +62,8 @@ impl CorrectedFile {
 }
 
 impl Corrections {
-    /// Examines the batches that start below `end`.
+    /// Reads the batch headers up to file position `end`, and stores a corrected header for each
+    /// empty batch that clients cannot parse.
     fn scan_to(&mut self, file: &dyn DiskFile, end: u64) -> io::Result<()> {
         let unscanned = &mut self.unscanned;
         let chunk =
@@ -88,7 +95,8 @@ impl DiskFile for CorrectedFile {
     }
 
     fn fetch(&self, position: u64, len: u64) -> io::Result<()> {
-        // The scan reads up to a chunk beyond the range.
+        // Load an extra `SCAN_CHUNK` bytes, because `scan_to` may read that far beyond the
+        // requested range.
         self.file.fetch(position, len.saturating_add(SCAN_CHUNK as u64))
     }
 

@@ -1,4 +1,5 @@
-//! Reads a sealed segment and its auxiliary files for an upload, without the partition's lock.
+//! Reads an inactive segment, its indexes and its producer snapshot for an upload to remote
+//! storage. The reads do not hold the partition lock.
 
 use std::io;
 use std::sync::Arc;
@@ -29,12 +30,13 @@ pub struct SegmentIndexes {
     /// All leader epochs below the next segment's base offset, as the text of
     /// `leader-epoch-checkpoint`.
     pub leader_epochs: Bytes,
-    /// The transaction index, unless it is empty.
+    /// The content of the transaction index; `None` if it has no entries.
     pub transactions: Option<Bytes>,
 }
 
-/// A sealed segment with its own file descriptors, so renames and deletions do not disturb it. Its methods
-/// block, and must be called without the partition's lock.
+/// An inactive segment that is opened for an upload to remote storage. It has its own file
+/// descriptors, so it stays readable if the files are renamed or deleted. Its methods block, and
+/// must be called without the partition lock.
 pub struct SegmentCopy {
     /// The base offset.
     pub base: Offset,
@@ -60,21 +62,24 @@ struct OpenSegment {
     offset_index: Arc<dyn DiskFile>,
     time_index: Arc<dyn DiskFile>,
     txn_index: Option<Arc<dyn DiskFile>>,
-    /// The producer snapshot at the next base offset. Crash recovery may have removed it.
+    /// The producer snapshot at the next segment's base offset. Crash recovery may have removed it.
     snapshot: Option<Arc<dyn DiskFile>>,
 }
 
-/// The files from which a missing producer snapshot is derived. They are opened one at a time, when needed.
+/// The earlier snapshots and segments from which a missing producer snapshot can be rebuilt. Their
+/// files are opened one at a time, when needed.
 struct ProducerHistory {
-    /// The offsets of the earlier snapshots, increasing.
+    /// The offsets of the producer snapshots below the end of the segment to upload, in increasing
+    /// order.
     snapshots: Vec<Offset>,
-    /// The local segments, up to and including the copied one.
+    /// The segment to upload to remote storage and all local segments before it, oldest first.
     segments: Vec<SegmentSummary>,
     producers_max: u32,
 }
 
 impl Log {
-    /// Opens the sealed segment with this base offset; `None` if there is none.
+    /// Opens the inactive segment with this base offset for an upload to remote storage. Returns
+    /// `None` if there is no such segment.
     ///
     /// # Errors
     /// The log is offline, or a file cannot be opened.
@@ -126,8 +131,8 @@ impl Log {
 }
 
 impl SegmentCopy {
-    /// Reads `len` bytes at `position`, or fewer at the end of the segment. Pages that were not in the page
-    /// cache do not stay there.
+    /// Reads `len` bytes at `position`, or fewer at the end of the segment. The read leaves no
+    /// additional pages in the page cache.
     ///
     /// # Errors
     /// The log was truncated, the file is shorter than the segment, or the read failed.
@@ -141,7 +146,7 @@ impl SegmentCopy {
         Ok(bytes)
     }
 
-    /// Reads the files that accompany the segment.
+    /// Reads the indexes, producer snapshot and leader epochs that are uploaded with the segment.
     ///
     /// # Errors
     /// As [`SegmentCopy::producer_snapshot`].
@@ -151,18 +156,20 @@ impl SegmentCopy {
         indexes
     }
 
-    /// Returns the producer snapshot at [`SegmentCopy::next`]. If its file is missing or corrupt, this replays
-    /// the batch headers since the nearest earlier snapshot, or since the first local segment.
+    /// Returns the producer snapshot at [`SegmentCopy::next`]. If its file is missing or corrupt,
+    /// the snapshot is rebuilt by replaying batch headers. The replay starts at the nearest earlier
+    /// snapshot or, without one, at the first local segment.
     ///
     /// # Errors
-    /// [`StorageError::Changed`] if the log was truncated or an earlier segment was deleted; or a read failed.
+    /// [`StorageError::Changed`] if the log was truncated or an earlier segment was deleted; or a
+    /// read failed.
     pub fn producer_snapshot(&self) -> Result<Bytes, StorageError> {
         let snapshot = self.try_producer_snapshot();
         self.check_intact()?;
         snapshot
     }
 
-    /// Whether the segment was opened from `log`, which has not been truncated since.
+    /// Whether this segment was opened from `log`, and `log` has not been truncated since then.
     pub(super) fn is_current_in(&self, log: &Log) -> bool {
         Arc::ptr_eq(&self.truncations, &log.truncations) && self.check_intact().is_ok()
     }
@@ -185,7 +192,8 @@ impl SegmentCopy {
         })
     }
 
-    /// Reads the used entries of an index. A crash may have kept the file from being trimmed.
+    /// Reads an index file without its zero padding. An inactive segment's index can still have
+    /// padding if a crash prevented its trimming.
     fn read_index<E: Entry>(&self, file: &dyn DiskFile) -> Result<Bytes, StorageError> {
         let mut bytes = read_whole(file).at("read", || self.loc.path(self.base, E::EXT))?;
         let entries = bytes.chunks_exact(E::SIZE as usize);
@@ -219,7 +227,8 @@ impl SegmentCopy {
         Ok(producers.to_snapshot().into())
     }
 
-    /// Loads the newest valid earlier snapshot. Without one, the replay begins with no producers.
+    /// Loads the newest valid producer snapshot below the end of this segment, with its offset. If
+    /// there is none, returns offset 0 and an empty producer state.
     fn nearest_snapshot(&self) -> Result<(Offset, Producers), StorageError> {
         for &offset in self.history.snapshots.iter().rev() {
             let bytes = unless_missing(self.loc.read(&self.loc.path(offset, ext::SNAPSHOT)))?;
@@ -230,7 +239,7 @@ impl SegmentCopy {
         Ok((Offset::ZERO, Producers::default()))
     }
 
-    /// Applies the batches of `segment` at or above `from`.
+    /// Applies the batches of `segment` at or above offset `from` to the producer state.
     fn replay(
         &self,
         segment: &SegmentSummary,

@@ -1,7 +1,9 @@
-//! Decides which local segments of a tiered log retention may delete.
+//! Decides which local segments of a tiered log can be deleted by retention.
 //!
-//! An expired segment is deleted only if it is copied or lies below the log start offset, and only once a restart
-//! can do without it: the lineage below the new first segment and the producer snapshot at its base are durable.
+//! An expired segment is deleted only if it was uploaded to remote storage or lies below the log
+//! start offset. A restart must also be able to load the log without that segment. The leader epoch
+//! checkpoint must therefore be durable, and so must the producer snapshot at the base offset of
+//! the first remaining segment.
 
 use ottla_protocol::ids::{Now, Offset};
 
@@ -22,15 +24,18 @@ pub enum RetentionWait {
     ProducerSnapshot(Box<SegmentCopy>),
 }
 
-/// The state that must be durable before a segment can become the first local one.
+/// Names the step that must happen before local retention can delete segments: a flush of the log,
+/// or the rebuild of a producer snapshot.
 enum Missing {
     Flush,
     Snapshot,
 }
 
 impl Log {
-    /// Returns what local retention waits for after [`Log::enforce_retention`]. That includes the flush of a
-    /// segment that it has rolled. Always `None` unless the log is tiered.
+    /// Returns the work that the caller must do before [`Log::enforce_retention`] can delete more
+    /// local segments: flush the log, or rebuild a producer snapshot. A flush is also requested if
+    /// the most recently rolled segment is not durable yet. Returns `None` if no work is needed or
+    /// the log is not tiered.
     ///
     /// # Errors
     /// A segment cannot be read.
@@ -56,8 +61,8 @@ impl Log {
         Ok(newest_sealed.is_some_and(|segment| !segment.durable).then_some(RetentionWait::Flush))
     }
 
-    /// Stores the producer snapshot that was derived for the end of `segment`. Does nothing if the log has been
-    /// truncated or replaced since.
+    /// Writes a rebuilt producer snapshot at the end offset of `segment`. Does nothing if the log
+    /// was truncated or replaced after `segment` was opened.
     ///
     /// # Errors
     /// The file cannot be written; any error but a full disk takes the log offline.
@@ -74,7 +79,8 @@ impl Log {
         self.offline_if_fatal(written)
     }
 
-    /// Rolls an expired active segment, so that it can be copied. Returns the number of segments to delete.
+    /// Returns how many of the oldest local segments retention can delete now. Also rolls an
+    /// expired active segment, so that it can be uploaded to remote storage.
     pub(crate) fn begin_local_retention(
         &mut self,
         local: LocalRetention,
@@ -85,8 +91,8 @@ impl Log {
         let expired = self.deletable(self.limits(local), high_watermark, now)?;
         if local.is_copy_disabled && self.local_log_start_offset() == self.log_start && expired > 0
         {
-            // Nothing is stored only remotely and copying is disabled, so retention advances the
-            // log start offset.
+            // Uploads are disabled, and no record exists only in remote storage. Retention
+            // therefore advances the log start offset, as it does without tiered storage.
             let start = self.segments.get(expired).map_or(self.next_offset, |first| first.base);
             self.increase_log_start_offset(start);
         }
@@ -101,8 +107,9 @@ impl Log {
         Ok((1..=self.expendable(expired)).rfind(is_ready).unwrap_or(0))
     }
 
-    /// Returns the limits for local segments. As in Kafka, `local.retention.*` also applies if `cleanup.policy`
-    /// is empty, and `retention.*` replaces it while copying is disabled (KIP-950).
+    /// Returns the retention limits for local segments. As in Kafka, `local.retention.*` applies
+    /// even if `cleanup.policy` is empty. While `remote.log.copy.disable` is set, `retention.*`
+    /// applies instead (KIP-950).
     fn limits(&self, local: LocalRetention) -> Limits {
         if local.is_copy_disabled {
             Limits::total(&self.config)
@@ -111,7 +118,8 @@ impl Log {
         }
     }
 
-    /// Counts the leading sealed segments, at most `expired`, that are copied or below the log start offset.
+    /// Counts how many of the oldest `expired` segments are safe to delete. Such a segment is
+    /// inactive, and was uploaded to remote storage or lies below the log start offset.
     fn expendable(&self, expired: usize) -> usize {
         let copied = self.tier.highest_remote.map_or(Offset::ZERO, |highest| highest.plus(1));
         let bound = copied.max(self.log_start);
@@ -119,8 +127,9 @@ impl Log {
     }
 
     fn missing_for(&self, first: &Segment, urgency: Urgency) -> Option<Missing> {
-        // Records below the log start offset may never have been copied. If a restart found leader
-        // epochs that still cover them, the log would claim offsets that neither tier has.
+        // Records below the log start offset may never have been uploaded, so their leader epochs
+        // must be removed from the checkpoint file before their segments are deleted. Otherwise a
+        // restart would assume that these records are in remote storage.
         let start = first.base.min(self.log_start);
         let is_start_unsynced = self.unsynced.epochs.pending()
             && start > self.tier.synced_start
@@ -131,8 +140,9 @@ impl Log {
         if first.base <= self.log_start {
             return None;
         }
-        // A flush makes its records' leader epochs durable, and the producer snapshot of each
-        // existing segment.
+        // Before `first` becomes the oldest local segment, the earlier leader epochs and the
+        // producer snapshot at its base offset must be durable. Any flush that starts after the
+        // segment's creation ensures both.
         let flushed = self.unsynced.flushed;
         if first.base > flushed || (first.base == flushed && !first.snapshot_durable) {
             return Some(Missing::Flush);
