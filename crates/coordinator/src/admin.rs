@@ -22,15 +22,15 @@ use crate::share::ShareGroup;
 use crate::streams::{self, StreamsGroup};
 use crate::timers::Timer;
 
-/// The state of a group that does not exist.
+/// The state name that DescribeGroups returns for a group that does not exist.
 const DEAD: &str = "Dead";
 /// The group type names in ListGroups (KIP-848).
 const CLASSIC: &str = "classic";
 const CONSUMER: &str = "consumer";
 const SHARE: &str = "share";
 const STREAMS: &str = "streams";
-/// The number of tombstones after which offset expiration pauses until the next tick, so that its
-/// records fit in one batch.
+/// The number of tombstones after which offset expiration pauses. The limit keeps the tombstones of
+/// one call within one record batch.
 const SWEEP_RECORDS_MAX: usize = 500;
 
 impl GroupShard {
@@ -45,7 +45,8 @@ impl GroupShard {
             filter.is_empty()
                 || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
         };
-        // Kafka's state filter spells `NotReady` with an underscore.
+        // In a ListGroups state filter, Kafka spells the streams group state `NotReady` as
+        // `not_ready`.
         let has_state = |state: &str| {
             listed(states, state) || (state == "NotReady" && listed(states, "not_ready"))
         };
@@ -111,7 +112,7 @@ impl GroupShard {
         self.delete_group_metadata(id, records);
     }
 
-    /// Adds the tombstones of an empty group's metadata, but not of its offsets.
+    /// Adds the tombstones that delete an empty group's metadata. They do not delete its offsets.
     fn delete_group_metadata(&self, id: &ByteString, records: &mut Vec<LogRecord>) {
         if self.consumers.contains_key(id) {
             records.extend(consumer::group_tombstones(id));
@@ -131,8 +132,9 @@ impl GroupShard {
         classic.into_iter().chain(consumers).chain(streams).min().cloned()
     }
 
-    /// Writes tombstones for expired offsets, and for empty groups without offsets (KIP-211). If
-    /// they exceed one batch, the next tick continues with the same group.
+    /// Writes tombstones for expired offsets, and for empty groups without offsets (KIP-211). One
+    /// call writes at most one record batch. If the batch fills up, the next call resumes with the
+    /// group at which this call stopped.
     pub(crate) fn sweep(&mut self, now: Now, out: &mut Output) {
         let mut pause = self.config.retention_check_interval_ms;
         let mut from = self.sweep_from.take();
@@ -165,7 +167,8 @@ impl GroupShard {
                     if records.len() >= SWEEP_RECORDS_MAX {
                         return;
                     }
-                    // A transaction may have committed an offset after its topic was deleted.
+                    // Also remove offsets of deleted topics, because a transaction can commit an
+                    // offset after the topic was deleted.
                     let is_removable = self.topics.is_deleted(committed.topic_id)
                         || (!subscribed && self.is_expired(classic, committed, now));
                     if is_removable && !offsets.is_pending(topic, *partition) {
@@ -186,9 +189,12 @@ impl GroupShard {
         }
     }
 
-    /// Whether the retention of an unsubscribed topic's offset has passed. Retention starts when a
-    /// classic group becomes empty, and otherwise at the commit. A non-empty classic group expires
-    /// offsets only if it is stable and its subscriptions are known.
+    /// Whether a committed offset has expired, given that the group does not subscribe to its
+    /// topic.
+    ///
+    /// For an empty classic group, the retention period starts when the group became empty.
+    /// Otherwise it starts at the commit. The offsets of a non-empty classic group expire only if
+    /// the group is stable and its subscriptions are known.
     fn is_expired(&self, classic: Option<&ClassicGroup>, committed: &Committed, now: Now) -> bool {
         let since = match classic.map(|group| (group, &group.protocol_type, group.state)) {
             None | Some((_, None, _)) => committed.commit_timestamp,

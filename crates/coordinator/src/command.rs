@@ -1,5 +1,5 @@
-//! The commands, responses and actions of a group shard, and their error responses. Kafka's
-//! counterpart is the `GroupCoordinator` interface.
+//! The inputs and outputs of a group coordinator shard: commands, their responses, and the actions
+//! that the broker executes. Kafka's counterpart is the `GroupCoordinator` interface.
 
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
@@ -27,7 +27,7 @@ use crate::offsets::OffsetKey;
 use crate::shard::GroupShard;
 use crate::share::{ShareGroupState, ShareKey};
 
-/// A request about groups of this shard, already authorized.
+/// A request to a group coordinator shard. The broker has already authorized the request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
     /// Joins a classic group. The response waits until the rebalance's join phase completes.
@@ -36,19 +36,23 @@ pub enum Command {
     SyncGroup(SyncGroupRequest),
     /// Renews a classic member's session.
     Heartbeat(HeartbeatRequest),
-    /// Removes members from a group. Before version 3, `member_id` identifies the only member.
+    /// Removes members from a group. Before version 3, a request removes only the member
+    /// `member_id`.
     LeaveGroup(LeaveGroupRequest),
     /// Joins, stays in or leaves a consumer group (KIP-848).
     ConsumerGroupHeartbeat {
-        /// The request. The caller has authorized the topics that it subscribes to by name.
+        /// The heartbeat request. The caller has checked that the client is authorized for the
+        /// topics that the request lists by name.
         request: Box<ConsumerGroupHeartbeatRequest>,
-        /// The topics that the client may describe, which limit what a regex subscription matches.
+        /// The topics that the client is authorized to describe. A regex subscription matches only
+        /// these topics.
         filter: TopicFilter,
     },
-    /// Joins, stays in or leaves a share group (KIP-932). The caller has authorized its topics.
+    /// Joins, stays in or leaves a share group (KIP-932). The caller has checked that the client is
+    /// authorized for the subscribed topics.
     ShareGroupHeartbeat(Box<ShareGroupHeartbeatRequest>),
-    /// Joins, stays in or leaves a streams group (KIP-1071). The caller has authorized the topics
-    /// of the topology.
+    /// Joins, stays in or leaves a streams group (KIP-1071). The caller has checked that the client
+    /// is authorized for the topics of the topology.
     StreamsGroupHeartbeat(Box<StreamsGroupHeartbeatRequest>),
     /// Describes the streams groups with these ids.
     DescribeStreamsGroups(Vec<ByteString>),
@@ -58,9 +62,11 @@ pub enum Command {
     DescribeShareGroups(Vec<ByteString>),
     /// Returns a share group's epoch, whether it is empty, and its share partitions.
     LookAtShareGroup(ByteString),
-    /// Marks an empty share group's partitions as uninitialized before their state is deleted, so
-    /// that a deletion that fails halfway leaves a working group. The response is the same as for
-    /// [`Command::LookAtShareGroup`].
+    /// Marks the partitions of an empty share group as uninitialized. The broker sends this command
+    /// before it deletes the partitions' state in the share coordinator. If that deletion fails
+    /// halfway, the group initializes the partitions again and keeps working.
+    ///
+    /// The response is the same as for [`Command::LookAtShareGroup`].
     UninitializeShareGroup(ByteString),
     /// Records that an empty share group's offsets were altered or deleted. Creates the group if
     /// necessary.
@@ -74,8 +80,8 @@ pub enum Command {
     },
     /// Commits offsets. The caller has removed unknown partitions and resolved topic ids to names.
     OffsetCommit(OffsetCommitRequest),
-    /// Commits offsets in a transaction. The caller has prepared the topics as for `OffsetCommit`,
-    /// and verified the transaction with its coordinator.
+    /// Commits offsets in a transaction. The caller has removed unknown partitions and resolved
+    /// topic ids to names. It has also verified the transaction with the transaction coordinator.
     TxnOffsetCommit(TxnOffsetCommitRequest),
     /// Fetches one group's committed offsets; all of them if `topics` is `None`. The caller has
     /// resolved topic ids to names.
@@ -139,45 +145,54 @@ pub enum GroupAction {
         key: ShareKey,
         /// The group epoch, which becomes the share partition's state epoch.
         state_epoch: i32,
-        /// The share partition's start offset; -1 applies `share.auto.offset.reset`.
+        /// The share partition's start offset, or -1 to let `share.auto.offset.reset` determine it.
         start_offset: i64,
     },
     /// Deletes a share partition's state.
     EndShare(ShareKey),
 }
 
-/// The records, responses and actions that a group shard produces.
+/// The result of a command or timer in a group coordinator shard: records to append, responses to
+/// send, and actions for the broker to execute.
 pub(crate) type Output = crate::machine::Output<GroupShard>;
 
-/// The in-memory change to roll back if a group shard's records cannot be appended.
+/// Describes how to roll back an in-memory change to the group coordinator if the records of that
+/// change fail to append.
 #[derive(Debug)]
 pub struct GroupUndo(pub(crate) Undo);
 
 /// The kinds of change that a [`GroupUndo`] rolls back.
 #[derive(Debug)]
 pub(crate) enum Undo {
-    /// A JoinGroup created this classic group.
+    /// A JoinGroup created the classic group with this id. The rollback removes the group.
     NewGroup(ByteString),
-    /// The leader's SyncGroup set the assignment of this classic group.
+    /// The leader's SyncGroup set the assignment of the classic group with this id. The rollback
+    /// clears the assignment and starts a rebalance.
     Assignment(ByteString),
-    /// A static member got a new member id.
+    /// A static member got a new member id. The rollback restores its old id and state.
     StaticMember {
         group: ByteString,
         old_id: ByteString,
         new_id: ByteString,
-        /// The member's state before the replacement.
+        /// The static member's state before it got the new member id.
         old: Box<Member>,
     },
-    /// The cleanup of deleted topics' offsets advanced from this key, and must retry from it.
+    /// The coordinator emitted tombstones for offsets of deleted topics. The value is the offset
+    /// key at which the search for those offsets began. The rollback schedules the search to run
+    /// again from that key.
     DeletedTopics(Option<OffsetKey>),
-    /// Offset expiration paused in this group. It must skip the group rather than retry at once.
+    /// Offset expiration filled a batch with tombstones while it processed the group with this id.
+    /// If the append fails, expiration skips the group, because it would otherwise retry at once.
     Expiration(ByteString),
 }
 
 impl Command {
-    /// Builds the error response for a command that cannot reach a shard. Every error field is set
-    /// to `error`, mapped by [`coordinator_error`]. As in Kafka, a classic Heartbeat succeeds while
-    /// the shard is loading; a later heartbeat validates the member.
+    /// Builds the error response for a command that no coordinator shard can handle, for example
+    /// because the shard is loading. Every error field gets `error`, mapped by
+    /// [`coordinator_error`].
+    ///
+    /// As in Kafka, a classic Heartbeat succeeds while the shard is loading. A heartbeat after the
+    /// load validates the member.
     #[must_use]
     #[allow(clippy::too_many_lines, reason = "one arm for each command")]
     pub fn refuse(&self, error: ErrorCode) -> Response {
@@ -346,8 +361,9 @@ impl Response {
         }
     }
 
-    /// Clears the errors that remove a member from its group, so that [`Response::fail`] replaces
-    /// them.
+    /// Clears the error codes of responses that can tell a client that it is no longer a group
+    /// member. [`Response::fail`] replaces only success codes, so this lets it replace those errors
+    /// too.
     pub(crate) fn clear_membership_errors(&mut self) {
         match self {
             Self::JoinGroup(r) => r.error_code = 0,
@@ -367,8 +383,8 @@ impl Response {
         }
     }
 
-    /// Adapts the response to the request's API version, where older versions report errors or null
-    /// fields differently.
+    /// Adapts the response to the request's API version. Older versions represent some errors and
+    /// null fields differently.
     #[must_use]
     pub fn for_version(mut self, version: i16) -> Self {
         match &mut self {
@@ -397,7 +413,9 @@ impl Response {
     }
 }
 
-/// Java consumers before 3.9 do not retry an OffsetFetch after COORDINATOR_NOT_AVAILABLE.
+/// Maps `error` to the error code of an OffsetFetch response. COORDINATOR_NOT_AVAILABLE becomes
+/// NOT_COORDINATOR, because Java consumers before 3.9 do not retry an OffsetFetch that fails with
+/// COORDINATOR_NOT_AVAILABLE.
 fn offset_fetch_error(error: ErrorCode) -> ErrorCode {
     match coordinator_error(error) {
         ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,

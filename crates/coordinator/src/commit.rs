@@ -1,5 +1,6 @@
 //! Handles OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete, like Kafka's
-//! `OffsetMetadataManager`. The handlers only emit records; offsets change when those are replayed.
+//! `OffsetMetadataManager`. The handlers only emit records. The stored offsets change when the
+//! records are replayed.
 
 use bytestring::ByteString;
 use ottla_protocol::ids::{Now, Offset, ProducerEpoch, ProducerId};
@@ -43,7 +44,8 @@ pub(crate) struct Committer<'a> {
 }
 
 impl Committer<'_> {
-    /// The error for a wrong epoch of a member that uses the consumer or streams protocol.
+    /// Returns the error code for an offset commit with a wrong member epoch. It applies to members
+    /// that use the consumer or streams protocol.
     pub(crate) fn stale_epoch(&self) -> ErrorCode {
         if self.transactional && self.api_version < TXN_SPECIFIC_ERRORS_FROM {
             ErrorCode::IllegalGeneration
@@ -52,7 +54,8 @@ impl Committer<'_> {
         }
     }
 
-    /// Rejects a version that members of the consumer and streams protocols cannot use.
+    /// Rejects OffsetCommit versions that have no member epoch. Members that use the consumer or
+    /// streams protocol cannot commit with those versions.
     pub(crate) fn check_epoch_version(&self) -> Result<(), ErrorCode> {
         let has_epoch = self.transactional || self.api_version >= MEMBER_EPOCH_FROM;
         has_epoch.then_some(()).ok_or(ErrorCode::UnsupportedVersion)
@@ -273,7 +276,8 @@ impl GroupShard {
         }
     }
 
-    /// Validates the committer. An epoch that is stale for one of the partitions fails the whole request.
+    /// Checks that the client may commit offsets for the group. If the client's member epoch is too
+    /// old for any one of `partitions`, the whole request fails.
     fn check_commit<'a>(
         &self,
         committer: &Committer<'_>,
@@ -299,7 +303,7 @@ impl GroupShard {
         match self.groups.get(committer.group) {
             Some(group) => check_committer(group, committer),
             // An admin client or a consumer with manual assignment may commit to an unknown group.
-            // Replaying the record creates a simple consumer group.
+            // Replaying the offset commit record then creates a group that only stores offsets.
             None if committer.generation < 0 && self.groups_count() < self.config.groups_max => {
                 Ok(())
             }
@@ -334,7 +338,8 @@ impl GroupShard {
             return Err(ErrorCode::UnknownTopicOrPartition); // Deleted since the handler checked.
         }
         let max = self.config.offset_metadata_max;
-        // Kafka limits the metadata's UTF-16 length. The UTF-8 length is a cheap upper bound of it.
+        // Kafka limits the metadata's length in UTF-16 code units. That length never exceeds the
+        // length in UTF-8 bytes, so do the cheap byte check first.
         let too_large = |text: &ByteString| text.len() > max && text.encode_utf16().count() > max;
         if commit.metadata.is_some_and(too_large) {
             return Err(ErrorCode::OffsetMetadataTooLarge);
@@ -396,8 +401,8 @@ fn expire_timestamp(retention_ms: i64, now: Now) -> i64 {
     if retention_ms == -1 { -1 } else { now.wall.0.saturating_add(retention_ms) }
 }
 
-/// Whether two topic ids match; a zero id is unknown and matches any. The check hides offsets of a
-/// deleted topic from a new topic with the same name.
+/// Whether two topic ids match. A zero id means "unknown" and matches every id. This check stops a
+/// recreated topic from inheriting the offsets of the deleted topic with the same name.
 fn same_topic(stored: Uuid, requested: Uuid) -> bool {
     stored.is_zero() || requested.is_zero() || stored == requested
 }

@@ -155,7 +155,8 @@ pub(crate) struct GroupTimings {
 }
 
 impl ConsumerConfig {
-    /// The assignor that a group's members prefer, or else the default.
+    /// Returns the assignor named `preferred`, or the default assignor if that name is absent or
+    /// unknown.
     pub(crate) fn assignor(&self, preferred: Option<&ByteString>) -> Assignor {
         let preferred = preferred.and_then(|name| Assignor::from_name(name));
         preferred.or_else(|| self.assignors.first().copied()).unwrap_or(Assignor::Uniform)
@@ -198,7 +199,8 @@ pub struct GroupConfig {
     pub session_timeout_ms_max: i32,
     /// `group.initial.rebalance.delay.ms`: how long a new group waits for more members (KIP-134).
     pub initial_rebalance_delay_ms: i32,
-    /// `offset.metadata.max.bytes`: compared with the length in UTF-16 code units, as Kafka does.
+    /// `offset.metadata.max.bytes`: the maximum length of a committed offset's metadata. As in
+    /// Kafka, the length is measured in UTF-16 code units.
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: i64,
@@ -215,8 +217,8 @@ pub struct GroupConfig {
     /// The maximum number of groups in a shard. A request that would create another one gets
     /// COORDINATOR_NOT_AVAILABLE.
     pub groups_max: usize,
-    /// The maximum number of parked JoinGroup and SyncGroup requests plus pending members in a
-    /// shard. A request that would exceed it gets COORDINATOR_NOT_AVAILABLE.
+    /// The limit on a shard's waiting JoinGroup and SyncGroup requests plus its pending members
+    /// (KIP-394). A request that would exceed the limit gets COORDINATOR_NOT_AVAILABLE.
     pub waiting_max: usize,
 }
 

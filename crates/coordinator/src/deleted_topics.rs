@@ -1,9 +1,10 @@
 //! Deletes the committed offsets of deleted topics, like Kafka's
 //! `OffsetMetadataManager.onPartitionsDeleted`.
 //!
-//! OffsetFetch hides such offsets as soon as the shard's metadata image lacks their topic id. A
-//! scan then writes tombstones in bounded batches, for groups of every type and state. The scan
-//! also runs after each load, which completes a deletion that a crash interrupted.
+//! OffsetFetch hides an offset as soon as its topic id disappears from the shard's metadata image.
+//! The shard then searches the offsets of all groups, whatever their type and state, and writes
+//! tombstones in batches of limited size. The search also runs after each load, in case a crash
+//! interrupted an earlier search.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,25 +19,31 @@ use crate::records;
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
-/// The size limit of a batch of tombstones, even if `max.message.bytes` is larger.
+/// The maximum size of a batch of offset tombstones. It applies even if `max.message.bytes` is
+/// larger.
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// An upper bound on a record's framing bytes, and on the size of a batch header.
+/// The bytes to budget for each tombstone in addition to its key. The value is an upper bound on a
+/// record's framing bytes, and also on the size of a record batch header.
 const OVERHEAD_BYTES: usize = 64;
-/// The maximum offsets scanned per step, so that requests wait for a few milliseconds at most.
+/// The maximum number of committed offsets that are checked for deleted topics in one call.
+/// Requests wait during the call, and this limit keeps the wait to a few milliseconds.
 const SCANNED_MAX: usize = 10_000;
-/// The delay between two steps of the scan, during which the shard serves requests.
+/// The pause between two calls that delete offsets of deleted topics. The coordinator shard serves
+/// requests during the pause.
 const PAUSE_MS: i64 = 1;
 /// The delay before retrying tombstones whose append failed, for example on a full disk.
 const RETRY_MS: i64 = 5_000;
 
-/// The shard's view of the cluster's topics, and the position of its scan for deleted topics.
+/// A coordinator shard's view of the cluster's topics, and its progress in deleting the committed
+/// offsets of deleted topics.
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
     /// The latest metadata image. Until one is set, no topic is considered deleted.
     image: Option<Arc<Image>>,
     /// The number of metadata images received.
     image_version: u64,
-    /// The key at which the scan for offsets of deleted topics resumes.
+    /// The key of the next committed offset to check for a deleted topic. With `None`, the check
+    /// starts at the first offset.
     next: Option<OffsetKey>,
 }
 
@@ -78,8 +85,9 @@ impl GroupShard {
         self.offsets.pending_of(key).any(|committed| !self.topics.is_deleted(committed.topic_id))
     }
 
-    /// Whether all committed and pending offsets of `key` belong to deleted topics, so that a
-    /// tombstone cannot remove an offset of a recreated topic.
+    /// Whether the committed offset and all pending transactional offsets of `key` belong to
+    /// deleted topics. A tombstone removes all of them, so it is unsafe if one belongs to a
+    /// recreated topic.
     fn has_only_deleted_offsets(&self, key: &OffsetKey) -> bool {
         let committed =
             self.offsets.group(&key.group).and_then(|g| g.get(&key.topic, key.partition));
@@ -87,7 +95,7 @@ impl GroupShard {
             && !self.is_unstable(key)
     }
 
-    /// Schedules a full scan for offsets of deleted topics.
+    /// Schedules a pass over all committed offsets that deletes the offsets of deleted topics.
     pub(crate) fn start_deleted_topics_cleanup(&mut self, now: Now) {
         if self.topics.image.is_some() {
             self.topics.next = None;
@@ -95,13 +103,16 @@ impl GroupShard {
         }
     }
 
-    /// Schedules the scan to resume at `from` after its tombstones failed to append.
+    /// Schedules a retry after the tombstones for offsets of deleted topics failed to append. The
+    /// retry checks the committed offsets again, starting at the key `from`.
     pub(crate) fn retry_deleted_topics_cleanup(&mut self, from: Option<OffsetKey>, now: Now) {
         self.topics.next = from;
         self.timers.set(Timer::DeletedTopics, now.monotonic.plus_millis(RETRY_MS));
     }
 
-    /// Runs one step of the scan, until the batch is full or [`SCANNED_MAX`] offsets are checked.
+    /// Emits tombstones for the offsets of deleted topics, continuing where the previous call
+    /// stopped. A call stops when the tombstones fill a record batch, or after it has checked
+    /// [`SCANNED_MAX`] offsets. If offsets remain, it schedules another call.
     pub(crate) fn delete_offsets_of_deleted_topics(&mut self, now: Now, out: &mut Output) {
         let from = self.topics.next.take();
         let mut bytes_left = BATCH_BYTES_MAX.min(self.config.message_bytes_max);
@@ -115,7 +126,8 @@ impl GroupShard {
                 break;
             }
             offsets_left -= 1;
-            // Keys with a pending transactional offset are handled by the next loop.
+            // Skip partitions that also have a pending transactional offset. The loop over
+            // `pending` below handles them.
             if self.topics.is_deleted(committed.topic_id) && !self.offsets.is_pending(key) {
                 let (group, topic, partition) = key;
                 let tombstone = records::offset_tombstone(group, topic, partition);

@@ -1,4 +1,5 @@
-//! Maps a FindCoordinator key to a partition of an internal topic. The caller finds its leader.
+//! Maps a FindCoordinator key to a partition of an internal topic. The caller looks up the leader
+//! of that partition, which is the coordinator.
 
 use ottla_protocol::{ErrorCode, Uuid};
 
@@ -10,11 +11,11 @@ const SHARE_FROM: i16 = 6;
 /// The type of coordinator that a FindCoordinator request looks up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CoordinatorKind {
-    /// Key type 0: a group id.
+    /// The group coordinator (key type 0). The key is a group id.
     Group,
-    /// Key type 1: a transactional id.
+    /// The transaction coordinator (key type 1). The key is a transactional id.
     Transaction,
-    /// Key type 2: `group:topicId:partition`.
+    /// The share coordinator (key type 2). The key has the form `group:topicId:partition`.
     Share,
 }
 

@@ -9,7 +9,8 @@
 //! - [`CoordinatorKind`], [`partition_for`]: map a group or transactional id to its partition.
 //! - [`Machine`], [`CommandContext`], [`Output`]: the interface to the coordinator runtime.
 //! - [`Command`], [`Response`]: the group coordinator's requests and responses.
-//! - [`TxnCommand`], [`TxnResponse`], [`TxnAction`]: those of the transaction coordinator.
+//! - [`TxnCommand`], [`TxnResponse`], [`TxnAction`]: the transaction coordinator's requests,
+//!   responses and side effects.
 
 mod admin;
 mod classic;

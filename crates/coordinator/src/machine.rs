@@ -14,14 +14,16 @@ use crate::records::ReplayError;
 
 /// The state machine of a coordinator for one partition of its internal topic.
 ///
-/// The runtime calls [`Machine::new`], [`Machine::replay`] for each record of the partition and
-/// [`Machine::loaded`]; then [`Machine::handle`] and [`Machine::tick`] until [`Machine::unload`].
+/// To load the partition, the runtime calls [`Machine::new`], then [`Machine::replay`] for each
+/// record, and then [`Machine::loaded`]. It then calls [`Machine::handle`] for requests and
+/// [`Machine::tick`] for timers, until it calls [`Machine::unload`].
+///
 /// Persistent state changes only in `replay`, so serving and loading share one code path.
 /// [`Output`] describes the runtime's obligations.
 pub trait Machine: Debug + Send + Sized {
     /// The broker settings that this coordinator uses.
     type Config: Clone;
-    /// A request for this partition, already authorized.
+    /// A request to the coordinator. The broker has already authorized the request.
     type Command: Debug + Send;
     /// The response to a command.
     type Response: Debug + Send;
@@ -37,16 +39,18 @@ pub trait Machine: Debug + Send + Sized {
     /// Replaces the configuration. Timers that are already scheduled keep their deadlines.
     fn set_config(&mut self, config: Self::Config);
 
-    /// Replaces the metadata image. The runtime calls this before the first replay, and for each
-    /// new image before request handlers see it, so no command is based on a newer image.
+    /// Replaces the metadata image. The runtime calls this before the first replay. It also calls
+    /// this for each new image before request handlers see that image. A command is therefore never
+    /// based on newer metadata than the state machine has.
     fn set_image(&mut self, _image: &Arc<Image>) {}
 
-    /// Signals that the last [`Machine::set_image`] deleted topics. Later calls of
-    /// [`Machine::tick`] delete the state that is stored for those topics.
+    /// Signals that topics were deleted in the image that [`Machine::set_image`] last received.
+    /// Later calls of [`Machine::tick`] delete the state that is stored for those topics.
     fn topics_deleted(&mut self, _now: Now) {}
 
-    /// Reports the partition's leader epoch, high watermark and log end before each command, tick
-    /// or transaction marker. Without this call, all replayed records count as committed.
+    /// Tells the state machine its partition's leader epoch, high watermark and log end offset. The
+    /// runtime calls this before each command, tick or transaction marker. If it is never called,
+    /// all replayed records count as committed.
     fn set_position(&mut self, _position: LogPosition) {}
 
     /// Whether the response to `command` can be sent without waiting for earlier records to commit.
@@ -55,7 +59,8 @@ pub trait Machine: Debug + Send + Sized {
         false
     }
 
-    /// Handles a command. Each command gets exactly one response, in this output or a later one.
+    /// Handles a command. Each command gets exactly one response. The response is in the returned
+    /// [`Output`], or in the `Output` of a later call if the command has to wait.
     fn handle(
         &mut self,
         ticket: Ticket,
@@ -83,8 +88,9 @@ pub trait Machine: Debug + Send + Sized {
         producer: ProducerId,
     ) -> Result<(), ReplayError>;
 
-    /// Whether [`Machine::replay`] may keep a reference to the bytes of a record with this key
-    /// while loading. If not, the record can share the buffer that it was read into.
+    /// Whether [`Machine::replay`] may keep a reference to a record's bytes during loading, given
+    /// the record's key. If this returns false, the loader need not copy the record out of its read
+    /// buffer.
     #[must_use]
     fn retains_record(_key: &[u8]) -> bool {
         true
@@ -97,15 +103,17 @@ pub trait Machine: Debug + Send + Sized {
     /// epoch, which serves as the coordinator epoch.
     fn loaded(&mut self, epoch: LeaderEpoch, now: Now) -> Output<Self>;
 
-    /// Handles a failed append of `output`'s records: fails its responses and rolls back its
-    /// in-memory changes. The returned output may contain new records.
+    /// Handles a failure to append the records of `output`. Turns the responses in `output` into
+    /// errors, and rolls back the in-memory changes that were made with the records. The returned
+    /// [`Output`] may contain new records.
     fn append_failed(&mut self, output: Output<Self>, error: ErrorCode, now: Now) -> Output<Self>;
 
     /// Resigns as the partition's coordinator: fails all waiting requests and drops all state.
     fn unload(&mut self, now: Now) -> Output<Self>;
 
-    /// Builds the error response for a command that cannot reach a state machine. Every error field
-    /// is set to `error`, mapped by [`coordinator_error`].
+    /// Builds the error response for a command that no state machine can handle, for example
+    /// because the partition is loading. Every error field gets `error`, mapped by
+    /// [`coordinator_error`].
     fn refuse(command: &Self::Command, error: ErrorCode) -> Self::Response;
 
     /// Replaces each success code in `response` with `error`, mapped by [`coordinator_error`].
@@ -113,21 +121,22 @@ pub trait Machine: Debug + Send + Sized {
     fn fail(response: &mut Self::Response, error: ErrorCode);
 
     /// Fails a response that was derived from records which may never be committed. Unlike
-    /// [`Machine::fail`] it also replaces errors that depend on those records: the next coordinator
-    /// may not have fenced the client.
+    /// [`Machine::fail`], this also replaces existing errors that depend on those records. For
+    /// example, a fencing error is wrong if the next coordinator lacks the record that fenced the
+    /// client.
     fn fail_uncommitted(response: &mut Self::Response, error: ErrorCode) {
         Self::fail(response, error);
     }
 }
 
-/// The state of a coordinator's partition on its leader.
+/// The leader epoch, high watermark and log end offset of a coordinator's partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogPosition {
     /// The current leader epoch, which can grow while the leader stays the same.
     pub leader_epoch: LeaderEpoch,
     /// Records below this offset are committed.
     pub high_watermark: Offset,
-    /// The offset of the next batch.
+    /// The log end offset, which will be the base offset of the next appended batch.
     pub log_end: Offset,
 }
 
@@ -148,7 +157,7 @@ pub struct CommandContext {
     pub principal: ByteString,
     /// The version of the request.
     pub api_version: i16,
-    /// 128 fresh random bits, for a member id.
+    /// 128 fresh random bits, from which the coordinator generates a member id if it needs one.
     pub random: u128,
 }
 
@@ -161,22 +170,25 @@ pub struct LogRecord {
     pub value: Option<Bytes>,
 }
 
-/// The records, responses and actions that result from a command or a tick.
+/// The records, responses and actions that result from a command or from expired timers.
 ///
-/// While it still holds the machine's lock, the runtime appends `records` as one batch and calls
-/// [`Machine::replay`] for each, or else [`Machine::append_failed`]. It sends `completions` and
-/// executes `actions` once all records appended so far are below the high watermark. An output
-/// without records also waits, because its responses may reflect earlier appends.
+/// The runtime appends `records` as one batch while it still holds the state machine's lock. If the
+/// append succeeds, the runtime calls [`Machine::replay`] for each record. Otherwise it calls
+/// [`Machine::append_failed`].
 ///
-/// After `offsets.commit.timeout.ms` the runtime fails the responses with REQUEST_TIMED_OUT, while
-/// the actions keep waiting. Unloading drops the actions: the next coordinator derives them from
-/// the log.
+/// The runtime sends `completions` and executes `actions` once all records appended so far are
+/// below the high watermark. It waits even if `records` is empty, because the responses may reflect
+/// earlier appends.
+///
+/// After `offsets.commit.timeout.ms` the runtime fails the responses with REQUEST_TIMED_OUT, but
+/// the actions keep waiting. Unloading drops the actions, because the next coordinator derives them
+/// from the log.
 #[derive(Debug)]
 #[must_use = "dropping an output loses records and responses"]
 pub struct Output<M: Machine> {
     /// The records to append atomically, in one batch.
     pub records: Vec<LogRecord>,
-    /// The producer of the batch, if it belongs to a transaction.
+    /// The producer id and epoch with which to append `records`, if they belong to a transaction.
     pub producer: Option<(ProducerId, ProducerEpoch)>,
     /// The responses to send, in the order in which they were produced.
     pub completions: Vec<(Ticket, M::Response)>,

@@ -1,8 +1,9 @@
 //! The membership and epoch rules that consumer, share and streams groups have in common. Kafka has
 //! them in `ModernGroup` and in the validation methods of `GroupMetadataManager`.
 //!
-//! A change of members, subscriptions or topics bumps the group epoch. The assignment epoch catches
-//! up when a target assignment is computed, and each member epoch when that member has reconciled.
+//! A change of members, subscriptions or topics bumps the group epoch. The assignment epoch reaches
+//! the group epoch when a new target assignment is computed. A member's epoch reaches the
+//! assignment epoch when the member has reconciled.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +30,8 @@ pub(crate) struct GroupEpochs {
     pub(crate) group: i32,
     /// The group epoch for which the target assignment was computed.
     pub(crate) assignment: i32,
-    /// When the target assignment was computed, in Unix milliseconds; 0 allows the next one at
-    /// once.
+    /// The time at which the target assignment was computed, in Unix milliseconds. With 0, the next
+    /// target assignment does not wait for the assignment interval.
     pub(crate) assigned_at: i64,
 }
 
@@ -41,7 +42,7 @@ impl Default for GroupEpochs {
 }
 
 impl GroupEpochs {
-    /// The group epoch after one more change.
+    /// Returns the next group epoch.
     pub(crate) fn bumped(self) -> i32 {
         self.group.saturating_add(1)
     }
@@ -51,23 +52,25 @@ impl GroupEpochs {
         self.group > self.assignment
     }
 
-    /// Whether to compute a target assignment for the group epoch `epoch` now: the stored one is
-    /// outdated, and the assignment interval has passed or the wall clock has moved backwards.
+    /// Whether a target assignment should be computed now for the group epoch `epoch`. The stored
+    /// target assignment must be older than `epoch`, and the assignment interval must have passed.
+    /// The interval counts as passed if the wall clock has moved back to before the last
+    /// assignment.
     pub(crate) fn is_assignment_due(self, epoch: i32, now: Now, interval_ms: i32) -> bool {
         let elapsed_ms = now.wall.0.saturating_sub(self.assigned_at);
         epoch > self.assignment && !(0..i64::from(interval_ms)).contains(&elapsed_ms)
     }
 }
 
-/// A member's state in reconciling with its target assignment, numbered as in consumer group
-/// records.
+/// A member's progress towards its target assignment. The discriminants are the values that
+/// consumer group records store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum MemberState {
     #[default]
     Stable = 0,
-    /// The member must revoke partitions or tasks before it moves to the next epoch.
+    /// The member must revoke partitions or tasks before its member epoch can advance.
     Unrevoked = 1,
-    /// The member waits for other members to revoke parts of its target assignment.
+    /// Other members have yet to revoke partitions or tasks in this member's target assignment.
     Unreleased = 2,
 }
 
@@ -147,11 +150,12 @@ impl Rejection {
     }
 }
 
-/// Read access to a group's members, and the rules that need nothing else.
+/// The membership rules that consumer, share and streams groups have in common. Each group type
+/// provides read access to its members and epochs, and the default methods implement the rules.
 pub(crate) trait Membership {
     /// The value of a member's metadata record.
     type Member;
-    /// What the error message tells a fenced member to do.
+    /// The text that completes "The member must ..." in a FENCED_MEMBER_EPOCH error message.
     const FENCED_ADVICE: &str;
 
     fn members(&self) -> &BTreeMap<ByteString, Self::Member>;
@@ -165,7 +169,7 @@ pub(crate) trait Membership {
         None
     }
 
-    /// The time that a member has for a revocation.
+    /// The member's rebalance timeout, within which it must revoke partitions or tasks.
     fn rebalance_timeout_ms(&self, _member_id: &str) -> Option<i32> {
         None
     }
@@ -183,7 +187,8 @@ pub(crate) trait Membership {
         self.members().is_empty()
     }
 
-    /// The name of the group state that follows from the group, assignment and member epochs.
+    /// Derives the name of the group's state by comparing the group epoch, the assignment epoch and
+    /// the member epochs.
     fn reconciliation_state(&self) -> &'static str {
         let is_reconciled = |member: Progress| {
             member.state == MemberState::Stable && member.epoch == self.epochs().assignment
@@ -199,7 +204,8 @@ pub(crate) trait Membership {
         }
     }
 
-    /// Whether the group is below its size limit, or already has the member or its instance id.
+    /// Whether the member can join without exceeding `size_max`. A member whose member id or
+    /// instance id is already in the group always can.
     fn has_capacity_for(
         &self,
         member_id: &str,
@@ -240,11 +246,12 @@ pub(crate) trait Membership {
         Ok(())
     }
 
-    /// Validates a heartbeat that joins or stays. Returns the member's id in the stored group:
-    /// `None` for a new member, and the old id if the sender replaces a static member.
+    /// Validates the heartbeat of a member that joins or stays in the group. Returns the id under
+    /// which the group currently stores the member. That is `None` for a new member, and the old
+    /// member id if the sender replaces a static member.
     ///
-    /// The previous member epoch is accepted, because a response may have been lost, provided that
-    /// `owns_only_assigned` confirms that the member reports nothing beyond its assignment.
+    /// A member that missed a response sends its previous member epoch. That epoch is accepted if
+    /// `owns_only_assigned` confirms that the member owns nothing outside its assignment.
     fn resolve_member(
         &self,
         sender: Sender<'_>,
@@ -272,7 +279,8 @@ pub(crate) trait Membership {
             && let Some(owner) = self.static_member(instance)
         {
             let has_left = self.progress(owner).is_none_or(|old| old.epoch == STATIC_LEAVE_EPOCH);
-            // The classic protocol has no request that releases an instance id.
+            // A classic-protocol member cannot announce that it has released its instance id. So
+            // allow the replacement if the old or the new member uses the classic protocol.
             if owner == member_id || has_left || sender.is_classic || self.is_classic(owner) {
                 return Ok(Some(owner));
             }
@@ -285,9 +293,9 @@ pub(crate) trait Membership {
         Ok(self.members().get_key_value(member_id).map(|(id, _)| id))
     }
 
-    /// Validates an offset commit. `assignment_epochs` yields, for each committed partition, the
-    /// epoch in which the member got it. An old member epoch is valid if it is not below any of
-    /// them.
+    /// Validates an offset commit. For each partition in the commit, `assignment_epochs` yields the
+    /// epoch in which the member got the partition. A commit with an old member epoch is valid if
+    /// the member already had all of the partitions in that epoch.
     fn check_commit(
         &self,
         committer: &Committer<'_>,
@@ -319,7 +327,8 @@ pub(crate) trait Membership {
         }
     }
 
-    /// Restarts the rebalance timeout of a member that must revoke, and cancels it otherwise.
+    /// Restarts the member's rebalance timer if the member must revoke partitions or tasks.
+    /// Otherwise cancels the timer.
     fn reset_rebalance_timeout(
         &self,
         group_id: &ByteString,
@@ -335,7 +344,9 @@ pub(crate) trait Membership {
         }
     }
 
-    /// After loading, gives each member its full timeouts, because its last heartbeat is unknown.
+    /// Starts each member's session and rebalance timers after the group has been loaded. The
+    /// timers run for their full length, because the time of a member's last heartbeat is not
+    /// persisted.
     fn schedule_timeouts(
         &self,
         group_id: &ByteString,

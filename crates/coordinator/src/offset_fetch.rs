@@ -37,7 +37,8 @@ pub fn offset_fetch_groups(
     }]
 }
 
-/// Builds an OffsetFetch response of `version` from the results of the request's groups, in order.
+/// Builds an OffsetFetch response of `version`. `groups` has one result per requested group, in the
+/// order of the request.
 #[must_use]
 pub fn offset_fetch_response(
     request: &OffsetFetchRequest,

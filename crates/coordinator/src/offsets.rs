@@ -39,7 +39,8 @@ pub(crate) struct Committed {
     pub(crate) at: Offset,
 }
 
-/// The metadata string of a committed offset. It is boxed, because it is empty for most offsets.
+/// The metadata string of a committed offset. Most offsets have no metadata, so the string is boxed
+/// to keep those offsets small.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CommitMetadata(Option<Box<ByteString>>);
 
@@ -57,7 +58,8 @@ pub(crate) struct Offsets {
     groups: BTreeMap<ByteString, GroupOffsets>,
     /// The pending offsets of each open transaction, which take effect if it commits.
     transactions: BTreeMap<ProducerId, BTreeMap<OffsetKey, Committed>>,
-    /// The previous values of offsets that changed above the high watermark, for committed reads.
+    /// The values that were overwritten or deleted by records above the high watermark. OffsetFetch
+    /// uses them to return the offsets as of the high watermark.
     replaced: Uncommitted<(OffsetKey, Option<Committed>)>,
 }
 
@@ -79,7 +81,8 @@ impl From<KeyRef<'_>> for OffsetKey {
 }
 
 impl Committed {
-    /// Converts the value of the record at offset `at` of `__consumer_offsets`.
+    /// Converts the value of an offset commit record. `at` is the record's own offset in
+    /// `__consumer_offsets`.
     pub(crate) fn from_value(value: &OffsetCommitValue, at: Offset) -> Self {
         Self {
             offset: value.offset,
@@ -127,7 +130,7 @@ impl GroupOffsets {
 }
 
 impl Offsets {
-    /// Every committed offset: group, topic, partition and offset.
+    /// Iterates over all committed offsets, as (group, topic, partition, offset).
     pub(crate) fn committed(&self) -> impl Iterator<Item = (&ByteString, &ByteString, i32, i64)> {
         self.groups.iter().flat_map(|(group, offsets)| {
             offsets.committed.iter().flat_map(move |(topic, partitions)| {
@@ -152,12 +155,12 @@ impl Offsets {
         self.replaced.newest_first().all(|(key, _)| key.group != *group)
     }
 
-    /// A group's offsets at the log end.
+    /// Returns a group's offsets, including changes whose records are not yet replicated.
     pub(crate) fn latest(&self, group: &str) -> Cow<'_, GroupOffsets> {
         self.group(group).map(Cow::Borrowed).unwrap_or_default()
     }
 
-    /// A group's offsets at the high watermark.
+    /// Returns a group's offsets as of the high watermark of its `__consumer_offsets` partition.
     pub(crate) fn replicated(&self, group: &ByteString) -> Cow<'_, GroupOffsets> {
         let mut offsets = self.latest(group);
         for (key, old) in self.replaced.newest_first().filter(|(key, _)| key.group == *group) {
@@ -172,7 +175,8 @@ impl Offsets {
         offsets
     }
 
-    /// Every committed offset, in the order of groups, topics and partitions, from `first` on.
+    /// Iterates over the committed offsets, sorted by group, topic and partition. The iteration
+    /// starts at the key `first`, if one is given.
     pub(crate) fn committed_from<'a>(
         &'a self,
         first: Option<&'a OffsetKey>,
@@ -211,8 +215,9 @@ impl Offsets {
         self.groups.get(group).is_some_and(|offsets| offsets.is_pending(topic, partition))
     }
 
-    /// Returns a group's committed offsets for a topic. Use only while loading: changes through
-    /// this reference are visible to reads without waiting for the high watermark.
+    /// Returns mutable access to a group's committed offsets for one topic. Use this only while
+    /// loading, because OffsetFetch sees such changes even before they are below the high
+    /// watermark.
     pub(crate) fn loaded_topic(
         &mut self,
         key: &OffsetKey,
@@ -261,7 +266,8 @@ impl Offsets {
         for (key, committed) in self.transactions.remove(&producer).unwrap_or_default() {
             touched.insert(key.group.clone());
             self.remove_pending(&key, producer);
-            // The commit that is later in the log wins, which matches what compaction retains.
+            // If the partition already has a committed offset, the offset whose record is later in
+            // the log wins. This matches log compaction, which also keeps the later record.
             let newer = self
                 .groups
                 .get(&key.group)

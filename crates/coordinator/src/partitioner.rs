@@ -1,6 +1,6 @@
 //! Maps a group id, transactional id or share key to its coordinator's partition, as Kafka does.
 
-/// Java's `String.hashCode`: over the UTF-16 code units of `text`, with wrap-around.
+/// Computes Java's `String.hashCode`, which hashes UTF-16 code units with wrapping arithmetic.
 #[must_use]
 pub fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0, |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(unit.into()))
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn characters_outside_the_basic_plane_count_as_two_units() {
-        // U+1F600 is D83D DE00: 0xD83D * 31 + 0xDE00.
+        // UTF-16 encodes U+1F600 as the two code units 0xD83D and 0xDE00.
         assert_eq!(java_string_hash("😀"), 0xD83D * 31 + 0xDE00);
     }
 

@@ -36,8 +36,8 @@ const OFFSET_COMMIT_VERSION_WITH_EXPIRY: i16 = 1;
 /// later version are decoded as this version.
 pub(crate) const PROTOCOL_VERSION_MAX: i16 = 3;
 
-/// A record of a known type cannot be decoded. Loading must stop, because skipping the record would
-/// lose state.
+/// The error for a record that has a known type but cannot be decoded. Loading must stop, because
+/// skipping the record would lose state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
     /// The key is too short to contain a record type.
@@ -68,7 +68,7 @@ pub enum ReplayError {
 #[derive(Debug)]
 pub(crate) enum Entry {
     Offset(OffsetKey, Option<OffsetCommitValue>),
-    /// A record of a classic group. This and the following variants start with the group id.
+    /// A record of a classic group. In every variant for a group, the first field is the group id.
     Group(ByteString, Option<GroupMetadataValue>),
     Consumer(ByteString, Change),
     Share(ByteString, ShareGroupChange),
@@ -200,8 +200,9 @@ pub(crate) fn subscription_of(metadata: &Bytes) -> Option<ConsumerProtocolSubscr
     decode_prefix(metadata.slice(2..), version).ok()
 }
 
-/// Decodes only the topics of a subscription. Like Kafka, this reads the prefix that all versions
-/// share, so it accepts clients that omit later fields of the version that they declare.
+/// Decodes only the topics of a consumer's subscription. Like Kafka, this reads only the leading
+/// fields that all versions share. It therefore accepts a subscription that declares a newer
+/// version but omits that version's additional fields.
 pub(crate) fn subscribed_topics(metadata: &Bytes) -> Option<Vec<ByteString>> {
     let body = metadata.slice_ref(metadata.get(2..)?);
     let subscription: ConsumerProtocolSubscription = decode_prefix(body, 0).ok()?;
@@ -233,8 +234,9 @@ fn offset_key(group: &ByteString, topic: &ByteString, partition: i32) -> Bytes {
     written(encode_key(&key))
 }
 
-/// Unwraps the result of encoding a record. Encoding cannot fail: every string comes from a decoded
-/// request or record, and `MEMBER_ID_PREFIX_MAX` bounds generated member ids.
+/// Unwraps the result of encoding a record. Encoding cannot fail, because no string is too long.
+/// Every string comes from a decoded request or record, except for generated member ids, whose
+/// length `MEMBER_ID_PREFIX_MAX` limits.
 pub(crate) fn written(encoded: Result<Bytes, EncodeError>) -> Bytes {
     assert!(encoded.is_ok(), "a record that cannot be written: {encoded:?}");
     encoded.unwrap_or_default()

@@ -53,27 +53,27 @@ pub struct GroupShard {
     pub(crate) consumers: BTreeMap<ByteString, ConsumerGroup>,
     pub(crate) shares: BTreeMap<ByteString, ShareGroup>,
     pub(crate) streams: BTreeMap<ByteString, StreamsGroup>,
-    /// During loading, the groups that have records of several group types, each with the type of
-    /// its last record.
+    /// The group ids for which loading found records of more than one group type. Each id maps to
+    /// the group type of its last record. The map is empty after loading.
     pub(crate) type_conflicts: BTreeMap<ByteString, GroupType>,
     pub(crate) offsets: Offsets,
-    /// The task offsets that a joining streams member reported, held until its records are
-    /// replayed.
+    /// The task changelog offsets from the heartbeat of a member that is joining a streams group.
+    /// They are held here until the replay of the member's records adds the member to the group.
     pub(crate) joining_offsets: Option<streams::TaskOffsets>,
-    /// The supported protocols of each member of a consumer group that is being downgraded. A
-    /// classic group's record stores only the selected protocol, but its members may rejoin with
-    /// any protocol that they all support.
+    /// The supported protocols of each member of a consumer group that is being downgraded. The
+    /// classic group's record stores only the selected protocol. Replay restores the other
+    /// protocols from this map, so that members can rejoin with any protocol that they all support.
     pub(crate) downgraded_protocols: BTreeMap<ByteString, Protocols>,
     pub(crate) topics: Topics,
     pub(crate) timers: Timers<Timer>,
-    /// The last group that an unfinished offset expiration pass completed; the pass resumes after
-    /// it.
+    /// The id of the group after which a paused check for expired offsets resumes.
     pub(crate) sweep_from: Option<ByteString>,
-    /// Groups with metadata records above the high watermark.
+    /// The ids of the groups whose latest metadata records are still above the high watermark.
     changed: Uncommitted<ByteString>,
     waiting: usize,
     is_loaded: bool,
-    /// The time of the current command or tick, for timers that are scheduled during replay.
+    /// The time at which the current command or timer is handled. `replay` has no time argument, so
+    /// it uses this time to schedule timers.
     now: Now,
 }
 
@@ -139,7 +139,8 @@ impl Machine for GroupShard {
             | Command::DescribeConsumerGroups(groups)
             | Command::DescribeShareGroups(groups)
             | Command::DescribeStreamsGroups(groups) => groups.iter().all(is_committed),
-            // Do not wait: one group's uncommitted records must not make ListGroups time out.
+            // ListGroups never waits for replication, because one group's unreplicated records
+            // would otherwise make the whole listing time out.
             Command::ListGroups { .. } => true,
             _ => false,
         }
@@ -150,7 +151,7 @@ impl Machine for GroupShard {
         self.downgraded_protocols.clear();
         let mut out = Output::default();
         let response = match command {
-            // JoinGroup and SyncGroup may be parked, and get their response later.
+            // JoinGroup and SyncGroup may wait for other members, and get their response later.
             Command::JoinGroup(request) => return self.join(ticket, &request, ctx),
             Command::SyncGroup(request) => return self.sync(ticket, &request, ctx),
             Command::Heartbeat(request) => {
@@ -237,8 +238,9 @@ impl Machine for GroupShard {
                 Timer::Revocation { group, member } => {
                     self.fence_member(&group, &member, now, &mut out);
                     if !out.records.is_empty() {
-                        // Retry in case the append fails. Replaying the member's removal cancels
-                        // this timer, and heartbeats do not postpone it.
+                        // The records that remove the member may fail to append, so set the
+                        // revocation timer again as a retry. Unlike the session timer, it is not
+                        // postponed by heartbeats. A successful removal cancels it.
                         let retry_at = now.monotonic.plus_millis(RETRY_MS);
                         self.timers.set(Timer::Revocation { group, member }, retry_at);
                     }
@@ -338,8 +340,8 @@ impl Machine for GroupShard {
         self.schedule_streams_timers(now);
         let pause = self.config.retention_check_interval_ms;
         self.timers.set(Timer::Cleanup, now.monotonic.plus_millis(pause));
-        // Topics may have been deleted while the partition had no coordinator, or just before a
-        // crash.
+        // Look for offsets of deleted topics. A topic may have been deleted while this partition
+        // had no coordinator, or just before the previous coordinator crashed.
         self.start_deleted_topics_cleanup(now);
         out
     }
@@ -405,7 +407,7 @@ impl GroupShard {
         self.groups.len() + self.consumers.len() + self.shares.len() + self.streams.len()
     }
 
-    /// Every committed offset, for metrics: group, topic, partition and offset.
+    /// Iterates over all committed offsets for metrics, as (group, topic, partition, offset).
     pub fn committed(&self) -> impl Iterator<Item = (&ByteString, &ByteString, i32, i64)> {
         self.offsets.committed()
     }
@@ -443,7 +445,8 @@ impl GroupShard {
         } else {
             return;
         }
-        // Retry in case the append fails. After a successful removal the timer finds no member.
+        // The records that remove the member may fail to append, so set the session timer as a
+        // retry. If the removal succeeds, the timer finds no member and does nothing.
         self.timers.renew_session(id, member, RETRY_MS, now);
     }
 
@@ -470,8 +473,8 @@ impl GroupShard {
                 .then(|| (group.id.clone(), records::new_group(group)))
         });
         if let Some((id, record)) = new_group.flatten() {
-            // The classic group replaces an empty consumer or streams group, so write its
-            // tombstones.
+            // If an empty consumer or streams group has the same id, delete it: the new classic
+            // group replaces it.
             if self.consumers.contains_key(&id) {
                 out.records.extend(consumer::group_tombstones(&id));
             }
@@ -576,8 +579,8 @@ impl GroupShard {
         LeaveGroupResponse { members, ..Default::default() }
     }
 
-    /// Creates a simple group (one that only holds offsets) unless group `id` exists. Returns the
-    /// shard's own copy of the id.
+    /// Ensures that group `id` exists, by creating a classic group that only stores offsets if
+    /// necessary. Returns the stored copy of the id, which does not share the caller's buffer.
     fn ensure_group(&mut self, id: &ByteString) -> ByteString {
         let own = self.groups.get_key_value(id).map(|(own, _)| own);
         let own = own.or_else(|| self.consumers.get_key_value(id).map(|(own, _)| own));
@@ -592,8 +595,8 @@ impl GroupShard {
 
     fn replay_offset(&mut self, key: &OffsetKey, mut committed: Committed, producer: ProducerId) {
         self.topics.fill_topic_id(&key.topic, &mut committed);
-        // Fast path for loading: most offset records belong to a known group and topic, and need no
-        // allocation.
+        // This is a fast path for loading. Most offset records belong to a group and topic that are
+        // already stored, so their names need not be copied.
         if !self.is_loaded
             && producer == ProducerId::NONE
             && let Some(partitions) = self.offsets.loaded_topic(key)
@@ -607,8 +610,9 @@ impl GroupShard {
 
     fn replay_group(&mut self, id: &ByteString, value: &GroupMetadataValue) {
         match self.groups.get_mut(id) {
-            // This coordinator wrote the record, so the group in memory already reflects it. Only
-            // the transition to `Stable` waits for the append.
+            // This coordinator wrote the record itself, and changed the classic group in memory
+            // beforehand. Only the transition to `Stable` was deferred until the record was
+            // appended.
             Some(group) if self.is_loaded && group.members.len() >= value.members.len() => {
                 group.apply_assignment(value.generation)
             }
@@ -620,7 +624,8 @@ impl GroupShard {
                 let is_downgrade = self.is_loaded && group.needs_rebalance();
                 self.groups.insert(group.id.clone(), group);
                 if is_downgrade {
-                    // No member has a parked request yet, so starting the rebalance has no output.
+                    // No JoinGroup or SyncGroup is waiting in the downgraded group. Starting the
+                    // rebalance therefore produces no responses, and the `Output` can be discarded.
                     self.with_group(id, self.now, &mut Output::default(), |group, step| {
                         group.members.keys().for_each(|id| group.renew_session(step, id));
                         group.prepare_rebalance(step);
@@ -643,7 +648,8 @@ impl GroupShard {
                 self.downgraded_protocols.entry(member.clone()).or_insert(protocols);
             }
             let reassigned = match &change {
-                // A classic member's rebalance timeout starts and stops with its requests instead.
+                // Leave a classic-protocol member's rebalance timer alone. The member's JoinGroup,
+                // SyncGroup and Heartbeat requests start and stop that timer.
                 Change::Current(member, Some(_)) if group.is_classic(member) => None,
                 Change::Current(member, _) => Some(member.clone()),
                 _ => None,
@@ -699,7 +705,8 @@ impl GroupShard {
         }
     }
 
-    /// Removes a deleted classic group. If it still has offsets, a simple group takes its place.
+    /// Removes a deleted classic group. If the group still has offsets, an empty group with the
+    /// same id is created to hold them.
     fn remove_deleted_classic(&mut self, id: &ByteString) {
         self.remove_classic(id);
         if self.offsets.group(id).is_some() {
@@ -717,8 +724,8 @@ impl GroupShard {
     }
 }
 
-/// Fails a group's parked requests, and restarts those members' sessions, whose timers may have
-/// lapsed meanwhile.
+/// Fails a group's waiting JoinGroup and SyncGroup requests with `error`. Also restarts the session
+/// timers of their senders, because a timer that fired during the wait was not rescheduled.
 pub(crate) fn fail_parked_requests(
     group: &mut ClassicGroup,
     step: &mut Step<'_>,

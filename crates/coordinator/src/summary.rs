@@ -70,7 +70,8 @@ impl GroupShard {
         counts
     }
 
-    /// The partitions for which the share groups may have a start offset.
+    /// Returns the share partitions of all share groups, including those still being initialized.
+    /// The share coordinator may have a start offset for each of them.
     pub fn share_partitions(&self) -> impl Iterator<Item = crate::ShareKey> {
         let groups = self.shares.keys().filter_map(|id| self.share_group_state(id).ok());
         groups.flat_map(|group| group.partitions)

@@ -8,13 +8,15 @@ use ottla_protocol::ids::{Monotonic, Now};
 
 use crate::machine::detach;
 
-/// Identifies a timer of a group shard. Each value has at most one deadline.
+/// Identifies a timer of a group coordinator shard. Setting the same timer again replaces its
+/// deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// The session timeout of a member, or of a pending member that has not joined yet.
     Session { group: ByteString, member: ByteString },
-    /// The rebalance timeout of a consumer or streams group member that must revoke partitions or
-    /// tasks. For a classic member of a consumer group, the deadline to rejoin or sync.
+    /// The deadline for a consumer or streams group member to revoke partitions or tasks (its
+    /// rebalance timeout). For a classic-protocol member of a consumer group, this is the deadline
+    /// to send JoinGroup or SyncGroup.
     Revocation { group: ByteString, member: ByteString },
     /// The end of a streams group's initial rebalance delay.
     InitialRebalanceDelay(ByteString),
@@ -22,7 +24,8 @@ pub(crate) enum Timer {
     InitializeShareState(ByteString),
     /// Downgrades a consumer group that was loaded with only classic members.
     Downgrade(ByteString),
-    /// The end of a classic group's join phase, or of one round of its initial rebalance delay.
+    /// The deadline of a classic group's join phase. During the initial rebalance delay, this is
+    /// the time at which the delay either ends or is extended.
     Join(ByteString),
     /// The deadline for a classic group's members to send SyncGroup, after which they are removed.
     Sync(ByteString),
@@ -42,8 +45,9 @@ pub(crate) struct Timers<T> {
 #[derive(Debug, Clone, Copy)]
 struct Deadline {
     at: Monotonic,
-    /// The time under which the timer is queued. A postponed timer is requeued only when this time
-    /// is reached, which makes renewing a session on each heartbeat cheap.
+    /// The time by which the timer is sorted in the queue. Postponing a timer changes only `at`,
+    /// and the timer is requeued when this earlier time is reached. Renewing a session on each
+    /// heartbeat is therefore cheap.
     queued: Monotonic,
 }
 
@@ -72,8 +76,8 @@ impl<T: Clone + Ord> Timers<T> {
         }
     }
 
-    /// Postpones `timer` without requeueing it. Returns false, and changes nothing, if the timer is
-    /// not scheduled or is queued later than `at`.
+    /// Moves the deadline of `timer` to `at`, but leaves its queue entry in place. Returns false
+    /// and changes nothing if the timer is not scheduled, or if its queue entry is later than `at`.
     pub(crate) fn postpone(&mut self, timer: &T, at: Monotonic) -> bool {
         let known = self.deadlines.get_mut(timer).filter(|deadline| deadline.queued <= at);
         let Some(deadline) = known else { return false };
@@ -93,7 +97,8 @@ impl<T: Clone + Ord> Timers<T> {
         self.deadlines.contains_key(timer)
     }
 
-    /// The next time to poll. It precedes the earliest deadline if a timer was postponed.
+    /// Returns the time at which the caller should next check for expired timers. The check may
+    /// find none, because a postponed timer stays in the queue under its old deadline.
     pub(crate) fn next(&self) -> Option<Monotonic> {
         self.queue.first().map(|(at, _)| *at)
     }
@@ -117,7 +122,8 @@ impl<T: Clone + Ord> Timers<T> {
     }
 }
 
-/// The delay before a timer retries a write whose append may have failed.
+/// The delay after which the coordinator retries a write of its own, such as the removal of an
+/// expired member, in case the first append failed.
 pub(crate) const RETRY_MS: i64 = 5_000;
 
 impl Timers<Timer> {

@@ -1,7 +1,7 @@
 //! Repairs groups whose records in the log have more than one group type.
 //!
-//! Earlier releases could change a group's type without writing the old type's tombstones. Such a
-//! log loads as one group, with all its offsets.
+//! Earlier releases could change a group's type without writing tombstones for the old type's
+//! records. Loading keeps only one type for such a group. The group keeps all its offsets.
 
 use bytestring::ByteString;
 
@@ -28,10 +28,12 @@ impl GroupShard {
         }
     }
 
-    /// Keeps one type of each group: the one with members, or else the one of its last record. A
-    /// share group always stays, because its offsets depend on it.
+    /// Keeps one group for each group id that was loaded with several group types. A share group
+    /// always wins, because its offsets cannot exist without it. Otherwise a group with members
+    /// wins. In a tie, the type of the id's last record wins.
     ///
-    /// Returns the tombstones of the other types. If their append fails, the next load repeats it.
+    /// Returns the tombstones that delete the other groups. If they fail to append, the next load
+    /// emits them again.
     pub(crate) fn resolve_type_conflicts(&mut self) -> Vec<LogRecord> {
         let mut tombstones = Vec::new();
         for (id, last) in std::mem::take(&mut self.type_conflicts) {
@@ -39,8 +41,9 @@ impl GroupShard {
                 .types_of(&id)
                 .max_by_key(|(kind, size)| (*kind == GroupType::Share, *size > 0, *kind == last));
             let Some((kept, _)) = kept else { continue };
-            // For Kafka, a classic record replaces the group, and a later tombstone of another type
-            // fails the load of the whole partition.
+            // If the classic group is kept, write no tombstones for an empty group of another type.
+            // When Kafka replays this log, the classic record has already replaced that group. A
+            // later tombstone of another type would make Kafka fail to load the whole partition.
             let needs_tombstones = |is_empty: bool| kept != GroupType::Classic || !is_empty;
             if kept != GroupType::Classic && self.groups.remove(&id).is_some() {
                 tombstones.push(records::group_tombstone(&id));
@@ -61,7 +64,7 @@ impl GroupShard {
         tombstones
     }
 
-    /// The types that a group has, each with its member count.
+    /// Returns the type and member count of each loaded group that has this id.
     fn types_of(&self, id: &str) -> impl Iterator<Item = (GroupType, usize)> {
         let types = [
             self.groups.get(id).map(|group| (GroupType::Classic, group.members.len())),

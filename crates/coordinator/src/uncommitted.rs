@@ -1,4 +1,5 @@
-//! Changes that a machine has replayed but that are still above the high watermark.
+//! Tracks the changes that a coordinator has applied in memory, but whose records are still above
+//! the high watermark.
 
 use std::collections::VecDeque;
 
@@ -6,12 +7,15 @@ use ottla_protocol::ids::Offset;
 
 use crate::machine::LogPosition;
 
-/// Uncommitted changes, oldest first. Bounded by the records above the high watermark.
+/// A queue of the changes whose records are still above the high watermark, oldest first. The
+/// number of such records bounds the queue's length.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Uncommitted<T> {
-    /// Each change with the base offset of its batch; a batch is committed as a whole.
+    /// The changes, each with the base offset of its record batch. The base offset is enough,
+    /// because the high watermark passes a whole batch at once.
     changes: VecDeque<(Offset, T)>,
-    /// The base offset of the current step's batch; `None` while loading.
+    /// The base offset of the record batch that is appended next. New changes are stored with this
+    /// offset. It is `None` while loading, when changes are not tracked.
     batch: Option<Offset>,
 }
 
@@ -22,7 +26,8 @@ impl<T> Default for Uncommitted<T> {
 }
 
 impl<T> Uncommitted<T> {
-    /// Drops the committed changes and starts the next batch.
+    /// Drops the changes that are now below the high watermark. Changes that are pushed after this
+    /// call belong to the record batch that starts at `position.log_end`.
     pub(crate) fn advance(&mut self, position: LogPosition) {
         while self.changes.pop_front_if(|(at, _)| *at < position.high_watermark).is_some() {}
         self.batch = Some(position.log_end);

@@ -1,6 +1,8 @@
 //! The state of a classic group and its members, like Kafka's `ClassicGroup` and
-//! `ClassicGroupMember`. The counts of supported protocols and parked requests always match the
-//! members.
+//! `ClassicGroupMember`.
+//!
+//! A group counts how many members support each protocol, and how many wait for a JoinGroup or
+//! SyncGroup response. Every change to a member updates these counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +16,7 @@ use ottla_protocol::messages::join_group_response::JoinGroupResponseMember;
 
 use crate::machine::{CommandContext, Ticket, detach, detach_bytes};
 
-/// The protocol type of consumers, the only one whose member metadata the coordinator decodes.
+/// The protocol type of consumers. The coordinator decodes member metadata only for this type.
 pub(crate) const CONSUMER: &str = "consumer";
 
 /// The names of a member's protocols, each with its metadata.
@@ -54,7 +56,7 @@ pub(crate) struct Member {
     pub(crate) client_host: ByteString,
     pub(crate) session_ms: i32,
     pub(crate) rebalance_ms: i32,
-    /// Protocols and their metadata, the preferred one first; names are unique.
+    /// The member's protocols with their metadata, in order of preference. The names are unique.
     pub(crate) protocols: Protocols,
     pub(crate) assignment: Bytes,
     /// The member's JoinGroup request that waits for the join phase to complete.
@@ -71,7 +73,7 @@ pub(crate) struct Member {
 pub(crate) struct ClassicGroup {
     pub(crate) id: ByteString,
     pub(crate) state: GroupState,
-    /// When `state` was entered.
+    /// The time at which the group entered its current state.
     pub(crate) state_since: Timestamp,
     pub(crate) protocol_type: Option<ByteString>,
     pub(crate) protocol: Option<ByteString>,
@@ -80,22 +82,24 @@ pub(crate) struct ClassicGroup {
     pub(crate) members: BTreeMap<ByteString, Member>,
     /// The current member id of each static member, by instance id.
     pub(crate) static_members: BTreeMap<ByteString, ByteString>,
-    /// Pending members: ids returned with MEMBER_ID_REQUIRED that have not joined yet (KIP-394).
+    /// The ids of pending members (KIP-394). A pending member has received its id in a
+    /// MEMBER_ID_REQUIRED response, but has not yet joined with that id.
     pub(crate) pending_joins: BTreeSet<ByteString>,
     /// Members of this generation that have not sent SyncGroup.
     pub(crate) pending_syncs: BTreeSet<ByteString>,
-    /// Whether a member joined during the current round of the initial rebalance delay.
+    /// Whether a member has joined since the initial rebalance delay started or was last extended.
     pub(crate) new_member_added: bool,
-    /// During the initial rebalance delay: the length of the current round, and the maximum delay
-    /// that remains after it, in milliseconds.
+    /// The progress of the initial rebalance delay, while that delay runs. The first value is the
+    /// length of the current wait. The second is the maximum time by which the delay can still be
+    /// extended. Both are in milliseconds.
     pub(crate) initial_delay: Option<(i32, i32)>,
     /// How many members support each protocol.
     supported: BTreeMap<ByteString, usize>,
     /// The number of members that wait for a JoinGroup response.
     pub(super) awaiting_joins: usize,
     awaiting_syncs: usize,
-    /// The topics that the members subscribe to; `None` if they are not consumers, or if a
-    /// subscription cannot be decoded.
+    /// The topics that the members subscribe to. This is `None` if the members are not consumers,
+    /// or if a subscription cannot be decoded.
     subscribed: Option<BTreeSet<ByteString>>,
 }
 
@@ -142,7 +146,8 @@ pub(crate) fn rebalance_timeout(request: &JoinGroupRequest) -> i32 {
     }
 }
 
-/// Copies the protocols out of the request's buffer. Of duplicate names, the first is kept.
+/// Copies the protocols out of the request's buffer. If several protocols have the same name, only
+/// the first is kept.
 pub(crate) fn copy_protocols(protocols: &[JoinGroupRequestProtocol]) -> Protocols {
     let mut seen = BTreeSet::new();
     protocols
@@ -268,7 +273,8 @@ impl ClassicGroup {
         self.insert(new_id, member);
     }
 
-    /// Applies `change` to a member, and updates the counts of protocols and parked requests.
+    /// Applies `change` to a member. Also updates the group's counts of supported protocols and of
+    /// waiting JoinGroup and SyncGroup requests.
     pub(crate) fn update(&mut self, id: &str, change: impl FnOnce(&mut Member)) {
         if let Some((id, mut member)) = self.take_entry(id) {
             change(&mut member);
@@ -276,7 +282,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Holds a member's JoinGroup until the join phase ends. Returns the request that it replaces.
+    /// Holds a member's JoinGroup until the join phase ends. If an earlier JoinGroup of the member
+    /// is still waiting, replaces and returns the earlier request.
     pub(crate) fn park_join(&mut self, id: &str, ticket: Ticket) -> Option<Ticket> {
         let member = self.members.get_mut(id)?;
         let old = member.join.replace(ticket);
@@ -291,7 +298,8 @@ impl ClassicGroup {
         Some(ticket)
     }
 
-    /// Holds a member's SyncGroup until the leader assigns. Returns the request that it replaces.
+    /// Holds a member's SyncGroup until the leader sends the assignment. If an earlier SyncGroup of
+    /// the member is still waiting, replaces and returns the earlier request.
     pub(crate) fn park_sync(&mut self, id: &str, ticket: Ticket) -> Option<Ticket> {
         let member = self.members.get_mut(id)?;
         let old = member.sync.replace(ticket);
@@ -306,7 +314,8 @@ impl ClassicGroup {
         Some(ticket)
     }
 
-    /// The number of parked requests and pending members, which `GroupConfig::waiting_max` limits.
+    /// Counts the group's waiting JoinGroup and SyncGroup requests and its pending members
+    /// (KIP-394). `GroupConfig::waiting_max` limits the sum over all groups of a coordinator shard.
     pub(crate) fn waiting(&self) -> usize {
         self.awaiting_joins + self.awaiting_syncs + self.pending_joins.len()
     }
@@ -338,8 +347,8 @@ impl ClassicGroup {
         preferred.chain(votes.keys().copied()).find(|name| votes.get(name) == Some(&most)).cloned()
     }
 
-    /// Increments the generation, and moves to `CompletingRebalance`, or to `Empty` without
-    /// members.
+    /// Increments the generation. The group moves to `CompletingRebalance` if it has members, and
+    /// to `Empty` otherwise.
     pub(crate) fn next_generation(&mut self, now: Now) {
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         if self.members.is_empty() {
@@ -371,8 +380,9 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Whether a member subscribes to `topic`, which protects its offsets from deletion. Consumers
-    /// whose subscription cannot be decoded count as subscribed to every topic.
+    /// Whether any member subscribes to `topic`. The offsets of a subscribed topic are protected
+    /// from deletion. A consumer whose subscription cannot be decoded counts as subscribed to every
+    /// topic.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed {
             Some(topics) => topics.contains(topic),

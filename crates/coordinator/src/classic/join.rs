@@ -16,11 +16,11 @@ pub(crate) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
 /// The first JoinGroup version that tells a rejoining static leader to skip the assignment
 /// (KIP-814).
 pub(crate) const SKIP_ASSIGNMENT_FROM: i16 = 9;
-/// The longest part of a client or instance id that goes into a member id, so that the id still
-/// fits a string of 32,767 bytes.
+/// The maximum number of bytes that a generated member id copies from the client id or instance id.
+/// The limit keeps the member id within the protocol's string limit of 32,767 bytes.
 const MEMBER_ID_PREFIX_MAX: usize = 32_000;
 
-/// A JoinGroup request with its ticket and context.
+/// A JoinGroup request, with its request context and the ticket that identifies its response.
 #[derive(Clone, Copy)]
 pub(crate) struct Join<'a> {
     pub(crate) ticket: Ticket,
@@ -47,9 +47,11 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether `group.max.size` admits the member. During the join phase only members that have
-    /// rejoined count, so a group shrinks to a lowered limit. Otherwise existing members always
-    /// fit.
+    /// Whether the member can join without exceeding `group.max.size`.
+    ///
+    /// During the join phase, only members that have already rejoined count towards the limit. A
+    /// rebalance therefore shrinks the group if the limit was lowered. In other states, an existing
+    /// member is always accepted.
     fn has_capacity_for(&self, member_id: &str, size_max: usize) -> bool {
         let member = self.members.get(member_id);
         match self.state {
@@ -99,8 +101,8 @@ impl ClassicGroup {
                 let response = self.join_response(id, is_leader);
                 step.respond_to_join(ticket, response);
             }
-            // An unchanged follower gets the current generation. A leader's rejoin triggers a
-            // rebalance instead, because topic metadata may have changed.
+            // A follower that rejoins with the same protocols gets the current generation. A leader
+            // that rejoins triggers a rebalance, because it may have seen new topic metadata.
             GroupState::Stable if !changed && !is_leader => {
                 let response = self.join_response(id, false);
                 step.respond_to_join(ticket, response);
@@ -137,8 +139,8 @@ impl ClassicGroup {
         });
     }
 
-    /// Parks a member's JoinGroup. If it is a retry, the earlier request gets
-    /// REBALANCE_IN_PROGRESS.
+    /// Holds a member's JoinGroup until the join phase ends. If an earlier JoinGroup of the member
+    /// is still waiting, the earlier request gets REBALANCE_IN_PROGRESS.
     fn park(&mut self, step: &mut Step<'_>, ticket: Ticket, id: &ByteString) {
         if let Some(old) = self.park_join(id, ticket) {
             step.reject_join(old, ErrorCode::RebalanceInProgress, id);
@@ -178,8 +180,9 @@ impl ClassicGroup {
         if skips {
             response.skip_assignment = is_leader;
         } else {
-            // Return the old leader id, so that a client without KIP-814 does not compute an
-            // assignment that the stable group would ignore.
+            // Return the old leader id, so that a client without KIP-814 does not consider itself
+            // the leader. As the leader it would compute an assignment, which a stable group
+            // ignores.
             response.leader = old_leader.unwrap_or_default();
         }
         step.out.records.push(records::group_metadata(self));
@@ -192,7 +195,8 @@ impl ClassicGroup {
         step.respond_to_join(ticket, response);
     }
 
-    /// Rolls back a static member's replacement after a failed append.
+    /// Restores a static member's old id and state, after the record with its new member id failed
+    /// to append.
     pub(crate) fn restore_static(
         &mut self,
         step: &mut Step<'_>,

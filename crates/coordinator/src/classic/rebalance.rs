@@ -13,21 +13,23 @@ use crate::machine::Ticket;
 use crate::records;
 use crate::timers::{Timer, Timers};
 
-/// How long a new member may wait for its first JoinGroup response. It cannot heartbeat meanwhile,
-/// so only this timeout detects that its client has died (KIP-394).
+/// How long a new member may wait for its first JoinGroup response. The member cannot heartbeat
+/// while it waits, so only this timeout removes a member whose client has died (KIP-394).
 pub(crate) const NEW_MEMBER_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
-/// The minimum time by which a join phase is extended. With a rebalance timeout of 0, the timer
-/// would otherwise fire endlessly within one tick.
+/// The minimum time by which a join phase is extended. Without this minimum, a rebalance timeout of
+/// 0 would make the join timer fire in an endless loop.
 const JOIN_RETRY_MS_MIN: i32 = 100;
 
-/// The shard's configuration, timers and output, borrowed for one operation on a classic group.
+/// The parts of the coordinator shard that one operation on a classic group borrows: the
+/// configuration, the timers, and the buffer for records and responses.
 pub(crate) struct Step<'a> {
     pub(crate) config: &'a GroupConfig,
     pub(crate) now: Now,
     pub(crate) timers: &'a mut Timers<Timer>,
     pub(crate) out: &'a mut Output,
-    /// The number of parked requests and pending members in the shard when the operation began.
+    /// The number of waiting JoinGroup and SyncGroup requests plus pending members, over all groups
+    /// of the shard, when this `Step` was created.
     pub(crate) waiting: usize,
 }
 
@@ -37,7 +39,8 @@ impl Step<'_> {
         self.timers.set(timer, self.now.monotonic.plus_millis(millis.into()));
     }
 
-    /// Whether the shard has reached its limit of parked requests and pending members.
+    /// Whether the shard has reached its limit on waiting JoinGroup and SyncGroup requests plus
+    /// pending members (KIP-394).
     pub(crate) fn is_full(&self) -> bool {
         self.waiting >= self.config.waiting_max
     }
@@ -67,8 +70,8 @@ pub(crate) fn join_error(error: ErrorCode, member_id: &ByteString) -> JoinGroupR
 }
 
 impl ClassicGroup {
-    /// Starts a rebalance. If one is in its join phase, completes that phase once all members have
-    /// joined.
+    /// Starts a rebalance. If the group is already in the join phase, this instead completes that
+    /// phase, provided that all members have joined.
     pub(crate) fn rebalance(&mut self, step: &mut Step<'_>) {
         if self.is(GroupState::PreparingRebalance) {
             self.maybe_complete_join(step);
@@ -77,8 +80,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Starts the join phase. A group that was empty first waits for the initial rebalance delay
-    /// (KIP-134).
+    /// Starts the join phase. If the group was empty, it first waits for more members during the
+    /// initial rebalance delay (KIP-134).
     pub(crate) fn prepare_rebalance(&mut self, step: &mut Step<'_>) {
         if self.is(GroupState::CompletingRebalance) {
             self.reset_assignments(step, ErrorCode::RebalanceInProgress);
@@ -145,8 +148,8 @@ impl ClassicGroup {
             return;
         }
         let Some(member) = self.members.get(id) else { return };
-        // A member that waits for a response cannot heartbeat, so it does not expire. The exception
-        // is a new member, whose timer is `NEW_MEMBER_TIMEOUT_MS`.
+        // A member that waits for a response cannot heartbeat, so it does not expire. A new member
+        // does expire, because its timer limits the wait itself (`NEW_MEMBER_TIMEOUT_MS`).
         let waits = member.join.is_some() || member.sync.is_some();
         if member.is_new || !waits {
             self.evict(step, id);
@@ -154,7 +157,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member, and fails its parked requests with UNKNOWN_MEMBER_ID.
+    /// Removes a member. Its waiting JoinGroup and SyncGroup requests get UNKNOWN_MEMBER_ID.
     pub(crate) fn evict(&mut self, step: &mut Step<'_>, id: &str) {
         if let Some(ticket) = self.unpark_join(id) {
             step.reject_join(ticket, ErrorCode::UnknownMemberId, &ByteString::new());
@@ -178,7 +181,7 @@ impl ClassicGroup {
         Timer::Session { group: self.id.clone(), member: ByteString::from(id) }
     }
 
-    /// Clears all members' assignments, and fails parked SyncGroup requests with `error`.
+    /// Clears all members' assignments, and fails waiting SyncGroup requests with `error`.
     pub(crate) fn reset_assignments(&mut self, step: &mut Step<'_>, error: ErrorCode) {
         let ids: Vec<ByteString> = self.members.keys().cloned().collect();
         for id in ids {
@@ -252,7 +255,8 @@ impl ClassicGroup {
         step.set_timer(Timer::Sync(self.id.clone()), self.rebalance_ms());
     }
 
-    /// Elects a new leader if the current one has not rejoined. Returns false if no member has.
+    /// Elects a new leader if the current leader has not rejoined. Returns false if no member has
+    /// rejoined.
     fn elect_joined_leader(&mut self) -> bool {
         let joined = |id: &ByteString| self.members.get(id).is_some_and(|m| m.join.is_some());
         if self.leader.as_ref().is_some_and(joined) {

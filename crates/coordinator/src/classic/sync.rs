@@ -83,8 +83,9 @@ impl ClassicGroup {
         }
     }
 
-    /// Writes the leader's assignment and responds to all parked SyncGroup requests. The group
-    /// becomes stable in [`ClassicGroup::apply_assignment`], after the append.
+    /// Emits the record with the leader's assignment, and responds to all waiting SyncGroup
+    /// requests. The group becomes stable only after the record is appended, in
+    /// [`ClassicGroup::apply_assignment`].
     fn assign(&mut self, step: &mut Step<'_>, request: &SyncGroupRequest) {
         let given: BTreeMap<&ByteString, &Bytes> =
             request.assignments.iter().map(|a| (&a.member_id, &a.assignment)).collect();
@@ -104,14 +105,16 @@ impl ClassicGroup {
         step.out.undo = Some(GroupUndo(Undo::Assignment(self.id.clone())));
     }
 
-    /// Moves the group to `Stable` once the assignment of `generation` has been appended.
+    /// Moves the group to `Stable`. Call this after the record with the assignment of `generation`
+    /// has been appended.
     pub(crate) fn apply_assignment(&mut self, generation: i32) {
         if self.is(GroupState::CompletingRebalance) && generation == self.generation {
             self.state = GroupState::Stable;
         }
     }
 
-    /// Handles a Heartbeat: renews the member's session, and reports a rebalance in progress.
+    /// Handles a Heartbeat by renewing the member's session. Returns REBALANCE_IN_PROGRESS if the
+    /// member must rejoin.
     pub(crate) fn heartbeat(&self, step: &mut Step<'_>, request: &HeartbeatRequest) -> ErrorCode {
         if let Err(error) =
             self.check_member(&request.member_id, request.group_instance_id.as_ref())

@@ -9,7 +9,8 @@ use ottla_protocol::Uuid;
 
 use super::Partitions;
 
-/// The maximum number of balancing passes. One suffices if all members have the same subscription.
+/// The maximum number of passes in which the uniform assignor moves partitions to less loaded
+/// members. One pass is enough if all members have the same subscription.
 const PASSES_MAX: usize = 100;
 
 /// A server-side strategy for assigning partitions to the members of a consumer group.
@@ -42,8 +43,8 @@ impl Assignor {
         }
     }
 
-    /// Returns the target assignments of `members`, in their order. `topics` has the partition
-    /// count of each topic.
+    /// Computes one target assignment per member, in the order of `members`. `topics` has the
+    /// partition count of each topic.
     pub(crate) fn assign(
         self,
         members: &[MemberSpec<'_>],
@@ -66,7 +67,8 @@ pub(crate) struct MemberSpec<'a> {
     pub(crate) target: Option<&'a Partitions>,
 }
 
-/// The members that share a subscription, as (partition count, member index), least loaded first.
+/// A set of members with the same subscription. Each entry is (number of assigned partitions,
+/// member index), so the least loaded member sorts first.
 type Loads = BTreeSet<(usize, usize)>;
 
 struct Balance {
@@ -74,7 +76,8 @@ struct Balance {
     loads: Vec<usize>,
     classes: Vec<Loads>,
     class_of: Vec<usize>,
-    /// For each topic, the indexes in `classes` of the subscriptions that include it.
+    /// Maps each topic to the distinct subscriptions that include the topic. A subscription is
+    /// identified by its index in `classes`.
     subscribers: BTreeMap<Uuid, Vec<usize>>,
     owners: BTreeMap<(Uuid, i32), usize>,
 }
@@ -101,8 +104,9 @@ fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Part
             }
         }
     }
-    // First move only the partitions above the quota. A member that fell below its quota would have
-    // to take partitions from other members, which causes needless moves.
+    // The quota is the average number of partitions per member, rounded down. First take partitions
+    // only from members above the quota. A member that dropped below the quota would later need
+    // partitions from other members, which would cause needless moves.
     let quota = balance.owners.len() / members.len().max(1);
     balance.even_out(quota + 1);
     balance.even_out(quota);
@@ -148,7 +152,8 @@ impl Balance {
         }
     }
 
-    /// The partition count and index of the least loaded subscriber of `topic`.
+    /// Finds the subscriber of `topic` with the fewest assigned partitions. Returns its number of
+    /// partitions and its member index.
     fn least_loaded(&self, topic: Uuid) -> Option<(usize, usize)> {
         let classes =
             self.subscribers.get(&topic)?.iter().filter_map(|class| self.classes.get(*class));
@@ -174,8 +179,9 @@ impl Balance {
         *slot = load;
     }
 
-    /// Moves partitions from members with more than `keep` to members with at least two fewer,
-    /// starting with the last partition. Returns whether any moved.
+    /// Makes one balancing pass over all partitions, in reverse order. A partition moves to its
+    /// least loaded subscriber if its owner has more than `keep` partitions, and at least two more
+    /// than that subscriber. Returns whether any partition moved.
     fn even_out(&mut self, keep: usize) -> bool {
         let keys: Vec<(Uuid, i32)> = self.owners.keys().rev().copied().collect();
         let mut moved = false;
@@ -194,7 +200,8 @@ impl Balance {
 
 fn range(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Partitions> {
     let mut order: Vec<usize> = (0..members.len()).collect();
-    // Static members come first, ordered by instance id, so that a restart keeps their ranges.
+    // Sort static members first, by instance id. A static member then keeps its partitions when it
+    // restarts with a new member id.
     order.sort_by_key(|index| {
         members.get(*index).map(|member| (member.instance.is_none(), member.instance, member.id))
     });
@@ -273,7 +280,8 @@ mod tests {
         assert_eq!(check(Assignor::Range, &[&[1], &[1], &[1]], &[(1, 2)]), [1, 1, 0]);
     }
 
-    /// The target assignments after each of 20 members with the same subscription has joined.
+    /// Adds 20 members with the same subscription, one at a time. Returns the group's target
+    /// assignment after each join.
     fn grow(assign: impl Fn(&[MemberSpec<'_>]) -> Vec<Partitions>) -> Vec<Vec<BTreeSet<i32>>> {
         let (id, mut targets) = (ByteString::new(), Vec::new());
         let join = |count| {

@@ -67,7 +67,8 @@ impl ConsumerGroup {
     }
 }
 
-/// Converts an assignment for the response. Deleted topics are omitted, because they have no name.
+/// Converts an assignment for a ConsumerGroupDescribe response. Deleted topics are omitted, because
+/// their names can no longer be looked up.
 fn assignment(image: &Image, partitions: &Partitions) -> Assignment {
     let topics = partitions.iter().filter_map(|(topic_id, partitions)| {
         let topic_name = ByteString::from(&*image.topic_by_id(*topic_id)?.name);

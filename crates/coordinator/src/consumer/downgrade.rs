@@ -1,8 +1,8 @@
 //! Downgrades a consumer group to a classic group when its last consumer-protocol member leaves or
 //! is replaced (KIP-848), like Kafka's `GroupMetadataManager.convertToClassicGroup`.
 //!
-//! A classic group that is stored with members but no leader must rebalance, even after a
-//! coordinator change.
+//! If the downgraded group must rebalance, its record stores members but no leader. A coordinator
+//! that replays such a record starts a rebalance, so the rebalance survives a failover.
 
 use bytestring::ByteString;
 use ottla_metadata::Image;
@@ -19,7 +19,8 @@ use crate::shard::GroupShard;
 use crate::timers::{RETRY_MS, Timer};
 
 impl GroupShard {
-    /// Removes members, and downgrades the group if all remaining members use the classic protocol.
+    /// Removes members from a consumer group. If all remaining members use the classic protocol,
+    /// also downgrades the group to a classic group.
     pub(crate) fn remove_consumer_members(
         &self,
         group_id: &ByteString,
@@ -41,11 +42,11 @@ impl GroupShard {
         }
     }
 
-    /// Downgrades the group if the JoinGroup is for a known instance and all other members use the
-    /// classic protocol.
+    /// Downgrades a consumer group to a classic group if the JoinGroup replaces a static member,
+    /// and all other members use the classic protocol.
     ///
-    /// If no rebalance is needed, the member becomes the leader, like a static leader that restarts
-    /// (KIP-814), so that it watches for added partitions.
+    /// If no rebalance is needed, the joining member becomes the leader, like a static leader that
+    /// restarts (KIP-814). A classic group needs a leader to detect new partitions of its topics.
     pub(super) fn downgrade_on_join(
         &self,
         request: &JoinGroupRequest,
@@ -81,8 +82,9 @@ impl GroupShard {
         })
     }
 
-    /// Downgrades a loaded consumer group that has only classic members, as an earlier release or
-    /// migration policy can leave. Such a group has no leader that watches for added partitions.
+    /// Downgrades a consumer group that was loaded with only classic-protocol members. An earlier
+    /// release or a different migration policy can leave a group in that state. Without the
+    /// downgrade, the group has no leader to detect new partitions of its topics.
     pub(crate) fn downgrade_loaded(
         &mut self,
         id: ByteString,
@@ -91,7 +93,8 @@ impl GroupShard {
     ) {
         if self.consumers.get(&id).is_some_and(|group| self.needs_downgrade(group)) {
             self.remove_consumer_members(&id, &[], now, records);
-            // Retry in case the append fails. After a successful downgrade the timer does nothing.
+            // Schedule a retry in case the downgrade's records fail to append. If the downgrade
+            // succeeds, the timer does nothing.
             self.timers.set(Timer::Downgrade(id), now.monotonic.plus_millis(RETRY_MS));
         }
     }
@@ -107,8 +110,8 @@ impl GroupShard {
 }
 
 impl ConsumerGroup {
-    /// Whether the target assignment is up to date and every member has reached it. `replaced` may
-    /// have any epoch.
+    /// Whether the target assignment is up to date and every member has reached it. The member
+    /// epoch of `replaced`, the static member that is being replaced, is not checked.
     fn is_reconciled(&self, replaced: &ByteString, image: &Image) -> bool {
         let names = subscription::names(self.members.values(), &self.regexes);
         self.epochs.group == self.epochs.assignment

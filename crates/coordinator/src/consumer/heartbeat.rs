@@ -29,34 +29,38 @@ use crate::pattern::{Alphabet, COMPILED_BYTES_MAX, PATTERN_BYTES_MAX, whole_matc
 use crate::shard::{GroupShard, fail_parked_requests};
 use crate::timers::Timer;
 
-/// The first version in which clients generate their member ids (KIP-1082).
+/// The first ConsumerGroupHeartbeat version in which clients generate their member ids (KIP-1082).
 const MEMBER_ID_FROM: i16 = 1;
-/// The minimum interval between resolutions of a group's regexes after metadata changes.
+/// The minimum interval at which metadata changes make a group re-evaluate its regex subscriptions.
 const REGEX_REFRESH_INTERVAL_MS: i64 = 1_000;
 
-/// A ConsumerGroupHeartbeat with its context. A classic member's JoinGroup is converted to one.
+/// A ConsumerGroupHeartbeat with its context. The JoinGroup of a classic-protocol member is also
+/// converted to this form.
 pub(super) struct Heartbeat<'a> {
     pub(super) request: &'a Request,
-    /// The topics that the client may describe. A JoinGroup has no filter, so it resolves no regex.
+    /// The topics that the client is authorized to describe. This is `None` for a converted
+    /// JoinGroup, which therefore never resolves the group's regex subscriptions.
     pub(super) filter: Option<&'a TopicFilter>,
     pub(super) ctx: &'a CommandContext,
     /// The session timeout and protocols of a member that uses the classic protocol.
     pub(super) classic: Option<ClassicMemberMetadata>,
 }
 
-/// The inputs for computing a heartbeat's records. The group changes only when they are replayed.
+/// The inputs for computing the `__consumer_offsets` records that a heartbeat writes. The group
+/// itself changes only when those records are replayed.
 struct Plan<'a> {
     group: &'a ConsumerGroup,
     group_id: &'a ByteString,
     member_id: &'a ByteString,
-    /// The member's id in the stored group: `None` for a new member, and the old id for a static
-    /// member that is being replaced.
+    /// The id under which the group currently stores the heartbeat's sender. This is `None` for a
+    /// new member, and the old member id if the sender replaces a static member.
     stored_id: Option<&'a ByteString>,
     member: &'a Member,
     image: &'a Image,
-    /// Whether the group has already been checked against the current metadata image.
+    /// Whether the group's subscribed topics were already checked for changes in the current
+    /// metadata image.
     is_refreshed: bool,
-    /// Whether the group has no records yet.
+    /// Whether this heartbeat creates the group, so that the log has no records of it yet.
     is_new: bool,
     now: Now,
 }
@@ -67,21 +71,23 @@ struct GroupUpdate {
     assignment_epoch: i32,
     /// The member's target assignment, if this heartbeat computed a new one.
     new_target: Option<Partitions>,
-    /// The group's resolved regexes; `None` if the heartbeat did not need to check them.
+    /// The topics that each of the group's regex subscriptions matches. This is `None` if the
+    /// heartbeat did not need to check the regexes.
     regexes: Option<ResolvedRegexes>,
-    /// Whether the group now reflects the current metadata image.
+    /// Whether the updated group accounts for all topic changes in the current metadata image.
     is_refreshed: bool,
 }
 
-/// A heartbeat's response, with its effects on timers and on state that is not persisted.
+/// The result of a heartbeat: the response, and the changes to make to timers and in-memory state.
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) response: ConsumerGroupHeartbeatResponse,
     member_id: ByteString,
-    /// The session timeout to restart; `None` for a member that leaves. That member's old timer
-    /// keeps running, so it still expires if the append fails.
+    /// The timeout with which to restart the member's session timer; `None` if the member leaves. A
+    /// leaving member's timer keeps running, so the member still expires if the records of its
+    /// departure fail to append.
     session_ms: Option<i32>,
-    /// Whether the stored group reflects the current metadata image.
+    /// Whether the stored group accounts for all topic changes in the current metadata image.
     is_refreshed: bool,
     /// Whether this heartbeat resolved the group's regexes against a new metadata image.
     is_resolved: bool,
@@ -107,8 +113,8 @@ impl GroupShard {
             Ok(outcome) => {
                 out.records = records;
                 self.after_consumer_heartbeat(&request.group_id, &outcome, ctx.now);
-                // If this heartbeat upgrades a classic group, members with parked requests must
-                // rejoin.
+                // If this heartbeat upgrades a classic group, fail that group's waiting JoinGroup
+                // and SyncGroup requests, so that their senders rejoin.
                 self.with_group(&request.group_id, ctx.now, out, |group, step| {
                     fail_parked_requests(group, step, ErrorCode::RebalanceInProgress);
                 });
@@ -122,7 +128,9 @@ impl GroupShard {
         }
     }
 
-    /// Renews the member's session, and remembers the metadata image that the group reflects.
+    /// Renews the member's session. If the group is up to date with the current metadata image,
+    /// also stores the image's version, so that later heartbeats can skip the check for topic
+    /// changes.
     pub(super) fn after_consumer_heartbeat(
         &mut self,
         group: &ByteString,
@@ -238,7 +246,8 @@ impl GroupShard {
         }
     }
 
-    /// Creates the consumer group for its first member, replacing or upgrading any classic group.
+    /// Creates a consumer group when its first member joins. A classic group with the same id is
+    /// replaced if it is empty, and upgraded otherwise.
     fn admit_consumer_group(
         &self,
         request: &Request,
@@ -283,7 +292,8 @@ impl GroupShard {
         if request.member_epoch == STATIC_LEAVE_EPOCH
             && let Some(current) = group.current.get(member_id)
         {
-            // The member has stopped consuming, which completes any revocation.
+            // A static member that leaves has stopped consuming, so its partitions that were
+            // pending revocation count as revoked.
             let (previous, mut assigned) = (current.previous, current.assigned.clone());
             assigned.values_mut().flat_map(BTreeMap::values_mut).for_each(|epoch| *epoch = 0);
             let left = MemberAssignment {
@@ -304,8 +314,9 @@ impl GroupShard {
         Ok(Outcome { response, member_id: member_id.clone(), ..Outcome::default() })
     }
 
-    /// After loading, gives each consumer group member a full session timeout, and schedules
-    /// rebalance timeouts and pending downgrades.
+    /// Starts the timers of all consumer groups after the shard has loaded. Each member gets a full
+    /// session timeout. Rebalance timeouts and pending downgrades to classic groups are also
+    /// scheduled.
     pub(crate) fn schedule_consumer_timers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.consumers {
@@ -319,7 +330,8 @@ impl GroupShard {
 }
 
 impl ConsumerGroup {
-    /// Whether the heartbeat reports its owned partitions, and all are in the member's assignment.
+    /// Whether every partition that the heartbeat lists as owned is assigned to the member. Returns
+    /// false if the heartbeat omits the list.
     fn owns_only_assigned(&self, request: &Request) -> bool {
         let Some(current) = self.current.get(&request.member_id) else { return false };
         request.topic_partitions.as_ref().is_some_and(|owned| {
@@ -330,7 +342,9 @@ impl ConsumerGroup {
         })
     }
 
-    /// Adds the records that remove members and their unused regexes, and bump the group epoch.
+    /// Adds to `to` the records that remove the `removed` members from the group. The records also
+    /// delete each regex subscription that no remaining member uses. The removal bumps the group
+    /// epoch.
     pub(super) fn remove(
         &self,
         group_id: &ByteString,
@@ -351,7 +365,8 @@ impl ConsumerGroup {
         let hash = subscription::metadata_hash(image, &subscription::names(others(), &regexes));
         to.push(records::group(group_id, self.epochs.bumped(), hash));
         if others().next().is_none() {
-            // Reset the assignment timestamp, so that the next member is assigned without delay.
+            // The group is now empty. Reset the assignment timestamp, so that the next member to
+            // join does not wait for the assignment interval.
             to.push(records::assignment(group_id, self.epochs.bumped(), 0));
         }
     }
@@ -429,7 +444,8 @@ impl Heartbeat<'_> {
 }
 
 impl Plan<'_> {
-    /// Adds the heartbeat's group and assignment records, and builds its response.
+    /// Updates the group epoch, the target assignment and the member's current assignment as
+    /// needed, by adding to `records`. Also builds the heartbeat's response.
     fn execute(
         &self,
         heartbeat: &Heartbeat<'_>,
@@ -464,7 +480,8 @@ impl Plan<'_> {
             response,
             member_id: self.member_id.clone(),
             session_ms: Some(session_timeout_ms(self.member, times)),
-            // The append of a new group epoch may fail, so the next heartbeat must check again.
+            // The record with a new group epoch may fail to append. So after an epoch bump, the
+            // next heartbeat must check the topic metadata again.
             is_refreshed: is_refreshed && epoch == self.group.epochs.group,
             is_resolved: is_refreshed && !self.is_refreshed,
         }
@@ -543,8 +560,9 @@ impl Plan<'_> {
         members
     }
 
-    /// Resolves the members' regexes if one is new or a refresh is due. Returns the matching
-    /// topics, and whether they reflect the current metadata image.
+    /// Returns the topics that each regex subscription matches, and whether those results are up to
+    /// date with the current metadata image. The regexes are evaluated again only if one of them is
+    /// new or a refresh is due.
     fn resolve(
         &self,
         members: &[(&ByteString, &Member)],
@@ -564,8 +582,9 @@ impl Plan<'_> {
         let is_new = regexes.keys().any(|text| !known.contains_key(text));
         let since = self.group.resolved.plus_millis(REGEX_REFRESH_INTERVAL_MS);
         let is_due = self.now.monotonic >= since;
-        // The refresh uses the sender's ACLs, which for a member without a regex may exclude the
-        // topics of the others.
+        // Regexes are resolved with the ACLs of the heartbeat's sender. A sender without a regex
+        // may lack access to the topics that other members' regexes match, so it triggers no
+        // refresh.
         let has_regex = subscription::regex(self.member).is_some();
         let needs_refresh = is_new || (has_regex && !self.is_refreshed && is_due);
         let Some(filter) = filter.filter(|_| needs_refresh) else {
@@ -582,7 +601,8 @@ impl Plan<'_> {
         (regexes, true)
     }
 
-    /// Computes the group's target assignment and adds its records. Returns this member's target.
+    /// Computes the group's target assignment, and adds the records that store it. Returns the
+    /// target assignment of the heartbeat's sender.
     fn assign(
         &self,
         assignor: Assignor,
@@ -619,8 +639,8 @@ impl Plan<'_> {
         own
     }
 
-    /// Moves the member one step towards its target assignment. Returns its current assignment, and
-    /// whether the assigned partitions changed.
+    /// Moves the member's current assignment towards its target assignment, as far as is possible
+    /// now. Returns the new current assignment, and whether the assigned partitions changed.
     fn reconcile(
         &self,
         request: &Request,
@@ -678,7 +698,8 @@ pub(super) fn partitions(assigned: &Assigned) -> impl Iterator<Item = (&Uuid, &i
     assigned.iter().flat_map(|(topic, of)| of.keys().map(move |partition| (topic, partition)))
 }
 
-/// The member's session timeout: its own if it uses the classic protocol, otherwise the group's.
+/// Returns the member's session timeout. A classic-protocol member chooses its own timeout. Other
+/// members use the group's setting.
 fn session_timeout_ms(member: &Member, times: GroupTimings) -> i32 {
     let classic = member.classic_member_metadata.as_ref();
     classic.map_or(times.session_ms, |classic| classic.session_timeout_ms)

@@ -41,8 +41,8 @@ use crate::timers::Timer;
 pub(super) const CONSUMER: ByteString = ByteString::from_static("consumer");
 
 impl GroupShard {
-    /// Whether `id` is a non-empty consumer group, which then also serves classic-protocol
-    /// requests.
+    /// Whether `id` is a non-empty consumer group. Such a group also handles the classic-protocol
+    /// requests for that group id.
     pub(crate) fn is_live_consumer_group(&self, id: &str) -> bool {
         self.consumers.get(id).is_some_and(|group| !group.is_empty())
     }
@@ -81,7 +81,8 @@ impl GroupShard {
         let group = self.consumers.get(&request.group_id).ok_or(ErrorCode::UnknownMemberId)?;
         let inconsistent = ErrorCode::InconsistentGroupProtocol;
         let config = &self.config.consumer;
-        // A member that joined under another migration policy may stay.
+        // An existing classic-protocol member may rejoin even if the migration policy has been
+        // disabled since it joined.
         let is_known = group.is_classic(id);
         if !(config.may_upgrade || config.may_downgrade || is_known) {
             return Err(inconsistent);
@@ -252,9 +253,9 @@ impl GroupShard {
         responses
     }
 
-    /// Converts a non-empty classic group to a consumer group, and adds its records. Returns `None`
-    /// if the settings forbid that, or the members are not consumers, or they use a custom
-    /// assignor.
+    /// Converts a non-empty classic group to a consumer group, and adds the new group's records.
+    /// Returns `None` if the broker settings forbid the upgrade, if the members are not consumers,
+    /// or if the members use a custom assignor.
     pub(super) fn upgraded(
         &self,
         classic: &ClassicGroup,
@@ -282,7 +283,8 @@ impl GroupShard {
         let names = super::subscription::names(group.members.values(), &group.regexes);
         let assigned: BTreeSet<_> =
             currents.iter().flat_map(|(_, current)| partitions(&current.assigned)).collect();
-        // A custom assignor may give a partition two owners. Kafka cannot load such a consumer group.
+        // Reject the upgrade if a custom assignor gave a partition two owners. Kafka cannot load a
+        // consumer group with such an assignment.
         let owned = currents.iter().flat_map(|(_, current)| partitions(&current.assigned));
         if owned.count() > assigned.len() {
             return None;
@@ -291,8 +293,9 @@ impl GroupShard {
             && names.iter().filter_map(|name| image.topic(name)).all(|topic| {
                 topic.partitions().all(|(index, _)| assigned.contains(&(&topic.id, &index.0)))
             });
-        // Store a wrong hash for an incomplete assignment, to force a new target assignment.
-        // Replacing a static member would not bump the group epoch by itself.
+        // An incomplete classic assignment must be recomputed, which needs a group epoch bump. A
+        // heartbeat that only replaces a static member causes no bump. So store a wrong metadata
+        // hash, which looks like a topic change and forces the bump.
         let hash = super::subscription::metadata_hash(&image, &names);
         group.metadata_hash = if is_complete { hash } else { !hash };
         records.push(records::group(id, epoch, group.metadata_hash));
@@ -380,7 +383,8 @@ fn upgraded_member(
     member: &Member,
     protocol: Option<&ByteString>,
 ) -> Option<ConsumerGroupMemberMetadataValue> {
-    // A member that joined during the current rebalance need not support the group's last protocol.
+    // Fall back to the member's first protocol: a member that joined during the current rebalance
+    // may not support the protocol that the group last selected.
     let selected = member.protocols.iter().find(|(name, _)| Some(name) == protocol);
     let (_, metadata) = selected.or(member.protocols.first())?;
     let subscription = subscription_of(metadata)?;
@@ -414,7 +418,8 @@ fn revocation(group: &ByteString, member: &ByteString) -> Timer {
     Timer::Revocation { group: detach(group), member: detach(member) }
 }
 
-/// Encodes a classic member's assignment in the version of its subscription `metadata`.
+/// Encodes an assignment for a classic-protocol member. The encoding uses the same consumer
+/// protocol version as `metadata`, the member's encoded subscription.
 pub(super) fn encode_assignment(
     image: &Image,
     metadata: Option<&Bytes>,
@@ -435,8 +440,8 @@ pub(super) fn encode_assignment(
     [&version.to_be_bytes(), &*body].concat().into()
 }
 
-/// Decodes a classic member's assignment. Returns `None` if it is malformed or has user data, which
-/// an upgrade would lose.
+/// Decodes a classic member's assignment. Returns `None` if the assignment is malformed. Also
+/// returns `None` if it has user data, because a consumer group cannot store that data.
 fn decode_assignment(image: &Image, bytes: &Bytes, epoch: i32) -> Option<Assigned> {
     let Some(version) = bytes.first_chunk() else { return Some(Assigned::new()) };
     let version = i16::from_be_bytes(*version).clamp(0, PROTOCOL_VERSION_MAX);

@@ -33,12 +33,13 @@ use crate::membership::{GroupEpochs, MemberState, Membership, Progress};
 
 /// Partition indexes by topic id.
 pub(crate) type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
-/// Partitions by topic, with the epochs in which they were assigned.
+/// A member's partitions, by topic id. Each partition index maps to the epoch in which the member
+/// got the partition.
 pub(crate) type Assigned = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 /// The topics that each regular expression of a group matches.
 pub(crate) type ResolvedRegexes = BTreeMap<ByteString, Vec<ByteString>>;
 
-/// A group of the consumer protocol.
+/// A consumer group: a group that uses the KIP-848 rebalance protocol.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroup {
     epochs: GroupEpochs,
@@ -52,9 +53,11 @@ pub(crate) struct ConsumerGroup {
     owners: BTreeMap<(Uuid, i32), ByteString>,
     /// Member ids by instance id.
     instances: BTreeMap<ByteString, ByteString>,
-    /// The version of the metadata image that the group was last checked against. Not persisted.
+    /// The version of the metadata image in which the group's topics were last checked for changes.
+    /// This field is not persisted.
     refreshed_image: u64,
-    /// When the group's regexes were last resolved. Not persisted.
+    /// The time at which the group's regex subscriptions were last matched against the topic names.
+    /// This field is not persisted.
     resolved: Monotonic,
 }
 
@@ -159,7 +162,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The records that delete the group with its members, but not its offsets.
+    /// Builds the tombstones that delete the group and its members. The committed offsets remain.
     pub(crate) fn tombstones(&self, id: &ByteString) -> Vec<LogRecord> {
         let members = self.members.keys().flat_map(|member| records::member_tombstones(id, member));
         let regexes = self.regexes.keys().map(|text| records::regex_tombstone(id, text));
@@ -188,7 +191,8 @@ impl ConsumerGroup {
         epoch(&current.assigned).or_else(|| epoch(&current.revoking))
     }
 
-    /// The protocols of a classic member. If it repeated a name, the first entry counts.
+    /// Returns the protocols that a classic-protocol member supports. If several protocols have the
+    /// same name, only the first is kept.
     pub(crate) fn classic_protocols(&self, member: &str) -> Option<Protocols> {
         let classic = self.members.get(member)?.classic_member_metadata.as_ref()?;
         let mut seen = BTreeSet::new();

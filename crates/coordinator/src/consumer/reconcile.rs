@@ -6,7 +6,8 @@ use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 
 use super::{Assigned, MemberAssignment, MemberState, Partitions};
 
-/// The inputs of one reconciliation step: the member's target assignment and its heartbeat.
+/// The inputs for reconciling a member's current assignment with its target assignment during one
+/// heartbeat.
 pub(crate) struct Reconciliation<'a> {
     /// The epoch of the target assignment.
     pub(crate) epoch: i32,
@@ -17,12 +18,12 @@ pub(crate) struct Reconciliation<'a> {
     pub(crate) has_subscription_changed: bool,
     /// Whether a topic exists and the member subscribes to it.
     pub(crate) is_subscribed: &'a dyn Fn(Uuid) -> bool,
-    /// Whether no other member owns a partition.
+    /// Tests whether a partition is free, which means that no other member owns it.
     pub(crate) is_free: &'a dyn Fn(Uuid, i32) -> bool,
 }
 
-/// Moves a member one step towards its target; `None` if nothing changes. Leaves
-/// [`MemberAssignment::previous`] as it is.
+/// Computes a member's next assignment on the way to its target assignment. Returns `None` if
+/// nothing changes. The caller must update [`MemberAssignment::previous`].
 pub(crate) fn step(
     current: &MemberAssignment,
     input: &Reconciliation<'_>,
@@ -52,8 +53,9 @@ impl Reconciliation<'_> {
     }
 }
 
-/// After a subscription change, revokes the partitions of unsubscribed and deleted topics without
-/// waiting for a new target assignment. Returns `None` if there are none.
+/// Revokes the partitions of unsubscribed and deleted topics when a member changes its
+/// subscription. This does not wait for a new target assignment. Returns `None` if no partition is
+/// revoked.
 fn revoke_unsubscribed(
     current: &MemberAssignment,
     input: &Reconciliation<'_>,

@@ -53,7 +53,8 @@ pub(crate) fn change(
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Result<Option<(ByteString, Change)>, DecodeError> {
-    // Copy the bytes, so that the decoded strings do not keep the whole batch alive.
+    // Copy the key and value, so that the decoded strings do not keep the buffer of the whole
+    // record batch alive.
     let (key, value) = (detach_bytes(key), value.map(detach_bytes));
     let value = value.as_ref();
     Ok(Some(match kind {
@@ -181,7 +182,8 @@ pub(crate) fn member_tombstones(group: &ByteString, id: &ByteString) -> [LogReco
 
 /// Builds the tombstones that delete an empty consumer group.
 pub(crate) fn group_tombstones(id: &ByteString) -> [LogRecord; 3] {
-    // Only Kafka 4.0 and earlier write this record. If it remained, Kafka would recreate the group.
+    // Only Kafka 4.0 and earlier write a ConsumerGroupPartitionMetadata record. Delete it too,
+    // because Kafka would recreate the group when it replays a leftover record.
     let partitions = ConsumerGroupPartitionMetadataKey { group_id: id.clone() };
     [tombstone(&assignment_key(id)), tombstone(&partitions), tombstone(&group_key(id))]
 }
@@ -225,8 +227,8 @@ fn to_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> MemberAssign
     }
 }
 
-/// Decodes assigned partitions. Records of older Kafka versions have no per-partition assignment
-/// epochs, so those default to the member epoch.
+/// Decodes assigned partitions. Older Kafka versions do not store an assignment epoch per
+/// partition. A partition without a stored epoch gets the member epoch, `epoch`.
 fn to_assigned(topics: &[TopicPartitions], epoch: i32) -> Assigned {
     let topics = topics.iter().map(|topic| {
         let epochs = topic.assignment_epochs.as_deref().unwrap_or_default();

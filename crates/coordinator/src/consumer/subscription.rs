@@ -70,7 +70,8 @@ pub(crate) fn names<'a>(
     regexes: &'a ResolvedRegexes,
 ) -> BTreeSet<&'a ByteString> {
     let mut names = BTreeSet::new();
-    // Most members have the same subscription, so skip consecutive duplicates.
+    // Most members have the same subscription, so skip a member whose topics equal those of the
+    // previous member.
     let mut last: Option<&[ByteString]> = None;
     for member in members {
         if last != Some(&*member.subscribed_topic_names) {

@@ -1,19 +1,22 @@
-//! Clients' regular expressions, which have RE2/J's syntax and match whole names.
+//! Compiles the regular expressions that clients send. As in Kafka, a pattern uses RE2/J's syntax
+//! and must match a whole topic name or transactional id.
 
 mod re2j;
 
 use ottla_protocol::ErrorCode;
 use regex::{Regex, RegexBuilder};
 
-/// The longest pattern. A subscription's pattern has to fit a string in a record key.
+/// The maximum length of a regex in bytes. A subscription's regex is stored in a record key, so it
+/// must fit in a string with an int16 length.
 pub(crate) const PATTERN_BYTES_MAX: usize = i16::MAX as usize;
-/// The most memory that a compiled pattern may take.
+/// The maximum memory that a compiled regex may use.
 pub(crate) const COMPILED_BYTES_MAX: usize = 1 << 20;
 
 /// The character set of the names that a pattern is matched against.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Alphabet {
-    /// For topic names. Classes such as `\pL` compile to a fraction of their Unicode size.
+    /// The names contain only ASCII, as topic names do. Character classes such as `\pL` are then
+    /// restricted to ASCII, which makes the compiled pattern much smaller.
     Ascii,
     Unicode,
 }
@@ -29,8 +32,8 @@ pub(crate) fn whole_match(text: &str, alphabet: Alphabet) -> Result<Regex, Error
         .ok_or(ErrorCode::InvalidRegularExpression)
 }
 
-/// Compiles a stored subscription regex. If RE2/J's syntax rejects it, falls back to the syntax
-/// that earlier releases accepted: that of the `regex` crate, plus `\Q…\E`.
+/// Compiles a subscription regex that is stored in the log. Earlier releases accepted the `regex`
+/// crate's syntax plus `\Q…\E`, so that syntax is the fallback if the regex is not valid in RE2/J.
 pub(crate) fn stored_subscription(text: &str) -> Option<Regex> {
     whole_match(text, Alphabet::Ascii).ok().or_else(|| {
         let mut parts = text.split(r"\Q");

@@ -9,21 +9,24 @@ use std::collections::BTreeSet;
 
 use super::Alphabet;
 
-/// The largest count in `{n,m}`.
+/// The largest count that a regex repetition such as `{n,m}` may have.
 const REPEAT_MAX: u32 = 1_000;
 const CODE_POINTS: u32 = 0x11_0000;
-/// The most code points that a pattern's case-insensitive classes may span. The `regex` crate folds
-/// them one by one, which its size limit does not bound.
+/// The maximum total number of code points in a pattern's case-insensitive character classes. The
+/// `regex` crate case-folds each code point separately, and its own size limit does not bound the
+/// time that this takes.
 const FOLDED_MAX: u32 = 16 * CODE_POINTS;
 const POSIX_CLASSES: [&str; 14] = [
     "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
     "space", "upper", "word", "xdigit",
 ];
-/// A character class that matches nothing. It replaces surrogates, which no name contains.
+/// A character class that matches nothing. A surrogate code point in a pattern is translated to
+/// this class, because a UTF-8 string cannot contain a surrogate.
 const NOTHING: &str = r"\P{Any}";
 
-/// Returns `None` for a malformed pattern, or one above [`FOLDED_MAX`]. Unknown Unicode classes are
-/// left for the `regex` crate to reject.
+/// Translates an RE2/J pattern to the syntax of the `regex` crate. Returns `None` if the pattern is
+/// malformed, or needs case folding of more than [`FOLDED_MAX`] code points. Unknown Unicode
+/// classes are passed on, and the `regex` crate rejects them.
 pub(super) fn translate(pattern: &str, alphabet: Alphabet) -> Option<String> {
     let mut parser = Parser {
         rest: pattern,
@@ -55,16 +58,17 @@ struct Parser<'a> {
     alphabet: Alphabet,
     output: String,
     flags: Flags,
-    /// The flags to restore at the end of each open group.
+    /// For each open parenthesis, the regex flags to restore when that parenthesis closes.
     outer_flags: Vec<Flags>,
     group_names: BTreeSet<&'a str>,
-    /// Whether the output ends with something that can be repeated.
+    /// Whether the pattern translated so far ends with an expression that an operator such as `*`
+    /// can repeat.
     has_operand: bool,
     follows_repeat: bool,
-    /// An estimate of the code points to case-fold.
+    /// The estimated number of code points that the `regex` crate must case-fold for this pattern.
     folded: u32,
-    /// The length of the pattern's suffix after its last `:]`. In that suffix, `[:` cannot start a
-    /// POSIX class.
+    /// The number of bytes in the regex after its last `:]`. A POSIX class such as `[:alpha:]`
+    /// cannot start in those bytes, because nothing would close it.
     posix_tail: usize,
 }
 
@@ -86,7 +90,7 @@ impl<'a> Parser<'a> {
         Some(taken)
     }
 
-    /// Consumes the text up to `end`, which is dropped.
+    /// Consumes the pattern up to and including the delimiter `end`. Returns the text before `end`.
     fn take_until(&mut self, end: &str) -> Option<&'a str> {
         let (taken, rest) = self.rest.split_once(end)?;
         self.rest = rest;
@@ -119,7 +123,8 @@ impl<'a> Parser<'a> {
             '\\' => self.escape()?,
             _ => self.write_literal(first.into()),
         }
-        // RE2/J also rejects a repetition of a literal brace.
+        // RE2/J rejects a repetition operator that directly follows another one. It applies that
+        // rule even after a literal `{`.
         self.follows_repeat = matches!(first, '*' | '+' | '?' | '{');
         Some(())
     }
@@ -156,7 +161,8 @@ impl<'a> Parser<'a> {
         Some(())
     }
 
-    /// A brace that does not start `{n}`, `{n,}` or `{n,m}` is literal.
+    /// Parses the text after a `{`. The brace is a literal character unless it starts one of the
+    /// repetitions `{n}`, `{n,}` or `{n,m}`.
     fn brace(&mut self) -> Option<()> {
         let start = self.rest;
         if let Some(min) = self.count() {
@@ -192,7 +198,7 @@ impl<'a> Parser<'a> {
         Some(())
     }
 
-    /// Parses what follows a backslash outside a class.
+    /// Parses an escape sequence outside a character class. The backslash is already consumed.
     fn escape(&mut self) -> Option<()> {
         if self.eat("Q") {
             let quoted = self.take_until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
@@ -254,7 +260,8 @@ impl<'a> Parser<'a> {
 
     fn class(&mut self) -> Option<()> {
         let negation = if self.eat("^") { "^" } else { "" };
-        // The first item may be a literal `]`.
+        // Parse the first item before looking for the closing bracket, because a `]` at the start
+        // of a character class is a literal.
         let mut items = self.class_item()?;
         while !self.eat("]") {
             items.push_str(&self.class_item()?);

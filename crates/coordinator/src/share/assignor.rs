@@ -1,7 +1,8 @@
 //! The assignor of share groups, like Kafka's `SimpleAssignor`.
 //!
-//! Every subscribed partition gets a member, and every member a partition. If that requires
-//! sharing, members with equal subscriptions are spread so that all partitions have equally many.
+//! Every subscribed partition gets at least one member, and every member gets at least one
+//! partition. Members share partitions if that is necessary. If the members have the same
+//! subscription, every shared partition gets the same number of members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,8 @@ use crate::consumer::{Assignor, MemberSpec, Partitions};
 
 type PartitionId = (Uuid, i32);
 
-/// Returns the target assignments of `members`, in their order, over the initialized `partitions`.
+/// Computes one target assignment per member, in the order of `members`. `partitions` has the
+/// partitions to assign, whose state the share coordinator has initialized.
 pub(crate) fn assign(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
     let counts =
         partitions.iter().filter_map(|(topic, indexes)| Some((*topic, indexes.last()? + 1)));
@@ -36,11 +38,13 @@ pub(crate) fn assign(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec
     targets
 }
 
-/// Assigns partitions to several members each.
+/// Assigns `partitions` so that every subscriber gets at least one. A partition may go to several
+/// members.
 fn share(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions> {
     let mut vacancies = vacancies(members, partitions);
     let mut assigned: Vec<_> = members.iter().map(|member| (member, BTreeSet::new())).collect();
-    // Give each member one partition. Members that can keep a previous partition choose first.
+    // Give each member one partition. The first pass handles only the members that can keep a
+    // partition from their previous assignment.
     for must_keep in [true, false] {
         for (member, own) in assigned.iter_mut().filter(|(_, own)| own.is_empty()) {
             let open = |id: &PartitionId| vacancies.get(id).copied().unwrap_or(0);
@@ -72,8 +76,9 @@ fn share(members: &[MemberSpec<'_>], partitions: &Partitions) -> Vec<Partitions>
     assigned.into_iter().map(by_topic).collect()
 }
 
-/// Returns how many members each partition needs: its subscribers, divided by the fewest partitions
-/// that one of them subscribes to, rounded up.
+/// Returns how many members to assign to each partition. The number is `ceil(n / p)`, where `n` is
+/// the number of the partition's subscribers, and `p` is the smallest number of partitions that any
+/// of them subscribes to.
 fn vacancies(members: &[MemberSpec<'_>], partitions: &Partitions) -> BTreeMap<PartitionId, usize> {
     let sizes: Vec<_> =
         members.iter().map(|member| (member, subscribed(member, partitions).count())).collect();

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-/// The delivery state of a record in a share partition. When stored ranges with the same delivery
-/// count overlap, the greater state wins.
+/// The delivery state of a record in a share partition. If two stored offset ranges overlap and
+/// have the same delivery count, the state with the higher number applies to the overlap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum DeliveryState {
     /// Any member of the group may acquire the record.
@@ -64,8 +64,8 @@ impl StateBatch {
 pub(super) struct StateBatches(BTreeMap<i64, StateBatch>);
 
 impl StateBatches {
-    /// Inserts a batch. Where batches overlap, the higher delivery count wins, then the greater
-    /// state.
+    /// Inserts the state of an offset range. Where the range overlaps a stored range, the one with
+    /// the higher delivery count wins. If the counts are equal, the higher [`DeliveryState`] wins.
     pub(super) fn put(&mut self, new: StateBatch) {
         if !new.is_valid() {
             return;

@@ -1,8 +1,9 @@
 //! Tracks the acquisition locks, delivery counts and delivery states of one partition's records for
 //! one share group (KIP-932), like Kafka's `SharePartition`.
 //!
-//! The in-flight window begins at the first record that is not in a terminal state, and includes
-//! every later record that has been delivered. Its ranges cover it without gaps or overlaps.
+//! The in-flight window begins at the first record that is neither acknowledged nor archived. It
+//! includes every later record that has been delivered. The window is stored as a sequence of
+//! offset ranges without gaps or overlaps.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub enum AcquireMode {
 pub struct Acquire {
     /// Whether `records_max` may be exceeded to complete a batch.
     pub mode: AcquireMode,
-    /// The request's `max_records`.
+    /// The maximum number of records to acquire, from the request's `max_records`.
     pub records_max: i64,
     /// The preferred size of an acquired range, in records. Ranges are split at batch boundaries.
     pub batch_size: i64,
@@ -86,7 +87,7 @@ pub struct DeadLetters {
 pub struct ShareChange {
     /// The start offset before the change.
     pub start_offset: i64,
-    /// The number of records at or above `start_offset` that are in a terminal state after the
+    /// The number of records at or above `start_offset` that are acknowledged or archived after the
     /// change.
     pub complete_count: i32,
     /// The new state of the offset ranges that changed.
@@ -101,7 +102,9 @@ struct Range {
     state: DeliveryState,
     count: i16,
     lock: Option<Lock>,
-    /// The length of the range from which this one was split to isolate a failing record.
+    /// The length that this offset range had before repeated delivery failures caused it to be
+    /// split. Each further redelivery acquires a smaller fraction of this length, to isolate the
+    /// failing record.
     original_len: Option<i64>,
 }
 
@@ -137,7 +140,7 @@ impl AckAction {
         Some(match kind {
             1 => Self::Done(DeliveryState::Acknowledged),
             2 => Self::Release,
-            // Type 0 reports a gap: the offset has no record to deliver.
+            // Acknowledge type 0 marks a gap: an offset that has no record to deliver.
             0 => Self::Done(DeliveryState::Archived),
             3 => Self::Reject,
             4 => Self::Renew,
@@ -158,7 +161,8 @@ impl SharePartition {
             if batch.last < first {
                 continue;
             }
-            // Acquisitions are not persisted, so offsets between stored batches become available.
+            // The Acquired state is never persisted, so the stored offset ranges can have gaps. The
+            // offsets in a gap become available.
             partition.append(first - 1, DeliveryState::Available, 0);
             partition.append(batch.last, batch.state, batch.count);
         }
@@ -179,21 +183,23 @@ impl SharePartition {
         self.limits = limits;
     }
 
-    /// The share partition's start offset: the first offset that is not in a terminal state.
+    /// The share partition's start offset: the first offset that is neither acknowledged nor
+    /// archived.
     #[must_use]
     pub fn start(&self) -> i64 {
         self.start
     }
 
-    /// The offset after the in-flight window. No record from it on has been delivered.
+    /// The exclusive end offset of the in-flight records. No record at or above this offset has
+    /// been delivered.
     #[doc(hidden)]
     #[must_use]
     pub fn end(&self) -> i64 {
         self.end
     }
 
-    /// Returns the offset at which the next fetch reads the log, or `None` if the in-flight window
-    /// is full and has no available record.
+    /// Returns the offset at which the next fetch reads the log. Returns `None` if the limit on
+    /// in-flight records is reached and none of those records is available.
     #[must_use]
     pub fn next_offset(&self) -> Option<i64> {
         let mut ranges = self.ranges.iter();
@@ -254,7 +260,8 @@ impl SharePartition {
                     if !acquired.is_empty() {
                         return acquired;
                     }
-                    // A throttled redelivery may span several batches of the log.
+                    // The records of a size-limited redelivery may span several record batches, so
+                    // look beyond the current batch, up to the last offset that was read.
                     let read = batches.last().map_or(last, |(_, last)| *last);
                     let allowed = read.min(from.saturating_add(request.records_max - 1)).max(last);
                     until = range.last.min(allowed).min(from + redelivery_limit - 1);
@@ -289,9 +296,9 @@ impl SharePartition {
         acquired
     }
 
-    /// Returns how many records with this delivery count may be acquired together; `None` for no
-    /// limit. The limit halves with each failed delivery and is 1 for the last attempt, which
-    /// isolates a record that makes consumers fail.
+    /// Returns how many records with delivery count `count` one fetch may acquire; `None` means no
+    /// limit. After repeated delivery failures, the limit halves with each further failure, and it
+    /// is 1 for the last attempt. This isolates a record that makes consumers fail.
     fn redelivery_limit(&self, count: i16, original_len: i64) -> Option<i64> {
         let limit = self.limits.delivery_count;
         let throttle_from = 2.max(limit / 2 + limit % 2);
@@ -410,7 +417,8 @@ impl SharePartition {
         }
     }
 
-    /// Returns the ranges in the Archiving state, whose dead letters may not be written yet.
+    /// Returns the offset ranges in the Archiving state. Their records may not have been written to
+    /// the dead-letter topic yet.
     #[must_use]
     pub fn dead_letters(&self) -> Vec<DeadLetters> {
         let ranges = self.ranges.iter();
@@ -424,13 +432,14 @@ impl SharePartition {
         .collect()
     }
 
-    /// Moves Archiving records to Archived, after their dead letters were written or abandoned.
+    /// Moves the Archiving records in `first..=last` to Archived. Call this after their write to
+    /// the dead-letter topic has succeeded or has been abandoned.
     pub fn archive(&mut self, first: i64, last: i64) -> Option<ShareChange> {
         self.archive_in_state(&[(first, last)], DeliveryState::Archiving)
     }
 
-    /// Archives the available records in ranges that must not be delivered, such as aborted
-    /// batches.
+    /// Archives the available records in the offset ranges `batches`. Use this for records that
+    /// must never be delivered, such as the records of aborted transactions.
     pub fn give_up(&mut self, batches: &[(i64, i64)]) -> Option<ShareChange> {
         for (first, last) in batches {
             if *last >= (*first).max(self.start) && *first <= self.end {
@@ -509,7 +518,8 @@ impl SharePartition {
         Some(ShareChange { start_offset, complete_count, ..changed })
     }
 
-    /// Moves the start offset past terminal records, and merges adjacent ranges in the same state.
+    /// Moves the start offset past acknowledged and archived records. Also merges adjacent offset
+    /// ranges that have the same state, delivery count and lock.
     fn advance(&mut self) {
         while let Some(first) =
             self.ranges.first_entry().filter(|first| first.get().state.is_final())

@@ -1,8 +1,9 @@
-//! The share coordinator (KIP-932), Kafka's `ShareCoordinatorShard`: persists the delivery state of
-//! share partitions in `__share_group_state` on behalf of the partition leaders.
+//! The share coordinator (KIP-932), like Kafka's `ShareCoordinatorShard`. It persists the delivery
+//! state of share partitions in `__share_group_state` on behalf of the partition leaders.
 //!
-//! A share partition's state is its latest ShareSnapshot plus the later ShareUpdate records. Old
-//! snapshots are rewritten periodically; the log is only pruned below every latest snapshot.
+//! A share partition's state is its latest ShareSnapshot record plus the later ShareUpdate records.
+//! Log pruning never deletes the latest snapshot of a share partition. Old snapshots are therefore
+//! rewritten periodically, so that the log start offset can advance.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,9 +31,10 @@ use crate::uncommitted::Uncommitted;
 
 const TOPIC: &str = CoordinatorKind::Share.topic();
 const VERSION: i16 = 0;
-/// The interval between rewriting old snapshots and pruning the log below them.
+/// The interval at which `__share_group_state` is pruned. Each pruning rewrites old snapshots at
+/// the end of the log, and then advances the log start offset.
 const PRUNE_MS: i64 = 300_000;
-/// The maximum snapshots or tombstones that one tick writes.
+/// The maximum number of ShareSnapshot records or tombstones that log pruning writes in one batch.
 const SNAPSHOTS_MAX: usize = 500;
 
 /// Identifies a share partition: a topic partition as consumed by one share group.
@@ -56,7 +58,8 @@ impl fmt::Display for ShareKey {
 /// The broker settings of the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareStateConfig {
-    /// `share.coordinator.snapshot.update.records.per.snapshot`.
+    /// `share.coordinator.snapshot.update.records.per.snapshot`: the number of ShareUpdate records
+    /// after which a share partition gets a new ShareSnapshot record.
     pub updates_per_snapshot: usize,
 }
 
@@ -116,8 +119,8 @@ pub struct ShareState {
     pub start_offset: i64,
     /// The number of acknowledged or archived records at or above the start offset.
     pub complete_count: i32,
-    /// The stored ranges at or above the start offset; unlisted offsets are available. Only a
-    /// `Read` returns them.
+    /// The delivery state of the offset ranges at or above the start offset. Offsets outside these
+    /// ranges are available. Only the response to a `Read` fills this field.
     pub batches: Vec<StateBatch>,
 }
 
@@ -148,10 +151,11 @@ pub enum ShareStateAction {
 pub struct ShareStateShard {
     config: ShareStateConfig,
     states: BTreeMap<ShareKey, StoredState>,
-    /// Share partitions with writes above the high watermark.
+    /// The share partitions whose latest records in `__share_group_state` are not yet committed.
     changed: Uncommitted<ShareKey>,
     prune_at: Option<Monotonic>,
-    /// The next pruning rewrites the snapshots below this offset, then deletes the log up to it.
+    /// The offset to which the next log pruning advances the log start offset. A share partition
+    /// whose latest snapshot is below this offset first gets a new snapshot.
     renew_before: Offset,
     image: Option<Arc<Image>>,
 }
@@ -230,7 +234,7 @@ impl StoredState {
     }
 }
 
-/// The scalar fields of a ShareUpdate record.
+/// The fields of a ShareUpdate record that a request supplies, apart from the state batches.
 #[derive(Clone, Copy)]
 struct StateUpdate {
     leader_epoch: i32,
@@ -257,8 +261,8 @@ impl ShareStateShard {
                 if stored.is_some_and(|stored| state_epoch < stored.state_epoch) {
                     return Err(ErrorCode::FencedStateEpoch);
                 }
-                // A delayed duplicate of the first initialization must not reset the group's
-                // progress.
+                // A delayed duplicate of the first InitializeShareGroupState request must not reset
+                // the group's progress, so return the stored state unchanged.
                 if let Some(stored) =
                     stored.filter(|s| s.state_epoch == state_epoch && start_offset < 0)
                 {
@@ -317,7 +321,8 @@ impl ShareStateShard {
         }
     }
 
-    /// The ShareUpdate record for a change, or a ShareSnapshot once enough updates have accumulated.
+    /// Builds the record that persists a change to a share partition. This is normally a
+    /// ShareUpdate. After `updates_per_snapshot` updates, it is a full ShareSnapshot.
     fn update_record(
         &self,
         key: &ShareKey,
@@ -327,7 +332,8 @@ impl ShareStateShard {
         now: Now,
     ) -> LogRecord {
         let StateUpdate { leader_epoch, start_offset, complete_count } = update;
-        // Writes may arrive out of order, and a count is only valid with its own start offset.
+        // Writes may arrive out of order, so never go below the stored start offset. Take
+        // `complete_count` from the same write, because it counts from that write's start offset.
         let (start_offset, complete_count) =
             (start_offset, complete_count).max((stored.start_offset, stored.complete_count));
         if stored.updates >= self.config.updates_per_snapshot {
@@ -487,7 +493,8 @@ impl Machine for ShareStateShard {
         let old = old.take(SNAPSHOTS_MAX).map(|(key, stored)| stored.snapshot(key, now));
         out.records.extend(old);
         if out.records.is_empty() {
-            // No latest snapshot is below `renew_before`, so the log below it is redundant.
+            // Every share partition has a snapshot at or above `renew_before`, so the records below
+            // that offset are redundant.
             if self.renew_before > Offset(0) {
                 out.actions.push(ShareStateAction::Trim(self.renew_before));
             }

@@ -34,11 +34,11 @@ use crate::membership::{JOIN_EPOCH, Membership, Rejection, STATIC_LEAVE_EPOCH};
 use crate::shard::GroupShard;
 use crate::timers::Timer;
 
-/// The default of `streams.task.offset.interval.ms`. The broker replaces it with the group's
-/// setting.
+/// The default of `streams.task.offset.interval.ms`. The coordinator puts this value in heartbeat
+/// responses, and the broker overwrites it with the group's setting.
 const TASK_OFFSET_INTERVAL_MS: i32 = 60_000;
-/// The default of `streams.acceptable.recovery.lag`. The broker replaces it with the group's
-/// setting.
+/// The default of `streams.acceptable.recovery.lag`. The coordinator puts this value in heartbeat
+/// responses, and the broker overwrites it with the group's setting.
 const ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 
 /// The status codes of a StreamsGroupHeartbeat response.
@@ -49,7 +49,7 @@ const STATUS_MISSING_INTERNAL: i8 = 3;
 const STATUS_SHUTDOWN: i8 = 4;
 const STATUS_DELAYED: i8 = 5;
 
-/// A heartbeat's response, with its effects on timers and on state that is not persisted.
+/// The result of a heartbeat: the response, and the changes to make to timers and in-memory state.
 #[derive(Default)]
 struct Outcome {
     response: StreamsGroupHeartbeatResponse,
@@ -78,7 +78,9 @@ impl GroupShard {
                 (outcome.response, outcome.to_create)
             }
             Err(Rejection(error, message)) => {
-                // A member that hit a fatal error may have been fenced before it could leave.
+                // Accept a request to shut down the application even from an unknown member that
+                // leaves. A member with a fatal error may have been fenced before it sent the
+                // request.
                 if error == ErrorCode::UnknownMemberId
                     && request.member_epoch < JOIN_EPOCH
                     && let Some(group) = self.streams.get_mut(&request.group_id)
@@ -227,7 +229,8 @@ impl GroupShard {
         if request.member_epoch == STATIC_LEAVE_EPOCH
             && let Some(current) = group.current.get(member_id)
         {
-            // The member has closed its tasks, which completes any revocation.
+            // A static member that leaves has closed its tasks, so its tasks that were pending
+            // revocation count as revoked.
             let (previous, assigned) = (current.previous, current.assigned.clone());
             let left = MemberAssignment {
                 epoch: STATIC_LEAVE_EPOCH,
@@ -268,7 +271,8 @@ impl GroupShard {
         }
     }
 
-    /// Saves the task offsets that a joining member reported, once its record has been appended.
+    /// Stores the task changelog offsets from a joining member's heartbeat in the streams group.
+    /// This happens when the record with the member's current assignment is replayed.
     pub(crate) fn on_streams_record(&mut self, id: &ByteString, change: &Change) {
         let Some(group) = self.streams.get_mut(id) else { return };
         if let Change::Current(member, Some(_)) = change
@@ -278,8 +282,8 @@ impl GroupShard {
         }
     }
 
-    /// After loading, gives each streams group member a full session timeout, and schedules
-    /// rebalance timeouts and pending target assignments.
+    /// Starts the timers of all streams groups after the shard has loaded. Each member gets a full
+    /// session timeout. Rebalance timeouts and pending target assignments are also scheduled.
     pub(crate) fn schedule_streams_timers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.streams {
@@ -305,7 +309,8 @@ fn updated_member(request: &Request, before: Option<&Member>, ctx: &CommandConte
         ..Default::default()
     });
     if let Some(topology) = &request.topology {
-        // The member joins, so a missing endpoint means that it has none.
+        // Only a joining member sends a topology. In a join, an omitted endpoint means "no
+        // endpoint" rather than "unchanged", so clear the stored endpoint.
         (member.topology_epoch, member.user_endpoint) = (topology.epoch, None);
     }
     (member.client_id, member.client_host) = (ctx.client_id.clone(), ctx.client_host.clone());
@@ -347,7 +352,8 @@ impl StreamsGroup {
         })
     }
 
-    /// Adds the records that remove a member and bump the group epoch.
+    /// Adds to `to` the records that remove a member from the group. The removal bumps the group
+    /// epoch.
     pub(crate) fn remove(
         &self,
         group_id: &ByteString,
@@ -367,7 +373,8 @@ impl StreamsGroup {
         }
     }
 
-    /// Computes each member's target assignment. The group does not reflect `heartbeat` yet.
+    /// Computes each member's target assignment. `heartbeat` is the request being handled, if any.
+    /// The group does not contain its changes yet, so its sender's data is read from `heartbeat`.
     fn targets_of<'a>(
         &self,
         members: &BTreeMap<&'a ByteString, &Member>,
@@ -396,7 +403,8 @@ impl StreamsGroup {
     }
 }
 
-/// The tasks that a member reports; `None` if they have not changed.
+/// Returns the tasks that the heartbeat lists as owned. Returns `None` if the heartbeat omits the
+/// lists, which means that the tasks have not changed.
 fn owned(request: &Request) -> Option<Assignment> {
     let tasks = |reported: &[ReportedTasks]| {
         collect(reported.iter().flat_map(|t| t.partitions.iter().map(|p| (&t.subtopology_id, *p))))
@@ -407,7 +415,8 @@ fn owned(request: &Request) -> Option<Assignment> {
     })
 }
 
-/// The heartbeat of a member that joins or stays, with the group state that handling it needs.
+/// A heartbeat from a member that joins or stays in a streams group, with the state that is needed
+/// to handle the request.
 struct Heartbeat<'a> {
     group: &'a StreamsGroup,
     request: &'a Request,
@@ -521,7 +530,8 @@ impl Heartbeat<'_> {
         }
     }
 
-    /// Adds the group's endpoints, unless the member knows the current ones.
+    /// Adds the interactive query endpoints of all members to the response. They are omitted if the
+    /// request already has the current endpoint information epoch.
     fn add_endpoints(
         &self,
         response: &mut StreamsGroupHeartbeatResponse,
@@ -533,7 +543,8 @@ impl Heartbeat<'_> {
         if epoch != self.request.endpoint_information_epoch {
             response.partitions_by_user_endpoint = Some(self.endpoints(configured, own));
         }
-        // A new group has no transient state yet, and will begin at epoch 0.
+        // If this heartbeat creates the group, leave the response's endpoint information epoch at
+        // 0, because the new group will start with that epoch.
         if self.group.topology.is_some() {
             response.endpoint_information_epoch = epoch;
         }
@@ -578,7 +589,8 @@ impl Heartbeat<'_> {
         all
     }
 
-    /// Computes the group's target assignment and adds its records. Returns this member's target.
+    /// Computes the group's target assignment, and adds the records that store it. Returns the
+    /// target assignment of the heartbeat's sender.
     fn assign(
         &self,
         configured: &ConfiguredTopology,
@@ -607,8 +619,9 @@ impl Heartbeat<'_> {
         own
     }
 
-    /// Whether the member can take a task: no other member of its process has the task in any role,
-    /// and, for an active task, no other member still runs it.
+    /// Whether the heartbeat's sender can take a task now. No other member of the sender's process
+    /// may have the task, as active or standby. If the sender is to run it as an active task, no
+    /// other member of the group may still run it.
     fn is_free(&self, id: &ByteString, partition: i32, target: &Assignment) -> bool {
         let runs = |tasks: &Assignment| tasks.runs(id, partition);
         let is_active = runs(target);

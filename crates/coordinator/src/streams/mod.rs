@@ -65,7 +65,8 @@ pub(crate) struct MemberAssignment {
 }
 
 impl MemberAssignment {
-    /// The assignment epoch of an active task; `None` if the member neither runs nor revokes it.
+    /// Returns the epoch in which the member got an active task. Returns `None` if the task is
+    /// neither assigned to the member nor pending revocation.
     fn active_since(&self, subtopology: &ByteString, partition: i32) -> Option<i32> {
         let runs = self.assigned.runs(subtopology, partition)
             || self.revoking.runs(subtopology, partition);
@@ -79,8 +80,8 @@ pub(crate) struct StreamsGroup {
     epochs: GroupEpochs,
     /// The hash of the subscribed topics' metadata at the current group epoch.
     metadata_hash: i64,
-    /// The topology epoch that was validated against the cluster's topics; -1 if they are not
-    /// ready.
+    /// The topology epoch that was validated against the cluster's topics. This is -1 while a topic
+    /// of the topology is missing or has the wrong partition count.
     validated: i32,
     /// The value of `streams.num.standby.replicas` at the current group epoch, if it was stored.
     standbys: Option<usize>,
@@ -95,9 +96,11 @@ pub(crate) struct StreamsGroup {
 /// Group state that is not stored in the log, and is lost when the coordinator moves.
 #[derive(Debug, Default)]
 struct TransientState {
-    /// The version of the metadata image that the group was last checked against. Not persisted.
+    /// The version of the metadata image in which the group's topics were last checked for changes.
+    /// This field is not persisted.
     refreshed_image: u64,
-    /// The endpoint information epoch, which increases when an endpoint or its tasks change.
+    /// The endpoint information epoch. It increases when a member's interactive query endpoint
+    /// changes, or when the tasks of a member with an endpoint change.
     endpoint_epoch: i32,
     /// Whether a member has requested the shutdown of the application.
     shutdown_requested: bool,
@@ -184,7 +187,7 @@ impl StreamsGroup {
         }
     }
 
-    /// The records that delete the group with its members, but not its offsets.
+    /// Builds the tombstones that delete the group and its members. The committed offsets remain.
     pub(crate) fn tombstones(&self, id: &ByteString) -> Vec<LogRecord> {
         let members = self.members.keys().flat_map(|member| records::member_tombstones(id, member));
         members.chain(group_tombstones(id)).collect()
@@ -206,7 +209,8 @@ impl StreamsGroup {
         })
     }
 
-    /// The epoch in which a member got the active task that reads a partition, if it has that task.
+    /// Returns the epoch in which the member got the active task that reads this topic partition.
+    /// Returns `None` if the member does not have that task.
     pub(crate) fn assigned_since(
         &self,
         member_id: &str,

@@ -16,14 +16,15 @@ type Counts = BTreeMap<ByteString, i32>;
 
 /// The reason why a topology's partition counts cannot be derived.
 pub(super) enum PartitionCountError {
-    /// The status detail for topics that cannot be co-partitioned.
+    /// Topics that must be co-partitioned have different partition counts. The string is the status
+    /// detail for the heartbeat response.
     Mismatch(String),
-    /// No source topic leads to this repartition topic.
+    /// The named repartition topic has no upstream source topic to derive its partition count from.
     Unwritten(ByteString),
 }
 
-/// Returns the counts of `sources` and of all repartition topics. `existing` looks up a topic's
-/// actual count.
+/// Returns the partition counts of the source topics and of all repartition topics. `existing`
+/// returns a topic's current partition count, if the topic exists.
 pub(super) fn decide(
     subtopologies: &[Subtopology],
     sources: &Counts,
@@ -34,8 +35,9 @@ pub(super) fn decide(
     fixed.extend(repartition.filter(|t| t.partitions > 0).map(|t| (t.name.clone(), t.partitions)));
     let mut counts = Counts::new();
     for (name, upstream) in upstream_counts(subtopologies, &fixed) {
-        // Kafka may have created the topic with any upstream count, depending on the order of the
-        // subtopologies.
+        // Keep an existing topic's partition count if it equals the count of any upstream topic.
+        // Kafka may have created the topic, and the upstream count that Kafka picks depends on the
+        // order of the subtopologies.
         let kept = existing(name).filter(|count| upstream.contains(count));
         counts.extend(kept.or(upstream.last().copied()).map(|count| (name.clone(), count)));
     }
@@ -63,8 +65,8 @@ pub(super) fn decide(
     Ok(counts)
 }
 
-/// The candidate partition counts of each topic: its own fixed count, or else the fixed counts of
-/// the topics upstream of it.
+/// Returns the possible partition counts of each topic. A topic in `fixed` has only the count given
+/// there. Any other topic inherits the counts of its nearest upstream topics in `fixed`.
 fn upstream_counts<'a>(
     subtopologies: &'a [Subtopology],
     fixed: &'a Counts,
@@ -90,7 +92,8 @@ fn upstream_counts<'a>(
     counts
 }
 
-/// The copartition groups, merged wherever they share a topic.
+/// Returns the sets of topics that must have equal partition counts. Copartition groups that have a
+/// topic in common are merged into one set.
 fn copartitioned(subtopologies: &[Subtopology]) -> Vec<BTreeSet<ByteString>> {
     let mut merged: Vec<BTreeSet<ByteString>> = Vec::new();
     for sub in subtopologies {

@@ -1,20 +1,22 @@
 //! Moves a member's tasks towards its target assignment, like Kafka's `CurrentAssignmentBuilder`.
 //!
-//! A member revokes tasks before it receives new ones. A task that only changes its role never
-//! leaves the member's assignment: Streams would close it, and lose its in-memory stores.
+//! A member revokes tasks before it receives new ones. A task that only switches between active and
+//! standby stays in the member's assignment throughout. Otherwise Kafka Streams would close the
+//! task and lose its in-memory stores.
 
 use bytestring::ByteString;
 
 use super::{Assignment, MemberAssignment, MemberState, Tasks};
 
-/// A subtopology and a partition.
+/// Identifies a task by its subtopology id and partition number.
 type Task<'a> = (&'a ByteString, i32);
 
 impl MemberAssignment {
-    /// Takes one step towards `target`, which belongs to the assignment epoch `epoch`.
+    /// Computes the member's next assignment on the way to its target assignment, `target`. `epoch`
+    /// is the epoch of the target assignment.
     ///
-    /// `owned` is what the heartbeat reports. `is_free` says whether the other members have
-    /// released a task.
+    /// `owned` has the tasks that the heartbeat lists as owned. `is_free` says whether the other
+    /// members have released a task.
     pub(super) fn reconcile(
         &self,
         target: &Assignment,
@@ -72,12 +74,13 @@ impl MemberAssignment {
 }
 
 impl Assignment {
-    /// Whether this assignment has every task of `other`, in the same role.
+    /// Whether this assignment has all active tasks of `other` as active tasks, and all standby
+    /// tasks of `other` as standby tasks.
     pub(super) fn includes(&self, other: &Self) -> bool {
         self.has_each(other).all(|has| has)
     }
 
-    /// Whether this assignment has any task of `other`, in the same role.
+    /// Whether this assignment and `other` have an active task or a standby task in common.
     fn overlaps(&self, other: &Self) -> bool {
         self.has_each(other).any(|has| has)
     }

@@ -19,9 +19,10 @@ use crate::machine::{LogRecord, detach_bytes};
 use crate::records::{read_value, record, tombstone};
 
 const VERSION: i16 = 0;
-/// Streams records number the member states from 1, whereas consumer records start at 0.
+/// The value that encodes the `Stable` member state in streams group records. The other states
+/// follow in order. Consumer group records number the same states from 0.
 const FIRST_STATE: i8 = 1;
-/// The key of the standby count among a group's assignment settings.
+/// The key under which a streams group's metadata record stores the number of standby replicas.
 const STANDBYS: &str = "num.standby.replicas";
 
 /// A decoded record of a streams group. A value of `None` is a tombstone.
@@ -231,7 +232,8 @@ fn to_current(value: StreamsGroupCurrentMemberAssignmentValue) -> MemberAssignme
         let tasks = tasks.into_iter();
         tasks.map(|task| (task.subtopology_id, task.partitions.into_iter().collect())).collect()
     };
-    // Without stored assignment epochs, a commit may lag by one member epoch.
+    // If the record has no per-task assignment epochs, treat the tasks as assigned in the previous
+    // member epoch. An offset commit with that epoch is then still accepted.
     let fallback = value.previous_member_epoch.max(0);
     let active = value.active_tasks.iter().chain(&value.active_tasks_pending_revocation);
     let since = active.flat_map(|ids| {

@@ -24,7 +24,7 @@ pub(crate) struct ConfiguredTopology {
     pub(crate) partitions: BTreeMap<ByteString, i32>,
     /// The missing source topics, which the user must create.
     pub(crate) missing: BTreeSet<ByteString>,
-    /// The status detail for incorrectly partitioned topics, if there are any.
+    /// The message for the heartbeat response if topics have the wrong partition counts.
     pub(crate) mismatch: Option<String>,
     /// A repartition topic whose partition count cannot be derived.
     pub(crate) unwritten: Option<ByteString>,

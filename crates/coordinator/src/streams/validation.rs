@@ -56,7 +56,7 @@ pub(super) fn check(request: &Request) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Rejects owned tasks whose subtopology is not in the topology.
+/// Rejects a heartbeat that claims to own a task of an unknown subtopology.
 pub(super) fn check_tasks(
     request: &Request,
     topology: &StreamsGroupTopologyValue,

@@ -18,22 +18,22 @@ use crate::machine::{CommandContext, coordinator_error};
 /// whether EndTxn bumps the producer epoch (from version 5, KIP-890).
 #[derive(Debug, Clone)]
 pub enum TxnCommand {
-    /// InitProducerId with a transactional id. The broker serves idempotent producers without a
-    /// shard.
+    /// An InitProducerId request with a transactional id. The broker handles requests without a
+    /// transactional id itself.
     InitProducerId {
         /// The client's request, unmodified.
         request: InitProducerIdRequest,
         /// An unused producer id, supplied when retrying after [`TxnResponse::NeedProducerId`].
         spare: Option<ProducerId>,
     },
-    /// Adds existing partitions to the transaction, starting it if necessary. Serves
-    /// AddPartitionsToTxn, AddOffsetsToTxn, and the implicit adds of Produce and TxnOffsetCommit
-    /// (KIP-890).
+    /// Adds partitions to the transaction, and starts the transaction if necessary. The partitions
+    /// must exist. This command serves AddPartitionsToTxn and AddOffsetsToTxn. It also serves
+    /// Produce and TxnOffsetCommit requests that add their partition implicitly (KIP-890).
     AddPartitions {
         /// The producer and the partitions to add.
         add: AddPartitions,
-        /// Whether a broker adds the partitions for a KIP-890 producer, as in AddPartitionsToTxn
-        /// v4+.
+        /// Whether the request comes from a broker on behalf of a KIP-890 producer, as in
+        /// AddPartitionsToTxn v4+, rather than from the producer itself.
         batched: bool,
     },
     /// Checks that partitions belong to the ongoing transaction, without adding them (KIP-890).
@@ -49,8 +49,8 @@ pub enum TxnCommand {
     DescribeTransactions(Vec<ByteString>),
     /// Lists this shard's transactional ids that match the filter.
     ListTransactions(TransactionFilter),
-    /// Reports the results of a [`TxnAction::WriteMarkers`] for some or all of its partitions. The
-    /// broker must eventually report every partition.
+    /// Delivers the results of a [`TxnAction::WriteMarkers`] for some or all of its partitions. The
+    /// broker must eventually deliver a result for every partition.
     MarkerResults(MarkerResults),
 }
 
@@ -114,10 +114,11 @@ pub struct Markers {
     pub producer_epoch: ProducerEpoch,
     /// `true` for commit markers, `false` for abort markers.
     pub commit: bool,
-    /// 2 if ending the transaction bumped the producer epoch, otherwise 0 (KIP-1228).
+    /// The transaction version to send with the markers (KIP-1228). It is 2 if ending the
+    /// transaction bumped the producer epoch, and 0 otherwise.
     pub transaction_version: i16,
-    /// The partitions to write to. The broker tries each once; the shard retries failures in a
-    /// later action.
+    /// The partitions that need a marker. The broker tries each partition once. The coordinator
+    /// retries failed partitions with another [`TxnAction::WriteMarkers`].
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -129,8 +130,8 @@ impl Markers {
     }
 }
 
-/// Identifies one transaction's markers while its shard is loaded, so that stale results are
-/// ignored.
+/// Identifies the marker writes of one transaction. The id is unique while the coordinator shard
+/// stays loaded, so the shard can ignore late results that belong to an earlier transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MarkersId {
     pub(crate) coordinator_epoch: LeaderEpoch,
@@ -140,11 +141,11 @@ pub struct MarkersId {
 /// The results of writing a transaction's markers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MarkerResults {
-    /// The [`Markers::id`] of the action that these results belong to.
+    /// The [`Markers::id`] of the markers that the broker tried to write.
     pub id: MarkersId,
     /// The producer's `transactional.id`.
     pub transactional_id: ByteString,
-    /// The result per partition, for some or all of the action's partitions.
+    /// The result of each marker write. The list may cover only some of the requested partitions.
     pub results: Vec<(TopicPartition, MarkerOutcome)>,
 }
 
@@ -160,8 +161,9 @@ pub enum MarkerOutcome {
 }
 
 impl TxnCommand {
-    /// Builds the error response for a command that cannot reach a shard. Every error field is set
-    /// to `error`, as mapped by [`coordinator_error`].
+    /// Builds the error response for a command that no coordinator shard can handle, for example
+    /// because the shard is loading. Every error field gets `error`, mapped by
+    /// [`coordinator_error`].
     #[must_use]
     pub fn refuse(&self, error: ErrorCode) -> TxnResponse {
         let error = coordinator_error(error);
@@ -182,8 +184,9 @@ impl TxnCommand {
 }
 
 impl TxnResponse {
-    /// Clears the error codes so that [`Self::fail`] replaces them. They were derived from records
-    /// that may never be committed.
+    /// Clears the error codes of a response that was derived from records which may never be
+    /// committed. [`Self::fail`] replaces only success codes, so this lets it replace those errors
+    /// too.
     pub(crate) fn clear_errors(&mut self) {
         match self {
             Self::InitProducerId(r) => r.error_code = 0,

@@ -9,20 +9,22 @@ const FLEXIBLE_RECORDS_FROM: i16 = 1;
 /// Kafka's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionConfig {
-    /// `transaction.max.timeout.ms`.
+    /// `transaction.max.timeout.ms`: the longest transaction timeout that a producer may request.
     pub timeout_ms_max: i32,
-    /// `transactional.id.expiration.ms`.
+    /// `transactional.id.expiration.ms`: how long an idle transactional id is kept.
     pub expiration_ms: i64,
-    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: the interval at which
+    /// timed-out transactions are aborted.
     pub abort_interval_ms: i64,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: the interval at which expired
+    /// transactional ids are deleted.
     pub expiration_interval_ms: i64,
-    /// `transaction.two.phase.commit.enable` (KIP-939).
+    /// `transaction.two.phase.commit.enable`: whether producers may use two-phase commit (KIP-939).
     pub two_phase_commit: bool,
     /// The finalized level of the feature `transaction.version`.
     pub transaction_version: i16,
-    /// The maximum transactional ids per shard. Beyond it, InitProducerId for a new id fails with
-    /// COORDINATOR_NOT_AVAILABLE.
+    /// The maximum number of transactional ids in a shard. At this limit, InitProducerId for a new
+    /// id fails with COORDINATOR_NOT_AVAILABLE.
     pub transactional_ids_max: usize,
 }
 
@@ -41,8 +43,9 @@ impl Default for TransactionConfig {
 }
 
 impl TransactionConfig {
-    /// Whether the coordinator's own aborts follow KIP-890: they remember the fenced epoch, so that
-    /// the producer can recover, and may rotate the producer id.
+    /// Whether aborts that the coordinator initiates follow KIP-890. Such an abort remembers the
+    /// producer's previous epoch, so that the producer can recover with it. The abort may also
+    /// switch to a new producer id if the epoch is exhausted.
     pub(crate) const fn bumps_epoch(&self) -> bool {
         self.transaction_version >= EPOCH_PER_TRANSACTION_FROM
     }

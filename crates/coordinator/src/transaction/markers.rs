@@ -80,7 +80,8 @@ impl TransactionShard {
         }
     }
 
-    /// Resends the failed markers or, if all are written, retries the append of the Complete state.
+    /// Resends a transaction's failed markers. If all markers are already written, retries the
+    /// append of the CompleteCommit or CompleteAbort record instead.
     pub(super) fn retry_markers(&mut self, id: &ByteString, now: Now, out: &mut Out) {
         let Some(entry) = self.ids.get_mut(id) else { return };
         let Some(progress) = &mut entry.markers else { return };
@@ -103,7 +104,8 @@ impl TransactionShard {
         }
     }
 
-    /// Requests all markers of a transaction that was loaded in a Prepare state.
+    /// Asks the broker to write all markers of a transaction that was loaded in the PrepareCommit
+    /// or PrepareAbort state.
     pub(super) fn send_all_markers(&self, id: &ByteString, out: &mut Out) {
         if let Some(progress) = self.ids.get(id).and_then(|entry| entry.markers.as_ref()) {
             self.send_markers(id, progress.sent.iter().cloned().collect(), out);

@@ -18,9 +18,9 @@ use crate::machine::LogRecord;
 use crate::records::{ReplayError, written};
 
 const TOPIC: &str = CoordinatorKind::Transaction.topic();
-/// The value version with tagged fields, which KIP-890 needs.
+/// The version of `TransactionLogValue` that has the tagged fields which KIP-890 needs.
 const FLEXIBLE_VERSION: i16 = 1;
-/// The value version that is written at `transaction.version` 0.
+/// The version of `TransactionLogValue` that is written at `transaction.version` 0.
 const FIRST_VERSION: i16 = 0;
 
 /// A transactional id and its state; `None` for a tombstone.

@@ -186,9 +186,9 @@ impl TransactionShard {
         let bumps = ctx.api_version >= END_BUMPS_FROM && self.config.has_flexible_records();
         let ended = if bumps { txn.end_bumped(&end) } else { txn.end(&end) };
         let ended = match ended {
-            // librdkafka may abort a transaction whose AddPartitionsToTxn only ever got
-            // CONCURRENT_TRANSACTIONS. Accept that abort: INVALID_TXN_STATE would be fatal to the
-            // client.
+            // If every AddPartitionsToTxn gets CONCURRENT_TRANSACTIONS, the transaction never
+            // starts, but librdkafka may still abort it. Accept that abort, because
+            // INVALID_TXN_STATE would be fatal to the client.
             Err(Rejection::Error(ErrorCode::InvalidTxnState))
                 if !bumps && !end.commit && self.was_add_rejected(&request.transactional_id) =>
             {

@@ -19,7 +19,8 @@ use crate::records::ReplayError;
 use crate::timers::Timers;
 use crate::uncommitted::Uncommitted;
 
-/// The records, responses and actions that one step of a transaction shard produces.
+/// The result of a command or timer in a transaction coordinator shard: records to append,
+/// responses to send, and actions for the broker to execute.
 pub(crate) type Out = Output<TransactionShard>;
 
 /// The transaction coordinator's [`Machine`] for one partition of `__transaction_state`.
@@ -31,18 +32,20 @@ pub struct TransactionShard {
     pub(super) config: TransactionConfig,
     pub(super) ids: BTreeMap<ByteString, TransactionEntry>,
     pub(super) timers: Timers<Timer>,
-    /// The timed-out transaction that the current step aborts, for the broker's log message.
+    /// The transaction that the latest [`Machine::tick`] aborted because it timed out. The broker
+    /// reads this field to log the abort.
     pub(super) timed_out: Option<TimedOut>,
-    /// Transactional ids with records above the high watermark.
+    /// The transactional ids whose latest records are still above the high watermark.
     changed: Uncommitted<ByteString>,
     /// The coordinator epoch: the leader epoch of the shard's partition.
     epoch: LeaderEpoch,
     /// The number of transactions prepared since loading, which makes each [`MarkersId`] unique.
     prepared: u64,
-    /// The time of the current command or tick, for timers that replay starts; `None` while
-    /// loading.
+    /// The time at which the current command or timer is handled; `None` while loading. `replay`
+    /// has no time argument, so it uses this time to schedule timers.
     now: Option<Now>,
-    /// Passes [`Transaction::last_epoch`] from a write to its replay, because the record omits it.
+    /// The transactional id and [`Transaction::last_epoch`] of the record that is being written.
+    /// The record format has no field for that epoch, so replay reads it from here.
     last_epoch: Option<(ByteString, ProducerEpoch)>,
 }
 
@@ -50,10 +53,11 @@ pub struct TransactionShard {
 #[derive(Debug)]
 pub(crate) struct TransactionEntry {
     pub(super) txn: Transaction,
-    /// The outstanding markers; set only in a Prepare state, after the shard has loaded.
+    /// The transaction markers that are not written yet. This is `Some` only in PrepareCommit or
+    /// PrepareAbort, and only after the shard has loaded.
     pub(super) markers: Option<PendingMarkers>,
-    /// Whether the producer tried to start its next transaction while this one's markers were being
-    /// written, and got CONCURRENT_TRANSACTIONS.
+    /// Whether the producer got CONCURRENT_TRANSACTIONS because it tried to start a new transaction
+    /// while the markers of its previous transaction were being written.
     pub(super) add_was_rejected: bool,
 }
 
@@ -93,7 +97,8 @@ impl Machine for TransactionShard {
         match command {
             TxnCommand::VerifyPartitions(verify) => is_committed(&verify.transactional_id),
             TxnCommand::DescribeTransactions(ids) => ids.iter().all(is_committed),
-            // Never wait: one unreplicated record must not make the whole listing time out.
+            // ListTransactions never waits for replication, because one unreplicated record would
+            // otherwise make the whole listing time out.
             TxnCommand::ListTransactions(_) => true,
             _ => false,
         }
@@ -194,7 +199,8 @@ impl Machine for TransactionShard {
         for id in output.records.iter().filter_map(records::id_of) {
             self.reschedule(&id, now);
         }
-        // Keep the marker retries of other transactions that were due in the same tick.
+        // `output` may also contain marker retries for transactions that were prepared earlier.
+        // Keep those retries, because they do not depend on the failed append.
         out.actions.extend(output.actions.into_iter().filter(|action| self.is_prepared(action)));
         out
     }
@@ -235,8 +241,11 @@ impl TransactionShard {
         self.last_epoch = Some((detach(id), txn.last_epoch));
     }
 
-    /// Emits a Prepare record and the action that writes its markers. A transaction without
-    /// partitions completes at once. Call at most once per step, to keep each [`MarkersId`] unique.
+    /// Emits a PrepareCommit or PrepareAbort record, and asks the broker to write the markers. A
+    /// transaction without partitions completes at once.
+    ///
+    /// Call this at most once before the records in `out` are replayed. A second call would reuse
+    /// the same [`MarkersId`].
     pub(super) fn prepare(&mut self, id: &ByteString, txn: &Transaction, now: Now, out: &mut Out) {
         self.write(id, txn, out);
         let partitions: Vec<_> = txn.partitions.iter().flat_map(flatten).collect();
@@ -251,7 +260,8 @@ impl TransactionShard {
         MarkersId { coordinator_epoch: self.epoch, number: self.prepared + 1 }
     }
 
-    /// Resets the per-step fields at the start of a command or tick, and returns an empty output.
+    /// Prepares the shard to handle a command or expired timers. Stores the time, clears the
+    /// temporary fields of the previous call, and returns an empty [`Output`].
     fn step(&mut self, now: Now) -> Out {
         self.now = Some(now);
         self.last_epoch = None;
@@ -289,8 +299,8 @@ impl TransactionShard {
         }
     }
 
-    /// Starts tracking a prepared transaction's markers, or schedules its completion if it needs
-    /// none.
+    /// Starts tracking the marker writes of a prepared transaction. If the transaction has no
+    /// partitions, schedules its completion at once.
     fn begin_markers(&mut self, id: &ByteString) {
         let markers_id = self.next_markers_id();
         let Some(entry) = self.ids.get_mut(id) else { return };
@@ -314,7 +324,9 @@ impl TransactionShard {
         progress.is_some_and(|progress| progress.id == markers.id)
     }
 
-    /// Reschedules a transaction's timeout or completion after its record failed to append.
+    /// Schedules a retry after a transaction's record failed to append. For an ongoing transaction,
+    /// this ensures that the abort on timeout is still scheduled. If all markers are written, this
+    /// schedules another append of the CompleteCommit or CompleteAbort record.
     fn reschedule(&mut self, id: &ByteString, now: Now) {
         let Some(entry) = self.ids.get(id) else { return };
         if entry.txn.state == TransactionState::Ongoing {

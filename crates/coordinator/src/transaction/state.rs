@@ -56,7 +56,8 @@ impl TransactionState {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 
-    /// Decodes the state in a log record; `None` for unknown values and for transient states.
+    /// Decodes the transaction state in a log record. Returns `None` for unknown values, and for
+    /// `Dead` and `PrepareEpochFence`, which are never stored.
     pub(crate) fn from_stored(number: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|state| *state as i8 == number && *state < Self::Dead)
     }

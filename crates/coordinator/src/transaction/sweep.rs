@@ -10,15 +10,18 @@ use super::state::TransactionState;
 
 /// The maximum tombstones of expired transactional ids in one batch.
 const TOMBSTONES_MAX: usize = 1_000;
-/// The key bytes at which a batch of tombstones is closed, well below the smallest `segment.bytes`.
+/// The total size of the keys at which a batch of tombstones is full. The value keeps the batch
+/// well below the smallest allowed `segment.bytes`.
 const TOMBSTONE_BYTES_MAX: usize = 256 << 10;
 
-/// A timer of the transaction shard. Each distinct value has at most one deadline.
+/// Identifies a timer of a transaction coordinator shard. Setting the same timer again replaces its
+/// deadline.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
     /// Aborts this transactional id's ongoing transaction, which has exceeded its timeout.
     Timeout(ByteString),
-    /// Retries a prepared transaction's failed markers, or the append of its Complete record.
+    /// Resends a prepared transaction's failed markers. If all markers are written, retries the
+    /// append of the CompleteCommit or CompleteAbort record.
     Markers(ByteString),
     /// Deletes the transactional ids that have expired.
     Expiry,
@@ -37,7 +40,8 @@ pub struct TimedOut {
 }
 
 impl TransactionShard {
-    /// Returns the timed-out transaction that the last tick aborted, unless the append failed.
+    /// Returns the transaction that the latest call of `tick` aborted because it timed out. Returns
+    /// `None` if there was no such transaction, or if its PrepareAbort record failed to append.
     #[must_use]
     pub fn timed_out(&self) -> Option<&TimedOut> {
         self.timed_out.as_ref()
@@ -61,7 +65,8 @@ impl TransactionShard {
         self.timers.set(Timer::Timeout(id.clone()), at);
     }
 
-    /// Returns the remaining time of an ongoing transaction that was loaded from the log.
+    /// Returns the time until an ongoing transaction times out. This is used for transactions that
+    /// were loaded from the log.
     pub(super) fn time_left_ms(expires_at: Timestamp, timeout_ms: i32, now: Now) -> i64 {
         // Cap the result at the transaction's timeout, in case the wall clock moved backwards.
         expires_at.0.saturating_sub(now.wall.0).clamp(0, timeout_ms.max(0).into())

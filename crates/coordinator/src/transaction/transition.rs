@@ -26,17 +26,20 @@ pub(crate) type Partitions = BTreeMap<ByteString, BTreeSet<i32>>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Transaction {
     pub(crate) producer_id: ProducerId,
-    /// The producer id before the last transition; identifies retries after a producer id rotation.
+    /// The producer id before the last state transition. After an exhausted epoch has forced a new
+    /// producer id, this field identifies retries that still use the old id.
     pub(crate) previous_producer_id: ProducerId,
-    /// In a Prepare state with an exhausted epoch, the producer id to switch to on completion.
+    /// The producer id that takes effect when the transaction completes. It is set only in
+    /// PrepareCommit or PrepareAbort, and only if the producer epoch is exhausted.
     pub(crate) next_producer_id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
-    /// The epoch before the latest bump, if its producer may still retry InitProducerId with it
-    /// (KIP-360). It is not persisted.
+    /// The producer epoch before the latest bump, which a retried InitProducerId may still send
+    /// (KIP-360). It is `NONE` if no such retry is allowed. This field is not persisted.
     pub(crate) last_epoch: ProducerEpoch,
     pub(crate) timeout_ms: i32,
     pub(crate) state: TransactionState,
-    /// The transaction's partitions. `None` is encoded as a null array, and otherwise means empty.
+    /// The transaction's partitions. `None` means no partitions, like an empty map, but is written
+    /// to the log as a null array.
     pub(crate) partitions: Option<Partitions>,
     pub(crate) updated: Timestamp,
     pub(crate) started: Timestamp,
@@ -93,7 +96,7 @@ pub(crate) struct Init {
     pub(crate) expected: Option<(ProducerId, ProducerEpoch)>,
     pub(crate) timeout_ms: i32,
     pub(crate) spare: Option<ProducerId>,
-    /// Whether an ongoing transaction is aborted by the rules of `transaction.version` 2.
+    /// Whether the abort of an ongoing transaction follows KIP-890 (`transaction.version` 2).
     pub(crate) bumps_epoch: bool,
     pub(crate) now: Timestamp,
 }
@@ -163,8 +166,9 @@ impl Transaction {
         }
     }
 
-    /// Whether InitProducerId may present this producer id. The previous id is valid with an
-    /// exhausted epoch, because the response that rotated it may have been lost.
+    /// Whether an InitProducerId request may carry this producer id. The current id is always
+    /// valid. The previous id is valid together with an exhausted epoch, because the producer may
+    /// have missed the response with its new id.
     fn is_valid_producer_id(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         id == self.producer_id || (id == self.previous_producer_id && epoch >= LAST_EPOCH)
     }
@@ -172,14 +176,16 @@ impl Transaction {
     fn ready(&self, init: &Init) -> Result<Self, Rejection> {
         let expected = init.expected.map(|(_, epoch)| epoch);
         let (producer_id, epoch, last_epoch) = match expected {
-            // Accept an older epoch only as a retry after a lost response. If another producer had
-            // initialized since, `last_epoch` would have been cleared.
+            // Accept an older epoch only if it equals `last_epoch`, which indicates a retry after a
+            // lost response. A fenced producer cannot pass this check, because a new producer's
+            // InitProducerId clears `last_epoch`.
             Some(expected) if expected != self.epoch => {
                 if expected != self.last_epoch || expected == ProducerEpoch::NONE {
                     return Err(ErrorCode::ProducerFenced.into());
                 }
                 if self.epoch > LAST_EPOCH {
-                    // A timeout bumped the epoch to `i16::MAX`, so rotate the producer id.
+                    // The abort of a timed-out transaction bumped the epoch to `i16::MAX`. Clients
+                    // cannot use that epoch, so switch to a new producer id.
                     (
                         init.spare.ok_or(Rejection::NeedProducerId)?,
                         ProducerEpoch(0),
@@ -273,12 +279,14 @@ impl Transaction {
         }
     }
 
-    /// Applies EndTxn with an epoch bump (KIP-890). The previous epoch identifies a retry; the
-    /// current one ends a new transaction, which may be empty if it aborts. If the last transaction
-    /// did not use KIP-890, the previous epoch belongs to a fenced producer instead.
+    /// Applies an EndTxn request that bumps the producer epoch (KIP-890).
+    ///
+    /// A request with the current epoch ends the current transaction. An abort is valid even if no
+    /// transaction is ongoing. A request with the previous epoch is a retry if the last transaction
+    /// used KIP-890. Otherwise the previous epoch belongs to a fenced producer.
     pub(crate) fn end_bumped(&self, end: &End) -> Result<EndOutcome, Rejection> {
-        // Check the state before the id and epoch: the producer may already use its next ones while
-        // the markers are being written.
+        // Check the state before the id and epoch, because the producer may already use its next
+        // producer id and epoch while the markers are being written.
         if self.state.prepared().is_some() {
             return Err(ErrorCode::ConcurrentTransactions.into());
         }
@@ -296,7 +304,8 @@ impl Transaction {
         if let Some((commit, complete)) = self.result().filter(|_| is_retry) {
             let same = commit == end.commit;
             if same && self.epoch > LAST_EPOCH {
-                // A timeout bumped the epoch to `i16::MAX`, so rotate the producer id.
+                // The abort of a timed-out transaction bumped the epoch to `i16::MAX`. Clients
+                // cannot use that epoch, so switch to a new producer id.
                 let next = self.prepare_bumped(commit, end.spare, end.now)?;
                 return Ok(EndOutcome::Prepared(Self { last_epoch: end.epoch, ..next }));
             }
@@ -315,8 +324,9 @@ impl Transaction {
         Err(ErrorCode::InvalidTxnState.into())
     }
 
-    /// Aborts a timed-out transaction. An exhausted epoch is bumped to `i16::MAX`, which fences the
-    /// producer; its next InitProducerId or aborting EndTxn rotates the producer id.
+    /// Aborts a timed-out transaction. If the producer epoch is exhausted, it is bumped to
+    /// `i16::MAX`, which fences the producer. The producer then gets a new producer id from its
+    /// next InitProducerId, or from an EndTxn that aborts.
     pub(crate) fn abort(&self, bumps_epoch: bool, now: Timestamp) -> Self {
         if !bumps_epoch {
             return self.prepare_fenced(now);
@@ -409,7 +419,8 @@ impl Transaction {
     }
 }
 
-/// Responds to a retried EndTxn: success once complete, and CONCURRENT_TRANSACTIONS until then.
+/// Returns the result of a retried EndTxn. The retry succeeds if the transaction is complete, and
+/// gets CONCURRENT_TRANSACTIONS otherwise.
 fn retry_outcome(complete: bool) -> Result<EndOutcome, Rejection> {
     if complete {
         Ok(EndOutcome::AlreadyComplete)
@@ -422,7 +433,8 @@ const fn next(epoch: ProducerEpoch) -> ProducerEpoch {
     ProducerEpoch(epoch.0.saturating_add(1))
 }
 
-/// Adds a partition. A new topic name is copied, so that it does not keep the request buffer alive.
+/// Adds a partition to `all`. If the topic is new to `all`, its name is copied, so that `all` does
+/// not keep the request buffer alive.
 pub(crate) fn insert(all: &mut Partitions, topic: &ByteString, partition: i32) {
     if let Some(indexes) = all.get_mut(topic) {
         indexes.insert(partition);

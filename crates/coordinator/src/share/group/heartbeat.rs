@@ -95,7 +95,8 @@ impl GroupShard {
             self.timers
                 .set_if_absent(Timer::InitializeShareState(detach(group_id)), ctx.now.monotonic);
         }
-        // Mark the metadata as refreshed only if nothing was written, because an append may fail.
+        // Mark the group as up to date with the metadata image only if this heartbeat wrote no
+        // records. Records may fail to append, and the next heartbeat must then repeat the check.
         if out.records.is_empty()
             && let Some(known) = self.shares.get_mut(group_id)
         {
@@ -112,8 +113,8 @@ impl GroupShard {
             || self.streams.contains_key(id)
     }
 
-    /// After loading, gives each share group member a full session timeout, and resumes unfinished
-    /// initializations.
+    /// Starts the timers of all share groups after the shard has loaded. Each member gets a full
+    /// session timeout. Unfinished initializations of share partition state are resumed.
     pub(crate) fn schedule_share_timers(&mut self, now: Now) {
         let image = self.topics.image();
         for (id, group) in &self.shares {
@@ -127,7 +128,8 @@ impl GroupShard {
 }
 
 impl ShareGroup {
-    /// Adds the records that remove a member and bump the group epoch.
+    /// Adds to `to` the records that remove a member from the group. The removal bumps the group
+    /// epoch.
     pub(crate) fn remove(
         &self,
         group: &ByteString,
@@ -147,12 +149,14 @@ impl ShareGroup {
     }
 }
 
-/// The inputs for computing the records of a heartbeat that joins or stays in the group.
+/// The inputs for computing the `__consumer_offsets` records that a heartbeat writes when its
+/// sender joins or stays in the share group.
 struct Plan<'a> {
     group: &'a ShareGroup,
     image: &'a Image,
     now: Now,
-    /// Whether the group has already been checked against the current metadata image.
+    /// Whether the group's subscribed topics were already checked for changes in the current
+    /// metadata image.
     is_refreshed: bool,
 }
 
@@ -216,7 +220,8 @@ impl Plan<'_> {
         let target = &self.subscribed(own.as_ref().or_else(|| group.targets.get(id)), &member);
         let current = group.current.get(id);
         let progress = current.map_or(Progress::default(), |current| current.progress);
-        // Another member's heartbeat may have changed the target.
+        // Compare the assignments on every heartbeat, because another member's heartbeat may have
+        // changed this member's target assignment.
         let is_new = current.is_none_or(|current| current.assigned != *target);
         if progress.epoch != assignment_epoch || before.is_none() {
             let progress = Progress {
@@ -238,13 +243,15 @@ impl Plan<'_> {
         }
     }
 
-    /// A target without the topics that were deleted or unsubscribed since it was computed.
+    /// Returns the member's target assignment, restricted to the topics that still exist and that
+    /// the member still subscribes to.
     fn subscribed(&self, target: Option<&Partitions>, member: &Member) -> Partitions {
         let topics = member.subscribed_topic_names.iter().filter_map(|name| self.image.topic(name));
         topics.filter_map(|topic| Some((topic.id, target?.get(&topic.id)?.clone()))).collect()
     }
 
-    /// Whether the current target assignment lacks an initialized partition of these topics.
+    /// Whether a topic in `names` has an initialized share partition that is in no member's target
+    /// assignment. Returns false if a new target assignment is already pending.
     fn has_unassigned(&self, names: &BTreeSet<&ByteString>) -> bool {
         let group = self.group;
         let mut topics = names.iter().filter_map(|name| self.image.topic(name));
@@ -265,13 +272,13 @@ impl Plan<'_> {
             })
     }
 
-    /// Marks newly subscribed partitions as initializing. Returns whether any partition is
-    /// initializing.
+    /// Marks each partition of the topics in `names` as initializing, unless the group already
+    /// lists it as initialized. Returns whether the group has any initializing partition.
     fn mark_initializing(&self, records: &mut Records<'_>, names: &BTreeSet<&ByteString>) -> bool {
         let group = self.group;
         let mut initializing = group.initializing.clone();
         let mut initialized = group.initialized.clone();
-        // Drop deleted topics: their share state is deleted with them.
+        // Forget deleted topics. The share coordinator deletes their state on its own.
         initializing.retain(|topic, _| self.image.topic_by_id(*topic).is_some());
         initialized.retain(|topic, _| self.image.topic_by_id(*topic).is_some());
         for topic in names.iter().filter_map(|name| self.image.topic(name)) {
@@ -289,8 +296,8 @@ impl Plan<'_> {
         !initializing.is_empty()
     }
 
-    /// Computes the group's target assignment and adds its records. Returns the target of member
-    /// `own`.
+    /// Computes the group's target assignment, and adds the records that store it. Returns the
+    /// target assignment of the member with the id `own`.
     fn assign(
         &self,
         records: &mut Records<'_>,

@@ -34,9 +34,11 @@ pub(crate) struct ShareGroup {
     initialized: Partitions,
     /// The partitions whose state is being initialized.
     initializing: Partitions,
-    /// The partitions in `initializing` that the share coordinator has confirmed. Not persisted.
+    /// The partitions in `initializing` for which the share coordinator has already confirmed the
+    /// initialization. This field is not persisted.
     confirmed: Partitions,
-    /// The version of the metadata image that the group was last checked against. Not persisted.
+    /// The version of the metadata image in which the group's topics were last checked for changes.
+    /// This field is not persisted.
     refreshed_image: u64,
 }
 
@@ -55,7 +57,7 @@ pub struct ShareGroupState {
 #[derive(Debug, Clone, Default)]
 struct MemberAssignment {
     progress: Progress,
-    /// The partitions in the member's last heartbeat response with an assignment.
+    /// The partitions that the coordinator last sent to the member as its assignment.
     assigned: Partitions,
 }
 
@@ -96,8 +98,8 @@ impl ShareGroup {
                 };
                 self.initialized = sets(value.initialized_topics);
                 self.initializing = sets(value.initializing_topics);
-                // Force a metadata refresh, so that the next heartbeat assigns newly initialized
-                // partitions.
+                // Make the next heartbeat check the group's topics again, so that it assigns the
+                // newly initialized partitions.
                 self.refreshed_image = 0;
             }
             Change::Group(None) | Change::Assignment(None) | Change::StatePartitions(None) => {}

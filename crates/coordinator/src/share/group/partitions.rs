@@ -17,8 +17,9 @@ use crate::timers::{RETRY_MS, Timer};
 /// The interval between attempts to initialize share partition state.
 const INITIALIZE_RETRY_MS: i64 = 500;
 
-/// The amount added to the group epoch after FENCED_STATE_EPOCH, to exceed the state epoch that a
-/// deleted group with the same id left behind.
+/// The amount added to a share group's epoch when an initialization fails with FENCED_STATE_EPOCH.
+/// A deleted group with the same id may have left state with a higher epoch in the share
+/// coordinator, and the new group's epoch must overtake it.
 const EPOCH_JUMP: i32 = 1_000;
 
 impl GroupShard {
@@ -37,9 +38,11 @@ impl GroupShard {
         }
     }
 
-    /// Handles the successful initialization of a share partition. A topic's partitions become
-    /// assignable together; otherwise a retried partition would be mistaken for one that was added
-    /// to the topic later, and start at offset 0.
+    /// Handles the successful initialization of a share partition.
+    ///
+    /// A topic's partitions are marked as initialized together, once all of them have succeeded.
+    /// Otherwise a partition that needs a retry would look like a new partition of an initialized
+    /// topic. It would then start at offset 0 and ignore `share.auto.offset.reset`.
     pub(crate) fn on_share_partition_initialized(&mut self, key: &ShareKey, out: &mut Output) {
         let Some(group) = self.shares.get_mut(&key.group) else { return };
         let mut initializing = group.initializing.clone();
@@ -58,17 +61,20 @@ impl GroupShard {
         let mut records = Records { group: &key.group, to: &mut out.records };
         records.state_partitions(&self.topics.image(), &initializing, &initialized);
         if !group.epochs.is_assigning() {
-            // Reset the metadata hash: a coordinator of an earlier release computes a new
-            // assignment only if the hash differs.
+            // Reset the metadata hash, in case a broker of an earlier release becomes the
+            // coordinator. Such a broker assigns the newly initialized partitions only if the hash
+            // differs.
             records.group(group.epochs.group, 0);
         }
     }
 
-    /// Handles FENCED_STATE_EPOCH for an initialization: raises the group epoch, so that a retry
-    /// replaces the state that an earlier group with this id left behind.
+    /// Handles FENCED_STATE_EPOCH from the initialization of a share partition. An earlier group
+    /// with the same id may have left state with a higher epoch. This raises the group epoch, so
+    /// that a retry replaces that state.
     ///
-    /// Deleting that state would be unsafe. A deposed coordinator gets the same error for the state
-    /// that its successor initialized, but it cannot commit this record.
+    /// Deleting the state would be unsafe, because a deposed group coordinator gets the same error
+    /// for valid state that its successor initialized. Raising the epoch is safe, because a deposed
+    /// coordinator cannot commit the record with the new epoch.
     pub fn share_state_fenced(&self, key: &ShareKey) -> crate::Output<Self> {
         let mut out = Output::default();
         if let Some(group) = self.shares.get(&key.group)
@@ -80,7 +86,8 @@ impl GroupShard {
         out
     }
 
-    /// Implements [`crate::Command::UninitializeShareGroup`].
+    /// Marks the partitions of an empty share group as uninitialized, before the broker deletes
+    /// their state. See [`crate::Command::UninitializeShareGroup`].
     pub(crate) fn uninitialize_share_group(
         &mut self,
         id: &ByteString,
@@ -105,8 +112,9 @@ impl GroupShard {
         Ok(state)
     }
 
-    /// Deletes an empty share group. The broker has already deleted the state of its partitions, so
-    /// only partitions that were initialized since then need a deletion request.
+    /// Deletes an empty share group. Before this call, the broker deleted the group's state in the
+    /// share coordinator. So this requests a state deletion only for partitions that were
+    /// initialized again in the meantime.
     pub(crate) fn delete_share_group(&self, id: &ByteString, out: &mut Output) {
         let Some(group) = self.shares.get(id) else { return };
         Records { group: id, to: &mut out.records }.group_tombstones();
@@ -122,8 +130,9 @@ impl GroupShard {
         Ok(ShareGroupState { epoch, is_empty, partitions: group.keys(id) })
     }
 
-    /// Records the partitions of an empty share group whose state was initialized or deleted by an
-    /// administrator, and bumps the group epoch.
+    /// Updates an empty share group after an administrator altered or deleted its offsets. Marks
+    /// the `added` partitions as initialized, forgets the `deleted` partitions, and bumps the group
+    /// epoch.
     pub(crate) fn change_share_group(
         &self,
         id: &ByteString,
@@ -161,9 +170,9 @@ impl GroupShard {
 }
 
 impl ShareGroup {
-    /// The initialization requests that the share coordinator has yet to confirm. A partition that
-    /// was added to an initialized topic starts at offset 0; others follow
-    /// `share.auto.offset.reset`.
+    /// Builds an initialization request for each partition that the share coordinator has not yet
+    /// confirmed. A new partition of an already initialized topic starts at offset 0. Other
+    /// partitions start according to `share.auto.offset.reset`.
     fn initialize_actions(&self, group: &ByteString) -> Vec<GroupAction> {
         let partitions = self.initializing.iter().flat_map(|(topic, partitions)| {
             let start_offset = if self.initialized.contains_key(topic) { 0 } else { -1 };

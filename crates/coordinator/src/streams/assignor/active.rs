@@ -1,11 +1,13 @@
-//! Assigns active tasks evenly, preferring the previous owner and then processes with local state.
+//! Assigns the active tasks of a streams group evenly. A task preferably stays with its previous
+//! owner. The second choice is a process that has local state for the task.
 
 use std::collections::BTreeSet;
 
 use super::{Member, Placement, Task};
 
-/// Adds `tasks`, ordered by id, to a balanced placement, which stays balanced. `members` is not
-/// empty.
+/// Assigns `tasks` to `members` as active tasks, by adding them to `placement`. The members' task
+/// counts must differ by at most one before the call, and still do afterwards. `tasks` must be
+/// sorted by id, and `members` must not be empty.
 pub(super) fn place<'a>(members: &[Member], tasks: &[&'a Task], placement: &mut Placement<'a>) {
     let loads = || members.iter().map(|member| placement.of(*member).len());
     let total = tasks.len() + loads().sum::<usize>();
@@ -13,8 +15,8 @@ pub(super) fn place<'a>(members: &[Member], tasks: &[&'a Task], placement: &mut 
     let extras = total % members.len() - loads().filter(|load| *load > quota).count();
     let mut placer = Placer { placement, quota, extras };
     let mut left = tasks.to_vec();
-    // Interleave the subtopologies, so that an owner above its quota keeps the same fraction of
-    // each.
+    // Interleave the tasks of the subtopologies. A member that must give up tasks then keeps the
+    // same fraction of its tasks in each subtopology.
     left.sort_by(|a, b| a.position.total_cmp(&b.position));
     left.retain(|task| !placer.keep(task));
     for newest_only in [true, false] {
@@ -33,26 +35,30 @@ struct Placer<'a, 'p> {
     placement: &'p mut Placement<'a>,
     /// The minimum number of active tasks for each member.
     quota: usize,
-    /// How many more members may exceed the quota by one.
+    /// The number of members that may still get one active task more than the minimum, `quota`.
     extras: usize,
 }
 
-/// One pass of [`Placer::place_at_state`] over the remaining tasks.
+/// The options and search state for one pass over the unassigned tasks. A pass tries to assign each
+/// task to a process that has the task's local state; see [`Placer::place_at_state`].
 struct Search {
-    /// Whether only the processes with a task's newest state are candidates. The previous owner's
-    /// process is always a candidate, and is left out of that comparison.
+    /// Whether a task may go only to the process that last ran it, or to those other processes that
+    /// have the most recent local state for the task.
     newest_only: bool,
     may_exceed: bool,
-    /// The members visited since the last placement, each with whether it previously owned the task
-    /// that was being placed.
+    /// The members that the assignor has already tried to unload to make room for a task, so that
+    /// it does not try them again. The `bool` is true if the member previously owned the task that
+    /// needed the room. The set is cleared whenever a task is assigned.
     visited: BTreeSet<(Member, bool)>,
 }
 
-/// A task to place or relocate: one node in the search for an augmenting path.
+/// One link in a chain of task moves. The first link is an unassigned task. Each later link is a
+/// task that leaves its member to make room for the task of the previous link.
 #[derive(Clone, Copy)]
 struct Move<'a> {
     task: &'a Task,
-    /// The member that the task leaves, and the index of the move that replaces the task there.
+    /// The member that gives up `task`, and the index of the `Move` whose task this member gets in
+    /// exchange. This is `None` if `task` is not assigned yet.
     from: Option<(Member, usize)>,
 }
 
@@ -75,9 +81,13 @@ impl<'a> Placer<'a, '_> {
         true
     }
 
-    /// Assigns a task to a member whose process has its state. To free capacity, other tasks may
-    /// move to other processes with their state (an augmenting path). A member loses a previously
-    /// owned task only in exchange for another one that it owned.
+    /// Tries to assign a task to a member whose process has local state for the task. Returns
+    /// whether it succeeded.
+    ///
+    /// If all such members are full, a chain of other tasks may move to make room (an augmenting
+    /// path). Each of those tasks also moves to a process that has its local state. A member gives
+    /// up a task from its previous assignment only in exchange for another task from that
+    /// assignment.
     fn place_at_state(&mut self, task: &'a Task, search: &mut Search) -> bool {
         let mut moves = vec![Move { task, from: None }];
         let mut index = 0;
@@ -114,8 +124,9 @@ impl<'a> Placer<'a, '_> {
         false
     }
 
-    /// Gives each task of one subtopology to the member with the fewest of them, and among those to
-    /// the process with the fewest tasks per member.
+    /// Assigns `tasks`, which all belong to one subtopology. Each task goes to the member with
+    /// spare capacity that has the fewest tasks of that subtopology. In a tie, the process with the
+    /// fewest tasks per member wins.
     fn spread(&mut self, members: &[Member], tasks: &[&'a Task]) {
         let subtopology = tasks.first().map(|task| task.id.0);
         let mut processes = vec![ProcessLoad::default(); members.len()];
@@ -133,7 +144,8 @@ impl<'a> Placer<'a, '_> {
             let candidates =
                 counts.iter_mut().filter(|(member, _)| self.has_capacity(*member, true));
             let best = candidates.min_by_key(|(member, count)| {
-                // Tasks per member, scaled up so that integer division does not lose the fraction.
+                // A process's load is its number of tasks per member. Scale the load up, so that
+                // integer division does not lose the fraction.
                 let load =
                     processes.get(member.process).map(|p| p.tasks * members.len() / p.members);
                 (*count, load, self.placement.of(*member).len())

@@ -1,8 +1,11 @@
 //! The `sticky` task assignor of streams groups, like Kafka's `StickyTaskAssignor`.
 //!
-//! Members differ by at most one in their number of active tasks, of stateful active tasks and, as
-//! far as the sizes of their processes allow, of standby tasks. Within those bounds a task stays
-//! with its member, or else goes to the process with its newest state. No process has a task twice.
+//! The members' numbers of active tasks differ by at most one. The same holds for stateful active
+//! tasks. It also holds for standby tasks where possible, but a process never gets two copies of
+//! one task.
+//!
+//! A task stays with its member if this balance allows. Otherwise it preferably goes to the process
+//! with the most recent local state for the task.
 
 mod active;
 mod standby;
@@ -20,22 +23,24 @@ pub(crate) struct MemberSpec<'a> {
     pub(crate) process: &'a ByteString,
     /// The previous target assignment.
     pub(crate) target: Option<&'a Assignment>,
-    /// The changelog offsets that the member last reported for its local state.
+    /// The changelog offsets of the member's local task state, from the last heartbeat that had
+    /// them.
     pub(crate) offsets: &'a [TaskOffset],
 }
 
-/// A subtopology's index and a partition.
+/// Identifies a task by the index of its subtopology and its partition number.
 type TaskId = (usize, i32);
 
-/// A member's index, with the index of its process.
+/// Identifies a group member, and the Kafka Streams process that it runs in, by their indexes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Member {
     index: usize,
     process: usize,
 }
 
-/// How recent a process's state of a task is. The role outranks the offset, which is reported only
-/// periodically.
+/// Ranks how up to date a process's local state for a task is. An active task ranks highest,
+/// followed by a standby task. The changelog offset only breaks ties, because members send their
+/// offsets only periodically.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Recency {
     is_active: bool,
@@ -43,13 +48,14 @@ struct Recency {
     offset: Option<i64>,
 }
 
-/// A task with its previous placement.
+/// A task to assign, with the members that had it in the previous target assignment.
 #[derive(Default)]
 struct Task {
     id: TaskId,
     is_stateful: bool,
     owner: Option<Member>,
-    /// The task's relative position, from 0 to 1, among its owner's tasks of the same subtopology.
+    /// The task's rank among the tasks that its previous owner had in the same subtopology, scaled
+    /// to between 0 and 1. Sorting by this value interleaves the subtopologies.
     position: f64,
     standbys: Vec<Member>,
     /// The processes that have local state for the task, with how recent that state is.
@@ -64,7 +70,8 @@ impl Task {
     }
 }
 
-/// The tasks that each member has in one role.
+/// The tasks assigned to each member, by member index. One `Placement` holds either the active
+/// tasks or the standby tasks.
 struct Placement<'a>(Vec<Vec<&'a Task>>);
 
 impl<'a> Placement<'a> {
@@ -89,8 +96,9 @@ impl<'a> Placement<'a> {
     }
 }
 
-/// Returns the members' target assignments, in their order. `counts` has the task count of each
-/// subtopology. The tasks of the `stateful` ones get up to `standbys` standby tasks.
+/// Computes one target assignment per member, in the order of `specs`. `counts` has the task count
+/// of each subtopology. Each task of a subtopology in `stateful` gets up to `standbys` standby
+/// tasks.
 pub(crate) fn assign(
     specs: &[MemberSpec<'_>],
     counts: &BTreeMap<ByteString, i32>,

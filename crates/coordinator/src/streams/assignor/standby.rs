@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 
 use super::{Member, Placement, Task, TaskId};
 
-/// The weight of a standby task in a member's load. Active tasks weigh 1 and their counts differ by
-/// at most 1, so they only break ties.
+/// The weight of a standby task in a member's load; an active task weighs 1. The members' active
+/// task counts differ by at most 1. Active tasks therefore only break ties between members with
+/// equally many standby tasks.
 const WEIGHT: usize = 2;
-/// How many of a member's standby tasks are compared for one move, so that the cost does not grow
-/// quadratically.
+/// The maximum number of a member's standby tasks that are compared when choosing one to move to
+/// another member. Without this limit, balancing would take quadratic time.
 const CANDIDATES_MAX: usize = 64;
 
-/// Assigns `replicas` standby tasks for each task, preferring processes with its state as far as
-/// the balance allows.
+/// Assigns `replicas` standby tasks for each of `tasks`. Processes that have local state for a task
+/// are preferred, as long as the members' loads stay balanced.
 pub(super) fn place<'a>(
     members: &[Member],
     tasks: &[&'a Task],
@@ -44,7 +45,7 @@ pub(super) fn place<'a>(
 struct Placer<'a, 'p> {
     active: &'p Placement<'a>,
     standby: Placement<'a>,
-    /// The processes that have each task, in either role.
+    /// For each task, the processes that have it as an active or standby task.
     processes: BTreeMap<TaskId, Vec<usize>>,
 }
 
@@ -62,8 +63,9 @@ impl<'a> Placer<'a, '_> {
         self.standby.add(member, task);
     }
 
-    /// Assigns the task's missing standby replicas to the `candidates` with the newest state, and
-    /// then the least load.
+    /// Assigns standby replicas of `task` to `candidates` until the task has `replicas` of them.
+    /// The candidate with the most recent local state is chosen first. In a tie, the least loaded
+    /// one wins.
     fn fill(&mut self, task: &'a Task, candidates: &[Member], replicas: usize) {
         for _ in self.processes(task).len()..=replicas {
             let taken = self.processes(task);
@@ -75,7 +77,8 @@ impl<'a> Placer<'a, '_> {
         }
     }
 
-    /// The standby tasks of `from` that `to` may take, the last added first.
+    /// Returns the standby tasks that can move from member `from` to member `to` without giving a
+    /// process two copies of a task. The most recently assigned task comes first.
     fn movable(&self, from: Member, to: Member) -> impl Iterator<Item = &'a Task> {
         let tasks = self.standby.of(from).iter().rev().copied();
         tasks.filter(move |task| {
@@ -83,9 +86,12 @@ impl<'a> Placer<'a, '_> {
         })
     }
 
-    /// Moves one standby task from the most loaded member of `open` to a less loaded one, through a
-    /// chain of members if necessary. If no chain exists, none exists for any member that the
-    /// search reached either, so all of those are removed from `open`.
+    /// Moves one standby task from the most loaded member to a less loaded member. `open` holds the
+    /// members that are still being balanced. If no direct move is allowed, each member in a chain
+    /// passes one task to the next.
+    ///
+    /// If no such chain exists, no member that the search visited can shed a task either. All
+    /// visited members are then removed from `open`.
     fn relieve_busiest(&mut self, open: &mut Vec<Member>) {
         open.sort_by_key(|member| self.load(*member));
         let mut unreached = open.clone();
@@ -94,8 +100,8 @@ impl<'a> Placer<'a, '_> {
         if !unreached.first().is_some_and(is_lighter) {
             return open.clear();
         }
-        // Breadth-first search: each entry is a member, and the index of the member that gives it a
-        // task.
+        // Search breadth-first for a chain of task moves. Each entry of `reached` has a member, and
+        // the index of the entry whose member would pass it a task.
         let mut reached = vec![(busiest, None)];
         let mut index = 0;
         while let Some((from, _)) = reached.get(index).copied() {
@@ -114,8 +120,8 @@ impl<'a> Placer<'a, '_> {
         *open = unreached;
     }
 
-    /// Gives each member of `path` the standby task of the next member that costs the least
-    /// restoration.
+    /// Moves standby tasks along `path`: each member takes one task from the member after it. The
+    /// member takes the task for which it has the least state to restore.
     fn shift(&mut self, path: &[Member]) {
         let moves = path.iter().zip(path.iter().skip(1)).filter_map(|(to, from)| {
             let gain = |task: &&Task| (task.recency(*to), Reverse(task.recency(*from)));
