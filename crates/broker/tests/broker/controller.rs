@@ -603,7 +603,7 @@ fn a_request_in_an_envelope_is_answered_in_one() {
     let nested = encode_request(0, 9, None, &nested).unwrap().bytes.slice(4..);
     for (what, inner, principal, error) in [
         ("no principal", inner, None, ErrorCode::PrincipalDeserializationFailure),
-        ("nothing", Bytes::new(), Some(principal.clone()), ErrorCode::InvalidRequest),
+        ("nothing", Bytes::new(), Some(principal.clone()), ErrorCode::UnsupportedVersion),
         ("a Fetch", fetch, Some(principal.clone()), ErrorCode::InvalidRequest),
         ("an Envelope", nested, Some(principal), ErrorCode::InvalidRequest),
     ] {

@@ -6,10 +6,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
+use ottla_protocol::messages::InitProducerIdRequest;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::trio::free_ports;
-use crate::support::{run_command, scratch, until};
+use crate::support::{call_at, run_command, scratch, until};
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
@@ -205,6 +206,9 @@ fn the_only_voter_hands_its_replicas_over_before_it_stops() {
         run(format!(
             "kafka-topics --bootstrap-server {at} --create --topic t --replica-assignment {assignment}"
         ));
+        // The broker gets its block of producer ids while the controller runs.
+        let init = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        until("the broker has producer ids", || call_at(at, 1, &init).error_code == 0);
         let process = voter.child.as_mut().unwrap();
         kill_process(Pid::from_child(process), Signal::TERM).unwrap();
         assert!(process.wait().unwrap().success());
