@@ -87,10 +87,12 @@ final class ProducerSteps {
                 "transactionVersion", draw.below(3));
             // A coordinator that retries may spread one producer's partitions over several markers.
             var rest = marker.deepCopy();
-            int split = draw.flip() ? partitions.size() : partitions.size() / 2;
+            int split = draw.flip() ? partitions.size() : 1;
             marker.set("topics", World.byTopic(partitions.subList(0, split), "name partitionIndexes"));
             rest.set("topics", World.byTopic(partitions.subList(split, partitions.size()), "name partitionIndexes"));
-            world.admin("WriteTxnMarkers", world.leader(partitions), "markers", array(marker, rest));
+            // Kafka never responds to a marker without partitions.
+            var markers = split < partitions.size() ? array(marker, rest) : array(marker);
+            world.admin("WriteTxnMarkers", world.leader(partitions), "markers", markers);
         }
     }
 
