@@ -308,10 +308,13 @@ impl Log {
     /// Raising the log start offset removes the older leader epochs. A crash may persist that
     /// removal but lose the new log start offset, which leaves records without a leader epoch
     /// entry. Their segment, and every later segment, could then be neither uploaded nor deleted.
+    ///
+    /// Also rebuilds the empty cache of any log, because a follower without leader epochs cannot
+    /// detect that its log has diverged.
     pub(crate) fn extend_lineage(&mut self) -> Result<(), StorageError> {
         let first = self.epochs.entries().first();
         let end = first.map_or(self.next_offset, |entry| entry.start_offset);
-        if !self.is_tiered() || end <= self.log_start {
+        if !(self.is_tiered() || first.is_none()) || end <= self.log_start {
             return Ok(());
         }
         let Some(mut epochs) = self.read_epochs_below(end)? else { return Ok(()) };

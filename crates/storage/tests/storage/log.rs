@@ -486,3 +486,14 @@ fn no_snapshot_of_an_unfinished_flush_survives_a_truncation() {
         assert!(!retry.duplicate, "{order}");
     }
 }
+
+#[test]
+fn a_missing_leader_epoch_checkpoint_is_rebuilt_from_the_batches() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    append(&mut log, &batch(0, &["a"])).unwrap();
+    log.close(at(1)).unwrap();
+    disk.remove_file(Path::new(&format!("{DIR}/leader-epoch-checkpoint"))).unwrap();
+    let (log, _) = open(&disk, &small(), clean()).unwrap();
+    assert_eq!(log.latest_epoch(), Some(LeaderEpoch(3)));
+}
