@@ -155,6 +155,11 @@ impl TransactionShard {
         out: &mut Out,
     ) -> TxnResponse {
         match self.end(request, spare, ctx, out) {
+            // A client resets its sequence numbers if it receives a producer id. Without an epoch bump,
+            // its next batch would be dropped as a duplicate.
+            Ok(_) if ctx.api_version >= END_BUMPS_FROM && !self.config.has_flexible_records() => {
+                TxnResponse::EndTxn(EndTxnResponse::default())
+            }
             Ok((producer_id, epoch)) => TxnResponse::EndTxn(EndTxnResponse {
                 producer_id: producer_id.0,
                 producer_epoch: epoch.0,
