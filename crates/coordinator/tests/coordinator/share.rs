@@ -571,3 +571,28 @@ fn initializing_with_a_higher_state_epoch_resets_the_start_offset() {
     let state = submit(&mut node, "g", ShareStateAsk::Summarize);
     assert_eq!((state.state_epoch, state.start_offset), (2, -1));
 }
+
+#[test]
+fn deleted_state_is_initialized_again_for_a_member_that_joined_meanwhile() {
+    // With two partitions, the first is confirmed while its topic is still initializing.
+    for partitions in [1, 2] {
+        let mut node = GroupNode::new(GroupConfig::default());
+        node.delete_topics(image(&[(1, partitions)]));
+        let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
+        heartbeat(&mut node, 0);
+        node.handle(Command::ShareBegun(key.clone()), 0);
+        node.handle(
+            Command::ChangeShareGroup {
+                group: "g".into(),
+                begun: vec![],
+                ended: vec![key.clone()],
+            },
+            0,
+        );
+        node.actions.clear();
+        heartbeat(&mut node, 0);
+        node.advance(1000);
+        let initializes = |action: &_| matches!(action, GroupAction::BeginShare { key: begun, .. } if *begun == key);
+        assert!(node.actions.iter().any(initializes), "{partitions} partitions");
+    }
+}

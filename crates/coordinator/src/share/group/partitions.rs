@@ -134,15 +134,21 @@ impl GroupShard {
     /// the `added` partitions as initialized, forgets the `deleted` partitions, and bumps the group
     /// epoch.
     pub(crate) fn change_share_group(
-        &self,
+        &mut self,
         id: &ByteString,
         added: &[ShareKey],
         deleted: &[ShareKey],
         out: &mut Output,
     ) -> Result<(), ErrorCode> {
+        if let Some(group) = self.shares.get_mut(id).filter(|_| !deleted.is_empty()) {
+            group.confirmed.clear();
+        }
         let fresh = ShareGroup::default();
         let group = match self.shares.get(id) {
-            Some(group) if !group.is_empty() => return Err(ErrorCode::NonEmptyGroup),
+            // If a member has joined since the state was deleted, its heartbeat initializes it again.
+            Some(group) if !group.is_empty() && deleted.is_empty() => {
+                return Err(ErrorCode::NonEmptyGroup);
+            }
             Some(group) => group,
             None if self.has_non_share_group(id) => return Err(ErrorCode::GroupIdNotFound),
             None if added.is_empty() => return Ok(()),
