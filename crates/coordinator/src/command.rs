@@ -366,6 +366,8 @@ impl Response {
     /// too.
     pub(crate) fn clear_membership_errors(&mut self) {
         match self {
+            // A member id that the client never receives would block the rebalance until it expires.
+            Self::JoinGroup(r) if r.error_code == ErrorCode::MemberIdRequired.code() => {}
             Self::JoinGroup(r) => r.error_code = 0,
             Self::SyncGroup(r) => r.error_code = 0,
             Self::Heartbeat(r) => r.error_code = 0,

@@ -67,3 +67,25 @@ fn offset_fetch_v1_reports_a_coordinator_error_for_each_partition() {
     let response = start().call(3, 1, &fetch(false));
     assert_eq!(code(response.topics[0].partitions[0].error_code), ErrorCode::NotCoordinator);
 }
+
+#[test]
+fn a_new_member_gets_its_id_although_the_offsets_are_not_replicated() {
+    let mut cluster = start();
+    cluster.stalled = |link| link.line == TrafficClass::Replicas;
+    let _commit = cluster.send(2, 8, &commit(8));
+    let protocol = m::join_group_request::JoinGroupRequestProtocol {
+        name: "range".into(),
+        ..Default::default()
+    };
+    let join = m::JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 45_000,
+        rebalance_timeout_ms: 45_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![protocol],
+        ..Default::default()
+    };
+    let sent = cluster.send(2, 5, &join);
+    cluster.pass(5100);
+    assert_eq!(code(cluster.receive(sent).error_code), ErrorCode::MemberIdRequired);
+}
