@@ -188,6 +188,10 @@ impl Decoder {
             Ok(string) => string,
             Err(_) => self.lossy(start),
         };
+        // A replacement character takes three bytes, so the string may no longer be encodable.
+        if string.len() > MAX_STRING {
+            return Err(self.error(field, DecodeErrorKind::StringTooLong { length: string.len() }));
+        }
         self.longest_string = self.longest_string.max(string.len());
         Ok(Some(string))
     }

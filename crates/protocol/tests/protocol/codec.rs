@@ -128,6 +128,16 @@ fn bytes_that_are_not_utf8_are_replaced_as_kafka_does() {
 }
 
 #[test]
+fn a_string_that_the_replacement_makes_too_long_is_rejected() {
+    let bytes = [&12_000_i16.to_be_bytes()[..], &[0xff; 12_000]].concat();
+    let error = codec::decode_exact::<FindCoordinatorRequest>(bytes.into(), 0).err();
+    assert_eq!(
+        error.map(|error| error.kind),
+        Some(DecodeErrorKind::StringTooLong { length: 36_000 })
+    );
+}
+
+#[test]
 fn bytes_after_a_body_are_ignored_only_by_decode_prefix() {
     let bytes = Bytes::from_static(&[0, 1, b'a', 9]);
     assert!(codec::decode_prefix::<FindCoordinatorRequest>(bytes.clone(), 0).is_ok());
