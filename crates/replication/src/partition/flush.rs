@@ -57,7 +57,7 @@ impl Partition {
         let state = self.state.lock();
         let is_synced = state.log.flushed_offset() >= state.log.log_end_offset();
         match state.unsynced_since {
-            Some(since) if !is_synced && state.removed.is_none() && !state.synced_acks => {
+            Some(since) if !is_synced && state.removed.is_none() => {
                 if state.log.needs_flush(now) {
                     return Unsynced::Due;
                 }

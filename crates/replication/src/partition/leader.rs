@@ -59,6 +59,8 @@ impl Partition {
         now: Monotonic,
         may_join: impl Fn(BrokerId) -> bool,
     ) -> Option<(LeaderEpoch, IsrWish)> {
+        // An offline leader rejects fetches, so its healthy followers would seem to lag.
+        self.check_online().ok()?;
         let mut state = self.state.lock();
         let (high_watermark, end) = (state.high_watermark, state.log.log_end_offset());
         let (epoch, lag_max) = (state.leader_epoch, state.lag_max);

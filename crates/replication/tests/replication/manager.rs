@@ -12,9 +12,10 @@ use ottla_protocol::messages::fetch_response::{
 };
 use ottla_protocol::messages::{AlterPartitionRequest, FetchRequest, FetchResponse};
 use ottla_protocol::{ErrorCode, Records};
-use ottla_replication::partition::{Directory, Partition};
+use ottla_replication::partition::{Directory, Partition, Unsynced};
 use ottla_replication::{LocalLogs, ReplicaJob, ReplicaManager};
 use ottla_runtime::Runtime;
+use ottla_storage::LogConfig;
 
 const LAG_MAX_MS: i64 = 10_000;
 
@@ -40,7 +41,12 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let settings = [("replica.lag.time.max.ms", &*LAG_MAX_MS.to_string())];
+        // With a second log directory, the failure of the first does not end the process.
+        let settings = [
+            ("replica.lag.time.max.ms", &*LAG_MAX_MS.to_string()),
+            ("log.dirs", "/data,/more"),
+            ("metadata.log.dir", "/more"),
+        ];
         let deps = Deps::new(&settings, image(topic("orders", &[LOCAL, 2, 3], 0)));
         let partition = deps.create_partition();
         let manager = ReplicaManager::new(
@@ -200,4 +206,20 @@ fn below_min_isr_only_the_leader_reports_not_enough_replicas() {
         partition.apply_metadata(&state, &deps.cache, deps.runtime.now());
         assert_eq!(ErrorCode::from(&partition.check_in_sync().unwrap_err()), want);
     }
+}
+
+#[test]
+fn unsynced_records_are_flushed_when_commits_begin_to_need_an_fsync() {
+    let Fixture { deps, partition, .. } = Fixture::with_lagging_follower();
+    let config = LogConfig { flush_messages: 1, ..partition.log_config() };
+    partition.configure(config, Arc::clone(&partition.topic_config()));
+    assert!(matches!(partition.unsynced(deps.runtime.now()), Unsynced::Due));
+}
+
+#[test]
+fn a_leader_in_an_offline_directory_does_not_shrink_the_isr() {
+    let fixture = Fixture::with_lagging_follower();
+    fixture.partition.directory().take_offline("the disk failed");
+    fixture.check_isr_after(LAG_MAX_MS + 1);
+    assert!(fixture.deps.controller.take_commands().is_empty());
 }
