@@ -2,6 +2,8 @@
 //!
 //! Kafka's counterpart is `RequestHandlerHelper`.
 
+use std::sync::atomic::Ordering;
+
 use ottla_metadata::MutationQuota;
 use ottla_protocol::codec::Message;
 use ottla_protocol::ids::Monotonic;
@@ -80,24 +82,35 @@ impl Context<'_> {
     }
 
     /// Charges a consumer's Fetch response. Returns whether it is throttled and must be sent without records.
+    ///
+    /// A consumer that has just waited out a throttle may overdraw its quotas. Otherwise the handler time of
+    /// its retries, or another consumer with smaller responses, could starve it.
     pub(super) fn throttles_fetch(&self, bytes: u64) -> bool {
         let (quotas, now) = (self.quotas, self.now.monotonic);
         if !quotas.is_set(Quota::Fetch) && !quotas.is_set(Quota::Request) {
             return false;
         }
         self.count_time();
-        if self.pause_ms() == 0 && quotas.is_set(Quota::Fetch) {
-            self.pause(quotas.record_fetch(self.quota_entity(), bytes, now));
+        let (entity, was_throttled) =
+            (self.quota_entity(), &self.connection.trail.was_fetch_throttled);
+        if was_throttled.swap(false, Ordering::Relaxed) && !quotas.has_fetch_debt(entity, now) {
+            self.count_sent_bytes(bytes);
+            return false;
         }
-        self.pause_ms() > 0
+        if self.pause_ms() == 0 && quotas.is_set(Quota::Fetch) {
+            self.pause(quotas.record_fetch(entity, bytes, now));
+        }
+        let is_throttled = self.pause_ms() > 0;
+        was_throttled.store(is_throttled, Ordering::Relaxed);
+        is_throttled
     }
 
-    /// Charges a ShareFetch response. A throttled one keeps its records: the member has acquired them, so
-    /// without them they would stay locked and use up a delivery attempt.
-    pub(super) fn count_share_fetch(&self, bytes: u64) {
+    /// Charges a response that keeps its records even if it is throttled. A ShareFetch response always does:
+    /// its records would otherwise stay locked and use up a delivery attempt.
+    pub(super) fn count_sent_bytes(&self, bytes: u64) {
         let quotas = self.quotas;
         if quotas.is_set(Quota::Fetch) {
-            self.pause(quotas.record_share_fetch(self.quota_entity(), bytes, self.now.monotonic));
+            self.pause(quotas.record_sent_bytes(self.quota_entity(), bytes, self.now.monotonic));
         }
     }
 

@@ -258,3 +258,53 @@ fn request_time_counts_only_within_the_quota_windows() {
     assert_eq!(response.throttle_time_ms, 0);
     assert!(size(&response) > 0);
 }
+
+#[test]
+fn a_consumer_whose_fetches_exceed_the_request_quota_still_gets_records() {
+    let mut bench = Bench::new();
+    bench.create(7, "t", 1);
+    bench.call(9, &produce(100, 1));
+    bench.limit("request_percentage", 0.01);
+    let elapsed = AtomicI64::new(0);
+    let clock = move || elapsed.fetch_add(5, Ordering::Relaxed);
+    assert!(bench.node.world.extra_millis.set(Box::new(clock)).is_ok());
+    for has_records in [false, true, false, true] {
+        let response = bench.call(12, &fetch(0, 0));
+        assert_eq!((size(&response) > 0, response.throttle_time_ms), (has_records, 1000));
+        bench.pass(1000);
+    }
+}
+
+#[test]
+fn a_busy_consumer_does_not_starve_another_with_the_same_quota() {
+    let mut bench = Bench::new();
+    bench.create(7, "t", 1);
+    (0..32).for_each(|_| drop(bench.call(9, &produce(500, 1))));
+    bench.limit("consumer_byte_rate", 1000.0);
+    let drain = |bench: &mut Bench| {
+        let waiting = std::mem::replace(&mut bench.client, bench.node.connect());
+        assert!(size(&bench.call(12, &fetch(0, 0))) > 0);
+        bench.client = waiting;
+    };
+    drain(&mut bench);
+    assert_eq!(size(&bench.call(12, &fetch(0, 0))), 0);
+    bench.pass(1000);
+    drain(&mut bench);
+    let retry = bench.call(12, &fetch(0, 0));
+    assert!(size(&retry) > 0 && retry.throttle_time_ms > 0, "{}", retry.throttle_time_ms);
+}
+
+#[test]
+fn the_bytes_of_reconnecting_producers_count_only_within_the_quota_windows() {
+    let mut bench = Bench::new();
+    bench.create(7, "t", 1);
+    bench.limit("producer_byte_rate", 1000.0);
+    for _ in 0..30 {
+        bench.call(9, &produce(10_000, 1));
+        bench.client = bench.node.connect();
+        bench.pass(1000);
+    }
+    bench.pass(14_000);
+    let throttle_ms = bench.call(9, &produce(1, 1)).throttle_time_ms;
+    assert!(throttle_ms < 1000, "{throttle_ms}");
+}

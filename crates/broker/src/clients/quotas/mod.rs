@@ -123,9 +123,18 @@ impl Quotas {
         }
     }
 
-    /// Records the bytes of a ShareFetch response, even beyond the quota. Returns the throttle time in
+    /// Whether earlier responses have overdrawn the client's fetch quota.
+    pub(crate) fn has_fetch_debt(&self, requester: Requester<'_>, now: Monotonic) -> bool {
+        self.limits.load().find(Quota::Fetch, requester).is_some_and(|(scope, bound)| {
+            let mut meters = self.meters_of(Quota::Fetch).lock();
+            let meter = meters.meter(requester, scope, now, self.span);
+            meter.bucket.debt_seconds(self.token_rate(bound), now) > 0.0
+        })
+    }
+
+    /// Records the bytes of a fetch response, even beyond the quota. Returns the throttle time in
     /// milliseconds.
-    pub(crate) fn record_share_fetch(
+    pub(crate) fn record_sent_bytes(
         &self,
         requester: Requester<'_>,
         bytes: u64,
@@ -203,6 +212,11 @@ impl Quotas {
         let Some((scope, bound)) = self.limits.load().find(quota, requester) else { return 0 };
         let mut meters = self.meters_of(quota).lock();
         let meter = meters.meter(requester, scope, now, self.span);
+        if quota == Quota::Produce {
+            // Each new connection adds debt without waiting. As in Kafka, only the quota windows count.
+            let recent_seconds = meter.rate.total(now, self.span) / bound;
+            meter.bucket.limit_debt(recent_seconds, self.token_rate(bound), now);
+        }
         meter.rate.record(amount, now, self.span);
         let throttle = meter.bucket.take(amount, self.token_rate(bound), now) * 1e3;
         if throttle > throttle_max_ms {

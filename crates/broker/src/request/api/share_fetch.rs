@@ -283,9 +283,7 @@ impl ShareFetchWait {
         let lock_ms = self.settings.share_record_lock_duration_ms;
         let mut response =
             ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..Default::default() };
-        ctx.count_share_fetch(
-            taken.iter().map(|(_, found)| u64::from(found.batches.bytes())).sum(),
-        );
+        ctx.count_sent_bytes(taken.iter().map(|(_, found)| u64::from(found.batches.bytes())).sum());
         let mut taken: BTreeMap<PartitionId, AcquiredBatches> = taken.into_iter().collect();
         let mut partitions: BTreeMap<PartitionId, Option<ErrorCode>> =
             self.acknowledged.partitions().map(|id| (id, None)).collect();
