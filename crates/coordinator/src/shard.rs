@@ -66,7 +66,8 @@ pub struct GroupShard {
     pub(crate) downgraded_protocols: BTreeMap<ByteString, Protocols>,
     pub(crate) topics: Topics,
     pub(crate) timers: Timers<Timer>,
-    /// The id of the group after which a paused check for expired offsets resumes.
+    /// The coordinator checks groups for expired offsets in group id order, and pauses when it has
+    /// filled a batch with tombstones. It then resumes with the first group after this group id.
     pub(crate) sweep_from: Option<ByteString>,
     /// The ids of the groups whose latest metadata records are still above the high watermark.
     changed: Uncommitted<ByteString>,

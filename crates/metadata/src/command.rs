@@ -13,7 +13,8 @@ use crate::features::MetadataVersion;
 use crate::random::Random;
 use crate::record::VersionedRecord;
 
-/// The inputs of a command besides the request and the controller's state.
+/// The context in which a controller command runs, such as the current time and the client's
+/// identity.
 pub struct CommandContext<'a> {
     /// The current monotonic and wall-clock time.
     pub now: Now,
@@ -21,11 +22,12 @@ pub struct CommandContext<'a> {
     pub next_offset: Offset,
     /// The source of randomness for new ids and replica placement.
     pub random: &'a mut dyn Random,
-    /// The sender's principal, such as `User:ANONYMOUS`. The request is already authorized.
+    /// The principal of the client that sent the request, such as `User:ANONYMOUS`. The request is
+    /// already authorized.
     pub principal: &'a str,
-    /// The sender's IP address; empty for a command from this process.
+    /// The client's IP address. It is empty if the command originated in this process.
     pub client_host: &'a str,
-    /// The sender's controller mutation quota; `None` if no quota applies.
+    /// The client's controller mutation quota; `None` if no quota applies.
     pub mutations: Option<&'a mut dyn MutationQuota>,
 }
 
@@ -85,7 +87,7 @@ impl ApiError {
 /// The reason why the controller did not run a command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerError {
-    /// This node is not the active controller. The sender gets NOT_CONTROLLER and retries
+    /// This node is not the active controller. The client gets NOT_CONTROLLER and retries
     /// elsewhere.
     #[error("this node is not the active controller")]
     NotActive,
@@ -103,7 +105,7 @@ pub struct Outcome {
     /// Whether the records must be applied atomically. If such records do not fit in one batch,
     /// they need a metadata transaction.
     pub atomic: bool,
-    /// The response to send after the commit.
+    /// The response to send once the command's records are committed.
     pub response: Response,
 }
 
@@ -143,7 +145,8 @@ macro_rules! commands {
             Activate,
             /// Append a NoOpRecord to advance an idle log (`metadata.max.idle.interval.ms`).
             NoOp,
-            /// Fence one broker whose session has expired, or that fast failover found unreachable.
+            /// Fence one broker. Either its session has expired, or its heartbeats have stopped and
+            /// other brokers cannot reach it.
             FenceStale,
             /// Remove expired delegation tokens.
             ExpireTokens,

@@ -1,4 +1,5 @@
-//! Connects the validation rules of `ottla-config` to the dynamic configs in the image.
+//! Reads dynamic configs from the metadata image, and converts the validation errors of
+//! `ottla-config` to Kafka API errors.
 
 use ottla_config::{BrokerConfig, ConfigError};
 use ottla_protocol::ErrorCode;
@@ -22,7 +23,7 @@ pub(crate) fn values(image: &Image, resource: &ConfigResource) -> ConfigMap {
     image.config(resource).cloned().unwrap_or_default()
 }
 
-/// Rejects `remote.storage.enable=true` for a topic that is never tiered.
+/// Rejects `remote.storage.enable=true` for an internal topic, which cannot use tiered storage.
 pub(crate) fn check_may_be_tiered(topic: &str) -> Result<(), ApiError> {
     if ottla_config::may_be_tiered(topic) {
         return Ok(());

@@ -35,7 +35,7 @@ pub struct ControllerConfig {
     pub node_id: BrokerId,
     /// The cluster id from `meta.properties`.
     pub cluster_id: String,
-    /// The finalized kraft.version: 1 for a dynamic quorum.
+    /// The finalized kraft.version, which is 0 for a static quorum and 1 for a dynamic quorum.
     pub kraft_version: i16,
     /// The default partition count of a new topic (`num.partitions`).
     pub default_partitions: i32,
@@ -47,7 +47,8 @@ pub struct ControllerConfig {
     pub unclean_election: bool,
     /// How long a broker stays unfenced without a heartbeat (`broker.session.timeout.ms`).
     pub session_timeout: Duration,
-    /// The interval of no-op records (`metadata.max.idle.interval.ms`); zero disables them.
+    /// How long the metadata log may be idle before the controller appends a NoOpRecord
+    /// (`metadata.max.idle.interval.ms`). Zero disables these records.
     pub idle_interval: Duration,
     /// How often expired tokens are removed (`delegation.token.expiry.check.interval.ms`).
     pub token_check_interval: Duration,
@@ -215,7 +216,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Commits the batches below `high_watermark`. Returns the image to publish if it has advanced.
+    /// Marks the metadata batches below `high_watermark` as committed. Returns the image to
+    /// publish, or `None` if no batch was newly committed.
     pub fn commit(&mut self, high_watermark: Offset) -> Option<&Image> {
         let mut moved = false;
         while let Some((_, loader)) = self.pending.pop_front_if(|(last, _)| *last < high_watermark)
@@ -356,8 +358,8 @@ impl Controller {
         self.next_stale().min(self.next_idle()).min(self.next_expiry())
     }
 
-    /// Runs the periodic checks for preferred and unclean elections that are due. Give each command to
-    /// [`Controller::handle`].
+    /// Runs the periodic checks for partitions that need a preferred or unclean leader election.
+    /// Returns ElectLeaders commands, which the caller passes to [`Controller::handle`].
     pub fn check_elections(&mut self, now: Now) -> Vec<Command> {
         let (image, now) = (self.speculative.working(), now.monotonic);
         let due = self.checks.iter_mut().filter(|check| now >= check.due);
@@ -370,9 +372,11 @@ impl Controller {
         self.checks.iter().map(|check| check.due).min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// Runs one iteration of self-healing (automatic replica reassignment), if one is due. The
-    /// caller appends the returned records as described for [`Controller::handle`]. It also runs
-    /// the task in [`HealingStep::planning`], if any, on another thread.
+    /// Runs the periodic task that reassigns replicas away from dead brokers and onto new brokers.
+    /// Returns `None` if the task is not due.
+    ///
+    /// The caller appends the returned records as described for [`Controller::handle`]. If
+    /// [`HealingStep::planning`] is set, the caller runs it on another thread.
     pub fn heal_without_planning(&mut self, now: Now) -> Option<HealingStep> {
         self.healing_step(now.monotonic, PlanningMode::Deferred)
     }

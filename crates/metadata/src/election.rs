@@ -57,7 +57,8 @@ pub(crate) struct PartitionChange<'a> {
     pub(crate) without: Option<BrokerId>,
     /// A broker that may be elected, although the image still shows it as fenced.
     pub(crate) with: Option<BrokerId>,
-    /// Whether the departing replica, which the field `without` names, may have lost records.
+    /// Whether the replica that is leaving the ISR may have lost records. The field `without` holds
+    /// that replica's broker id.
     pub(crate) departure: Departure,
     /// The replica with the longest log, which an unclean election prefers.
     pub(crate) most_complete: Option<BrokerId>,
@@ -91,7 +92,8 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Runs the election and builds the change record; `None` if nothing changes.
+    /// Elects a leader and builds the PartitionChangeRecord. Returns `None` if the partition's
+    /// state stays the same.
     pub(crate) fn build(mut self) -> Option<VersionedRecord> {
         let elr_on = self.image.elr_enabled();
         self.complete_reassignment();

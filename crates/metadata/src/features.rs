@@ -4,7 +4,7 @@
 use ottla_protocol::ApiKey;
 use ottla_protocol::codec::Request;
 
-/// The feature that decides which records may be written.
+/// The feature that decides which metadata record types and versions may be written.
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature for dynamic quorums (KIP-853). Its level is stored in control records, not in a
 /// FeatureLevelRecord.
@@ -35,7 +35,7 @@ const fn feature(name: &'static str, min: i16, max: i16) -> Feature {
     Feature { name, min, max }
 }
 
-/// All features, as Kafka 4.4.0 supports them; sorted by name.
+/// All features, sorted by name. Their level ranges are the same as in Kafka 4.4.0.
 pub const FEATURES: [Feature; 7] = [
     feature(ELR_VERSION, 0, 1),
     feature(GROUP_VERSION, 0, 1),
@@ -57,9 +57,10 @@ pub fn find(name: &str) -> Option<Feature> {
 pub struct MetadataVersion(pub i16);
 
 impl MetadataVersion {
-    /// 3.3-IV3: the oldest supported level, which applies until a FeatureLevelRecord sets another.
+    /// The oldest supported metadata.version (3.3-IV3). It applies until a FeatureLevelRecord sets
+    /// another level.
     pub const MINIMUM: Self = Self(7);
-    /// 4.4-IV2: the level of a new cluster.
+    /// The latest supported metadata.version (4.4-IV2), which is the default for a new cluster.
     pub const LATEST: Self = Self(33);
 
     const NAMES: [&'static str; 28] = [
@@ -95,7 +96,8 @@ impl MetadataVersion {
         self.known_version(R::KEY, *R::VERSIONS.end())
     }
 
-    /// Like [`Self::request_version`], for an API key whose latest version is `latest`.
+    /// Like [`Self::request_version`], but takes an API key instead of a request type. `latest` is
+    /// the highest version of that API that this node supports.
     #[must_use]
     pub const fn known_version(self, api: ApiKey, latest: i16) -> i16 {
         let (since, before) = match api {

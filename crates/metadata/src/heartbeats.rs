@@ -48,8 +48,8 @@ impl Heartbeats {
     pub(crate) fn touch(&mut self, id: BrokerId, epoch: i64, at: Monotonic, offset: Offset) {
         let known = self.0.get(&id).filter(|session| session.epoch == epoch);
         let shutdown_offset = known.and_then(|session| session.shutdown_offset);
-        // Never shorten the session. For a queued request, `at` is the arrival time, and `extend`
-        // may have extended the session since then.
+        // Never shorten the broker's session. `at` is the time at which the request arrived, and
+        // the session may have been extended while the request waited in the queue.
         let at = known.map_or(at, |session| session.at.max(at));
         self.0.insert(
             id,
@@ -98,7 +98,8 @@ impl Heartbeats {
         others.all(|broker| self.0.get(&broker.id).is_some_and(|s| s.offset >= shutdown_offset))
     }
 
-    /// Whether the broker's session has neither expired nor been ended.
+    /// Whether the broker's session is still valid: it has not timed out, and the broker's process
+    /// is not known to have exited.
     pub(crate) fn has_valid_session(
         &self,
         id: BrokerId,

@@ -15,8 +15,8 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Creates a loader that continues from `image`, such as a snapshot's, with no open
-    /// transaction.
+    /// Creates a loader that applies metadata records on top of `image`. The image may come from a
+    /// snapshot, for example. Initially, no metadata transaction is open.
     #[must_use]
     pub fn new(image: Image) -> Self {
         Self { working: image, before: None }
@@ -44,19 +44,21 @@ impl Loader {
         Ok(())
     }
 
-    /// The latest image that may be published, which excludes an open transaction.
+    /// Returns the latest image that may be published. It excludes the records of an open metadata
+    /// transaction.
     #[must_use]
     pub fn image(&self) -> &Image {
         self.before.as_ref().unwrap_or(&self.working)
     }
 
-    /// The latest image including an open transaction, against which the controller runs commands.
+    /// Returns the latest image, including the records of an open metadata transaction. The
+    /// controller runs commands against this image.
     #[must_use]
     pub fn working(&self) -> &Image {
         &self.working
     }
 
-    /// Whether a transaction is open. A snapshot may only be taken when none is.
+    /// Whether a metadata transaction is open. A snapshot must not be taken during a transaction.
     #[must_use]
     pub fn in_transaction(&self) -> bool {
         self.before.is_some()

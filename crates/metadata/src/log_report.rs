@@ -21,7 +21,8 @@ pub struct LogReport {
     pub topic_id: Uuid,
     /// The replica's partition index.
     pub partition: PartitionIndex,
-    /// The leader epoch in which the broker saw the partition without a leader.
+    /// The leader epoch of the offline partition, as the reporting broker knows it. The controller
+    /// ignores the report if this is not the current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The leader epoch of the last record; [`LeaderEpoch::NONE`] if the log has no record.
     pub last_epoch: LeaderEpoch,

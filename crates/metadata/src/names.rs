@@ -7,7 +7,8 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 pub const INTERNAL_TOPICS: [&str; 3] =
     ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// The maximum length of a topic name, which leaves space for the partition in a directory name.
+/// The maximum length of a topic name. The limit leaves space for the partition number in the name
+/// of a partition's directory.
 pub const NAME_LENGTH_MAX: usize = 249;
 
 /// The reason why a topic name is invalid.
@@ -52,8 +53,9 @@ pub fn is_internal_topic(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
-/// Normalizes `.` to `_` in a topic name; `None` if the name has neither. Two topics with the same
-/// key must not coexist, because their metric names would collide.
+/// Returns the topic name with each `.` replaced by `_`, or `None` if the name contains neither
+/// character. Two topics with the same result must not coexist, because their metric names would
+/// collide.
 #[must_use]
 pub fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))

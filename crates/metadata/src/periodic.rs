@@ -13,17 +13,18 @@ use crate::image::{Image, Indexed};
 /// The maximum number of leader elections per periodic check, so that the check does not hold up
 /// heartbeats and client requests.
 const ELECTIONS_MAX: usize = 1000;
-/// The delay in milliseconds before an election check runs again, if it reached `ELECTIONS_MAX`.
+/// One periodic check elects at most `ELECTIONS_MAX` leaders. If it reaches that limit, the next
+/// check runs after this many milliseconds.
 const NEXT_ROUND_MS: i64 = 100;
 
-/// The election type, with the numeric values of ElectLeaders.
+/// The type of a leader election. The numeric values match the ElectLeaders request.
 #[derive(Debug, Clone, Copy)]
 enum Kind {
     Preferred = 0,
     Unclean = 1,
 }
 
-/// A recurring search for partitions that need an election.
+/// A periodic check for partitions that need a preferred or unclean leader election.
 #[derive(Debug)]
 pub(crate) struct ElectionCheck {
     kind: Kind,

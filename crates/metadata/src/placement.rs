@@ -10,12 +10,12 @@ use crate::random::Random;
 
 /// The directory id of a replica whose broker has not yet reported its log directory (KIP-858).
 pub const UNASSIGNED_DIRECTORY: Uuid = Uuid::ONE;
-/// The directory of a replica that was placed before directories had ids.
+/// The placeholder directory id of a replica that was created before log directories had ids.
 pub const MIGRATING_DIRECTORY: Uuid = Uuid::ZERO;
 /// Directory ids below this number are reserved.
 pub const RESERVED_DIRECTORIES: u128 = 100;
 
-/// Why replicas cannot be placed.
+/// The reason why the controller cannot assign new replicas to brokers.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// The replication factor exceeds the number of usable brokers.
@@ -29,7 +29,8 @@ pub enum PlacementError {
         /// The number of registered brokers that are not cordoned, including fenced ones.
         registered: usize,
     },
-    /// No usable broker is active, so the partitions would have no leader.
+    /// Every broker is fenced, cordoned or shutting down, so the new partitions would have no
+    /// leader.
     #[error("all {0} brokers are fenced or cordoned; at least one must be available")]
     AllFenced(usize),
     /// No broker is registered.
@@ -47,7 +48,8 @@ struct Rack {
 
 /// Assigns `replicas` brokers to each of `partitions` partitions, striped over the racks. The first
 /// replica is on an active broker. Fenced brokers are used only if the active ones are too few or
-/// would leave the racks uneven. The starting rack and brokers are random, which spreads topics.
+/// would leave the racks uneven. The starting rack and brokers are random, so that different topics
+/// start on different brokers.
 ///
 /// # Errors
 ///
@@ -128,8 +130,8 @@ fn place_partition(racks: &[Rack], partition: usize, replicas: usize) -> Vec<Bro
             let rack = pick(racks, first + skipped + chosen.len() - 1 + step)?;
             Some((rack, next_in(rack, &chosen, round)?))
         });
-        // Prefer the rack with the fewest replicas of this partition, even if its candidate is
-        // fenced. Fencing is temporary, but the assignment stays.
+        // Prefer the rack with the fewest replicas of this partition, even if that means choosing a
+        // fenced broker. Fencing is temporary, but the replica assignment is permanent.
         let best = candidates.min_by_key(|(rack, id)| {
             let used =
                 chosen.iter().filter(|id| rack.active.contains(id) || rack.fenced.contains(id));

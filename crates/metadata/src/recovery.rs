@@ -17,10 +17,11 @@ use crate::image::{Image, Indexed, LeaderRecovery, PartitionId, PartitionImage};
 use crate::log_report::LogReport;
 use crate::outages::Outages;
 
-/// How long unclean recovery waits for a replica that was already unavailable long before the
-/// partition went offline.
+/// During unclean recovery, the controller waits this long for a replica that was already
+/// unavailable long before the partition went offline.
 const ABSENT_TIMEOUT: Duration = Duration::from_mins(5);
-/// How often unclean recovery examines all leaderless partitions.
+/// How often the controller checks all leaderless partitions for a replica that it can elect
+/// through unclean recovery (KIP-966).
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 const NOTICES_MAX: usize = 1000;
 
@@ -33,7 +34,7 @@ struct Position {
     log_end: Offset,
 }
 
-/// The reason why unclean recovery cannot elect a leader for an offline partition.
+/// The reason why the controller cannot elect a leader for an offline partition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum OfflineReason {
     #[error(
@@ -166,8 +167,9 @@ impl Recovery {
         offline.most_complete(partition).into_iter().find(is_active)
     }
 
-    /// Examines the leaderless partitions, and returns the leaders that unclean recovery can elect
-    /// now. Queues a warning for each partition that must stay offline.
+    /// Examines the leaderless partitions, and returns the leaders that the controller can now
+    /// elect through unclean recovery (KIP-966). Queues a warning for each partition that must stay
+    /// offline.
     pub(crate) fn scan(
         &mut self,
         image: &Image,
@@ -285,8 +287,9 @@ impl Scan<'_> {
             (Some(_), _) if last.is_none() => {
                 return Err(OfflineReason::Unsupported(raw_ids(&unsupported)));
             }
-            // Every replica that reported its log end position is empty. Elect a replica whose
-            // broker does not support reporting, because its log cannot be shorter.
+            // All replicas that reported their log end offsets are empty. Another replica is on a
+            // broker that does not support reporting. Elect that replica, because it may still have
+            // records.
             (Some(unknown), None) => return Ok(*unknown),
             _ => {}
         }
@@ -297,9 +300,9 @@ impl Scan<'_> {
         winner.ok_or_else(|| OfflineReason::Absent(raw_ids(&winners)))
     }
 
-    /// Whether unclean recovery may stop waiting for the replica on `broker`. That is safe if the
-    /// replica became unavailable long before the partition went offline: the other replicas had
-    /// time to flush every record that it holds.
+    /// Whether the controller may elect a leader without waiting any longer for the replica on
+    /// `broker`. That is safe if the replica became unavailable long before the partition went
+    /// offline: the other replicas had time to flush every record that it holds.
     fn is_long_absent(&self, broker: BrokerId, id: PartitionId, offline: &Offline) -> bool {
         self.now >= offline.since.plus(ABSENT_TIMEOUT)
             && self.outages.absence(self.image, broker, id) >= ABSENT_TIMEOUT

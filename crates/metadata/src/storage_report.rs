@@ -1,4 +1,5 @@
-//! The disk space and replica sizes that a broker reports to the controller for self-healing.
+//! The disk space and replica sizes that a broker reports so that the controller can plan automatic
+//! partition reassignments.
 //!
 //! The controller requests a report by adding an empty, Ottla-specific tagged field to a
 //! BrokerHeartbeat response. The broker sends the report under the same tag in a later heartbeat.
@@ -30,14 +31,15 @@ pub struct StorageReport {
 }
 
 impl StorageReport {
-    /// Adds a log directory that accepts new replicas.
+    /// Adds the total and free space of a log directory to the report. Call this only for
+    /// directories that accept new replicas.
     pub fn add_disk(&mut self, total_bytes: u64, free_bytes: u64) {
         if self.disks.len() < usize::from(u16::MAX) {
             self.disks.push(Disk { total_bytes, free_bytes });
         }
     }
 
-    /// Adds a local replica with its size in bytes.
+    /// Adds the size of one of this broker's replicas to the report.
     pub fn add_replica(&mut self, topic: Uuid, partition: PartitionIndex, bytes: u64) {
         self.replicas.push((topic, partition, bytes));
     }

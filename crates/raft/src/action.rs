@@ -131,7 +131,7 @@ pub enum Action {
     PersistQuorumState(QuorumState),
     /// Submit an fsync of all records below `through`.
     Flush {
-        /// The log end offset that the fsync must cover.
+        /// All records below this offset must be on disk when the fsync completes.
         through: Offset,
     },
     /// The high watermark advanced: all records below this offset are committed.

@@ -27,8 +27,9 @@ pub(crate) struct Leader {
     pub(crate) since: Monotonic,
     /// The time of the next check that a majority of voters is still fetching.
     pub(crate) next_quorum_check: Monotonic,
-    /// The epoch to which a sole voter is moving while it stays the leader. The epoch is already in
-    /// `quorum-state`, but its LeaderChange record is not yet appended.
+    /// A leader that is the only voter can bump its epoch without resigning. This field holds the
+    /// new epoch from the time it is written to the `quorum-state` file until its LeaderChange
+    /// record is appended.
     pub(crate) next_epoch: Option<LeaderEpoch>,
     /// A new voter set whose VotersRecord is not yet appended.
     pub(crate) change: Option<VoterSet>,

@@ -54,7 +54,8 @@ impl DeleteWork {
 
 /// The remaining file operations for segments that retention removed from the log.
 pub struct Retired {
-    /// Renames the segments' files to `.deleted`. Run this first, without the partition lock.
+    /// The task that adds the `.deleted` suffix to the files of the removed segments. The caller
+    /// must run it before the deletion task in `files`, and without holding the partition lock.
     pub names: NamesWork,
     /// Deletes the renamed files after `file.delete.delay.ms`.
     pub files: DeleteWork,

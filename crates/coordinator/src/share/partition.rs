@@ -85,7 +85,7 @@ pub struct DeadLetters {
 /// A change of a share partition's state that must be written to the share coordinator.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareChange {
-    /// The start offset before the change.
+    /// The share-partition start offset (SPSO) before the record states in `batches` are applied.
     pub start_offset: i64,
     /// The number of records at or above `start_offset` that are acknowledged or archived after the
     /// change.

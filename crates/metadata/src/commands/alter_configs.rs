@@ -106,8 +106,7 @@ fn change<'a>(
     Ok(Change { name, operation, value })
 }
 
-/// The resource whose configs a request alters, after the controller has validated its type and
-/// name.
+/// A validated config resource, such as a topic or a broker, whose configs a request alters.
 enum Target {
     Values(Kind, ConfigResource),
     Broker(BrokerLayer, ConfigResource, BrokerId),
@@ -173,7 +172,7 @@ fn alter(
     }
 }
 
-/// Rejects a change that enables tiered storage for an internal topic.
+/// Rejects a config change that enables tiered storage for an internal topic.
 fn check_internal_topic(resource: &ConfigResource, delta: &Delta) -> Result<(), ApiError> {
     if resource.kind == ConfigResource::TOPIC && enables_tiering(&applied(Settings::new(), delta)) {
         check_may_be_tiered(&resource.name)?;
@@ -255,8 +254,9 @@ fn replace(
             // Keep min.insync.replicas even if the request omits it, because ELR requires a
             // cluster-wide value.
             let omitted = omitted.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
-            // Keep the config in which self-healing stores its state, even if the request omits it.
-            // Self-healing needs that state to remove the replication throttles that it has set.
+            // Keep `ottla.self.healing.state` even if the request omits it. In this config, the
+            // controller records the replication throttles that it has set, so that it can remove
+            // them later.
             let omitted: Vec<String> =
                 omitted.filter(|name| *name != LEDGER_KEY).cloned().collect();
             let mut changes: Vec<Change<'_>> = Vec::new();

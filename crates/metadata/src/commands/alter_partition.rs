@@ -93,8 +93,8 @@ impl Run for AlterPartitionRequest {
 /// diverge: each node computes them during replay, and earlier releases did not bump them for a
 /// ClearElrRecord. Diverged epochs would block ISR changes forever.
 fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<VersionedRecord> {
-    /// The largest partition epoch difference that is corrected. Without a limit, one request could
-    /// raise the epoch to `i32::MAX`.
+    /// The controller reconciles its partition epoch with the leader's only if they differ by at
+    /// most this much. Without a limit, one request could raise the epoch to `i32::MAX`.
     const DRIFT_MAX: u32 = 100;
     let version = env.image.metadata_version().partition_record();
     let mut records = Vec::new();
@@ -118,9 +118,10 @@ fn realign_epochs(env: &Env<'_, '_>, request: &AlterPartitionRequest) -> Vec<Ver
     records
 }
 
-/// The result of an accepted ISR proposal.
+/// The result of an ISR change that the controller has accepted.
 enum Altered {
-    /// The sender stays the leader. Holds the change record, if any, and the partition's new state.
+    /// The partition keeps its leader. The first field is the PartitionChangeRecord to append, or
+    /// `None` if nothing changed. The second field is the resulting partition state.
     Isr(Option<VersionedRecord>, Box<PartitionImage>),
     /// Another member of the ISR becomes the leader.
     HandedOver(VersionedRecord),

@@ -15,7 +15,8 @@ use crate::election::Departure;
 use crate::image::replay::NO_LEADER_CHANGE;
 use crate::record::VersionedRecord;
 
-/// The updated replica log directories of each partition that this request has changed so far.
+/// The directory assignments that an AssignReplicasToDirs request has changed so far. Maps each
+/// changed partition to the log directory ids of all its replicas.
 type Pending = BTreeMap<(Uuid, PartitionIndex), Vec<Uuid>>;
 
 impl Run for AssignReplicasToDirsRequest {

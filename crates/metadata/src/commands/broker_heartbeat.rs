@@ -1,6 +1,7 @@
-//! BrokerHeartbeat: unfencing, fencing, controlled shutdown, failed and cordoned directories.
+//! Handles BrokerHeartbeat requests. A heartbeat can fence or unfence a broker, advance its
+//! controlled shutdown, and report failed or cordoned log directories.
 //!
-//! The state transitions are those of Kafka's `BrokerHeartbeatManager`.
+//! Broker states change as in Kafka's `BrokerHeartbeatManager`.
 
 use ottla_protocol::ids::{BrokerId, Offset};
 use ottla_protocol::messages::{
@@ -17,7 +18,8 @@ use crate::record::VersionedRecord;
 enum State {
     Fenced,
     Unfenced,
-    /// The broker is handing over its leaderships.
+    /// The broker is shutting down, and the controller is moving its partition leaderships to other
+    /// brokers.
     ControlledShutdown,
     /// The broker is fenced and may exit.
     ShutdownNow,
@@ -149,7 +151,8 @@ fn records(
     records
 }
 
-/// Builds a BrokerRegistrationChangeRecord in the lowest version that has the fields in use.
+/// Builds a BrokerRegistrationChangeRecord, whose fields `set` fills in. Uses the lowest record
+/// version that can encode those fields.
 fn change(
     broker: &BrokerRegistration,
     set: impl FnOnce(&mut BrokerRegistrationChangeRecord),

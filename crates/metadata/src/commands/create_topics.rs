@@ -67,7 +67,8 @@ impl Run for CreateTopicsRequest {
     }
 }
 
-/// The error that rejects every topic of the request, if any.
+/// Checks the timeout and the total partition count of a CreateTopics request. A returned error
+/// applies to every topic in the request.
 fn request_error(request: &CreateTopicsRequest, env: &Env<'_, '_>) -> Option<ApiError> {
     if request.timeout_ms <= 0 {
         return Some(ApiError::code(ErrorCode::RequestTimedOut));

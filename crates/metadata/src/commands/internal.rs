@@ -41,8 +41,8 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
 
 fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedRecord> {
     let stale = env.heartbeats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
-    // Fence only one broker per command. The leader elections for the next broker to be fenced then
-    // see this broker as fenced, and do not elect it.
+    // Fence only one broker per command. If several brokers have failed, the next command then sees
+    // this broker as fenced, and does not elect it as a leader.
     let id = stale.first().copied().or_else(|| env.detector.take_verdict(env.image));
     let Some(broker) = id.and_then(|id| env.image.broker(id)).filter(|broker| !broker.fenced)
     else {

@@ -66,9 +66,9 @@ pub(super) fn remove_replicas(
             else {
                 continue;
             };
-            // A replica that stops cleanly needs no record unless it is in the ISR. Also skip a
-            // partition that awaits unclean recovery: the record would erase the evidence of an
-            // earlier unclean shutdown.
+            // If the replica has lost no data and is already outside the ISR, there is nothing to
+            // update. Also leave a partition that awaits unclean recovery unchanged. An update
+            // would reset its leader recovery state, which records an earlier unclean shutdown.
             if departure == Departure::Clean && (!in_isr || recovery::is_needed(image, partition)) {
                 continue;
             }
@@ -101,9 +101,9 @@ pub(super) fn elect_on_unfence(env: &Env<'_, '_>, id: BrokerId) -> Vec<Versioned
     hosted.filter_map(elect).collect()
 }
 
-/// Builds election records for the leaderless partitions for which unclean recovery can now choose
-/// a leader. `earlier` holds the records that `broker`'s heartbeat has already produced; the
-/// elections take those records into account.
+/// Runs unclean recovery (KIP-966) during a heartbeat of `broker`, and returns the records that
+/// elect leaders for offline partitions. `earlier` holds the records that this heartbeat has
+/// already produced. The elections see the metadata with those records applied.
 pub(super) fn elect_recovered(
     env: &mut Env<'_, '_>,
     broker: BrokerId,
@@ -118,8 +118,8 @@ pub(super) fn elect_recovered(
     }
     let Some(image) = env.image_after(earlier) else { return Vec::new() };
     let leaders = env.recovery.scan(&image, env.outages, now);
-    // Examine these partitions again at the next heartbeat, so that the elections are retried if
-    // their records fail to append.
+    // Appending the election records may fail. Check the same partitions again at the next
+    // heartbeat, so that the elections are retried in that case.
     leaders.values().for_each(|leader| env.recovery.scan_soon(*leader));
     let elect = |(id, leader): (PartitionId, BrokerId)| {
         let topic = image.topic_by_id(id.topic)?;

@@ -84,7 +84,8 @@ impl Env<'_, '_> {
         Some(image)
     }
 
-    /// Counts partitions that are created or deleted towards the sender's quota.
+    /// Charges the creation or deletion of `partitions` partitions to the client's controller
+    /// mutation quota.
     fn charge_mutations(&mut self, partitions: usize) -> Result<(), ApiError> {
         match &mut self.ctx.mutations {
             Some(quota) => Ok(quota.record(partitions)?),
@@ -92,7 +93,7 @@ impl Env<'_, '_> {
         }
     }
 
-    /// The throttle time that the mutation quota imposes on the sender.
+    /// Returns how long the client is throttled for exceeding its controller mutation quota.
     fn throttle_time_ms(&self) -> i32 {
         self.ctx.mutations.as_ref().map_or(0, |quota| quota.pause_ms())
     }

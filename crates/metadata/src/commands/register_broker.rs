@@ -97,8 +97,9 @@ fn check(request: &BrokerRegistrationRequest, env: &Env<'_, '_>) -> Result<(), E
         let dead = id == env.config.node_id && !env.heartbeats.has_contacted(id);
         let live =
             env.heartbeats.has_valid_session(id, env.ctx.now.monotonic, env.config.session_timeout);
-        // A broker that fast failover has fenced keeps its id until its session expires, because
-        // its process may only be paused.
+        // If the controller fenced the broker for being unreachable, the broker's process might
+        // just be paused. No other process may therefore register with that broker id until the
+        // session expires.
         let holds_id = known.is_active() || env.detector.is_fenced_early(known);
         if live && !dead && holds_id && known.incarnation != request.incarnation_id {
             return Err(ErrorCode::DuplicateBrokerRegistration);

@@ -1,5 +1,5 @@
 //! Creates, renews and expires delegation tokens (KIP-48, 373), like Kafka's
-//! `DelegationTokenControlManager`. The request handlers have already authorized the sender.
+//! `DelegationTokenControlManager`. The request handlers have already authorized the client.
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{

@@ -15,7 +15,7 @@ use crate::image::ConfigResource;
 use crate::image::convert::text;
 use crate::record::VersionedRecord;
 
-/// Upgrade types of the request (KIP-778).
+/// The values of the `UpgradeType` field in an UpdateFeatures request (KIP-778).
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
@@ -24,10 +24,10 @@ const UNSAFE_DOWNGRADE: i8 = 3;
 /// reached one of these levels cannot be downgraded below it.
 const FORMAT_CHANGES: [i16; 10] = [8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
 
-/// The request-wide values that are needed to validate each feature update.
+/// The parameters that apply to all feature updates in one UpdateFeatures request.
 #[derive(Clone, Copy)]
 struct Proposal {
-    /// The level of metadata.version after the request.
+    /// The metadata.version that the cluster will have if the UpdateFeatures request succeeds.
     version: MetadataVersion,
     validate_only: bool,
 }

@@ -1,6 +1,6 @@
-//! The controller's side of fast failover. If a broker's heartbeats stop, the controller asks other
-//! brokers (observers) to contact it. Their results decide whether the broker is fenced before its
-//! session expires.
+//! Lets the controller detect failed brokers early. If a broker's heartbeats stop, the controller
+//! asks other brokers (observers) to contact it. Their results decide whether the broker is fenced
+//! before its session expires.
 //!
 //! This state is not stored in the metadata log, so a new active controller starts without it.
 
@@ -16,27 +16,31 @@ use crate::controller::ControllerConfig;
 use crate::election::allows_unclean;
 use crate::image::{BrokerRegistration, Image};
 
-/// The minimum time without a heartbeat before fast failover fences a broker. The time doubles for
-/// each recent case in which that broker was fenced but turned out to be alive.
+/// How long a broker's heartbeats must be missing before the controller may fence it without
+/// waiting for its session to expire. This time doubles for each recent occasion on which the
+/// controller fenced that broker by mistake.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// How long the controller remembers that fast failover fenced a broker that was still alive.
+/// How long the controller remembers that it fenced a live broker by mistake. During this time, the
+/// controller waits longer before it fences that broker again.
 const FALSE_POSITIVE_RETENTION: Duration = Duration::from_mins(5);
 
-/// The age beyond which the controller ignores the result of a broker's reachability check.
+/// Brokers tell the controller whether they can reach a broker whose heartbeat is overdue. The
+/// controller ignores such a result once it is older than this.
 const OBSERVATION_AGE_MAX: Duration = Duration::from_millis(1500);
 
-/// How late a broker's heartbeat may be while it still counts as responsive.
+/// The controller considers a broker responsive until its heartbeat is this late.
 const RESPONSIVE_WITHIN: Duration = Duration::from_millis(1500);
 
-/// How often fast failover reconsiders fencing while a broker's heartbeat is overdue.
+/// While a broker's heartbeat is overdue, the controller checks at this interval whether to fence
+/// that broker.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The maximum number of brokers that are asked to contact a broker whose heartbeat is overdue.
 const OBSERVERS_MAX: usize = 3;
 
-/// The minimum number of brokers for fast failover. In a smaller cluster, the brokers that remain
-/// after one failure are not a majority.
+/// The controller fences an unreachable broker before its session expires only if the cluster has
+/// at least this many brokers. In a smaller cluster, the remaining brokers would not be a majority.
 const BROKERS_MIN: usize = 3;
 
 /// Decides whether to fence a broker whose heartbeats have stopped, before its session expires.
@@ -44,14 +48,15 @@ const BROKERS_MIN: usize = 3;
 pub(crate) struct Detector {
     node_id: Option<BrokerId>,
     is_enabled: bool,
-    /// The static `unclean.leader.election.enable`.
+    /// The value of `unclean.leader.election.enable` in this node's static configuration.
     unclean_election: bool,
     session_timeout: Duration,
     /// The regular heartbeat interval (`broker.heartbeat.interval.ms`). A broker uses it until the
-    /// controller tells it that fast failover is active.
+    /// controller asks for more frequent heartbeats to detect failures sooner.
     slow_interval: Duration,
-    /// Whether any broker has reported that fast failover was already active. If so, brokers that
-    /// have not yet sent this controller a heartbeat are assumed to support fast failover.
+    /// Whether a heartbeat has shown that brokers already check each other's reachability, for
+    /// example for the previous controller. If so, this controller assumes that the brokers it has
+    /// not yet heard from also support these checks.
     was_active: bool,
     /// The failure detection state of each registered broker.
     peers: BTreeMap<BrokerId, Peer>,
@@ -70,8 +75,8 @@ pub(crate) struct Verdict {
 #[derive(Debug, Default)]
 struct Peer {
     epoch: i64,
-    /// Whether the broker supports fast failover; `None` until its first heartbeat to this
-    /// controller.
+    /// Whether the broker supports checking the reachability of other brokers. It is `None` until
+    /// the broker's first heartbeat to this controller.
     takes_part: Option<bool>,
     /// The time at which the broker's next heartbeat is due. It is postponed while the controller
     /// itself is unresponsive.
@@ -84,8 +89,9 @@ struct Peer {
     observations: Vec<Observation>,
     observed_after: Monotonic,
     suspicion: Suspicion,
-    /// The number of times that fast failover fenced the broker, but the broker sent another
-    /// heartbeat before its session expired. The count resets at `false_positives_until`.
+    /// How many times the controller has fenced this broker by mistake. Fencing was a mistake if
+    /// the broker sent another heartbeat before its session expired. The count resets at
+    /// `false_positives_until`.
     false_positives: u32,
     false_positives_until: Monotonic,
 }
@@ -95,8 +101,9 @@ struct Peer {
 struct Suspicion {
     observers: Vec<BrokerId>,
     is_backdated: bool,
-    /// Whether fast failover must leave the broker unfenced, because fencing would help no
-    /// partition or could cause an unclean election.
+    /// Whether the controller waits for this unreachable broker's session to expire before fencing
+    /// it. The controller waits if no other broker could take over any of this broker's partitions,
+    /// or if fencing could cause an unclean election.
     is_irreplaceable: bool,
     is_fenced_early: bool,
 }
@@ -121,8 +128,8 @@ impl Detector {
         }
     }
 
-    /// Handles a heartbeat with a valid broker epoch. Lists in the response the overdue brokers
-    /// that the sender should try to reach.
+    /// Handles a broker's heartbeat, whose broker epoch is already validated. The response may ask
+    /// that broker to contact other brokers whose heartbeats are overdue.
     pub(crate) fn on_heartbeat(
         &mut self,
         image: &Image,
@@ -147,8 +154,9 @@ impl Detector {
         let is_active = takes_part && self.is_active(image);
         let interval = if is_active { HEARTBEAT_INTERVAL } else { self.slow_interval };
         if let Some(peer) = self.peers.get_mut(&id) {
-            // Never move the deadline backwards. For a queued heartbeat, `now` is the arrival time,
-            // and `extend` may have postponed the deadline since then.
+            // Never move the heartbeat deadline earlier. `now` is the time at which the heartbeat
+            // arrived, and `Detector::extend` may have postponed the deadline while the heartbeat
+            // waited in the queue.
             peer.expected_at = peer.expected_at.max(now.plus(interval));
         }
         if !is_active {
@@ -172,8 +180,8 @@ impl Detector {
         }
     }
 
-    /// Returns the time at which to call [`Detector::review`] again; `None` if fast failover is
-    /// disabled or the cluster is too small.
+    /// Returns the time at which to call [`Detector::review`] again; `None` if early fencing of
+    /// unreachable brokers is disabled or the cluster is too small.
     pub(crate) fn next_review(&self) -> Option<Monotonic> {
         self.next_review
     }
@@ -219,8 +227,8 @@ impl Detector {
         Some(id)
     }
 
-    /// Whether fast failover fenced this incarnation of the broker, and the broker has sent no
-    /// heartbeat since.
+    /// Whether the controller fenced this broker incarnation as unreachable before its session
+    /// expired. The broker's next heartbeat resets the result to false.
     pub(crate) fn is_fenced_early(&self, broker: &BrokerRegistration) -> bool {
         let peer = self.peers.get(&broker.id).filter(|peer| peer.epoch == broker.epoch);
         peer.is_some_and(|peer| peer.suspicion.is_fenced_early)
@@ -237,9 +245,9 @@ impl Detector {
         self.is_possible(image) && image.brokers().filter(|broker| !broker.fenced).all(takes_part)
     }
 
-    /// Moves heartbeat deadlines earlier for brokers that were already unreachable before this
-    /// controller became active. The broker on this node (`own_id`) has measured how long they were
-    /// unreachable. Its checks began only after `OVERDUE_AFTER`, so that time is added.
+    /// Lets a newly active controller count the time for which brokers were already unreachable, by
+    /// moving their heartbeat deadlines earlier. The broker on this node (`own_id`) has measured
+    /// that time. It began measuring only after a delay of `OVERDUE_AFTER`, so the delay is added.
     fn backdate(&mut self, own_id: BrokerId) {
         let Some(own) = self.peers.get(&own_id) else { return };
         let (observations, now) = (own.observations.clone(), own.responded_at);
@@ -317,8 +325,8 @@ impl Detector {
         is_confirmed.then_some(Verdict { id: broker.id, silence, observers: agreeing })
     }
 
-    /// Whether a majority of brokers sends timely heartbeats. The total counts the unfenced
-    /// brokers, and the brokers that fast failover has fenced but whose sessions have not expired.
+    /// Whether a majority of brokers sends heartbeats on time. All unfenced brokers count towards
+    /// the total. A broker that was fenced as unreachable also counts until its session expires.
     fn has_responsive_majority(&self, image: &Image, now: Monotonic) -> bool {
         let in_session = self.peers.iter().filter(|(id, peer)| {
             image.is_alive(**id) || peer.holds_session(self.session_timeout, now)
@@ -370,9 +378,9 @@ impl std::fmt::Display for Verdict {
 }
 
 impl Peer {
-    /// Records a heartbeat. Its reachability results are kept only if it echoes the token of the
-    /// latest response. Any other token means that the heartbeat was delayed, or was meant for
-    /// another controller.
+    /// Records a broker's heartbeat, including its report on which other brokers it can reach. Each
+    /// heartbeat response carries a token that the broker must echo. A report with any other token
+    /// is ignored, because it was delayed or was meant for another controller.
     fn receive(&mut self, report: Option<Report>, now: Monotonic) {
         self.takes_part = Some(report.is_some());
         self.suspicion = Suspicion::default();
@@ -399,7 +407,8 @@ impl Peer {
         self.takes_part.is_some() && now < self.expected_at.plus(RESPONSIVE_WITHIN)
     }
 
-    /// Whether fast failover has fenced the broker, but its session has not yet expired.
+    /// Whether the controller has fenced the broker as unreachable, but the broker's session has
+    /// not yet expired.
     fn holds_session(&self, timeout: Duration, now: Monotonic) -> bool {
         self.suspicion.is_fenced_early && self.silence(now) < timeout
     }

@@ -16,11 +16,12 @@ pub(crate) use detector::Detector;
 pub use observer::Observer;
 use ottla_protocol::ids::BrokerId;
 
-/// The heartbeat interval while fast failover is active.
+/// The heartbeat interval that brokers use when the controller asks for frequent heartbeats, so
+/// that it can detect failures before a session expires.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The time by which a heartbeat or heartbeat response must be late before other brokers try to
-/// reach the node that should have sent it.
+/// If a node's heartbeat or heartbeat response is this late, brokers start to check whether they
+/// can reach that node.
 const OVERDUE_AFTER: Duration = Duration::from_millis(500);
 
 /// How long a broker must fail to respond to reachability checks before it counts as unreachable.

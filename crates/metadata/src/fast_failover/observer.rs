@@ -1,5 +1,5 @@
-//! The broker's side of fast failover. The broker tries to reach other brokers that may have failed
-//! (suspects), and reports the results in its heartbeats.
+//! Helps the controller to detect failed brokers early. Each broker tries to reach other brokers
+//! that may have failed (suspects), and reports the results in its heartbeats.
 //!
 //! The controller lists the suspects in its heartbeat responses. If a heartbeat gets no response,
 //! the broker also checks the active controller's node. The results are then already available when
@@ -23,18 +23,20 @@ const TICK: Duration = Duration::from_millis(250);
 /// been paused.
 const PAUSE: Duration = Duration::from_millis(750);
 
-/// How long reachability checks of a broker continue after it was last suspected of having failed.
+/// How long this broker keeps trying to reach another broker after the last sign that the other
+/// broker may have failed.
 const WATCH_TIME: Duration = Duration::from_secs(2);
 
-/// The shortened heartbeat interval that this broker uses while another broker fails its
-/// reachability checks, so that the controller gets the results sooner.
+/// The shorter heartbeat interval that this broker uses while it cannot reach another broker, so
+/// that the controller learns of the failure sooner.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Schedules this broker's reachability checks of other brokers, and measures how long each of them
 /// has failed to respond.
 #[derive(Debug, Default)]
 pub struct Observer {
-    /// The controller that sent the last heartbeat response; `None` unless fast failover is active.
+    /// The id of the controller that sent the last heartbeat response. It is `None` unless that
+    /// response enabled reachability checks between brokers.
     controller: Option<BrokerId>,
     token: u64,
     /// The send time of the oldest heartbeat that has received no response.
@@ -61,7 +63,7 @@ impl Observer {
     pub const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
     /// Adds the results of this broker's reachability checks to a heartbeat. Even without results,
-    /// the added field tells the controller that this broker supports fast failover.
+    /// the added field tells the controller that this broker can run such checks.
     pub fn report(&mut self, request: &mut BrokerHeartbeatRequest, now: Monotonic) {
         self.discard_if_paused(now);
         self.awaiting_since.get_or_insert(now);
@@ -73,7 +75,8 @@ impl Observer {
         Report { token: self.token, observations: observations.collect() }.attach(request);
     }
 
-    /// Handles a successful heartbeat. Returns the heartbeat interval if fast failover is active.
+    /// Handles a successful heartbeat response, which may list brokers that this broker should try
+    /// to reach. Returns the heartbeat interval to use, or `None` if the regular interval applies.
     pub fn on_response(
         &mut self,
         response: &BrokerHeartbeatResponse,
@@ -138,9 +141,9 @@ impl Observer {
         self.complete(suspect, now);
     }
 
-    /// Records that a reachability check failed in a way that a live broker can also cause, such as
-    /// a closed connection or rejected credentials. Resets the time for which the broker counts as
-    /// unreachable.
+    /// Records that an attempt to reach the broker `suspect` failed, although that broker may be
+    /// alive. For example, it closed the connection or rejected the credentials. The broker then no
+    /// longer counts as unreachable.
     pub fn on_inconclusive(&mut self, suspect: Suspect, now: Monotonic) {
         if let Some(watch) = self.complete(suspect, now) {
             watch.silent_since = None;
@@ -165,8 +168,8 @@ impl Observer {
         since.map_or(Monotonic::NEVER, |since| since.plus(OVERDUE_AFTER))
     }
 
-    /// Resets the measured unreachable times if this process was paused. Other brokers may have
-    /// responded during the pause without this process noticing.
+    /// If this process was paused, restarts the timers that measure how long other brokers have
+    /// been unreachable. Those brokers may have responded unnoticed during the pause.
     fn discard_if_paused(&mut self, now: Monotonic) {
         if now.since(std::mem::replace(&mut self.ticked_at, now)) > PAUSE {
             for watch in self.watches.values_mut() {

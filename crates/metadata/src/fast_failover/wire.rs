@@ -1,9 +1,10 @@
-//! Encodes the Ottla-specific tagged field that fast failover adds to BrokerHeartbeat. Kafka and
-//! older Ottla releases ignore the field.
+//! Encodes the Ottla-specific `FAST_FAILOVER` tagged field of BrokerHeartbeat. In this field, the
+//! controller asks a broker to check whether other brokers are reachable, and the broker returns
+//! the results. Kafka and older Ottla releases ignore the field.
 //!
-//! A broker sends the field if it supports fast failover. The controller includes it in responses
-//! while fast failover is active. In both directions, the field is big-endian and holds a header
-//! followed by fixed-size entries. Any change to this format requires a new tag.
+//! A broker sends the field if it supports these checks. The controller sends it while the cluster
+//! uses them. In both directions, the field is big-endian and holds a header followed by fixed-size
+//! entries. Any change to this format requires a new tag.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use super::{SUSPECTS_MAX, Suspect};
 /// The results of a broker's reachability checks, sent in a tagged field of its heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Report {
-    /// The token echoed from the last heartbeat response; zero if fast failover was not active. It
-    /// proves to the controller that `observations` is newer than that response.
+    /// The token that the controller sent in its last heartbeat response, or zero if it sent none.
+    /// By echoing the token, the broker proves that this report is newer than that response.
     pub(super) token: u64,
     pub(super) observations: Vec<Observation>,
 }
@@ -28,10 +29,10 @@ pub(super) struct Report {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Observation {
     pub(super) suspect: Suspect,
-    /// How long the checked broker has failed to respond. Time in which the checking broker was
-    /// paused does not count.
+    /// How long the broker `suspect` has not responded. Time during which the reporting broker's
+    /// own process was paused does not count.
     pub(super) silence: Duration,
-    /// Whether the checked broker recently responded to a reachability check.
+    /// Whether the broker `suspect` recently responded to a reachability check.
     pub(super) was_reached: bool,
 }
 
@@ -41,7 +42,8 @@ pub(super) struct Observation {
 pub(super) struct Assignment {
     pub(super) controller: BrokerId,
     pub(super) token: u64,
-    /// The brokers with overdue heartbeats that the recipient should try to reach.
+    /// The brokers whose heartbeats are overdue. The broker that receives this list tries to reach
+    /// them.
     pub(super) suspects: Vec<Suspect>,
 }
 
@@ -59,8 +61,8 @@ impl Report {
             .push(UnknownTaggedField { tag: FAST_FAILOVER, data: data.into() });
     }
 
-    /// Decodes the fast failover field of a heartbeat request; `None` if it is missing or
-    /// malformed.
+    /// Decodes the results of a broker's reachability checks from its heartbeat. Returns `None` if
+    /// the tagged field is missing or malformed.
     pub(super) fn read(request: &BrokerHeartbeatRequest) -> Option<Self> {
         let (mut header, entries) = split::<8, 17>(request.unknown_tagged_fields.as_slice())?;
         let observations = entries.map(|mut entry| Observation {
@@ -85,8 +87,8 @@ impl Assignment {
             .push(UnknownTaggedField { tag: FAST_FAILOVER, data: data.into() });
     }
 
-    /// Decodes the fast failover field of a heartbeat response; `None` if it is missing or
-    /// malformed.
+    /// Decodes from a heartbeat response which brokers this broker should try to reach. Returns
+    /// `None` if the tagged field is missing or malformed.
     pub(super) fn read(response: &BrokerHeartbeatResponse) -> Option<Self> {
         let (mut header, entries) = split::<12, 12>(response.unknown_tagged_fields.as_slice())?;
         Some(Self {
@@ -97,8 +99,8 @@ impl Assignment {
     }
 }
 
-/// Finds the fast failover tagged field, and splits it into a header of `HEADER` bytes and at most
-/// [`SUSPECTS_MAX`] entries of `ENTRY` bytes.
+/// Finds the heartbeat field with the tag `FAST_FAILOVER`, and splits it into a header of `HEADER`
+/// bytes and at most [`SUSPECTS_MAX`] entries of `ENTRY` bytes.
 fn split<const HEADER: usize, const ENTRY: usize>(
     fields: &[UnknownTaggedField],
 ) -> Option<(&[u8], impl Iterator<Item = &[u8]>)> {

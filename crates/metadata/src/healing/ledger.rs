@@ -1,4 +1,5 @@
-//! The ledger: the part of the self-healing state that survives a controller failover.
+//! The controller records its automatic partition reassignments and their throttles in a
+//! [`Ledger`], so that the next active controller can finish them.
 //!
 //! The ledger is stored as a cluster-wide dynamic config, so Kafka nodes and earlier releases
 //! preserve it. The value is `v1`, followed by space-separated entries of the forms
@@ -17,22 +18,24 @@ pub(crate) const KEY: &str = "ottla.self.healing.state";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
-    /// The brokers that already hold their share of the replicas. Self-healing treats every other
+    /// The brokers that already hold their share of the replicas. The controller treats every other
     /// broker as new, and moves replicas to it.
     pub(super) filled: BTreeSet<i32>,
-    /// The follower throttle rates that self-healing has set, by broker.
+    /// The `follower.replication.throttled.rate` that the controller has set on each broker to
+    /// throttle automatic partition reassignments.
     pub(super) rates: BTreeMap<BrokerId, i64>,
     pub(super) moves: Vec<Move>,
 }
 
-/// A replica that a self-healing reassignment is adding to a partition.
+/// A replica that the controller is adding to a partition in an automatic reassignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) topic: Uuid,
     pub(super) partition: PartitionIndex,
     pub(super) destination: BrokerId,
-    /// Whether self-healing added this replica to `follower.replication.throttled.replicas`. If so,
-    /// it must remove the entry when the reassignment ends.
+    /// Whether the controller itself added this replica to
+    /// `follower.replication.throttled.replicas`. If so, the controller must remove the entry when
+    /// the reassignment ends.
     pub(super) owns_throttle: bool,
 }
 
@@ -45,8 +48,8 @@ impl Ledger {
         image.config_value(&ConfigResource::default_broker(), KEY).map(Self::parse)
     }
 
-    /// Builds the ConfigRecord that stores the self-healing state, or deletes it if `ledger` is
-    /// `None`.
+    /// Builds the ConfigRecord that stores the state of the controller's automatic reassignments.
+    /// If `ledger` is `None`, the record deletes that state.
     pub(super) fn record(ledger: Option<&Self>) -> VersionedRecord {
         ConfigResource::default_broker().to_record(KEY, ledger.map(Self::to_text).as_deref())
     }

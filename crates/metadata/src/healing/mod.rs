@@ -33,43 +33,46 @@ use crate::image::{ConfigResource, Image};
 use crate::placement::is_cordoned;
 use crate::record::VersionedRecord;
 
-/// Self-healing runs every `BUSY_INTERVAL` while it has work, and at least every `IDLE_INTERVAL`
-/// otherwise.
+/// The controller checks its automatic reassignments every `BUSY_INTERVAL` while it is planning or
+/// running any. Otherwise, it checks at least every `IDLE_INTERVAL` whether any are needed.
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The age at which a reassignment plan is discarded, because the replica sizes and free disk space
 /// that it was based on are out of date.
 const PLAN_LIFETIME: Duration = Duration::from_secs(300);
-/// The delay before planning again after the planner found nothing to reassign. The delay ends
-/// early if the planning goal changes or a reassignment ends. One millisecond per partition is
-/// added, so that planning uses only a small share of one core.
+/// How long the controller waits before it plans reassignments again, if the last plan was empty.
+/// The wait ends early if the set of dead or new brokers changes, or if a reassignment ends. The
+/// controller adds one millisecond per partition, so that planning uses little CPU time even in a
+/// large cluster.
 const REPLAN_BACKOFF: Duration = Duration::from_secs(15);
-/// The maximum number of reassignments that one self-healing iteration starts. It also limits the
-/// size of a plan that moves replicas to new brokers.
+/// The maximum number of automatic reassignments that the controller starts at once. It also limits
+/// the size of a plan that moves replicas to new brokers.
 const CHANGES_MAX: usize = 1000;
 
-/// The result of one iteration of self-healing (automatic replica reassignment).
+/// The result of one run of the controller's periodic task that reassigns replicas away from dead
+/// brokers and onto new brokers.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct HealingStep {
-    /// The records to append, atomically.
+    /// The records that the caller must append to the metadata log atomically.
     pub records: Vec<VersionedRecord>,
-    /// Log messages that describe the reassignment plans that self-healing has just adopted.
+    /// Log messages that describe the reassignment plans that the controller has just adopted.
     pub events: Vec<String>,
-    /// A warning that explains why self-healing cannot proceed. A repeated warning is omitted.
+    /// A warning that explains why the controller cannot reassign replicas automatically. It is
+    /// `None` if it would repeat the previous warning.
     pub warning: Option<String>,
     /// A task that computes a reassignment plan. Run it without holding the controller's lock.
     pub planning: Option<PlanningTask>,
 }
 
-/// Selects whether self-healing computes a reassignment plan itself or leaves that to the caller.
+/// Selects whether the controller computes a reassignment plan itself or leaves that to the caller.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum PlanningMode {
     /// The caller computes the reassignment plan, by running [`HealingStep::planning`] on another
     /// thread.
     #[default]
     Deferred,
-    /// Self-healing computes the reassignment plan on the calling thread.
+    /// The controller computes the reassignment plan on the calling thread.
     Inline,
 }
 
@@ -83,15 +86,17 @@ struct Settings {
     rate: i64,
 }
 
-/// The in-memory state of self-healing. It exists only on the active controller.
+/// Reassigns replicas away from dead brokers and onto new brokers. Only the active controller uses
+/// this state, and keeps it in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Healer {
     next_step: Monotonic,
-    /// The time at which this controller first saw each unavailable broker fenced or unregistered.
+    /// For each broker that is fenced or unregistered, the time at which this controller first
+    /// noticed that the broker was down.
     down_since: BTreeMap<BrokerId, Monotonic>,
-    /// The last time at which self-healing was paused because too many brokers were down.
-    /// `ottla.self.healing.delay.ms` restarts from this time, because the brokers that are still
-    /// down may be about to return too.
+    /// The last time at which too many brokers were down for the controller to reassign their
+    /// replicas. Once enough brokers return, the controller waits `ottla.self.healing.delay.ms`
+    /// from this time, because the other brokers may be about to return too.
     last_paused: Monotonic,
     /// The goal of the current reassignment plan (`changes`), and the time at which the plan
     /// expires.
@@ -100,8 +105,8 @@ pub(crate) struct Healer {
     reports: Reports,
     planning: Option<Planning>,
     mode: PlanningMode,
-    /// A copy of the persistent self-healing state. It is used if a client deletes the dynamic
-    /// config that stores the state.
+    /// An in-memory copy of the dynamic config `ottla.self.healing.state`, which tracks automatic
+    /// reassignments. If a client deletes that config, the controller restores it from this copy.
     ledger: Option<Ledger>,
     warning: Option<String>,
 }
@@ -122,8 +127,8 @@ impl Settings {
 }
 
 impl Healer {
-    /// Returns the time at which to call [`Healer::step`] again; [`Monotonic::NEVER`] if
-    /// self-healing is disabled and has nothing to clean up.
+    /// Returns the time at which to call [`Healer::step`] again; [`Monotonic::NEVER`] if automatic
+    /// reassignment is disabled and has left no state to clean up.
     pub(crate) fn next_step(&self, image: &Image, config: &ControllerConfig) -> Monotonic {
         let enable = keys::OTTLA_SELF_HEALING_ENABLE;
         let dynamic = [ConfigResource::broker(config.node_id), ConfigResource::default_broker()];
@@ -136,8 +141,8 @@ impl Healer {
         if is_enabled || has_ledger { self.next_step } else { Monotonic::NEVER }
     }
 
-    /// Stores the disk space and replica sizes that a heartbeat reports. If planning still needs
-    /// this data from the broker, requests it in the response.
+    /// Stores the disk space and replica sizes that a broker's heartbeat reports. If the controller
+    /// still needs this data to plan reassignments, the response asks the broker for it.
     pub(crate) fn on_heartbeat(
         &mut self,
         request: &BrokerHeartbeatRequest,
@@ -192,8 +197,9 @@ impl Healer {
         result
     }
 
-    /// Chooses the goal of the next reassignments. Replacing the replicas of dead brokers has
-    /// priority. Replicas move to new brokers only while no broker that holds replicas is down.
+    /// Decides whether the controller should move replicas off dead brokers or onto new brokers.
+    /// Dead brokers have priority: no replicas are rebalanced onto new brokers while a broker that
+    /// holds replicas is down.
     fn goal(
         &mut self,
         step: &mut Step<'_>,
@@ -302,9 +308,9 @@ impl Healer {
         self.changes = plan.changes.into();
     }
 
-    /// Adds a log message about a new plan to `result`, and a warning about partitions that cannot
-    /// be reassigned. `is_moving` means that self-healing has reassignments in progress. In that
-    /// case, partitions that are already being reassigned cause no warning.
+    /// Adds a log message about a new reassignment plan to `result`. Also adds a warning if some
+    /// partitions cannot be reassigned. `is_moving` means that the controller's own reassignments
+    /// are in progress. The warning then omits partitions that are already being reassigned.
     fn report_plan(&mut self, goal: &Goal, plan: &Plan, is_moving: bool, result: &mut HealingStep) {
         let task = match goal {
             Goal::Drain(brokers) => {

@@ -1,5 +1,5 @@
-//! Computes a reassignment plan for self-healing. Planning uses an immutable metadata image, so it
-//! can run without the quorum's lock.
+//! Plans the reassignments that move replicas off dead brokers or onto new brokers. Planning uses
+//! an immutable metadata image, so it can run without the quorum's lock.
 //!
 //! The metadata may change during planning. `Step::start` therefore checks each planned
 //! reassignment against the current image.
@@ -13,7 +13,7 @@ use super::reports::Reports;
 use crate::image::Image;
 
 /// A task that computes a reassignment plan, which takes seconds on a large cluster. The controller
-/// picks up the plan in a later self-healing iteration.
+/// polls periodically for the finished plan.
 #[must_use = "self-healing makes no progress unless the task runs"]
 pub struct PlanningTask {
     image: Image,
@@ -28,10 +28,11 @@ pub struct PlanningTask {
 #[derive(Debug)]
 pub(super) struct Planning {
     pub(super) goal: Goal,
-    /// Whether self-healing had reassignments in progress when planning began.
+    /// Whether any automatic reassignments were in progress when the controller began to compute
+    /// this plan.
     pub(super) was_moving: bool,
-    /// Whether one of self-healing's reassignments has ended since planning began. If so, the plan
-    /// may be stale.
+    /// Whether an automatic reassignment has ended since the controller began to compute this plan.
+    /// If so, the plan may be out of date.
     pub(super) has_move_ended: bool,
     result: Arc<OnceLock<Planned>>,
 }
@@ -39,15 +40,15 @@ pub(super) struct Planning {
 #[derive(Debug)]
 pub(super) struct Planned {
     pub(super) plan: Plan,
-    /// The new brokers in a [`Goal::Fill`] that need no more replicas, because they hold their
-    /// share.
+    /// The newly added brokers that now hold their share of the cluster's replicas, and need no
+    /// more. It is empty unless the plan's goal is [`Goal::Fill`].
     pub(super) filled: BTreeSet<i32>,
     pub(super) partitions: usize,
 }
 
 impl PlanningTask {
-    /// Computes the reassignment plan. Does nothing if the controller no longer needs the plan,
-    /// because it has resigned or changed its goal.
+    /// Computes the reassignment plan. Does nothing if the controller no longer needs the plan, for
+    /// example because a dead broker has returned.
     pub fn run(self) {
         if Arc::strong_count(&self.result) == 1 {
             return;
@@ -60,8 +61,9 @@ impl PlanningTask {
             && plan.changes.is_empty()
             && layout.partitions.iter().all(|one| !one.is_reassigning)
         {
-            // A broker that did not report its disk space could not receive replicas, so it still
-            // counts as new. For example, a Kafka broker gets its share once it runs Ottla.
+            // The planner assigns no replicas to a broker that did not report its disk space, such
+            // as an Apache Kafka broker. Keep treating such a broker as new, so that it receives
+            // replicas once it does report, for example after it is migrated to Ottla.
             filled.extend(brokers.iter().filter(|id| layout.state(**id) == BrokerState::Available));
         }
         self.result.get_or_init(|| Planned { plan, filled, partitions: layout.partitions.len() });

@@ -18,8 +18,8 @@ use crate::storage_report::StorageReport;
 /// report per registered broker.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    /// The time at which the controller began to request storage reports; `None` while it is not
-    /// collecting any.
+    /// The time at which the controller began to ask brokers for their disk usage. It is `None`
+    /// while the controller is not asking.
     since: Option<Monotonic>,
     received: BTreeMap<BrokerId, StorageReport>,
 }
@@ -44,9 +44,9 @@ impl Reports {
         }
     }
 
-    /// Starts or continues collecting storage reports. Returns them once every active broker has
-    /// reported, or after two session timeouts. The time limit is needed because Kafka brokers and
-    /// brokers with a hung disk never report.
+    /// Starts or continues collecting the brokers' disk usage reports. Returns them once every
+    /// active broker has reported, or after two session timeouts. The time limit is needed because
+    /// Kafka brokers and brokers with a hung disk never report.
     pub(super) fn collect(
         &mut self,
         image: &Image,

@@ -1,7 +1,8 @@
-//! Builds the metadata records for one iteration of self-healing. The records start or cancel
-//! reassignments, set replication throttles (KIP-73), and store self-healing's own state.
+//! Builds the metadata records for the controller's automatic partition reassignments. The records
+//! start or cancel reassignments, set replication throttles (KIP-73), and store which of these the
+//! controller owns.
 //!
-//! Self-healing sets only follower throttles. It never changes or removes a throttle rate or a
+//! The controller sets only follower throttles. It never changes or removes a throttle rate or a
 //! throttled-replicas entry that an operator has set.
 
 use std::collections::BTreeSet;
@@ -22,7 +23,8 @@ const RATE: &str = "follower.replication.throttled.rate";
 const THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 pub(super) struct Step<'a> {
-    /// The metadata image, including the records that this self-healing iteration has built so far.
+    /// A working copy of the metadata image. Reassignment and topic throttle records are applied to
+    /// it as they are built, so that later decisions see them.
     pub(super) image: Image,
     pub(super) config: &'a ControllerConfig,
     pub(super) ledger: Ledger,
@@ -31,9 +33,11 @@ pub(super) struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    /// Begins a self-healing iteration. `holders` are the brokers that hold replicas. When
-    /// self-healing is first enabled, all other brokers count as new. `previous` is the state from
-    /// the last iteration, which is used if a client has deleted the stored state.
+    /// Begins one run of the controller's automatic reassignment task, and loads the task's stored
+    /// state. If a client has deleted that state, the in-memory copy `previous` is used.
+    ///
+    /// `holders` lists the brokers that hold replicas. On the very first run, all other brokers
+    /// count as new, and will receive replicas.
     pub(super) fn new(
         image: &Image,
         config: &'a ControllerConfig,
@@ -44,8 +48,8 @@ impl<'a> Step<'a> {
         let first =
             || Ledger { filled: holders.iter().map(|id| id.0).collect(), ..Ledger::default() };
         let mut ledger = stored.clone().or(previous).unwrap_or_else(first);
-        // Forget brokers that are unregistered or cordoned and hold no replicas. If such a broker
-        // returns or is uncordoned, it counts as new and receives replicas again.
+        // If a broker without replicas is unregistered or cordoned, treat it as a new broker. The
+        // controller then moves replicas to it once it registers again or is uncordoned.
         ledger.filled.retain(|id| {
             let is_open = image.broker(BrokerId(*id)).is_some_and(|broker| !is_cordoned(broker));
             is_open || holders.contains(&BrokerId(*id))
@@ -53,22 +57,24 @@ impl<'a> Step<'a> {
         Self { image: image.clone(), config, ledger, stored, records: Vec::new() }
     }
 
-    /// Returns the number of replicas that self-healing's ongoing reassignments are adding.
+    /// Returns the number of replicas that the controller's automatic reassignments are currently
+    /// adding.
     pub(super) fn moves(&self) -> usize {
         self.ledger.moves.len()
     }
 
-    /// Whether a reassignment that self-healing did not start is in progress.
+    /// Whether any ongoing reassignment was requested by a client, rather than started
+    /// automatically by the controller.
     pub(super) fn has_foreign_reassignments(&self) -> bool {
         let own: BTreeSet<_> =
             self.ledger.moves.iter().map(|one| (one.topic, one.partition)).collect();
         self.image.reassigning_partitions().any(|id| !own.contains(&(id.topic, id.index)))
     }
 
-    /// Cleans up the reassignments that self-healing started. Cancels a reassignment if
-    /// `is_abandoned` returns true for the new replica's broker, or if the new replica's log
-    /// directory is offline. Removes the throttles of all completed or canceled reassignments, and
-    /// returns whether there were any.
+    /// Cleans up the reassignments that the controller started automatically. Cancels a
+    /// reassignment if `is_abandoned` returns true for the new replica's broker, or if the new
+    /// replica's log directory is offline. Removes the throttles of all completed or canceled
+    /// reassignments, and returns whether there were any.
     pub(super) fn settle_moves(&mut self, is_abandoned: impl Fn(BrokerId) -> bool) -> bool {
         let before = self.moves();
         for one in std::mem::take(&mut self.ledger.moves) {
@@ -89,9 +95,9 @@ impl<'a> Step<'a> {
         self.moves() < before
     }
 
-    /// Unblocks reassignments whose new replicas are in sync, but whose target assignment includes
-    /// a `dead` broker. The replica on the dead broker is removed, and the in-sync replica that was
-    /// to be removed is kept.
+    /// Changes the target assignment of each automatic reassignment that is stuck because the
+    /// target assignment includes a `dead` broker. Once the added replicas are in sync, an in-sync
+    /// replica that was going to be removed takes the place of the dead broker's replica.
     ///
     /// Otherwise, the target assignment would never reach min ISR. The reassignment would then
     /// count against the limit on concurrent reassignments forever.
@@ -153,8 +159,9 @@ impl<'a> Step<'a> {
         true
     }
 
-    /// Ends the self-healing iteration by updating the brokers' throttle rates and the stored
-    /// self-healing state. Returns all records of the iteration, and the new state.
+    /// Ends one run of the controller's automatic reassignment task. Updates the brokers' throttle
+    /// rates and the task's stored state. Returns all records that the run produced, and the new
+    /// state.
     pub(super) fn finish(mut self, settings: Settings) -> (Vec<VersionedRecord>, Option<Ledger>) {
         let moved = std::mem::take(&mut self.records);
         let destinations: BTreeSet<_> =
@@ -167,9 +174,10 @@ impl<'a> Step<'a> {
             let has_default =
                 self.image.config_value(&ConfigResource::default_broker(), RATE).is_some();
             if !is_own && (current.is_some() || has_default) {
-                // Someone else has set the throttle rate, so leave it unchanged. Still remember the
-                // rate that self-healing had set: a tool such as `ottla cluster drain` restores
-                // that rate when it finishes, and self-healing must then recognize it.
+                // An operator or a tool has set the throttle rate, so leave it unchanged. Still
+                // remember the rate that the controller had set. A tool such as `ottla cluster
+                // drain` restores that rate when it finishes, and the controller must then
+                // recognize the rate as its own.
                 let overridden = owned.get(&id).filter(|_| current.is_some());
                 self.ledger.rates.extend(overridden.map(|rate| (id, *rate)));
                 continue;

@@ -10,9 +10,9 @@ use ottla_protocol::ids::BrokerId;
 pub struct Listener {
     /// The listener name, such as `PLAINTEXT`.
     pub name: String,
-    /// Host name or address.
+    /// The listener's host name or IP address.
     pub host: String,
-    /// TCP port.
+    /// The listener's TCP port.
     pub port: u16,
     /// The security protocol id: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
@@ -39,7 +39,7 @@ pub struct BrokerRegistration {
     pub incarnation: Uuid,
     /// The advertised listeners, in the order in which the broker registered them.
     pub listeners: Vec<Listener>,
-    /// Supported features by name.
+    /// The range of levels that the broker supports for each feature, by feature name.
     pub features: BTreeMap<String, VersionRange>,
     /// The broker's rack (`broker.rack`), if it has one.
     pub rack: Option<String>,
@@ -47,7 +47,8 @@ pub struct BrokerRegistration {
     pub fenced: bool,
     /// Whether the broker has begun a controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// Whether the broker registered in ZooKeeper mode during a migration; kept only for snapshots.
+    /// Whether the broker registered in ZooKeeper mode during a migration. Ottla keeps this flag
+    /// only to write it back to snapshots.
     pub is_migrating_zk_broker: bool,
     /// The ids of the broker's online log directories.
     pub log_dirs: Vec<Uuid>,
@@ -62,11 +63,12 @@ pub struct ControllerRegistration {
     pub id: BrokerId,
     /// The incarnation id, which is random for each start of the process.
     pub incarnation: Uuid,
-    /// Whether the controller was ready for a ZooKeeper migration; kept only for snapshots.
+    /// Whether the controller was ready for a ZooKeeper migration. Ottla keeps this flag only to
+    /// write it back to snapshots.
     pub zk_migration_ready: bool,
     /// The advertised listeners, in the order in which the controller registered them.
     pub listeners: Vec<Listener>,
-    /// Supported features by name.
+    /// The range of levels that the controller supports for each feature, by feature name.
     pub features: BTreeMap<String, VersionRange>,
 }
 

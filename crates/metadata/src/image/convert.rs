@@ -62,8 +62,9 @@ pub(super) fn recovery(code: i8) -> Result<LeaderRecovery, ReplayError> {
     LeaderRecovery::from_code(code).ok_or(ReplayError::LeaderRecovery(code))
 }
 
-/// Checks that a record has one directory per replica. Records before metadata.version 17 have
-/// none, and their replicas count as unassigned.
+/// Returns the log directory of each replica in a partition record, and fails if the record does
+/// not list one directory per replica. Records before metadata.version 17 list no directories, so
+/// each replica then gets `UNASSIGNED_DIRECTORY`.
 pub(super) fn directories(given: &[Uuid], replicas: usize) -> Result<Vec<Uuid>, ReplayError> {
     match given.len() {
         0 => Ok(vec![crate::placement::UNASSIGNED_DIRECTORY; replicas]),

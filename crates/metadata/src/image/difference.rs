@@ -1,6 +1,6 @@
-//! Computes the changes between two images, for which Kafka uses `MetadataDelta`. Comparing images
-//! needs no log records, so it also works after a snapshot is loaded. The comparison skips the data
-//! that both images share in memory.
+//! Computes the changes between two metadata images; the counterpart of Kafka's `MetadataDelta`.
+//! Comparing images needs no log records, so it also works after a snapshot is loaded. The
+//! comparison skips the data that both images share in memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Image {
     }
 }
 
-/// The keys whose values differ, or that only one of the maps has.
+/// Returns the keys that were added, removed or changed between `before` and `after`.
 fn changed<'a, K: Ord, V: PartialEq>(
     before: &'a OrdMap<K, V>,
     after: &'a OrdMap<K, V>,

@@ -31,7 +31,8 @@ pub use topics::{LeaderRecovery, PartitionImage, TopicImage};
 /// The position in the metadata log up to which an image is current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Provenance {
-    /// The last applied offset, control records included; [`Offset::NONE`] if none.
+    /// The offset of the last applied record, which may be a control record. It is [`Offset::NONE`]
+    /// if no record has been applied.
     pub offset: Offset,
     /// The leader epoch of the last applied batch.
     pub epoch: LeaderEpoch,
@@ -48,20 +49,20 @@ impl Default for Provenance {
 /// A resource that can have dynamic configs, such as a topic or a broker.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConfigResource {
-    /// The resource type as in records and requests, such as [`ConfigResource::TOPIC`].
+    /// The resource type's code in the Kafka protocol, such as [`ConfigResource::TOPIC`].
     pub kind: i8,
     /// The topic or group name, or the broker id in decimal; empty for the cluster-wide default.
     pub name: Arc<str>,
 }
 
 impl ConfigResource {
-    /// Resource type of topics.
+    /// The config resource type of topics.
     pub const TOPIC: i8 = 2;
-    /// Resource type of brokers.
+    /// The config resource type of brokers.
     pub const BROKER: i8 = 4;
-    /// Resource type of client metrics subscriptions (KIP-714).
+    /// The config resource type of client metrics subscriptions (KIP-714).
     pub const CLIENT_METRICS: i8 = 16;
-    /// Resource type of groups (KIP-848).
+    /// The config resource type of groups, such as consumer groups (KIP-848).
     pub const GROUP: i8 = 32;
 
     /// Creates a config resource from its type and name.
@@ -88,7 +89,7 @@ impl ConfigResource {
         Self::new(Self::BROKER, "")
     }
 
-    /// The config resource of a group.
+    /// Returns the config resource of a group, such as a consumer group.
     #[must_use]
     pub fn group(id: &str) -> Self {
         Self::new(Self::GROUP, id)
@@ -183,7 +184,8 @@ impl Image {
         self.topic_by_id(topic)?.partition(index)
     }
 
-    /// A topic whose name differs from `name` only in `.` and `_`.
+    /// Returns another topic whose name equals `name` if `.` and `_` are treated as the same
+    /// character.
     #[must_use]
     pub fn colliding_topic(&self, name: &str) -> Option<&str> {
         let key = crate::names::collision_key(name)?;
@@ -191,7 +193,7 @@ impl Image {
         names.iter().map(Arc::as_ref).find(|other| *other != name)
     }
 
-    /// All registered brokers, fenced or not, by id.
+    /// Returns all registered brokers, including fenced ones, ordered by id.
     pub fn brokers(&self) -> impl Iterator<Item = &BrokerRegistration> {
         self.brokers.values().map(Arc::as_ref)
     }
@@ -242,7 +244,7 @@ impl Image {
         self.brokers().any(|broker| broker.id != id && broker.is_active())
     }
 
-    /// All registered controllers, by id.
+    /// Returns all registered controllers, ordered by id.
     pub fn controllers(&self) -> impl Iterator<Item = &ControllerRegistration> {
         self.controllers.values().map(Arc::as_ref)
     }
@@ -270,18 +272,19 @@ impl Image {
         self.configs.iter().map(|(resource, map)| (resource, map.as_ref()))
     }
 
-    /// Client quotas by entity.
+    /// Returns each entity that has client quotas, with its quota values.
     pub fn quotas(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<String, f64>)> {
         self.quotas.iter().map(|(entity, map)| (entity, map.as_ref()))
     }
 
-    /// The quotas set for exactly this entity.
+    /// Returns the client quotas that are set for `entity`, without falling back to default quotas.
     #[must_use]
     pub fn quota(&self, entity: &QuotaEntity) -> Option<&BTreeMap<String, f64>> {
         self.quotas.get(entity).map(Arc::as_ref)
     }
 
-    /// SCRAM credentials by mechanism (1 SHA-256, 2 SHA-512) and user.
+    /// Returns every SCRAM credential with its mechanism and user name. Mechanism 1 is
+    /// SCRAM-SHA-256, and 2 is SCRAM-SHA-512.
     pub fn scram_credentials(&self) -> impl Iterator<Item = (i8, &str, &ScramCredential)> {
         self.scram
             .iter()
@@ -300,7 +303,7 @@ impl Image {
         &self.rules
     }
 
-    /// Delegation tokens by token id.
+    /// Returns every delegation token with its token id.
     pub fn delegation_tokens(&self) -> impl Iterator<Item = (&str, &DelegationToken)> {
         self.tokens.iter().map(|(id, token)| (id.as_ref(), token.as_ref()))
     }
@@ -311,7 +314,8 @@ impl Image {
         self.tokens.get(id).map(Arc::as_ref)
     }
 
-    /// Finalized feature levels by name; kraft.version is not among them (see `ottla-raft`).
+    /// Returns the name and finalized level of each feature. kraft.version is omitted, because
+    /// `ottla-raft` stores it.
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_ref(), *level))
     }

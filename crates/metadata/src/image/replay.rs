@@ -53,16 +53,16 @@ pub enum ReplayError {
     /// The record lists log directories, but not one per replica.
     #[error("a partition has {replicas} replicas but {directories} directories")]
     Directories {
-        /// Number of replicas.
+        /// The number of replicas that the partition has.
         replicas: usize,
-        /// Number of directories.
+        /// The number of log directories that the record lists.
         directories: usize,
     },
     /// The record has an unknown leader recovery state.
     #[error("unknown leader recovery state {0}")]
     LeaderRecovery(i8),
-    /// A transaction marker was applied directly to an image; only [`crate::Loader`] handles
-    /// markers.
+    /// A record that begins, ends or aborts a metadata transaction was applied directly to an
+    /// image. Only [`crate::Loader`] can apply such records.
     #[error("unexpected {0} outside the metadata loader or in a snapshot")]
     Transaction(&'static str),
     /// A metadata transaction begins inside another one, or ends without having begun.
@@ -325,8 +325,8 @@ impl Image {
 }
 
 impl PartitionImage {
-    /// Returns the partition's state after a change record. Every record bumps the partition epoch;
-    /// one that names a leader, even the current one, also bumps the leader epoch.
+    /// Returns the partition's state after a PartitionChangeRecord. Every record bumps the
+    /// partition epoch; one that names a leader, even the current one, also bumps the leader epoch.
     ///
     /// # Errors
     ///
@@ -363,8 +363,8 @@ impl PartitionImage {
         Ok(new)
     }
 
-    /// The log directories for a new replica list: existing replicas keep theirs, and new replicas
-    /// are unassigned.
+    /// Returns the log directory of each broker in `replicas`, the partition's new assignment. An
+    /// existing replica keeps its directory, and a new replica gets `UNASSIGNED_DIRECTORY`.
     #[must_use]
     pub fn directories_for(&self, replicas: &[BrokerId]) -> Vec<Uuid> {
         let unassigned = crate::placement::UNASSIGNED_DIRECTORY;

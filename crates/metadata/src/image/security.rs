@@ -15,9 +15,9 @@ pub struct QuotaEntity(pub BTreeMap<String, Option<String>>);
 pub struct ScramCredential {
     /// The random salt of the password hash.
     pub salt: Bytes,
-    /// Hash of the client key.
+    /// The SCRAM StoredKey, which is the hash of the client key.
     pub stored_key: Bytes,
-    /// The key with which the server signs its final message.
+    /// The SCRAM ServerKey, with which the server signs its final authentication message.
     pub server_key: Bytes,
     /// The iteration count of the password hash.
     pub iterations: i32,

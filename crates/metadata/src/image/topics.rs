@@ -42,9 +42,11 @@ pub struct PartitionImage {
     pub removing: Vec<BrokerId>,
     /// The replicas that the ongoing reassignment is adding.
     pub adding: Vec<BrokerId>,
-    /// The eligible leader replicas (KIP-966): outside the ISR, but with all committed records.
+    /// The eligible leader replicas (KIP-966). They are not in the ISR, but have all committed
+    /// records.
     pub elr: Vec<BrokerId>,
-    /// The last known leader, recorded while the ISR is empty.
+    /// While the ISR is empty, this list holds the partition's last leader, if known. Otherwise,
+    /// the list is empty.
     pub last_known_elr: Vec<BrokerId>,
     /// The leader's broker id; [`BrokerId::NONE`] if the partition is offline.
     pub leader: BrokerId,
@@ -103,7 +105,8 @@ impl PartitionImage {
         self.replicas.first().copied().unwrap_or(BrokerId::NONE)
     }
 
-    /// The directory of the replica on `broker`, if it has one.
+    /// Returns the log directory of the replica on `broker`; `None` if the broker has no replica of
+    /// this partition.
     #[must_use]
     pub fn directory_of(&self, broker: BrokerId) -> Option<Uuid> {
         let at = self.replicas.iter().position(|replica| *replica == broker)?;

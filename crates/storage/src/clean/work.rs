@@ -211,7 +211,8 @@ impl CleanWork {
         CleanStats { buffer_utilization: used.min(1.0), ..self.stats }
     }
 
-    /// Returns the first dirty offset to checkpoint once the compaction pass has finished.
+    /// Returns the offset at which the next compaction of this log should start (the first dirty
+    /// offset). The caller checkpoints this offset after the current compaction has finished.
     #[must_use]
     pub fn progress(&self) -> CleanProgress {
         CleanProgress {
