@@ -14,7 +14,7 @@ use ottla_protocol::records::{BatchView, records, upconvert};
 
 use super::filter::{Filter, Filtered, LIMITS, Retained};
 use super::offset_map::OffsetMap;
-use super::output::Output;
+use super::output::{CLEANED, Output};
 use super::plan::CleanProgress;
 use super::transactions::Transactions;
 use crate::disk::{DiskFile, OpenMode};
@@ -352,10 +352,23 @@ impl CleanWork {
 
     fn begin_group(&mut self, group: Range<usize>) -> Result<(), CleanError> {
         let Some(first) = self.snapshot.sources.get(group.start) else { return Ok(()) };
+        if group.start == 0 {
+            self.remove_leftovers()?;
+        }
         let output = Output::create(&self.loc, first.base, &self.settings, first.txn_len > 0)?;
         let at = Cursor { source: group.start, position: 0 };
         self.phase = Phase::Copy { group, at, output };
         Ok(())
+    }
+
+    /// Deletes the `.cleaned` files that a failed compaction left. With such a file, recovery would
+    /// discard every later `.swap` segment, even one whose source segments are already deleted.
+    fn remove_leftovers(&self) -> Result<(), StorageError> {
+        let loc = &self.loc;
+        let entries = loc.disk.list(&loc.dir).context("list", &loc.dir)?;
+        let mut leftovers =
+            entries.iter().filter(|entry| !entry.is_dir && entry.name.ends_with(CLEANED));
+        leftovers.try_for_each(|entry| loc.remove(&loc.dir.join(&entry.name)))
     }
 
     fn copy_step(

@@ -284,3 +284,16 @@ fn a_full_disk_aborts_compaction_and_keeps_the_log_online() {
     clean(&mut log, &model).unwrap();
     model.check(&log, &"after");
 }
+
+#[test]
+fn compaction_deletes_leftover_cleaned_files_before_its_first_swap() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, model) = prepared(3, &disk);
+    let segment = disk.tree().into_iter().find(|path| path.ends_with(".log")).unwrap();
+    // No segment starts at offset 1, as after a merge.
+    let leftover = format!("{}/{:020}.log.cleaned", segment.rsplit_once('/').unwrap().0, 1);
+    disk.put(&leftover, b"half");
+    let mut work = start(&mut log, &RULES, model.progress, model.now).unwrap();
+    while work.step(1 << 20).unwrap() == Cleaning::Working {}
+    assert!(disk.get(&leftover).is_none());
+}
