@@ -217,11 +217,7 @@ impl AuxiliaryFiles {
             return Ok((None, epochs.is_some()));
         };
         let path = self.loc.path(*offset, ext::SNAPSHOT);
-        let written = write_whole(disk, &path, bytes);
-        if written.is_err() {
-            let _ = disk.remove_file(&path);
-        }
-        Ok((Some(written?), true))
+        Ok((Some(write_whole(disk, &path, bytes)?), true))
     }
 }
 

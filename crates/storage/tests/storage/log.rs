@@ -497,3 +497,16 @@ fn a_missing_leader_epoch_checkpoint_is_rebuilt_from_the_batches() {
     let (log, _) = open(&disk, &small(), clean()).unwrap();
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(3)));
 }
+
+#[test]
+fn a_failed_flush_keeps_the_snapshot_file_of_a_roll_at_the_same_offset() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &LogConfig { snapshot_bytes: 1, ..small() }, clean()).unwrap();
+    append(&mut log, &batch(0, &["a"])).unwrap();
+    let work = log.flush_work().unwrap();
+    log.roll(at(0)).unwrap();
+    disk.fail(Fault::on(OpKind::Write).path("*.snapshot").error(Errno::NoSpace).times(1));
+    work.run().unwrap_err();
+    flush(&mut log);
+    assert_eq!(log.flushed_offset(), Offset(1));
+}
