@@ -267,17 +267,14 @@ impl Moves {
             return Ok(());
         }
         let path = future.target.path.join(&future.dir_name);
-        let found =
-            self.ctx.directories.iter().position(|directory| directory.id == future.target.id);
-        let was_closed = found
-            .and_then(|at| self.ctx.recovery.get(at))
-            .is_some_and(|recovery| recovery.is_clean());
+
         let is_new = future.end_max.is_none();
         let (start, _, _) = partition.read_to_copy(Offset::ZERO, 0)?;
         let options = OpenLog {
             recovery_point: Offset::ZERO,
             log_start_offset: if is_new { start } else { Offset::ZERO },
-            clean: !is_new && was_closed,
+            // A clean shutdown does not vouch for a future log that it never opened.
+            clean: false,
             now: self.ctx.runtime.now(),
         };
         let config = partition.log_config();

@@ -114,7 +114,8 @@ impl LogManager {
             return;
         }
         let path = directory.path.join(dirs::log_dir_name(&topic.name, index));
-        let is_new = !self.ctx.disk().exists(&path).unwrap_or(false);
+        let is_new = !self.ctx.disk().exists(&path).unwrap_or(false)
+            && !self.promote_abandoned(&topic.name, index);
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
             Ok(OpenedLog { log, must_sync, high_watermark }) => {
@@ -140,7 +141,9 @@ impl LogManager {
             Err(error) if error.is_temporary() => self.postpone(topic, index, &error),
             Err(error) => {
                 directory.take_offline(&format!("failed to open {}-{index}: {error}", topic.name));
-                if is_new && self.ctx.directories.len() > 1 {
+                if (is_new && self.ctx.directories.len() > 1)
+                    || self.promote_abandoned(&topic.name, index)
+                {
                     self.open_claimed(topic, config, index, partition);
                 }
             }

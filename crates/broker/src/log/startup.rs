@@ -197,6 +197,27 @@ impl LogManager {
         Ok(())
     }
 
+    /// During startup, promotes a replica's future log if its source directory has failed since
+    /// [`Self::prepare`]. Returns whether it did.
+    pub(super) fn promote_abandoned(&self, topic: &str, index: PartitionIndex) -> bool {
+        let is_online = |directory: &Arc<Directory>| directory.offline().is_none();
+        if self.ctx.is_serving() || self.ctx.directories.iter().all(is_online) {
+            return false;
+        }
+        let all = self.ctx.directories.iter().zip(&self.ctx.recovery);
+        for (directory, recovery) in all.filter(|(directory, _)| is_online(directory)) {
+            let listing = dirs::list_logs(self.ctx.disk(), &directory.path).unwrap_or_default();
+            let mut futures = listing.logs.iter().filter(|log| {
+                log.kind == dirs::LogKind::Future && log.topic == topic && log.partition == index
+            });
+            if let Some(future) = futures.find(|log| self.is_abandoned(directory, log)) {
+                recovery.require_recovery();
+                return self.promote(directory, future).is_ok();
+            }
+        }
+        false
+    }
+
     /// Whether a future log is all that is left of a replica: the controller recorded the move, and the
     /// source directory failed before the switch.
     fn is_abandoned(&self, directory: &Directory, future: &dirs::FoundLog) -> bool {

@@ -573,3 +573,34 @@ fn a_log_that_opens_at_the_second_attempt_keeps_its_start_offset() {
     node.pass(10_000);
     assert_eq!(partition(&node).offsets(None).unwrap().log_start, Offset(5));
 }
+
+fn copy_log(disk: &MemDisk, from: &str, to: &str) {
+    disk.create_dir_all(Path::new(to)).unwrap();
+    for entry in disk.list(Path::new(from)).unwrap() {
+        let name = entry.name;
+        disk.put(format!("{to}/{name}"), &disk.get(format!("{from}/{name}")).unwrap());
+    }
+}
+
+#[test]
+fn a_future_log_is_recovered_even_after_a_clean_shutdown() {
+    let disk = prepared(&[]);
+    let future = format!("/more/t-0.{:032}-future", 1);
+    copy_log(&disk, "/data/t-0", &future);
+    let segment = format!("{future}/{:020}.log", 0);
+    let mut bytes = disk.get(&segment).unwrap();
+    bytes[8192..16384].fill(0);
+    disk.put(&segment, &bytes);
+    assert_eq!(after(&disk, 0), (0..40).collect::<Vec<_>>());
+}
+
+#[test]
+fn an_assigned_future_log_replaces_a_source_that_fails_to_open() {
+    let disk = prepared(&[]);
+    copy_log(&disk, "/data/t-0", "/more/t-0");
+    let future = format!("/data/t-0.{:032}-future", 1);
+    disk.rename(Path::new("/data/t-0"), Path::new(&future)).unwrap();
+    disk.fail(Fault::on(OpKind::Read).path("/more/t-0/*"));
+    let node = Node::start_with(&disk, &[DIRS]).unwrap();
+    assert_eq!(numbers(&node, &mut node.connect()).len(), 40);
+}
