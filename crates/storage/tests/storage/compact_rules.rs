@@ -7,8 +7,10 @@ use crate::common::*;
 use crate::compaction::*;
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_protocol::records::{BatchHeader, BatchOptions, Compression, ControlType, batches};
-use ottla_storage::{CleanProgress, CleanRules, Cleaning, Disk, Installing, Log, LogConfig};
-use ottla_testkit::MemDisk;
+use ottla_storage::{
+    CleanProgress, CleanRules, Cleaning, Disk, Installing, Log, LogConfig, inspect,
+};
+use ottla_testkit::{MemDisk, OpKind};
 
 const ALWAYS: CleanRules = CleanRules {
     min_dirty_ratio: 0.0,
@@ -171,6 +173,7 @@ fn the_cleanable_range_follows_dirty_ratio_lag_and_high_watermark() {
         ("not beyond the high watermark", ALWAYS, None, Offset(2), Some((0, 2))),
         ("nothing is committed", ALWAYS, None, Offset(0), None),
         ("the last two are too young", lag(2 * HOUR + 1), None, end, Some((0, 1))),
+        ("exactly min.compaction.lag.ms old", lag(2 * HOUR), None, end, Some((0, 2))),
         ("all are too young", lag(4 * HOUR), None, end, None),
         ("not overdue", late(4 * HOUR), None, end, None),
         ("overdue", late(2 * HOUR), None, end, Some((0, 3))),
@@ -444,4 +447,69 @@ fn the_time_of_a_removed_record_is_that_of_the_next_batch() {
     clean(&mut log, 0);
     assert_eq!(headers(&log)[0].records_count, 0);
     assert_eq!(log.reader().written_at(Offset(0)).unwrap(), Some(Timestamp(T0 + 20)));
+}
+
+#[test]
+fn a_record_with_the_key_of_a_transaction_marker_does_not_replace_the_marker() {
+    for (key, control) in [("\0\0\0\0", ControlType::Abort), ("\0\0\0\x01", ControlType::Commit)] {
+        let (_disk, mut log) = new_log();
+        Model::default().transactional(&mut log, 1, 0);
+        append_marker(&mut log, 1, control == ControlType::Commit, 0);
+        put(&mut log, key, Some("v"), 0);
+        seal(&mut log, 0);
+        clean(&mut log, 0);
+        assert_eq!(committed(&log).1, [(2, control)]);
+    }
+}
+
+/// A log with one cleanable segment of `count` batches, of which compaction removes only the first.
+fn with_one_obsolete_batch(count: i64) -> (MemDisk, Log) {
+    let (disk, mut log) = new_log();
+    log.update_config(LogConfig { segment_bytes: 1 << 20, ..small_compacted() });
+    for i in 0..count {
+        put(&mut log, &i.max(1).to_string(), Some("v"), i);
+    }
+    seal(&mut log, count);
+    (disk, log)
+}
+
+#[test]
+fn a_compacted_segment_is_indexed_every_index_interval_bytes() {
+    let (disk, mut log) = with_one_obsolete_batch(10);
+    clean(&mut log, 10);
+    let index = disk.get(segment_path(0).replace(".log", ".index")).unwrap();
+    // Each batch has 70 bytes, so three batches exceed the interval of 150 bytes.
+    assert_eq!(inspect::offset_index(&index, Offset(0)), [(Offset(4), 210), (Offset(7), 420)]);
+}
+
+#[test]
+fn compaction_buffers_the_writes_of_small_batches() {
+    let (disk, mut log) = with_one_obsolete_batch(100);
+    let before = disk.count(OpKind::Write);
+    clean(&mut log, 100);
+    let writes = disk.count(OpKind::Write) - before;
+    assert!((1..10).contains(&writes), "{writes} writes");
+}
+
+#[test]
+fn cleaner_statistics_count_the_bytes_read_and_retained() {
+    let (_disk, mut log) = with_one_obsolete_batch(10);
+    let before = log.size_bytes();
+    let mut work = start(&mut log, &ALWAYS, None, 10).unwrap();
+    while work.step(500).unwrap() == Cleaning::Working {}
+    drop(log.install_cleaned(&mut work, at(10)).unwrap().unwrap());
+    assert_eq!((work.stats().read_bytes, work.stats().written_bytes), (before, log.size_bytes()));
+}
+
+#[test]
+fn segments_are_not_merged_beyond_segment_index_bytes() {
+    let (_disk, mut log) = new_log();
+    for key in ["a", "b", "c", "d", "e"] {
+        put(&mut log, key, Some("v"), 0);
+        seal(&mut log, 0);
+    }
+    // Each segment has one time index entry of 12 bytes.
+    log.update_config(LogConfig { segment_index_bytes: 36, ..small_compacted() });
+    clean(&mut log, 0);
+    assert_eq!(log.segment_bases().collect::<Vec<_>>(), [0, 3, 5].map(Offset));
 }

@@ -10,6 +10,7 @@
 mod common;
 mod compaction;
 
+mod append;
 mod compact_crash;
 mod compact_model;
 mod compact_rules;
@@ -17,9 +18,12 @@ mod compact_swap;
 mod crash;
 mod crash_recovery;
 mod dirs;
+mod flush;
 mod gaps;
 mod kafka_semantics;
 mod log;
+mod log_loader;
 mod log_model;
 mod repair;
+mod scrub;
 mod txn_index;

@@ -132,3 +132,18 @@ fn a_batch_with_a_wrong_checksum_is_not_given_a_correct_one() {
     repair(&mut log).unwrap();
     assert_eq!(disk.get(segment_path(0)).unwrap(), corrupt);
 }
+
+#[test]
+fn a_repair_needs_free_disk_space_of_twice_the_segment_size() {
+    let bytes = [raw::empty_batch(0, 2), placed(1, &"v".repeat(50_000))].concat();
+    for (available, is_enough) in [(90_000, false), (120_000, true)] {
+        let disk = MemDisk::with_dirs(&["/data", DIR]);
+        disk.put(segment_path(0), &bytes);
+        disk.put(segment_path(2), &placed(2, "v"));
+        let mut log = open_marked(&disk);
+        let space = disk.space(DIR.as_ref()).unwrap();
+        disk.set_capacity(Some(space.total - space.available + available));
+        assert_eq!(repair(&mut log).is_ok(), is_enough, "{available} bytes");
+        assert_eq!(log.needs_repair(), !is_enough, "{available} bytes");
+    }
+}

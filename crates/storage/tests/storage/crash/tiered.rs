@@ -12,8 +12,8 @@ use ottla_storage::{
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
 use crate::common::{
-    DIR, EPOCH, T0, append, at, batch, build, clean, flush, idempotent, open, read_all, small,
-    unclean,
+    DIR, EPOCH, T0, append, at, batch, build, clean, flush, idempotent, open, read_all,
+    segment_path, small, unclean,
 };
 
 /// The end offset of a [`filled`] log.
@@ -386,4 +386,40 @@ fn a_missing_producer_snapshot_is_derived_for_the_copy_and_for_retention() {
     retain(&mut log).unwrap();
     assert_eq!(log.local_log_start_offset(), third);
     assert_eq!(disk.crash_drop_all().get(path(third)), Some(expected));
+}
+
+#[test]
+fn the_log_start_offset_is_lowered_only_if_leader_epochs_stay_in_order() {
+    for (remote_epoch, is_lowered, expected) in
+        [(2, true, vec![(2, 1), (3, 5)]), (3, true, vec![(3, 1)]), (4, false, vec![(3, 5)])]
+    {
+        let (_, mut log) = partly_remote();
+        log.increase_log_start_offset(Offset(5));
+        let earlier = EpochCache::parse(&format!("0\n1\n{remote_epoch} 0\n")).unwrap();
+        let case = format!("remote epoch {remote_epoch}");
+        assert_eq!(log.lower_log_start_offset(Offset(1), &earlier), is_lowered, "{case}");
+        assert_eq!((log.log_start_offset().0, lineage(&log)), (expected[0].1, expected), "{case}");
+    }
+}
+
+#[test]
+fn a_truncation_to_a_local_start_without_a_producer_snapshot_restarts_at_the_log_start() {
+    let (disk, mut log) = partly_remote();
+    let local_start = log.local_log_start_offset();
+    log.close(at(0)).unwrap();
+    disk.remove_file(format!("{DIR}/{:020}.snapshot", local_start.0).as_ref()).unwrap();
+    let (mut log, _) = open(&disk, &tiered(), clean()).unwrap();
+    log.truncate_to(local_start).unwrap();
+    assert_eq!((starts(&log), log.log_end_offset()), ((Offset(0), Offset(0)), Offset(0)));
+}
+
+#[test]
+fn a_corrupt_later_segment_does_not_prevent_rebuilding_the_first_leader_epoch() {
+    let (disk, mut log) = filled(&tiered());
+    log.increase_log_start_offset(Offset(1));
+    log.close(at(0)).unwrap();
+    let path = segment_path(base(&log, 1).0);
+    disk.put(&path, &vec![0xff; disk.get(&path).unwrap().len()]);
+    let (log, _) = open(&disk, &tiered(), clean()).unwrap();
+    assert_eq!(lineage(&log), [(EPOCH.0, 0)]);
 }

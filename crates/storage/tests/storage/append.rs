@@ -1,0 +1,40 @@
+//! Appends of several batches with one write, and the errors of failed appends.
+
+use ottla_protocol::ErrorCode;
+use ottla_protocol::ids::Offset;
+use ottla_storage::{ProduceRules, validate};
+use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
+
+use crate::common::*;
+
+#[test]
+fn batches_are_appended_together_only_at_the_producers_next_sequence() {
+    for (name, epoch, sequences, expected) in [
+        ("the next sequences", 1, [1, 2], vec![1, 2]),
+        ("a duplicate", 1, [0, 1], vec![]),
+        ("a gap before the batches", 1, [2, 3], vec![]),
+        ("a gap between the batches", 1, [1, 3], vec![]),
+        ("a fenced producer epoch", 0, [1, 2], vec![]),
+    ] {
+        let (mut log, _) = open(&MemDisk::with_dirs(&["/data"]), &small(), clean()).unwrap();
+        append(&mut log, &build(idempotent(7, 1, 0), 0, &["v"])).unwrap();
+        let bytes = sequences.map(|sequence| build(idempotent(7, epoch, sequence), 0, &["v"]));
+        let rules = ProduceRules::default();
+        let batches = bytes.each_ref().map(|bytes| validate(bytes, &rules, at(0)).unwrap());
+        let appended = log.append_together(&batches, EPOCH, at(0)).unwrap();
+        let offsets: Vec<_> = appended.iter().map(|batch| batch.base_offset.0).collect();
+        assert_eq!(offsets, expected, "{name}");
+        assert_eq!(read_all(&log, Offset(1)).len(), expected.len(), "{name}");
+    }
+}
+
+#[test]
+fn storage_errors_and_corrupt_batches_report_no_log_start_offset() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    let error = log.append_own(b"not a batch", None, EPOCH, at(0)).unwrap_err();
+    assert_eq!((error.code(), error.reports_log_start()), (ErrorCode::CorruptMessage, false));
+    disk.fail(Fault::on(OpKind::Write).error(Errno::NoSpace));
+    let error = append(&mut log, &batch(0, &["v"])).unwrap_err();
+    assert_eq!((error.code(), error.reports_log_start()), (ErrorCode::KafkaStorageError, false));
+}

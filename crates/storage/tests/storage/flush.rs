@@ -1,0 +1,59 @@
+//! When a log needs a flush, and what a flush or a graceful shutdown writes.
+
+use ottla_protocol::ids::{LeaderEpoch, Offset};
+use ottla_storage::{Log, LogConfig};
+use ottla_testkit::MemDisk;
+
+use crate::common::*;
+
+fn flushed_log(config: &LogConfig) -> (MemDisk, Log) {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, config, clean()).unwrap();
+    append(&mut log, &batch(0, &["v"])).unwrap();
+    flush(&mut log);
+    (disk, log)
+}
+
+/// A log with one record, loaded after a graceful shutdown.
+fn restarted_log() -> (MemDisk, Log) {
+    let (disk, mut log) = flushed_log(&small());
+    log.close(at(0)).unwrap();
+    let (log, _) = open(&disk, &small(), clean()).unwrap();
+    (disk, log)
+}
+
+#[test]
+fn a_flush_is_due_at_flush_messages_or_flush_ms() {
+    for (records, now_ms, is_due) in [(0, 100, false), (2, 99, false), (3, 0, true), (1, 100, true)]
+    {
+        let (_, mut log) = flushed_log(&LogConfig { flush_messages: 3, flush_ms: 100, ..small() });
+        for _ in 0..records {
+            append(&mut log, &batch(0, &["v"])).unwrap();
+        }
+        assert_eq!(log.needs_flush(at(now_ms)), is_due, "{records} records after {now_ms} ms");
+    }
+}
+
+#[test]
+fn a_flush_does_not_rewrite_an_unchanged_leader_epoch_checkpoint() {
+    let (disk, mut log) = flushed_log(&small());
+    let mutations = disk.mutations();
+    flush(&mut log);
+    assert_eq!(disk.mutations(), mutations);
+}
+
+#[test]
+fn a_graceful_shutdown_checkpoints_a_leader_epoch_without_records() {
+    let (disk, mut log) = restarted_log();
+    log.assign_epoch_start(LeaderEpoch(9));
+    log.close(at(0)).unwrap();
+    let checkpoint = disk.crash_drop_all().get(format!("{DIR}/leader-epoch-checkpoint"));
+    assert_eq!(checkpoint.unwrap(), b"0\n2\n3 0\n9 1\n");
+}
+
+#[test]
+fn a_graceful_shutdown_does_not_flush_a_log_that_was_only_read() {
+    let (_, mut log) = restarted_log();
+    assert_eq!(read_all(&log, Offset(0)).len(), 1);
+    assert!(log.shared_close().unwrap().is_none());
+}
