@@ -98,6 +98,13 @@ impl ShareGroup {
                 };
                 self.initialized = sets(value.initialized_topics);
                 self.initializing = sets(value.initializing_topics);
+                // After a failed AlterShareGroupOffsets, Kafka lists partitions in both sets.
+                self.initializing.retain(|topic, partitions| {
+                    if let Some(initialized) = self.initialized.get(topic) {
+                        partitions.retain(|partition| !initialized.contains(partition));
+                    }
+                    !partitions.is_empty()
+                });
                 // Make the next heartbeat check the group's topics again, so that it assigns the
                 // newly initialized partitions.
                 self.refreshed_image = 0;
@@ -130,5 +137,25 @@ impl ShareGroup {
 
     pub(crate) fn state(&self) -> &'static str {
         if self.members.is_empty() { "Empty" } else { "Stable" }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::messages::ShareGroupStatePartitionMetadataValue;
+
+    use super::*;
+
+    #[test]
+    fn an_initialized_partition_is_not_initialized_again() {
+        let topics = vec![TopicPartitionsInfo { partitions: vec![0], ..Default::default() }];
+        let value = ShareGroupStatePartitionMetadataValue {
+            initializing_topics: topics.clone(),
+            initialized_topics: topics,
+            ..Default::default()
+        };
+        let mut group = ShareGroup::default();
+        group.apply(ShareGroupChange::StatePartitions(Some(value)));
+        assert_eq!((group.initializing.len(), group.initialized.len()), (0, 1));
     }
 }
