@@ -121,11 +121,13 @@ impl MetadataLog {
                 (Offset(end.parse().unwrap_or(0)), LeaderEpoch(at.parse().unwrap_or(0)));
             read(disk, &dir.join(snapshot), |_, found| voters = found.or(voters.take()))?;
         }
+        let (snapshot_end, snapshot_epoch) = (log_end, epoch);
         let mut segment = None;
         for name in of(".log") {
+            log_end = Offset(name.trim_end_matches(".log").parse().unwrap_or(0));
             let path = dir.join(name);
             let end = read(disk, &path, |(next, at), found| {
-                (log_end, epoch) = (log_end.max(next), epoch.max(at));
+                (log_end, epoch) = (next, at);
                 // Keep the latest voter set found, even in log records that the snapshot already covers.
                 voters = found.or(voters.take());
             })?;
@@ -133,6 +135,13 @@ impl MetadataLog {
         }
         let none = || StartError::Format(format!("{} contains no metadata log", dir.display()));
         let segment = segment.ok_or_else(none)?;
+        // Startup discards such a log, but not once a record of a newer epoch ends it.
+        if log_end < snapshot_end || epoch < snapshot_epoch {
+            return Err(StartError::Format(format!(
+                "the log in {} is older than its newest snapshot; start and stop the node, then try again",
+                dir.display()
+            )));
+        }
         Ok(Self { segment, voters: voters.unwrap_or_default(), log_end, epoch })
     }
 }
@@ -166,4 +175,24 @@ fn read(
 
 fn io(action: &'static str, path: &Path, source: std::io::Error) -> DirsError {
     DirsError::Io { action, path: path.to_owned(), source }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_is_older_than_its_snapshot_is_rejected() {
+        for (end, epoch, is_ok) in [(1, 1, true), (9, 1, false), (1, 5, false)] {
+            let dir = ottla_testkit::scratch(&format!("behind-{end}-{epoch}"));
+            let place =
+                ControlPlace { base: Offset::ZERO, epoch: LeaderEpoch(1), timestamp: wall_time() };
+            let batch = encode_control(&[ControlRecord::KRaftVersion(1)], place).unwrap();
+            let disk = RealDisk::default();
+            files::replace(&disk, &dir.join(format!("{:020}.log", 0)), &batch).unwrap();
+            files::replace(&disk, &dir.join(format!("{end:020}-{epoch:010}.checkpoint")), b"")
+                .unwrap();
+            assert_eq!(MetadataLog::read(&disk, &dir).is_ok(), is_ok, "snapshot {end}-{epoch}");
+        }
+    }
 }
