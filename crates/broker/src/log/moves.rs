@@ -188,6 +188,15 @@ impl Moves {
 
     fn resume_move(&self, partition: &Arc<Partition>, target: &Arc<Directory>, dir_name: &str) {
         tracing::info!(partition = %partition.name, to = %target.path.display(), "resuming the replica move");
+        if partition.topic_config().compact {
+            // If the move had failed, compaction may have removed tombstones and transaction markers
+            // for records that the future log already has.
+            let name = &partition.name;
+            return match self.deleter.mark_deleted(target, dir_name, &name.topic, name.index) {
+                Ok(()) => self.begin_move(partition, target, None),
+                Err(error) => target.cleanup_failed("failed to delete a future log", &error),
+            };
+        }
         let future = FutureLog::new(target, dir_name.to_owned(), Some(partition.log_end_offset()));
         self.begin_move(partition, target, Some(future));
     }

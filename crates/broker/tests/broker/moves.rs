@@ -604,3 +604,16 @@ fn an_assigned_future_log_replaces_a_source_that_fails_to_open() {
     let node = Node::start_with(&disk, &[DIRS]).unwrap();
     assert_eq!(numbers(&node, &mut node.connect()).len(), 40);
 }
+
+#[test]
+fn a_compacted_log_is_copied_again_after_a_restart() {
+    let (disk, node) = node_with_topic(&[("cleanup.policy", "compact")]);
+    node.broker.shut_down();
+    let disk = disk.crash_keep_all();
+    let future = format!("/more/t-0.{:032}-future", 1);
+    copy_log(&disk, "/data/t-0", &future);
+    disk.put(format!("{future}/stale"), b"x");
+    after(&disk, 0);
+    assert!(disk.get("/more/t-0/partition.metadata").is_some());
+    assert!(disk.get("/more/t-0/stale").is_none());
+}
