@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use ottla_config::TopicConfig;
+use ottla_metadata::placement::UNASSIGNED_DIRECTORY;
 use ottla_metadata::{Image, PartitionImage, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, PartitionIndex};
@@ -116,6 +117,9 @@ impl LogManager {
         let path = directory.path.join(dirs::log_dir_name(&topic.name, index));
         let is_new = !self.ctx.disk().exists(&path).unwrap_or(false)
             && !self.promote_abandoned(&topic.name, index);
+        if directory.offline().is_some() {
+            return;
+        }
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
             Ok(OpenedLog { log, must_sync, high_watermark }) => {
@@ -285,6 +289,13 @@ impl LogManager {
                 );
             }
             return Some(found);
+        }
+        // Without a recorded directory, as before metadata.version 3.7-IV2, any offline one may hold the log.
+        let is_recorded =
+            assigned.is_some_and(|id| id == UNASSIGNED_DIRECTORY || is_directory_id(id));
+        let is_offline = |dir: &Arc<Directory>| dir.holds_replicas() && dir.offline().is_some();
+        if candidates.is_empty() && !is_recorded && self.ctx.directories.iter().any(is_offline) {
+            return None;
         }
         let load = |(dir, _): &(&Arc<Directory>, _)| {
             (self.ctx.is_cordoned(dir), dir.is_stalled(), self.ctx.partitions.count_in(dir.id))

@@ -198,7 +198,8 @@ impl LogManager {
     }
 
     /// During startup, promotes a replica's future log if its source directory has failed since
-    /// [`Self::prepare`]. Returns whether it did.
+    /// [`Self::prepare`]. Returns whether it found one. An error takes the destination offline, so that
+    /// no empty log is created there.
     pub(super) fn promote_abandoned(&self, topic: &str, index: PartitionIndex) -> bool {
         let is_online = |directory: &Arc<Directory>| directory.offline().is_none();
         if self.ctx.is_serving() || self.ctx.directories.iter().all(is_online) {
@@ -206,13 +207,22 @@ impl LogManager {
         }
         let all = self.ctx.directories.iter().zip(&self.ctx.recovery);
         for (directory, recovery) in all.filter(|(directory, _)| is_online(directory)) {
-            let listing = dirs::list_logs(self.ctx.disk(), &directory.path).unwrap_or_default();
-            let mut futures = listing.logs.iter().filter(|log| {
-                log.kind == dirs::LogKind::Future && log.topic == topic && log.partition == index
-            });
-            if let Some(future) = futures.find(|log| self.is_abandoned(directory, log)) {
+            let promoted = dirs::list_logs(self.ctx.disk(), &directory.path).and_then(|listing| {
+                let mut futures = listing.logs.iter().filter(|log| {
+                    log.kind == dirs::LogKind::Future
+                        && log.topic == topic
+                        && log.partition == index
+                });
+                let Some(future) = futures.find(|log| self.is_abandoned(directory, log)) else {
+                    return Ok(false);
+                };
                 recovery.require_recovery();
-                return self.promote(directory, future).is_ok();
+                self.promote(directory, future).map(|()| true)
+            });
+            match promoted {
+                Ok(false) => {}
+                Ok(true) => return true,
+                Err(error) => directory.take_offline(&error.to_string()),
             }
         }
         false

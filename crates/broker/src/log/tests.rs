@@ -1,5 +1,6 @@
 //! Tests the log manager without a broker, on an in-memory disk.
 
+mod offline;
 mod scrub;
 mod tiered;
 
@@ -54,24 +55,7 @@ impl Fixture {
         image: Arc<Image>,
         log_dirs: &[&str],
     ) -> Self {
-        let deps = Deps::new(settings, Arc::clone(&image));
-        let (disk, node_id) = (Arc::new(disk.clone()), BrokerId(LOCAL));
-        let paths = &log_dirs.iter().map(PathBuf::from).collect::<Vec<_>>();
-        let plan = OpenDirs { paths, metadata_dir: Path::new(DIR), node_id, cluster_id: None };
-        let dirs = LogDirs::open(disk.clone(), &plan, &mut || DIR_ID).unwrap();
-        let directories = directories(&*disk, &dirs, &deps.cache.config(), deps.runtime.clone());
-        let flushes = Arc::new(Flushes::default());
-        let log_deps = LogManagerDeps {
-            runtime: deps.runtime.clone(),
-            cache: deps.cache.clone(),
-            controller: deps.controller.clone(),
-            partitions: deps.partitions.clone(),
-            flush_listener: flushes.clone(),
-            health: Arc::default(),
-            metrics: Arc::default(),
-        };
-        let (files, known) = (OpenFiles::new(usize::MAX), KnownTopics::new(&image, node_id));
-        let logs = LogManager::open(log_deps, disk, files, dirs, directories, known).unwrap();
+        let (deps, flushes, logs) = open_manager(disk, settings, &image, log_dirs);
 
         logs.open_log(&image, &only(logs.prepare(&image)));
         let partition = deps.partitions.get(TOPIC_ID, 0).unwrap();
@@ -96,6 +80,34 @@ impl Fixture {
         });
         read.unwrap().read().unwrap().to_vec()
     }
+}
+
+/// Creates a log manager that has not opened its logs yet.
+fn open_manager(
+    disk: &MemDisk,
+    settings: &[(&str, &str)],
+    image: &Arc<Image>,
+    log_dirs: &[&str],
+) -> (Deps, Arc<Flushes>, LogManager) {
+    let deps = Deps::new(settings, Arc::clone(image));
+    let (disk, node_id) = (Arc::new(disk.clone()), BrokerId(LOCAL));
+    let paths = &log_dirs.iter().map(PathBuf::from).collect::<Vec<_>>();
+    let plan = OpenDirs { paths, metadata_dir: Path::new(DIR), node_id, cluster_id: None };
+    let dirs = LogDirs::open(disk.clone(), &plan, &mut || DIR_ID).unwrap();
+    let directories = directories(&*disk, &dirs, &deps.cache.config(), deps.runtime.clone());
+    let flushes = Arc::new(Flushes::default());
+    let log_deps = LogManagerDeps {
+        runtime: deps.runtime.clone(),
+        cache: deps.cache.clone(),
+        controller: deps.controller.clone(),
+        partitions: deps.partitions.clone(),
+        flush_listener: flushes.clone(),
+        health: Arc::default(),
+        metrics: Arc::default(),
+    };
+    let (files, known) = (OpenFiles::new(usize::MAX), KnownTopics::new(image, node_id));
+    let logs = LogManager::open(log_deps, disk, files, dirs, directories, known).unwrap();
+    (deps, flushes, logs)
 }
 
 fn formatted_disk() -> MemDisk {

@@ -15,13 +15,13 @@ use super::Fixture;
 use crate::log::{DirectoryWork, LogJob};
 use ottla_fixtures::fake::{CLUSTER_ID, DIR, DIR_ID, LOCAL, TOPIC_ID, image, topic};
 
-const MORE: &str = "/more";
+pub(super) const MORE: &str = "/more";
 const MORE_ID: Uuid = Uuid([5; 16]);
-const SETTINGS: [(&str, &str); 2] =
+pub(super) const SETTINGS: [(&str, &str); 2] =
     [("log.dirs", "/data,/more"), ("ottla.remote.storage.url", "file:///remote")];
 
 /// An image with one tiered partition, which is assigned to `directory`.
-fn tiered_image(directory: Uuid) -> Arc<Image> {
+pub(super) fn tiered_image(directory: Uuid) -> Arc<Image> {
     let created =
         TopicRecord { name: "orders".into(), topic_id: TOPIC_ID, ..TopicRecord::default() };
     let partition = PartitionRecord {
@@ -55,7 +55,7 @@ fn start(disk: &MemDisk, directory: Uuid) -> Fixture {
     Fixture::start_in(disk, &SETTINGS, tiered_image(directory), &[DIR, MORE])
 }
 
-fn formatted_disk() -> MemDisk {
+pub(super) fn formatted_disk() -> MemDisk {
     let disk = MemDisk::with_dirs(&[DIR, MORE]);
     let params = FormatParams {
         cluster_id: CLUSTER_ID,
