@@ -14,7 +14,9 @@ use super::{LOG_DIR, open_manager};
 /// Fails the second directory during startup. Returns whether the first one then gets the replica's log.
 fn creates_log(disk: &MemDisk, assigned: Uuid) -> bool {
     let image = tiered_image(assigned);
-    let (_, _, logs) = open_manager(disk, &SETTINGS, &image, &[DIR, MORE]);
+    // With a third directory in its settings, the node survives the failure of both.
+    let settings = [("log.dirs", "/third,/data,/more"), SETTINGS[1]];
+    let (_, _, logs) = open_manager(disk, &settings, &image, &[DIR, MORE]);
     let task = only(logs.prepare(&image));
     logs.ctx.directories[1].take_offline("the disk failed");
     logs.open_log(&image, &task);
