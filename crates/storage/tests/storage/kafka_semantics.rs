@@ -442,7 +442,11 @@ fn under_transaction_version_2_only_a_marker_of_a_later_epoch_invalidates_the_gu
         let guard = log.begin_verification(&Unverified { implicit: true, ..FIRST }, Timestamp(T0));
         let marker = TxnMarker { epoch: ProducerEpoch(epoch), ..marker(7, false) };
         log.append_marker(&marker, true, EPOCH, at(0)).unwrap();
-        assert_eq!(append_guarded(&mut log, (0, 0), guard).is_ok(), is_accepted, "epoch {epoch}");
+        assert_eq!(
+            append_guarded(&mut log, (epoch, 0), guard).is_ok(),
+            is_accepted,
+            "epoch {epoch}"
+        );
     }
 }
 
@@ -678,6 +682,7 @@ fn a_version_2_transaction_reaches_its_coordinator_without_verification() {
     )
     .unwrap();
     assert_eq!(append_guarded(&mut log, (0, 0), stale), Err(ErrorCode::InvalidProducerEpoch));
+    assert_eq!(append_guarded(&mut log, (1, 0), stale), Err(ErrorCode::InvalidTxnState));
 }
 
 #[test]
