@@ -84,6 +84,13 @@ fn produce(node: &Node, client: &mut Client, numbers: std::ops::Range<u32>) -> b
     })
 }
 
+fn delete_records(node: &Node, client: &mut Client, offset: i64) {
+    use m::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
+    client.call(node, 2, &m::DeleteRecordsRequest { topics, ..Default::default() });
+}
+
 /// The numbers of all records of the partition.
 fn numbers(node: &Node, client: &mut Client) -> Vec<u32> {
     let mut found = Vec::new();
@@ -480,14 +487,11 @@ fn a_log_that_was_made_by_halves_does_not_stand_in_for_the_one_with_records_in_a
 
 #[test]
 fn a_move_keeps_the_log_start_offset_of_a_log_that_a_full_disk_keeps_closed() {
-    use m::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
     let (disk, node) = node_with_topic(&[]);
     let mut client = node.connect();
     create(&node, &mut client, "u", &[]);
     assert!(produce(&node, &mut client, 0..9));
-    let partitions = vec![DeleteRecordsPartition { offset: 5, ..Default::default() }];
-    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
-    client.call(&node, 2, &m::DeleteRecordsRequest { topics, ..Default::default() });
+    delete_records(&node, &mut client, 5);
     node.broker.shut_down();
 
     // Without its index, the log needs recovery, which the full disk prevents.
@@ -555,13 +559,10 @@ fn the_segment_jitter_stays_below_the_roll_interval() {
 
 #[test]
 fn a_log_that_opens_at_the_second_attempt_keeps_its_start_offset() {
-    use m::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
     let (disk, node) = node_with_topic(&[]);
     let mut client = node.connect();
     assert!(produce(&node, &mut client, 0..9));
-    let partitions = vec![DeleteRecordsPartition { offset: 5, ..Default::default() }];
-    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
-    client.call(&node, 2, &m::DeleteRecordsRequest { topics, ..Default::default() });
+    delete_records(&node, &mut client, 5);
     node.broker.shut_down();
 
     let disk = disk.crash_keep_all();

@@ -239,7 +239,7 @@ fn sasl(more: &[(&str, &str)]) -> Arc<Sasl> {
     Arc::new(Sasl::new(&config, "CLIENT", Machine::default()).unwrap())
 }
 
-fn stranger(node: &Node, more: &[(&str, &str)]) -> Client {
+fn unauthenticated(node: &Node, more: &[(&str, &str)]) -> Client {
     node.connect_as(ottla_broker::ANONYMOUS, listener(ListenerKind::Broker, Some(sasl(more))))
 }
 
@@ -270,12 +270,12 @@ fn nothing_is_answered_before_the_log_in() {
         client.ask(&node, 12, &m::MetadataRequest::default());
         client.answer::<m::MetadataRequest>(12)
     };
-    let mut client = stranger(&node, &[]);
+    let mut client = unauthenticated(&node, &[]);
     assert!(ask(&mut client).is_none() && client.connection.should_close().is_some());
     assert!(client.connection.frame_bytes_max() < 1_000_000, "strangers may send a lot");
 
     // Versions once, then the mechanism, then the password; and a wrong one ends it, after a while.
-    let mut client = stranger(&node, &[]);
+    let mut client = unauthenticated(&node, &[]);
     client.call(&node, 0, &m::ApiVersionsRequest::default());
     assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(0));
     assert!(authenticate(&node, &mut client, plain("pen")).is_none(), "it is answered at once");
@@ -286,7 +286,7 @@ fn nothing_is_answered_before_the_log_in() {
     assert_eq!(answer.error_code, 58);
     assert!(client.connection.should_close().is_some());
 
-    let mut client = stranger(&node, &[]);
+    let mut client = unauthenticated(&node, &[]);
     assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(0));
     assert_eq!(authenticate(&node, &mut client, plain("pencil")).unwrap().error_code, 0);
     assert!(ask(&mut client).is_some());
@@ -298,7 +298,7 @@ fn a_rejected_token_is_reported_although_the_client_does_not_acknowledge_it() {
     let node = Node::start(&formatted()).unwrap();
     let module =
         ("listener.name.client.oauthbearer.sasl.jaas.config", "OAuthBearerLoginModule required;");
-    let mut client = stranger(&node, &[("sasl.enabled.mechanisms", "OAUTHBEARER"), module]);
+    let mut client = unauthenticated(&node, &[("sasl.enabled.mechanisms", "OAUTHBEARER"), module]);
     assert_eq!(handshake(&node, &mut client, "OAUTHBEARER"), Some(0));
     let response = authenticate(&node, &mut client, b"n,,\x01auth=Bearer a.b.\x01\x01".to_vec());
     assert_eq!(&response.unwrap().auth_bytes[..], br#"{"status":"invalid_token"}"#);
@@ -310,7 +310,8 @@ fn a_rejected_token_is_reported_although_the_client_does_not_acknowledge_it() {
 fn a_blank_plain_password_does_not_authenticate() {
     let node = Node::start(&formatted()).unwrap();
     let module = "PlainLoginModule required user_alice=\" \";";
-    let mut client = stranger(&node, &[("listener.name.client.plain.sasl.jaas.config", module)]);
+    let mut client =
+        unauthenticated(&node, &[("listener.name.client.plain.sasl.jaas.config", module)]);
     assert_eq!(handshake(&node, &mut client, "PLAIN"), Some(0));
     assert_eq!(authenticate(&node, &mut client, plain(" ")), None, "only a failure is delayed");
 }
@@ -335,7 +336,7 @@ fn the_inter_broker_protocol_is_trimmed() {
 #[test]
 fn who_does_not_log_in_is_closed() {
     let node = Node::start(&formatted()).unwrap();
-    let mut client = stranger(&node, &[]);
+    let mut client = unauthenticated(&node, &[]);
     client.call(&node, 0, &m::ApiVersionsRequest::default());
     node.pass(29_000);
     client.settle(&node);
@@ -350,7 +351,7 @@ fn a_session_that_is_over_takes_nothing_but_a_new_log_in() {
     let node = Node::start(&formatted()).unwrap();
     let limited = [("connections.max.reauth.ms", "60000")];
     let log_in = || {
-        let mut client = stranger(&node, &limited);
+        let mut client = unauthenticated(&node, &limited);
         handshake(&node, &mut client, "PLAIN");
         let answer = authenticate(&node, &mut client, plain("pencil")).unwrap();
         assert_eq!((answer.error_code, answer.session_lifetime_ms), (0, 60_000));
@@ -411,7 +412,7 @@ fn a_user_of_the_metadata_logs_in_after_the_other_was_deleted_and_the_node_resta
         let (user, password) = (user.to_owned(), "secret".into());
         let credentials = Credentials::Password { user, password, is_token: false };
         let mut sasl = SaslClient::new(mechanism, &credentials, ("nonce".to_owned(), 0)).unwrap();
-        let mut client = stranger(&node, &[]);
+        let mut client = unauthenticated(&node, &[]);
         handshake(&node, &mut client, mechanism.name());
         let first = authenticate(&node, &mut client, sasl.first()).unwrap();
         let last = sasl.step(&first.auth_bytes).unwrap().unwrap();
@@ -510,7 +511,7 @@ fn the_last_gssapi_token_after_a_version_0_handshake_gets_no_response() {
 #[test]
 fn an_empty_frame_before_the_handshake_closes_the_connection() {
     let node = Node::start(&formatted()).unwrap();
-    let mut client = stranger(&node, &[]);
+    let mut client = unauthenticated(&node, &[]);
     client.send(&node, Bytes::new());
     assert!(client.connection.should_close().is_some());
 }
@@ -519,7 +520,7 @@ fn an_empty_frame_before_the_handshake_closes_the_connection() {
 fn an_invalid_api_versions_request_may_be_repeated_before_authentication() {
     let node = Node::start(&formatted()).unwrap();
     for version in [0, 3] {
-        let mut client = stranger(&node, &[]);
+        let mut client = unauthenticated(&node, &[]);
         let mut request = m::ApiVersionsRequest::default();
         assert_eq!(client.call(&node, 3, &request).error_code, ErrorCode::InvalidRequest.code());
         if version >= 3 {
@@ -535,6 +536,6 @@ fn an_invalid_api_versions_request_may_be_repeated_before_authentication() {
 #[test]
 fn a_negative_sasl_message_limit_does_not_reject_every_message() {
     let node = Node::start(&formatted()).unwrap();
-    let client = stranger(&node, &[("sasl.server.max.receive.size", "-1")]);
+    let client = unauthenticated(&node, &[("sasl.server.max.receive.size", "-1")]);
     assert_eq!(client.connection.frame_bytes_max(), 512 << 10);
 }

@@ -1,4 +1,4 @@
-//! What loading a log reads from its segments.
+//! Tests which parts of its segments a log reads at startup.
 
 use ottla_protocol::ids::{Offset, Timestamp};
 use ottla_storage::LogConfig;

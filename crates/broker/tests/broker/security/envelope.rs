@@ -29,7 +29,7 @@ fn start(more: &[(&str, &str)]) -> Node {
 }
 
 fn log_in(node: &Node, user: &str) -> Client {
-    let mut client = stranger(node, &[&ONE_LISTENER[..], &[MODULE]].concat());
+    let mut client = unauthenticated(node, &[&ONE_LISTENER[..], &[MODULE]].concat());
     handshake(node, &mut client, "PLAIN");
     let response = authenticate(node, &mut client, format!("\0{user}\0pw").into_bytes());
     assert_eq!(response.unwrap().error_code, 0);

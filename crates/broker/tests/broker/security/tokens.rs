@@ -29,7 +29,7 @@ fn authenticates(node: &Node, id: &str, key: &str) -> bool {
     let credentials = Credentials::Password { user: id.to_owned(), password, is_token: true };
     let mechanism = Mechanism::Scram(Hash::Sha256);
     let mut sasl = SaslClient::new(mechanism, &credentials, ("nonce".to_owned(), 0)).unwrap();
-    let mut client = stranger(node, &[]);
+    let mut client = unauthenticated(node, &[]);
     handshake(node, &mut client, mechanism.name());
     let Some(first) = authenticate(node, &mut client, sasl.first()) else { return false };
     let last = sasl.step(&first.auth_bytes).unwrap().unwrap();
