@@ -70,6 +70,9 @@ pub enum Command {
     UninitializeShareGroup(ByteString),
     /// Records that an empty share group's offsets were altered or deleted. Creates the group if
     /// necessary.
+    ///
+    /// Before the broker deletes a partition's state, it sends the partition in both lists. That
+    /// marks it as uninitialized, so the group keeps working if the deletion is interrupted.
     ChangeShareGroup {
         /// The share group's id.
         group: ByteString,

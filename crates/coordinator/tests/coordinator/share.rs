@@ -596,3 +596,21 @@ fn deleted_state_is_initialized_again_for_a_member_that_joined_meanwhile() {
         assert!(node.actions.iter().any(initializes), "{partitions} partitions");
     }
 }
+
+#[test]
+fn a_group_recovers_from_an_interrupted_deletion_of_its_offsets() {
+    let mut node = GroupNode::new(GroupConfig::default());
+    node.delete_topics(image(&[(1, 1)]));
+    let key = ShareKey { group: "g".into(), topic_id: Uuid::from_u128(1), partition: 0 };
+    for ended in [vec![], vec![key.clone()]] {
+        node.handle(
+            Command::ChangeShareGroup { group: "g".into(), begun: vec![key.clone()], ended },
+            0,
+        );
+    }
+    node.actions.clear();
+    node.reload(false);
+    heartbeat(&mut node, 0);
+    node.advance(1000);
+    assert!(node.actions.iter().any(|action| matches!(action, GroupAction::BeginShare { .. })));
+}

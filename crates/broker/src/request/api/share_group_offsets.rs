@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets, AlterShareGroupOffsets and DeleteShareGroupOffsets (KIP-932): read the start
 //! offsets of a share group, and change them while the group is empty.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -388,11 +388,34 @@ impl Handler for DeleteShareGroupOffsets {
                 Ok(group) if !group.is_empty => {
                     Reply::Now(error_response(ErrorCode::NonEmptyGroup))
                 }
-                Ok(group) => delete(ctx, request, &group),
+                Ok(group) => uninitialize_and_delete(ctx, request, group),
                 Err(error) => Reply::Now(error_response(error)),
             }
         })
     }
+}
+
+/// Marks the partitions as uninitialized first. Otherwise the group would keep assigning partitions
+/// without state if this broker failed between the two steps of [`delete`].
+fn uninitialize_and_delete(
+    ctx: &Context<'_>,
+    request: DeleteShareGroupOffsetsRequest,
+    known: ShareGroupState,
+) -> Reply<DeleteShareGroupOffsetsResponse> {
+    let topics = request.topics.iter().filter_map(|topic| ctx.image.topic(&topic.topic_name));
+    let allowed =
+        topics.filter(|topic| ctx.authorize_quietly(Operation::Read, Resource::Topic(&topic.name)));
+    let ids: BTreeSet<_> = allowed.map(|topic| topic.id).collect();
+    let keys: Vec<_> =
+        known.partitions.iter().filter(|key| ids.contains(&key.topic_id)).cloned().collect();
+    let group = request.group_id.clone();
+    let command = Command::ChangeShareGroup { group, begun: keys.clone(), ended: keys };
+    let marked = vec![group::submit(ctx, &request.group_id, command)];
+    gather_then(ctx, marked, move |ctx, responses| match responses.into_iter().next() {
+        Some(Response::ShareBegun(ErrorCode::None)) => delete(ctx, request, &known),
+        Some(Response::ShareBegun(error)) => Reply::Now(error_response(error)),
+        _ => Reply::Now(error_response(ErrorCode::UnknownServerError)),
+    })
 }
 
 fn delete(

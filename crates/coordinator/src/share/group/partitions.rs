@@ -1,6 +1,8 @@
 //! Tracks which of a share group's partitions have state in the share coordinator, like Kafka's
 //! `ShareGroupStatePartitionMetadataInfo`. A partition is assigned only after it is initialized.
 
+use std::collections::BTreeSet;
+
 use bytestring::ByteString;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::Now;
@@ -132,7 +134,7 @@ impl GroupShard {
 
     /// Updates an empty share group after an administrator altered or deleted its offsets. Marks
     /// the `added` partitions as initialized, forgets the `deleted` partitions, and bumps the group
-    /// epoch.
+    /// epoch. A partition in both lists is about to be deleted, and becomes uninitialized.
     pub(crate) fn change_share_group(
         &mut self,
         id: &ByteString,
@@ -140,18 +142,19 @@ impl GroupShard {
         deleted: &[ShareKey],
         out: &mut Output,
     ) -> Result<(), ErrorCode> {
+        let deleting: BTreeSet<_> = deleted.iter().collect();
         if let Some(group) = self.shares.get_mut(id).filter(|_| !deleted.is_empty()) {
             group.confirmed.clear();
         }
         let fresh = ShareGroup::default();
         let group = match self.shares.get(id) {
             // If a member has joined since the state was deleted, its heartbeat initializes it again.
-            Some(group) if !group.is_empty() && deleted.is_empty() => {
+            Some(group) if !group.is_empty() && (deleted.is_empty() || !added.is_empty()) => {
                 return Err(ErrorCode::NonEmptyGroup);
             }
             Some(group) => group,
             None if self.has_non_share_group(id) => return Err(ErrorCode::GroupIdNotFound),
-            None if added.is_empty() => return Ok(()),
+            None if added.is_empty() || !deleted.is_empty() => return Ok(()),
             None => &fresh,
         };
         let (mut initializing, mut initialized) =
@@ -164,7 +167,9 @@ impl GroupShard {
             }
         }
         for key in added {
-            initialized.entry(key.topic_id).or_default().insert(key.partition);
+            let partitions =
+                if deleting.contains(key) { &mut initializing } else { &mut initialized };
+            partitions.entry(key.topic_id).or_default().insert(key.partition);
         }
         initializing.retain(|_, partitions| !partitions.is_empty());
         initialized.retain(|_, partitions| !partitions.is_empty());
