@@ -84,9 +84,9 @@ impl GroupShard {
                 if error == ErrorCode::UnknownMemberId
                     && request.member_epoch < JOIN_EPOCH
                     && let Some(group) = self.streams.get_mut(&request.group_id)
-                    && !group.is_empty()
                 {
                     group.transient.shutdown_requested |= request.shutdown_application;
+                    group.end_shutdown_if_complete();
                 }
                 let mut response = heartbeat_error(error.code());
                 response.error_message = Some(message.into());

@@ -23,7 +23,7 @@ pub(crate) use heartbeat::heartbeat_error;
 pub(crate) use records::{Change, change, group_tombstones};
 
 use crate::machine::LogRecord;
-use crate::membership::{GroupEpochs, MemberState, Membership, Progress};
+use crate::membership::{GroupEpochs, MemberState, Membership, Progress, STATIC_LEAVE_EPOCH};
 
 /// A set of tasks: partition indexes by subtopology id.
 pub(crate) type Tasks = BTreeMap<ByteString, BTreeSet<i32>>;
@@ -178,12 +178,25 @@ impl StreamsGroup {
                 if self.members.remove(&id).is_some_and(|member| member.user_endpoint.is_some()) {
                     self.transient.endpoint_epoch = self.transient.endpoint_epoch.wrapping_add(1);
                 }
-                self.transient.shutdown_requested &= !self.members.is_empty();
+                self.end_shutdown_if_complete();
             }
             Change::Target(id, Some(target)) => drop(self.targets.insert(id, target)),
             Change::Target(id, None) => drop(self.targets.remove(&id)),
-            Change::Current(id, Some(current)) => drop(self.current.insert(id, current)),
+            Change::Current(id, Some(current)) => {
+                self.current.insert(id, current);
+                self.end_shutdown_if_complete();
+            }
             Change::Current(id, None) => drop(self.current.remove(&id)),
+        }
+    }
+
+    /// Drops a request to shut down the application once no member runs. A static member that has
+    /// left stays in the group, and its successor must not be shut down too.
+    fn end_shutdown_if_complete(&mut self) {
+        let has_left =
+            |id| self.current.get(id).is_some_and(|current| current.epoch == STATIC_LEAVE_EPOCH);
+        if self.transient.shutdown_requested && self.members.keys().all(has_left) {
+            self.transient.shutdown_requested = false;
         }
     }
 

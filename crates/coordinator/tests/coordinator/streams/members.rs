@@ -151,3 +151,13 @@ fn an_endpoint_lists_the_source_partitions_of_its_active_tasks() {
     assert_eq!(active, ["a-repartition[0, 1]", "in[0, 1]"]);
     assert!(endpoint.standby_partitions.is_empty());
 }
+
+#[test]
+fn an_application_with_static_members_can_restart_after_a_requested_shutdown() {
+    let mut group = Group::new(&[], 0);
+    group.send(with_instance(join("a")));
+    let leave = with_instance(heartbeat("a", -2, None));
+    group.send(StreamsGroupHeartbeatRequest { shutdown_application: true, ..leave });
+    let status = group.send(with_instance(join("b"))).status.unwrap();
+    assert!(status.iter().all(|status| status.status_code != 4), "{status:?}");
+}
