@@ -143,6 +143,7 @@ impl Coordinators {
         // Keep the shard unless the leader epoch skipped a number: another broker may have led in between.
         if is_leader
             && previous_epoch.is_some_and(|before| partition.leader_epoch().0 - before.0 <= 1)
+            && shards.is_usable(partition.name.index.0)
         {
             return;
         }

@@ -132,6 +132,9 @@ pub(super) trait AnyShards {
     /// Adds a partition's shard in the loading state. Commands fail with COORDINATOR_LOAD_IN_PROGRESS until
     /// [`Self::load`] has run, which the caller must arrange.
     fn begin_load(&self, partition: &Arc<Partition>);
+    /// Whether the partition's shard is active or loading.
+    fn is_usable(&self, index: i32) -> bool;
+
     /// Removes a shard and fails its waiting requests with NOT_COORDINATOR.
     fn unload(&self, index: i32, now: Now);
     /// Unloads every shard, at shutdown.
@@ -157,6 +160,10 @@ impl<M: Coordinator> AnyShards for Shards<M> {
         };
         self.shards.write().insert(partition.name.index.0, Arc::new(shard));
         self.loads.lock().remaining += 1;
+    }
+
+    fn is_usable(&self, index: i32) -> bool {
+        self.shard(index).is_some_and(|shard| !matches!(*shard.state.lock(), State::Unloaded(_)))
     }
 
     fn unload(&self, index: i32, now: Now) {

@@ -168,3 +168,14 @@ fn a_reload_replays_the_commit() {
     fixture.run_jobs();
     assert_eq!(fixture.fetch_offset(), 42);
 }
+
+#[test]
+fn a_new_leader_epoch_loads_a_shard_that_is_unloaded() {
+    let fixture = Fixture::loaded();
+    fixture.coordinators.unload(&fixture.partition);
+    fixture
+        .coordinators
+        .on_leader_change(&fixture.partition, Some(fixture.partition.leader_epoch()));
+    fixture.run_jobs();
+    assert_eq!(fixture.coordinators.groups().loaded_indexes(), [0]);
+}
