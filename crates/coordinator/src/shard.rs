@@ -367,6 +367,14 @@ impl Machine for GroupShard {
                 });
             }
             Some(Undo::StaticMember { group, old_id, new_id, old }) => {
+                // The new member id no longer exists, so a retry with it would be fenced.
+                for (_, response) in &mut out.completions {
+                    if let Response::JoinGroup(response) = response
+                        && response.member_id == new_id
+                    {
+                        response.member_id = ByteString::new();
+                    }
+                }
                 self.with_group(&group, now, &mut out, |group, step| {
                     group.restore_static(step, &old_id, &new_id, *old);
                 });

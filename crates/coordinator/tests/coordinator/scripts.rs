@@ -579,3 +579,30 @@ pub(crate) fn error_text(code: i16) -> String {
 pub(crate) fn error_named(name: &str) -> ErrorCode {
     (-1..200).filter_map(ErrorCode::from_code).find(|code| code.to_string() == name).expect(name)
 }
+
+#[test]
+fn a_failed_static_replacement_returns_no_member_id() {
+    let mut node = Node::new(GroupConfig::default());
+    let join = Command::JoinGroup(JoinGroupRequest {
+        group_id: "g".into(),
+        group_instance_id: Some("i".into()),
+        session_timeout_ms: 45_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }],
+        ..Default::default()
+    });
+    node.handle(join.clone(), 9);
+    let Response::JoinGroup(first) = node.advance(3_000).remove(0).1 else { panic!() };
+    let sync = SyncGroupRequest {
+        group_id: "g".into(),
+        member_id: first.member_id,
+        generation_id: first.generation_id,
+        ..Default::default()
+    };
+    node.handle(Command::SyncGroup(sync), 3);
+    node.fail_next_append();
+    let Response::JoinGroup(failed) = node.handle(join, 9).1.remove(0).1 else { panic!() };
+    assert_ne!(failed.error_code, 0);
+    assert_eq!(failed.member_id, "");
+}
