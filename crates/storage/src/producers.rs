@@ -420,6 +420,20 @@ impl Producers {
         }
     }
 
+    /// Fills each producer's retained batches with the older ones of the same epoch in `earlier`.
+    pub(crate) fn prepend_batches(&mut self, earlier: &Self) {
+        for old in earlier.iter() {
+            let state = self.states.get_mut(&old.producer_id);
+            let Some(state) = state.filter(|state| state.epoch == old.epoch) else { continue };
+            let Some(oldest) = state.batches().next().map(|batch| batch.last_offset) else {
+                continue;
+            };
+            let newer = std::mem::take(&mut state.batches);
+            let older = old.batches().filter(|batch| batch.last_offset < oldest);
+            older.chain(newer.iter().flatten()).for_each(|batch| state.add_batch(*batch));
+        }
+    }
+
     /// Returns the transaction that a marker at `offset` would complete; `None` if the producer has
     /// no open transaction.
     pub(crate) fn ended_by(&self, marker: &TxnMarker, offset: Offset) -> Option<CompletedTxn> {

@@ -246,7 +246,8 @@ impl Log {
             self.unsynced.epochs.change();
         }
         self.write_epochs()?;
-        self.load_producers(None)
+        self.load_producers(None)?;
+        self.restore_recent_batches()
     }
 
     /// Raises the log start offset, for DeleteRecords or to follow the leader, and returns whether

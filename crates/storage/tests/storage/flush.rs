@@ -57,3 +57,21 @@ fn a_graceful_shutdown_does_not_flush_a_log_that_was_only_read() {
     assert_eq!(read_all(&log, Offset(0)).len(), 1);
     assert!(log.shared_close().unwrap().is_none());
 }
+
+#[test]
+fn a_truncation_keeps_the_recent_batches_from_before_the_snapshot_of_a_flush() {
+    let (_, mut log) = flushed_log(&LogConfig { snapshot_bytes: 300, ..small() });
+    let send = |log: &mut Log, sequence| append(log, &build(idempotent(7, 0, sequence), 0, &["v"]));
+    for sequence in 0..8 {
+        send(&mut log, sequence).unwrap();
+        if sequence == 5 {
+            flush(&mut log);
+        }
+    }
+    log.truncate_to(Offset(8)).unwrap();
+    send(&mut log, 1).unwrap_err();
+    for sequence in 2..8 {
+        let retry = send(&mut log, sequence).unwrap();
+        assert_eq!((retry.base_offset.0, retry.duplicate), (i64::from(sequence) + 1, sequence < 7));
+    }
+}
