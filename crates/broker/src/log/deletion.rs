@@ -96,9 +96,20 @@ impl Deleter {
         index: PartitionIndex,
         why: &str,
     ) -> Result<(), dirs::DirsError> {
-        let from = dirs::log_dir_name(topic, index);
+        self.rename_stray(directory, &dirs::log_dir_name(topic, index), topic, index, why)
+    }
+
+    /// Like [`Self::try_mark_stray`], for the log in the subdirectory `from`.
+    pub(super) fn rename_stray(
+        &self,
+        directory: &Directory,
+        from: &str,
+        topic: &str,
+        index: PartitionIndex,
+        why: &str,
+    ) -> Result<(), dirs::DirsError> {
         let to = dirs::stray_dir_name(topic, index, self.ctx.runtime.random_uuid());
-        dirs::rename_log(self.ctx.disk(), &directory.path, &from, &to)?;
+        dirs::rename_log(self.ctx.disk(), &directory.path, from, &to)?;
         tracing::warn!(
             "{topic}-{index} {why}; its log is kept as {}: delete it if you do not need its \
              records",

@@ -53,6 +53,8 @@ const TAIL_BYTES_MAX: u32 = 256 << 10;
 const POLL_INTERVAL_MS: i64 = 10;
 /// The backoff before resending AssignReplicasToDirs, or retrying after a full disk.
 const RETRY_BACKOFF_MS: i64 = 1000;
+/// The reason that is logged for a future log that becomes stray.
+const SOURCE_FAILED: &str = "was being copied from a log directory that has failed";
 /// The dynamic broker setting that limits the copy rate of replica moves.
 const RATE_KEY: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
@@ -171,18 +173,30 @@ impl Moves {
                         && partition.directory().id != directory.id
                         && !self.table.has(id(partition))
                 });
+                let has_failed_source = topic.is_some()
+                    && partition.is_none()
+                    && self.ctx.directories.iter().any(|dir| dir.offline().is_some());
                 match partition.filter(|_| is_resumable) {
                     Some(partition) => self.resume_move(&partition, directory, &found.dir_name),
-                    None => {
-                        let dirs::FoundLog { dir_name, topic, partition: index, .. } = found;
-                        if let Err(error) =
-                            self.deleter.mark_deleted(directory, dir_name, topic, *index)
-                        {
-                            directory.cleanup_failed("failed to delete a future log", &error);
-                        }
-                    }
+                    None => self.set_aside_or_delete(directory, found, has_failed_source),
                 }
             }
+        }
+    }
+
+    fn set_aside_or_delete(
+        &self,
+        directory: &Directory,
+        future: &dirs::FoundLog,
+        has_failed_source: bool,
+    ) {
+        let dirs::FoundLog { dir_name, topic, partition: index, .. } = future;
+        let renamed = match has_failed_source {
+            true => self.deleter.rename_stray(directory, dir_name, topic, *index, SOURCE_FAILED),
+            false => self.deleter.mark_deleted(directory, dir_name, topic, *index),
+        };
+        if let Err(error) = renamed {
+            directory.cleanup_failed("failed to rename a future log", &error);
         }
     }
 
@@ -264,6 +278,10 @@ impl Moves {
             Err(stop) => return Err(stop),
         }
         if !self.is_assigned(partition, target) {
+            if future.requested_at.is_none() {
+                // Once assigned, the future log replaces a source that fails.
+                self.sync_future(future)?;
+            }
             self.request_assignment(partition, future);
             return Ok(Step::Continue(POLL_INTERVAL_MS));
         }
@@ -536,6 +554,28 @@ impl Moves {
         Ok(())
     }
 
+    /// Deletes the future log of a failed move, unless it may hold the last readable copy of some records.
+    fn release(
+        &self,
+        partition: &Partition,
+        future: FutureLog,
+        stop: &MoveError,
+    ) -> MoveResult<()> {
+        let is_unreadable =
+            matches!(stop, MoveError::SourceIo(_) | MoveError::Source(PartitionError::Read(_)));
+        let has_failed = partition.directory().offline().is_some()
+            || (is_unreadable && future.requested_at.is_some());
+        let FutureLog { target, dir_name, .. } = &future;
+        if !has_failed
+            || target.offline().is_some()
+            || !self.ctx.disk().exists(&target.path.join(dir_name))?
+        {
+            return self.discard(partition, future);
+        }
+        let name = &partition.name;
+        Ok(self.deleter.rename_stray(target, dir_name, &name.topic, name.index, SOURCE_FAILED)?)
+    }
+
     fn abort_move(
         &self,
         partition: &Arc<Partition>,
@@ -560,7 +600,7 @@ impl Moves {
         if fatal {
             target.take_offline(&format!("failed to copy {}: {stop}", partition.name));
         }
-        if let Some(Err(error)) = future.map(|future| self.discard(partition, future)) {
+        if let Some(Err(error)) = future.map(|future| self.release(partition, future, stop)) {
             tracing::warn!(partition = %partition.name, "failed to delete the future log: {error}");
         }
         self.table.put(id(partition), None, Some(target));

@@ -8,8 +8,8 @@ use ottla_storage::Disk;
 use ottla_storage::dirs::PartitionMetadata;
 use ottla_testkit::{Errno, Fault, MemDisk, OpKind};
 
-use super::tiered::{MORE, SETTINGS, formatted_disk, tiered_image};
-use super::{LOG_DIR, open_manager};
+use super::tiered::{MORE, MORE_ID, SETTINGS, formatted_disk, run_jobs, start, tiered_image};
+use super::{Fixture, LOG_DIR, open_manager};
 
 /// Fails the second directory during startup. Returns whether the first one then gets the replica's log.
 fn creates_log(disk: &MemDisk, assigned: Uuid) -> bool {
@@ -40,4 +40,39 @@ fn no_empty_log_replaces_a_future_log_whose_promotion_fails() {
     }
     disk.fail(Fault::on(OpKind::Rename).error(Errno::TooManyOpenFiles));
     assert!(!creates_log(&disk, DIR_ID));
+}
+
+/// A move from the second directory to the first that waits for the controller.
+fn with_complete_copy() -> (MemDisk, Fixture) {
+    let disk = formatted_disk();
+    let fixture = start(&disk, MORE_ID);
+    fixture.append();
+    fixture.logs.moves.move_replica(&fixture.partition, &fixture.logs.ctx.directories[0]);
+    run_jobs(&fixture);
+    (disk, fixture)
+}
+
+#[test]
+fn a_future_log_outlives_its_failed_source() {
+    let (disk, fixture) = with_complete_copy();
+    let (restarted, image) = (disk.crash_keep_all(), tiered_image(MORE_ID));
+    let (_, _, logs) = open_manager(&restarted, &SETTINGS, &image, &[DIR, MORE]);
+    logs.ctx.directories[1].take_offline("the disk failed");
+    logs.open_log(&image, &only(logs.prepare(&image)));
+    logs.moves.resume();
+
+    fixture.logs.ctx.directories[1].take_offline("the disk failed");
+    run_jobs(&fixture);
+    for disk in [restarted, disk] {
+        let entries = disk.list(Path::new(DIR)).unwrap();
+        assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "{entries:?}");
+    }
+}
+
+#[test]
+fn a_future_log_is_durable_before_it_is_assigned() {
+    let (disk, _fixture) = with_complete_copy();
+    let restarted =
+        Fixture::start_in(&disk.crash_drop_all(), &[SETTINGS[1]], tiered_image(DIR_ID), &[DIR]);
+    assert_eq!(restarted.partition.log_end_offset().0, 1);
 }

@@ -16,7 +16,7 @@ use crate::log::{DirectoryWork, LogJob};
 use ottla_fixtures::fake::{CLUSTER_ID, DIR, DIR_ID, LOCAL, TOPIC_ID, image, topic};
 
 pub(super) const MORE: &str = "/more";
-const MORE_ID: Uuid = Uuid([5; 16]);
+pub(super) const MORE_ID: Uuid = Uuid([5; 16]);
 pub(super) const SETTINGS: [(&str, &str); 2] =
     [("log.dirs", "/data,/more"), ("ottla.remote.storage.url", "file:///remote")];
 
@@ -51,7 +51,7 @@ pub(super) fn tiered_image(directory: Uuid) -> Arc<Image> {
     image(records.into_iter().chain(settings))
 }
 
-fn start(disk: &MemDisk, directory: Uuid) -> Fixture {
+pub(super) fn start(disk: &MemDisk, directory: Uuid) -> Fixture {
     Fixture::start_in(disk, &SETTINGS, tiered_image(directory), &[DIR, MORE])
 }
 
@@ -75,7 +75,7 @@ fn start_empty() -> (MemDisk, Fixture) {
 }
 
 /// Runs the jobs of the next second.
-fn run_jobs(fixture: &Fixture) {
+pub(super) fn run_jobs(fixture: &Fixture) {
     for job in (0..20).flat_map(|_| fixture.jobs_after(50)) {
         match job {
             LogJob::Flush(partition) => fixture.logs.flusher.flush(&partition),
