@@ -95,7 +95,9 @@ impl<'a> PartitionChange<'a> {
     /// Elects a leader and builds the PartitionChangeRecord. Returns `None` if the partition's
     /// state stays the same.
     pub(crate) fn build(mut self) -> Option<VersionedRecord> {
-        let elr_on = self.image.elr_enabled();
+        // An offline partition commits nothing, so its ELR stays valid if the feature is disabled.
+        let elr_on =
+            self.image.elr_enabled() || (self.old.isr.is_empty() && !self.old.elr.is_empty());
         self.complete_reassignment();
         if self.isr.is_empty() && !elr_on {
             self.keep_last_member();
@@ -159,7 +161,7 @@ impl<'a> PartitionChange<'a> {
             && in_sync(&self.adding);
         // Do not complete a reassignment while the partition awaits unclean recovery, because the
         // remaining ISR member may have lost records.
-        let is_trusted = !isr.is_empty() && !recovery::is_needed(self.image, self.old);
+        let is_trusted = !isr.is_empty() && !recovery::is_needed(self.old);
         let done = is_trusted && (suffices || in_sync(&replicas));
         if done {
             (self.replicas, self.isr) = (replicas, isr);
@@ -193,7 +195,7 @@ impl<'a> PartitionChange<'a> {
     }
 
     fn elect(&mut self, elr: &mut Vec<BrokerId>, record: &mut m::PartitionChangeRecord) {
-        let is_trusted = !recovery::is_needed(self.image, self.old);
+        let is_trusted = !recovery::is_needed(self.old);
         let from_elr = !self.isr.iter().any(|id| self.acceptable(*id));
         let valid = |id: BrokerId| {
             is_trusted

@@ -80,9 +80,9 @@ pub(crate) struct Recovery {
 ///
 /// If ELR is disabled, the last ISR member stays in the ISR, as Kafka's controllers expect. The
 /// leader recovery state RECOVERING then marks that this replica had an unclean shutdown.
-pub(crate) fn is_needed(image: &Image, partition: &PartitionImage) -> bool {
+pub(crate) fn is_needed(partition: &PartitionImage) -> bool {
     let is_unknown = match partition.isr.is_empty() {
-        true => partition.elr.is_empty() || !image.elr_enabled(),
+        true => partition.elr.is_empty(),
         false => partition.leader_recovery == LeaderRecovery::Recovering,
     };
     partition.leader().is_none() && partition.replicas.len() > 1 && is_unknown
@@ -253,7 +253,7 @@ impl Scan<'_> {
         partition: &PartitionImage,
         offline: &Offline,
     ) -> Result<BrokerId, OfflineReason> {
-        if !is_needed(self.image, partition) {
+        if !is_needed(partition) {
             return Err(OfflineReason::Eligible(raw_ids(
                 &[&partition.isr[..], &partition.elr].concat(),
             )));

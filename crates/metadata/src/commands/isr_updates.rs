@@ -69,7 +69,7 @@ pub(super) fn remove_replicas(
             // If the replica has lost no data and is already outside the ISR, there is nothing to
             // update. Also leave a partition that awaits unclean recovery unchanged. An update
             // would reset its leader recovery state, which records an earlier unclean shutdown.
-            if departure == Departure::Clean && (!in_isr || recovery::is_needed(image, partition)) {
+            if departure == Departure::Clean && (!in_isr || recovery::is_needed(partition)) {
                 continue;
             }
             let mut change = PartitionChange::new(image, topic, index, partition, min_isr);

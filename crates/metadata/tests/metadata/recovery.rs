@@ -15,15 +15,7 @@ fn crashed() -> [Cluster; 2] {
 fn crashed_apart(millis: u64) -> [Cluster; 2] {
     [1, 0].map(|level| {
         let mut cluster = Cluster::brokers(&[1, 2, 3]);
-        let update = m::update_features_request::FeatureUpdateKey {
-            feature: "eligible.leader.replicas.version".into(),
-            max_version_level: level,
-            upgrade_type: if level == 0 { 3 } else { 1 },
-            ..Default::default()
-        };
-        cluster
-            .run(m::UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
-        assert_eq!(cluster.image().elr_enabled(), level == 1);
+        set_elr_level(&mut cluster, level);
         cluster.create("t", &[&[1, 2, 3]]);
         for id in 1..=3 {
             cluster.millis += millis;
@@ -31,6 +23,17 @@ fn crashed_apart(millis: u64) -> [Cluster; 2] {
         }
         cluster
     })
+}
+
+fn set_elr_level(cluster: &mut Cluster, level: i16) {
+    let update = m::update_features_request::FeatureUpdateKey {
+        feature: "eligible.leader.replicas.version".into(),
+        max_version_level: level,
+        upgrade_type: if level == 0 { 3 } else { 1 },
+        ..Default::default()
+    };
+    cluster.run(m::UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() });
+    assert_eq!(cluster.image().elr_enabled(), level == 1);
 }
 
 fn unclean(cluster: &Cluster, id: i32) -> m::BrokerRegistrationRequest {
@@ -258,4 +261,12 @@ fn a_last_leader_whose_directory_returns_is_elected_without_log_reports() {
         cluster.start_broker(3, incarnation(33));
         assert_eq!(cluster.partition().leader.0, 3);
     }
+}
+
+#[test]
+fn an_offline_partition_keeps_its_elr_when_the_feature_is_disabled() {
+    let [mut cluster, _] = crashed();
+    set_elr_level(&mut cluster, 0);
+    assert_eq!(report(&mut cluster, 1, 5), -1);
+    assert_eq!(report(&mut cluster, 3, 100), 3);
 }
