@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU64, Ordering};
 
 use bytestring::ByteString;
 use ottla_protocol::ids::{Now, Timestamp};
@@ -24,8 +24,8 @@ pub struct ConnectionStats {
     requests: AtomicU64,
     last: AtomicI64,
     paused_until: AtomicI64,
-    /// Whether a quota removed the records from the last Fetch response.
-    pub(crate) was_fetch_throttled: AtomicBool,
+    /// The number of consecutive Fetch responses whose records a quota removed.
+    pub(crate) throttled_fetches: AtomicU8,
     error: Mutex<Option<(Timestamp, String)>>,
 }
 

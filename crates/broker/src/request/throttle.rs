@@ -12,6 +12,10 @@ use crate::clients::quotas::{Quota, Requester};
 use crate::request::api::Throttle;
 use crate::request::context::Context;
 
+/// After this many empty responses in a row, a Fetch gets records even if its quota is overdrawn. Share
+/// consumers can keep a quota overdrawn, because their responses always have records.
+const THROTTLED_FETCHES_MAX: u8 = 3;
+
 /// A request's quota usage and timing, carried from one poll to the next.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Usage {
@@ -91,9 +95,11 @@ impl Context<'_> {
             return false;
         }
         self.count_time();
-        let (entity, was_throttled) =
-            (self.quota_entity(), &self.connection.trail.was_fetch_throttled);
-        if was_throttled.swap(false, Ordering::Relaxed) && !quotas.has_fetch_debt(entity, now) {
+        let (entity, counter) = (self.quota_entity(), &self.connection.trail.throttled_fetches);
+        let throttled = counter.swap(0, Ordering::Relaxed);
+        if throttled >= THROTTLED_FETCHES_MAX
+            || (throttled > 0 && !quotas.has_fetch_debt(entity, now))
+        {
             self.count_sent_bytes(bytes);
             return false;
         }
@@ -101,7 +107,9 @@ impl Context<'_> {
             self.pause(quotas.record_fetch(entity, bytes, now));
         }
         let is_throttled = self.pause_ms() > 0;
-        was_throttled.store(is_throttled, Ordering::Relaxed);
+        if is_throttled {
+            counter.store(throttled + 1, Ordering::Relaxed);
+        }
         is_throttled
     }
 

@@ -308,3 +308,18 @@ fn the_bytes_of_reconnecting_producers_count_only_within_the_quota_windows() {
     let throttle_ms = bench.call(9, &produce(1, 1)).throttle_time_ms;
     assert!(throttle_ms < 1000, "{throttle_ms}");
 }
+
+#[test]
+fn a_consumer_gets_records_although_others_keep_the_quota_overdrawn() {
+    let mut bench = Bench::new();
+    bench.create(7, "t", 1);
+    bench.call(9, &produce(20_000, 1));
+    bench.limit("consumer_byte_rate", 1000.0);
+    for has_records in [false, false, false, true] {
+        let waiting = std::mem::replace(&mut bench.client, bench.node.connect());
+        assert!(size(&bench.call(12, &fetch(0, 0))) > 0);
+        bench.client = waiting;
+        assert_eq!(size(&bench.call(12, &fetch(0, 0))) > 0, has_records);
+        bench.pass(21_000);
+    }
+}
