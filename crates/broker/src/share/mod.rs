@@ -273,7 +273,21 @@ fn to_client_error(error: ErrorCode) -> ErrorCode {
         }
         ErrorCode::NotCoordinator
         | ErrorCode::CoordinatorLoadInProgress
-        | ErrorCode::NetworkException => ErrorCode::CoordinatorNotAvailable,
-        error => error,
+        | ErrorCode::RequestTimedOut | ErrorCode::NetworkException => ErrorCode::CoordinatorNotAvailable,
+ErrorCode::None | ErrorCode::CoordinatorNotAvailable | ErrorCode::UnknownTopicOrPartition => error,
+// This includes INVALID_REQUEST for a partition whose state is uninitialized or deleted.
+_ => ErrorCode::UnknownServerError,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_that_make_the_java_consumer_throw_do_not_reach_it() {
+        for error in [ErrorCode::InvalidRequest, ErrorCode::ClusterAuthorizationFailed] {
+            assert_eq!(to_client_error(error), ErrorCode::UnknownServerError);
+        }
     }
 }

@@ -223,8 +223,7 @@ impl SharedPartition {
                     let start = response.start_offset;
                     LoadState::Ready(SharePartition::new(limits, start, &response.batches))
                 }
-                // The coordinator returns INVALID_REQUEST if the group has not initialized this partition.
-                ErrorCode::InvalidRequest => LoadState::Failed(ErrorCode::UnknownServerError),
+                
                 error => LoadState::Failed(to_client_error(error)),
             };
         });
