@@ -181,7 +181,18 @@ impl Quorum {
         }
         let names_other = response.leader.is_some_and(|leader| leader != self.config.replica.id);
         if matches!(self.role, Role::Candidate(_)) && names_other && !response.granted {
-            return self.follow_reported_leader(&response, now);
+            // The known leader may be dead, and a node that cannot vote names it forever. Return to it
+            // only if it responds itself, or once the round is lost.
+            let is_secondhand =
+                response.leader == self.state.leader && response.leader != Some(from);
+            if !is_secondhand {
+                return self.follow_reported_leader(&response, now);
+            }
+            self.record_vote(number, from, false, now, out);
+            if let Some(leader) = response.leader.filter(|_| matches!(self.role, Role::Follower)) {
+                self.become_follower(leader, response.address, now);
+            }
+            return;
         }
         self.record_vote(number, from, response.granted, now, out);
     }

@@ -713,3 +713,20 @@ fn an_observer_avoids_a_silent_leader_for_one_election_timeout() {
     });
     assert!(returns_at.is_some_and(|millis| (3100..=3200).contains(&millis)), "{returns_at:?}");
 }
+
+#[test]
+fn one_rejection_that_names_the_lost_leader_does_not_end_a_pre_vote() {
+    let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3, 4, 5])), 4, 9);
+    let (leader, epoch) = (Some(BrokerId(2)), LeaderEpoch(4));
+    quorum.step(Input::Start, at(0)).unwrap();
+    quorum.step(begin_epoch(2, epoch), at(0)).unwrap();
+    for action in quorum.step(Input::Tick, at(2000)).unwrap() {
+        let Action::Ask(OutboundRequest { number, to, .. }) = action else { continue };
+        // Leader 2 is dead, and voter 3 has a new disk.
+        let response = RaftResponse { leader, address: None, epoch, granted: to.id.0 > 3 };
+        let outcome =
+            RequestOutcome { number, from: to.id, said: (to.id.0 != 2).then_some(response) };
+        quorum.step(Input::Answered(outcome), at(2001)).unwrap();
+    }
+    assert_eq!(quorum.leader().1, LeaderEpoch(5));
+}
