@@ -32,9 +32,12 @@ pub struct FitReplica {
 
 /// How the replica's log changes.
 pub(super) enum Fit {
-    /// Truncate the log to the range between the leader's log start and end offsets; `None` if a
-    /// ListOffsets request failed.
-    Range(Option<(Offset, Offset)>),
+    /// Truncate the log, unless it has grown beyond the `rejected` fetch offset since.
+    Range {
+        rejected: Offset,
+        /// The leader's log start and end offsets; `None` if a ListOffsets request failed.
+        range: Option<(Offset, Offset)>,
+    },
     /// Rebuild the log from remote storage.
     Rebuild(Rebuilt),
 }
@@ -49,10 +52,11 @@ impl ReplicaManager {
         let retry_at = self.runtime.now().monotonic.plus_millis(self.isr_check_interval_ms());
         self.fetchers.with(from, |fetcher| fetcher.session.delay(key, retry_at));
         let (latest, earliest) = (request(LATEST), request(EARLIEST));
+        let rejected = partition.follower_log().end;
         let on_latest = move |manager: &Self, latest| {
             let latest = listed_offset(latest).ok();
             let on_earliest = move |manager: &Self, earliest| {
-                let fit = Fit::Range(listed_offset(earliest).ok().zip(latest));
+                let fit = Fit::Range { rejected, range: listed_offset(earliest).ok().zip(latest) };
                 let job = FitReplica { assignment, partition, fit };
                 manager.runtime.submit(ReplicaJob::FitReplica(job));
             };
@@ -66,8 +70,10 @@ impl ReplicaManager {
     pub fn truncate_to_leader(&self, job: FitReplica) {
         let FitReplica { assignment, partition, fit } = job;
         match fit {
-            Fit::Range(None) => self.back_off(assignment),
-            Fit::Range(Some(range)) => self.truncate_to_range(assignment, &partition, range),
+            Fit::Range { range: None, .. } => self.back_off(assignment),
+            Fit::Range { rejected, range: Some(range) } => {
+                self.truncate_to_range(assignment, &partition, rejected, range)
+            }
             Fit::Rebuild(rebuilt) => self.end_rebuild(assignment, &partition, rebuilt),
         }
         let next = self.fetch_from_leaders(self.runtime.now());
@@ -88,6 +94,7 @@ impl ReplicaManager {
         &self,
         assignment: Assignment,
         partition: &Partition,
+        rejected: Offset,
         (start, end): (Offset, Offset),
     ) {
         if !self.fetchers.state.lock().claim(assignment) {
@@ -95,6 +102,10 @@ impl ReplicaManager {
         }
         let Assignment { key, fetcher, leader_epoch, .. } = assignment;
         let before = partition.follower_log().end;
+        if before != rejected {
+            let log = position(&partition.follower_log(), leader_epoch);
+            return self.fetchers.state.lock().restart(assignment, log);
+        }
         let stale = partition.begin_truncation(None, end, leader_epoch);
         let result = if stale.is_none_or(|directory| self.logs.checkpoint_directory(&directory)) {
             partition.truncate_to_range(start, end, leader_epoch)

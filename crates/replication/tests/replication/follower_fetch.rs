@@ -544,3 +544,25 @@ fn a_failed_lookup_of_the_leaders_range_is_retried_after_the_fetch_backoff() {
     assert_eq!(follower.channels(), [0]);
     assert_eq!(follower.listed(0), [(0, 0)]);
 }
+
+#[test]
+fn a_late_offset_reset_keeps_newer_records() {
+    let mut follower = Follower::new(1, &[]);
+    follower.start();
+    let error_code = ErrorCode::OffsetOutOfRange.code();
+    follower.respond(0, vec![PartitionData { error_code, ..Default::default() }]);
+    let mut sent = follower.deps.runtime.take_requests();
+    follower.in_flight.insert(0, sent.pop().unwrap());
+    let partitions = vec![ListOffsetsPartitionResponse { offset: 0, ..Default::default() }];
+    let topics = vec![ListOffsetsTopicResponse { partitions, ..Default::default() }];
+    let empty = ListOffsetsResponse { topics, ..Default::default() };
+    only(sent).respond::<ListOffsetsRequest, _>(&follower.manager, &empty);
+    only(follower.deps.runtime.take_requests())
+        .respond::<ListOffsetsRequest, _>(&follower.manager, &empty);
+    let late = only(follower.deps.runtime.take_jobs());
+    follower.respond(0, Vec::new());
+    follower.pass(15_000);
+    follower.respond(0, vec![follower.record(0, 10)]);
+    follower.run(late);
+    assert_eq!(follower.partition(0).log_end_offset(), Offset(1));
+}
