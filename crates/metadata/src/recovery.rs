@@ -219,15 +219,18 @@ impl Offline {
         let mut replicas = partition.replicas.clone();
         replicas.retain(|id| self.positions.contains_key(id));
         // If retention has deleted all records of a log, the log has no last epoch, but may still
-        // have the highest end offset. Rank such a log as if it ended in the newest reported epoch.
+        // have the highest end offset. Rank such a log as if it ended in the newest reported epoch,
+        // unless the last leader has records: the offsets may then predate an unclean election.
+        let last = last_leader(partition);
+        let of_last = last.and_then(|id| self.positions.get(&id));
+        let last_has_records = of_last.is_some_and(|log| log.last_epoch != LeaderEpoch::NONE);
         let all = || self.positions.values();
         let newest = all().map(|position| position.last_epoch).max().unwrap_or(LeaderEpoch::NONE);
         let rank = |position: &Position| match position.last_epoch {
-            LeaderEpoch::NONE => Position { last_epoch: newest, ..*position },
+            LeaderEpoch::NONE if !last_has_records => Position { last_epoch: newest, ..*position },
             _ => *position,
         };
         let is_empty = |id: &BrokerId| !self.has_records(*id);
-        let last = last_leader(partition);
         replicas.sort_by_key(|id| {
             (is_empty(id), std::cmp::Reverse(self.positions.get(id).map(rank)), Some(*id) != last)
         });

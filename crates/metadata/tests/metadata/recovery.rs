@@ -74,7 +74,9 @@ fn the_most_complete_replica_is_elected_once_all_have_reported() {
         ("intact disks", [(0, 100), (0, 100), (0, 100)], 3),
         ("no records", [(-1, 0), (-1, 0), (-1, 0)], 3),
         ("wiped, same directory id", [(0, 100), (0, 100), (-1, 0)], 1),
-        ("emptied by retention", [(0, 90), (-1, 100), (0, 95)], 2),
+        ("emptied by retention", [(0, 90), (0, 95), (-1, 100)], 3),
+        ("emptied, last leader wiped", [(0, 90), (-1, 100), (-1, 0)], 2),
+        ("emptied before an unclean election", [(0, 90), (-1, 150), (2, 120)], 3),
         ("lost page cache", [(0, 90), (0, 100), (0, 95)], 2),
         ("restored, with a divergent tail", [(1, 100), (1, 99), (0, 500)], 1),
     ] {
