@@ -122,7 +122,7 @@ impl Partition {
         self.check_online().ok()?;
         let mut state = self.state.lock();
         state.check_following(leader_epoch).ok()?;
-        let end = epoch.map_or(end, |epoch| state.divergence(epoch, end).1);
+        let end = epoch.map_or(end, |epoch| state.divergence(epoch, end));
         let log_end = state.log.log_end_offset();
         if end >= log_end {
             return None;
@@ -158,16 +158,8 @@ impl Partition {
         leader_epoch: LeaderEpoch,
     ) -> Result<FollowerLog, PartitionError> {
         self.truncate_with(leader_epoch, |state| {
-            let (last_epoch, end) = state.divergence(epoch, end);
-            let log = &state.log;
-            let empties =
-                log.is_tiered() && end < log.log_end_offset() && log.restart_offset(end).is_some();
-            state.log.truncate_to(end)?;
-            if empties {
-                return Ok(state.follower_log());
-            }
-            // The next fetch reports this epoch, to continue the search for the divergence point.
-            Ok(FollowerLog { last_epoch, ..state.follower_log() })
+            state.log.truncate_to(state.divergence(epoch, end))?;
+            Ok(state.follower_log())
         })
     }
 
@@ -254,12 +246,11 @@ impl Partition {
 }
 
 impl State {
-    /// Returns the last epoch and the end offset that this log may share with the leader, whose `epoch` ends
-    /// at `end`.
-    fn divergence(&self, epoch: LeaderEpoch, end: Offset) -> (LeaderEpoch, Offset) {
+    /// Returns the end of the records that this log may share with the leader, whose `epoch` ends at `end`.
+    fn divergence(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
         let (local_epoch, local_end) = self.log.end_offset_for_epoch(epoch);
-        let local_end = if local_epoch == LeaderEpoch::NONE { Offset::ZERO } else { local_end };
-        (local_epoch.min(epoch), end.min(local_end).min(self.log.log_end_offset()))
+        let end = end.min(self.log.log_end_offset());
+        if local_epoch == LeaderEpoch::NONE { end } else { end.min(local_end) }
     }
 
     /// Whether the leader has deleted all offsets of this log, which ends inside the leader's first batch. The logs

@@ -566,3 +566,24 @@ fn a_late_offset_reset_keeps_newer_records() {
     follower.run(late);
     assert_eq!(follower.partition(0).log_end_offset(), Offset(1));
 }
+
+#[test]
+fn a_truncated_follower_reports_an_epoch_that_it_still_has() {
+    let mut follower = Follower::new(1, &[]);
+    follower.deps.publish(image(topic("orders", &[2, LOCAL], 5)), &follower.partition(0));
+    follower.start();
+    for (offset, epoch) in [(0, 0), (1, 0), (2, 0), (3, 2), (4, 4)] {
+        let (base_offset, leader_epoch) = (Offset(offset), LeaderEpoch(epoch));
+        let options = BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() };
+        let mut batch = BatchBuilder::new(options);
+        batch.append(follower.deps.runtime.now().wall, None, Some(b"v")).unwrap();
+        let records = Some(Records::Bytes(batch.build().unwrap().into()));
+        follower.respond(0, vec![PartitionData { records, ..Default::default() }]);
+    }
+    let diverging_epoch = EpochEndOffset { epoch: 3, end_offset: 3, ..Default::default() };
+    let response = vec![PartitionData { diverging_epoch, ..Default::default() }];
+    let truncation = only(follower.respond(0, response));
+    follower.run(truncation);
+    let next = only(only(follower.request(0).topics).partitions);
+    assert_eq!((next.fetch_offset, next.last_fetched_epoch), (3, 0));
+}
