@@ -329,7 +329,7 @@ impl Log {
     }
 
     /// Reads the leader epochs of the local batches from the log start offset up to `end`. `None` if a batch is
-    /// corrupt or has no leader epoch.
+    /// corrupt or, in a tiered log, has no leader epoch.
     fn read_epochs_below(&self, end: Offset) -> Result<Option<EpochCache>, StorageError> {
         let mut epochs = EpochCache::default();
         let segments = self.segments.iter().skip(self.segment_at(self.log_start));
@@ -345,7 +345,7 @@ impl Log {
                 if entry.base_offset >= end {
                     break;
                 }
-                if entry.leader_epoch < LeaderEpoch(0) {
+                if entry.leader_epoch < LeaderEpoch(0) && self.is_tiered() {
                     return Ok(None);
                 }
                 epochs.assign(entry.leader_epoch, entry.base_offset);

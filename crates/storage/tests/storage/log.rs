@@ -491,6 +491,9 @@ fn no_snapshot_of_an_unfinished_flush_survives_a_truncation() {
 fn a_missing_leader_epoch_checkpoint_is_rebuilt_from_the_batches() {
     let disk = MemDisk::with_dirs(&["/data"]);
     let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    let mut without_epoch = placed(0, "old");
+    without_epoch[12..16].fill(0xff);
+    log.append_as_follower(&without_epoch, at(0)).unwrap();
     append(&mut log, &batch(0, &["a"])).unwrap();
     log.close(at(1)).unwrap();
     disk.remove_file(Path::new(&format!("{DIR}/leader-epoch-checkpoint"))).unwrap();
