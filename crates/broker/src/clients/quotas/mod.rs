@@ -114,6 +114,9 @@ impl Quotas {
         };
         let mut meters = self.meters_of(Quota::Fetch).lock();
         let meter = meters.meter(requester, scope, now, self.span);
+        // Lowering a quota turns earlier usage into debt. As in Kafka, only the quota windows count.
+        let recent_seconds = meter.rate.total(now, self.span) / bound;
+        meter.bucket.limit_debt(recent_seconds, self.token_rate(bound), now);
         match meter.bucket.try_take(bytes as f64, self.token_rate(bound), now) {
             Ok(()) => {
                 meter.rate.record(bytes as f64, now, self.span);
@@ -367,5 +370,16 @@ mod tests {
         assert_eq!((permissive.record(1), permissive.pause_ms()), (Ok(()), 4000));
         let mut strict = quotas.mutations(REQUESTER, true, at(6000)).unwrap();
         assert_eq!((strict.record(1), strict.pause_ms()), (Ok(()), 0));
+    }
+
+    #[test]
+    fn the_debt_from_a_lowered_fetch_quota_expires_with_the_windows() {
+        let before = quotas(&[("c", "consumer_byte_rate", 50_000.0)]);
+        assert_eq!(before.record_fetch(REQUESTER, 500_000, at(0)), 0);
+        let after = quotas(&[("c", "consumer_byte_rate", 1000.0)]);
+        before.limits.store(after.limits.load_full());
+        assert!(before.record_fetch(REQUESTER, 1000, at(8000)) > 400_000);
+        assert_eq!(before.record_fetch(REQUESTER, 1000, at(16_000)), 1000);
+        assert_eq!(before.record_fetch(REQUESTER, 1000, at(17_000)), 0);
     }
 }
