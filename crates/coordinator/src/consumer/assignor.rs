@@ -13,6 +13,10 @@ use super::Partitions;
 /// members. One pass is enough if all members have the same subscription.
 const PASSES_MAX: usize = 100;
 
+/// Up to this many partitions, the uniform assignor spreads each topic over the members. That takes
+/// 22 bytes per partition, and Kafka must fit a whole target assignment into one batch.
+const SPREAD_PARTITIONS_MAX: usize = 10_000;
+
 /// A server-side strategy for assigning partitions to the members of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
@@ -115,6 +119,9 @@ fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Part
             break;
         }
     }
+    if balance.owners.len() > SPREAD_PARTITIONS_MAX {
+        balance.group_moves_by_topic(members);
+    }
     let mut targets = vec![Partitions::new(); members.len()];
     for ((topic, partition), owner) in balance.owners {
         if let Some(target) = targets.get_mut(owner) {
@@ -125,6 +132,23 @@ fn uniform(members: &[MemberSpec<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<Part
 }
 
 impl Balance {
+    /// Exchanges the moved partitions between members with the same subscription, so that each gets a
+    /// run of consecutive ones. The loads stay the same.
+    fn group_moves_by_topic(&mut self, members: &[MemberSpec<'_>]) {
+        let mut moved: BTreeMap<_, Vec<&mut usize>> = BTreeMap::new();
+        for ((topic, partition), owner) in &mut self.owners {
+            let before = members.get(*owner).and_then(|member| member.target?.get(topic));
+            if !before.is_some_and(|partitions| partitions.contains(partition)) {
+                moved.entry(self.class_of.get(*owner)).or_default().push(owner);
+            }
+        }
+        for slots in moved.into_values() {
+            let mut owners: Vec<usize> = slots.iter().map(|owner| **owner).collect();
+            owners.sort_unstable();
+            slots.into_iter().zip(owners).for_each(|(slot, owner)| *slot = owner);
+        }
+    }
+
     fn new(members: &[MemberSpec<'_>]) -> Self {
         let mut classes: Vec<Loads> = Vec::new();
         let mut by_topics: BTreeMap<&[Uuid], usize> = BTreeMap::new();
@@ -349,5 +373,16 @@ mod tests {
                     <= loads.iter().min().map(|least_loaded| least_loaded + 1).as_ref()
             );
         }
+    }
+
+    #[test]
+    fn members_of_a_large_group_get_few_topics() {
+        let topics: BTreeMap<Uuid, i32> = (0..300).map(|n| (Uuid::from_u128(n), 50)).collect();
+        let id = ByteString::new();
+        let list: Rc<[Uuid]> = topics.keys().copied().collect();
+        let spec =
+            |_| MemberSpec { id: &id, instance: None, topics: Rc::clone(&list), target: None };
+        let members: Vec<_> = (0..60).map(spec).collect();
+        assert!(uniform(&members, &topics).iter().all(|target| target.len() <= 6));
     }
 }
