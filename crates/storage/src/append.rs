@@ -93,7 +93,12 @@ impl Log {
                 rolled: false,
             });
         }
-        self.assign_and_append(batch.header_bytes(), batch.payload(), leader_epoch, now)
+        let appended =
+            self.assign_and_append(batch.header_bytes(), batch.payload(), leader_epoch, now);
+        if matches!(appended, Err(AppendError::Storage(_))) {
+            self.producers.await_retry(header, now.wall, self.config.producers_max);
+        }
+        appended
     }
 
     /// Appends several batches of one producer with a single write, with the same effect as calling
@@ -126,6 +131,9 @@ impl Log {
         }
         let Some(run) = run else { return Ok(Vec::new()) };
         let must_roll = self.must_roll(&run, u32::try_from(batches.len()).unwrap_or(u32::MAX), now);
+        if must_roll.as_ref().is_err_and(|error| !error.is_fatal()) {
+            return Ok(Vec::new());
+        }
         // If the active segment is empty, the caller must append the batches one by one. The first
         // batch's timestamp starts the `segment.ms` period, so a later batch may require a roll.
         if self.offline_if_fatal(must_roll)? || self.active_segment()?.size == 0 {
