@@ -475,8 +475,24 @@ impl Log {
         }
         for at in self.segment_at(start)..self.segments.len() {
             self.replay_producers(at, start, rebuilt_from)?;
+            if rebuilt_from.is_some() {
+                self.restore_base_snapshot(at + 1)?;
+            }
         }
         Ok(())
+    }
+
+    /// Writes the producer snapshot at the base offset of segment `at` again, after recovery has discarded
+    /// it. Once retention has deleted the earlier segments, nothing else holds their producers.
+    fn restore_base_snapshot(&mut self, at: usize) -> Result<(), StorageError> {
+        let Some(segment) = self.segments.get_mut(at) else { return Ok(()) };
+        (segment.durable, segment.snapshot_durable) = (false, false);
+        let base = segment.base;
+        match self.write_snapshot(base) {
+            // A full disk must not keep the log from opening.
+            Err(error) if !error.is_fatal() => self.remove_snapshot(base),
+            written => written,
+        }
     }
 
     fn replay_producers(

@@ -66,9 +66,14 @@ fn drop_replaced(
     swapped: &BTreeSet<Offset>,
 ) -> Result<(), StorageError> {
     let end = end_of(loc, base)?;
+    // Kafka stages no transaction index if no abort remains. The offset index is installed first, so
+    // while it is staged, `.txnindex` is still the old segment's.
+    let index = swap_path(loc, base, ext::INDEX);
+    let is_staged = entries.iter().any(|entry| loc.dir.join(&entry.name) == index);
     for entry in entries {
         let Some((other, ext)) = parse_name(&entry.name) else { continue };
-        let replaced = other > base && other < end && !swapped.contains(&other);
+        let replaced = (other > base && other < end && !swapped.contains(&other))
+            || (is_staged && other == base && ext == ext::TXN_INDEX);
         if replaced && ext::SEGMENT.contains(&ext) {
             loc.remove(&loc.path(other, ext))?;
         }

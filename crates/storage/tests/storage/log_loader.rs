@@ -41,3 +41,31 @@ fn the_largest_timestamp_includes_batches_after_the_last_time_index_entry() {
     let found = log.reader().max_timestamp().unwrap().unwrap();
     assert_eq!((found.offset, found.timestamp), (Offset(1), Timestamp(T0 + 30)));
 }
+
+#[test]
+fn a_swap_without_a_transaction_index_drops_the_old_one() {
+    let disk = MemDisk::with_dirs(&["/data", DIR]);
+    let path = |ext: &str| segment_path(0).replace(".log", ext);
+    disk.put(path(".log.swap"), &placed(0, "v"));
+    disk.put(path(".index.swap"), &[]);
+    disk.put(path(".txnindex"), &[0; 34]);
+    disk.put(segment_path(1), &placed(1, "v"));
+    let (log, _) = open(&disk, &small(), unclean(Offset(2))).unwrap();
+    assert_eq!(log.aborted_transactions(Offset(0), Offset(2)).unwrap(), []);
+}
+
+#[test]
+fn producers_survive_retention_between_two_crashes() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    append(&mut log, &build(idempotent(7, 0, 0), 0, &["v"])).unwrap();
+    log.roll(at(0)).unwrap();
+    append(&mut log, &batch(0, &["v"])).unwrap();
+    flush(&mut log);
+    let disk = disk.crash_drop_all();
+    let (mut log, _) = open(&disk, &small(), unclean(Offset(0))).unwrap();
+    log.increase_log_start_offset(Offset(1));
+    log.enforce_retention(Offset(2), at(0)).unwrap().unwrap().names.run().unwrap();
+    let (log, _) = open(&disk.crash_drop_all(), &small(), unclean(Offset(2))).unwrap();
+    assert_eq!(log.producer_count(), 1);
+}
