@@ -6,7 +6,6 @@ use std::path::Path;
 
 use ottla_protocol::ids::{Offset, ProducerId};
 
-use crate::cold::Prefetch;
 use crate::disk::OpenMode;
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext};
@@ -107,7 +106,8 @@ pub(crate) fn scan(
         return Ok(true);
     }
     let path = loc.path(base, ext::TXN_INDEX);
-    let file = loc.reader_for(loc.open(&path, OpenMode::Read)?, Prefetch::Whole);
+    // These small reads may block. Without `RWF_NOWAIT`, a new handle would never count as cached.
+    let file = loc.open(&path, OpenMode::Read)?;
     let read = |first: usize, count: usize| {
         let mut bytes = vec![0; count * ENTRY_BYTES];
         let read = file.read_at(&mut bytes, (first * ENTRY_BYTES) as u64).context("read", &path)?;

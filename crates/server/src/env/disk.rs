@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 use ottla_platform::{Errno, FileLock, is_unsupported};
 use ottla_storage::{DirEntry, Disk, DiskFile, OpenMode, Space};
@@ -30,9 +30,6 @@ const BYTES_OF_OTHERS_MAX: u64 = 1 << 30;
 
 /// The size of each read that loads a range into the page cache.
 const FETCH_STEP: usize = 128 << 10;
-
-/// How long a fetched range is assumed to stay in the page cache, on file systems that cannot report it.
-const FETCHED_MS: u128 = 2000;
 
 /// How many recently loaded ranges each file remembers. One search in a log may need several at a time.
 const FETCHED_MAX: usize = 16;
@@ -151,8 +148,9 @@ struct RealFile {
     /// Bytes written since the last sync of this file.
     dirty: AtomicU64,
     written: Arc<AtomicU64>,
-    /// The ranges that `fetch` recently loaded into the page cache, and when.
-    fetched: Mutex<VecDeque<(Range<u64>, Instant)>>,
+    /// The ranges that `fetch` recently loaded into the page cache. They never expire, or a slow
+    /// consumer would always find its range cold again.
+    fetched: Mutex<VecDeque<Range<u64>>>,
     /// Whether the file is on tmpfs or ramfs, where reads never block.
     is_memory: OnceLock<bool>,
 }
@@ -354,7 +352,7 @@ impl DiskFile for RealFile {
         if fetched.len() >= FETCHED_MAX {
             fetched.pop_front();
         }
-        fetched.push_back((position..end, Instant::now()));
+        fetched.push_back(position..end);
         Ok(())
     }
 
@@ -395,11 +393,11 @@ impl RealFile {
     fn is_fetched(&self, range: Range<u64>) -> bool {
         let in_memory = || ottla_platform::is_memory_backed(&self.file);
         *self.is_memory.get_or_init(in_memory)
-            || self.fetched.lock().iter().any(|(fetched, at)| {
-                fetched.start <= range.start
-                    && range.end <= fetched.end
-                    && at.elapsed().as_millis() < FETCHED_MS
-            })
+            || self
+                .fetched
+                .lock()
+                .iter()
+                .any(|fetched| fetched.start <= range.start && range.end <= fetched.end)
     }
 }
 

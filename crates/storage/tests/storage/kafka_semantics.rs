@@ -777,3 +777,13 @@ fn a_producer_without_an_epoch_may_skip_sequence_numbers() {
         append(&mut log, &build(idempotent(7, epoch, sequence), 0, &["v"])).unwrap();
     }
 }
+
+#[test]
+fn aborted_transactions_need_no_background_load() {
+    let disk = MemDisk::with_dirs(&["/data"]);
+    let (mut log, _) = open(&disk, &small(), clean()).unwrap();
+    append(&mut log, &build(transactional(1, 0), 0, &["a"])).unwrap();
+    log.append_marker(&marker(1, false), false, EPOCH, at(0)).unwrap();
+    disk.evict(&format!("{DIR}/*"));
+    assert_eq!(log.cached_reader().aborted_transactions(Offset(0), Offset(2)).unwrap().len(), 1);
+}
