@@ -175,7 +175,7 @@ pub(super) const KEYS: &[KeyDef] = &[
         "group.consumer.regex.refresh.interval.ms",
         Is("600000"),
         "Interval at which Kafka resolves regular expression subscriptions again. Ottla does so \
-         when the metadata changes, and warns if this key is set.",
+         when the metadata changes and every ten minutes, and warns if this key is set.",
     )
     .valid(AtLeast(10_000))
     .internal()

@@ -34,6 +34,10 @@ const MEMBER_ID_FROM: i16 = 1;
 /// The minimum interval at which metadata changes make a group re-evaluate its regex subscriptions.
 const REGEX_REFRESH_INTERVAL_MS: i64 = 1_000;
 
+/// A regex is resolved again after this time even without a metadata change, because its topics depend
+/// on the principal that sends the heartbeat.
+const REGEX_AGE_MS_MAX: i64 = 600_000;
+
 /// A ConsumerGroupHeartbeat with its context. The JoinGroup of a classic-protocol member is also
 /// converted to this form.
 pub(super) struct Heartbeat<'a> {
@@ -205,7 +209,10 @@ impl GroupShard {
             stored_id,
             member: &member,
             image: &image,
-            is_refreshed: !is_new && group.refreshed_image == self.topics.image_version(),
+            is_refreshed: !is_new
+                && group.refreshed_image == self.topics.image_version()
+                && (group.regexes.is_empty()
+                    || ctx.now.monotonic < group.resolved.plus_millis(REGEX_AGE_MS_MAX)),
             is_new: is_new && group.is_empty(),
             now: ctx.now,
         };

@@ -96,3 +96,17 @@ fn the_acls_of_a_member_without_a_regex_do_not_limit_a_regex_subscription() {
     group.send(Command::ConsumerGroupHeartbeat { request, filter }, 1);
     assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "3 null");
 }
+
+#[test]
+fn a_regex_is_resolved_again_without_a_metadata_change() {
+    let mut group = Group::new(&[(1, 1), (2, 1)], 0);
+    for request in [subscribe("a", "t.*"), heartbeat("a", 2, None)] {
+        let filter = TopicFilter::new(|topic| topic != "t2");
+        group.send(Command::ConsumerGroupHeartbeat { request: request.into(), filter }, 1);
+        group.node.advance(1000);
+    }
+    assert!((0..21).any(|_| {
+        group.node.advance(30_000);
+        group.heartbeat(heartbeat("a", 2, None)) == "3 [1-0 2-0]"
+    }));
+}
