@@ -79,6 +79,13 @@ impl Leader {
             self.proposed = None;
         }
         self.followers.retain(|id, _| state.replicas.contains(id));
+        // A follower joins at the high watermark, which may be far below the log end. It gets
+        // `replica.lag.time.max.ms` to catch up, or the next ISR check would remove it again.
+        for id in state.isr.difference(&self.state.isr) {
+            if let Some(progress) = self.followers.get_mut(id) {
+                progress.caught_up = progress.caught_up.max(progress.fetched);
+            }
+        }
         for id in self.state.isr.difference(&state.isr) {
             if let Some(progress) = self.followers.get_mut(id) {
                 progress.may_join = false;

@@ -168,3 +168,14 @@ fn a_follower_rejoins_only_on_a_new_fetch() {
     fetch(&mut leader, 2, 5, 6, 41);
     assert_eq!(propose(&mut leader, (5, 6), 41), Some(vec![1, 2]));
 }
+
+#[test]
+fn a_follower_that_joins_below_the_log_end_has_time_to_catch_up() {
+    let mut leader = Leader::new(state(&[1], 0), Offset(0), at(0));
+    fetch(&mut leader, 2, 5, 100, 40);
+    assert_eq!(propose(&mut leader, (5, 100), 40), Some(vec![1, 2]));
+    leader.replace(state(&[1, 2], 1));
+    fetch(&mut leader, 3, 0, 100, 41);
+    assert_eq!(propose(&mut leader, (5, 100), 41), None);
+    assert_eq!(propose(&mut leader, (5, 100), 71), Some(vec![1]));
+}
