@@ -9,7 +9,8 @@ use ottla_protocol::ids::Offset;
 use crate::disk::{DirEntry, OpenMode};
 use crate::error::{Context, StorageError};
 use crate::location::{LogLocation, ext, parse_name};
-use crate::scan::{SCAN_CHUNK, Scanner, Step};
+use crate::scan::{Entry, SCAN_CHUNK, Scanner, Step};
+use crate::txn_index;
 
 /// Deletes `.deleted`, `.cleaned` and `.tmp` files, and installs the `.swap` segments that an
 /// interrupted compaction left.
@@ -65,15 +66,23 @@ fn drop_replaced(
     base: Offset,
     swapped: &BTreeSet<Offset>,
 ) -> Result<(), StorageError> {
-    let end = end_of(loc, base)?;
-    // Kafka stages no transaction index if no abort remains. The offset index is installed first, so
-    // while it is staged, `.txnindex` is still the old segment's.
-    let index = swap_path(loc, base, ext::INDEX);
-    let is_staged = entries.iter().any(|entry| loc.dir.join(&entry.name) == index);
+    // Kafka stages no transaction index if no abort remains, so `.txnindex` may be the old segment's.
+    let aborted = txn_index::read(loc, base).unwrap_or_default();
+    let (mut end, mut is_index_stale) = (base, !aborted.is_empty());
+    scan_swap(loc, base, |entry| {
+        end = entry.next_offset();
+        let is_marker =
+            entry.header.is_some_and(|header| header.is_control() && header.records_count > 0);
+        if is_marker
+            && aborted.binary_search_by_key(&entry.base_offset, |txn| txn.last_offset).is_ok()
+        {
+            is_index_stale = false;
+        }
+    })?;
     for entry in entries {
         let Some((other, ext)) = parse_name(&entry.name) else { continue };
         let replaced = (other > base && other < end && !swapped.contains(&other))
-            || (is_staged && other == base && ext == ext::TXN_INDEX);
+            || (is_index_stale && other == base && ext == ext::TXN_INDEX);
         if replaced && ext::SEGMENT.contains(&ext) {
             loc.remove(&loc.path(other, ext))?;
         }
@@ -81,16 +90,19 @@ fn drop_replaced(
     Ok(())
 }
 
-fn end_of(loc: &LogLocation, base: Offset) -> Result<Offset, StorageError> {
+fn scan_swap(
+    loc: &LogLocation,
+    base: Offset,
+    mut each: impl FnMut(Entry),
+) -> Result<(), StorageError> {
     let path = swap_path(loc, base, ext::LOG);
     let file = loc.open(&path, OpenMode::Read)?;
     let size = u32::try_from(file.len().context("stat", &path)?).unwrap_or(u32::MAX);
     let mut scanner = Scanner::new(file.as_ref(), 0, size, SCAN_CHUNK);
-    let mut end = base;
     while let Step::Entry { entry, .. } = scanner.step_headers().context("read", &path)? {
-        end = entry.next_offset();
+        each(entry);
     }
-    Ok(end)
+    Ok(())
 }
 
 fn swap_path(loc: &LogLocation, base: Offset, ext: &str) -> PathBuf {
