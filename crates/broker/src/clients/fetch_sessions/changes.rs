@@ -31,7 +31,7 @@ pub(super) struct Changes {
     request: u64,
     /// The time of the last sweep, and the offset of the metadata image that it saw.
     swept: Option<(Monotonic, Offset)>,
-    /// Whether the last response had no records for any of the follower's replicas outside the ISR.
+    /// Whether the last response had no records for the replica outside the ISR that has waited longest.
     has_skipped_catch_up: bool,
 }
 
@@ -183,7 +183,7 @@ impl Session {
         let changes = &mut self.changes;
         // As in Kafka, a consumer's partitions begin in the order of its request, with the unreadable ones last.
         let is_first = changes.request == 1 && !self.is_follower;
-        let (mut is_catching_up, mut has_caught_up_some) = (false, false);
+        let mut is_oldest_skipped = None;
         for outcome in outcomes {
             let Some((index, _, known)) = self.partitions.get_full_mut(outcome.key) else {
                 continue;
@@ -191,8 +191,9 @@ impl Session {
             let Some(slot) = changes.slots.get_mut(index) else { continue };
             known.told = outcome.told;
             slot.is_catching_up = outcome.is_catching_up;
-            is_catching_up |= outcome.is_catching_up;
-            has_caught_up_some |= outcome.has_records && outcome.is_catching_up;
+            if outcome.is_catching_up {
+                is_oldest_skipped.get_or_insert(!outcome.has_records);
+            }
             let moves_back = if is_first { outcome.is_unreadable } else { outcome.has_records };
             if moves_back {
                 changes.turn += 1;
@@ -202,7 +203,7 @@ impl Session {
                 changes.pending.swap_remove(outcome.key);
             }
         }
-        changes.has_skipped_catch_up = is_catching_up && !has_caught_up_some;
+        changes.has_skipped_catch_up = is_oldest_skipped.unwrap_or(false);
     }
 }
 
@@ -272,5 +273,37 @@ mod tests {
         let mut session = Session::new((0..=100).map(entry).collect(), false, true, Monotonic(0));
         let served = [(); 6].map(|()| serve(&mut session, 100));
         assert_eq!(served, [0, 100, 1, 100, 2, 100]);
+    }
+
+    #[test]
+    fn an_oversized_batch_gets_a_turn_while_another_replica_catches_up() {
+        let want = FetchWant {
+            offset: 0,
+            log_start: 0,
+            bytes_max: 1,
+            leader_epoch: 0,
+            last_fetched_epoch: 0,
+        };
+        let entry = |partition| {
+            let key = FetchKey { topic_id: Uuid::ZERO, topic: "t".into(), partition };
+            (key, SessionPartition { topic: None, want, told: Told::NOTHING })
+        };
+        let mut session = Session::new((0..3).map(entry).collect(), false, true, Monotonic(0));
+        let first = [(); 4].map(|()| {
+            let mut pending = session.begin_request(Monotonic(0), Offset(0));
+            pending.sort_by_key(|pending| pending.rank);
+            session.end_request(pending.iter().enumerate().map(|(at, pending)| Outcome {
+                key: &pending.key,
+                want,
+                told: Told::NOTHING,
+                // Partition 0 fits only at the front of a response.
+                has_records: at == 0 || pending.key.partition != 0,
+                is_unreadable: false,
+                is_settled: false,
+                is_catching_up: pending.key.partition < 2,
+            }));
+            pending.first().unwrap().key.partition
+        });
+        assert_eq!(first, [0, 2, 0, 2]);
     }
 }
