@@ -7,6 +7,7 @@ use ottla_protocol::ids::{Monotonic, Now, ProducerId, Timestamp};
 use super::records;
 use super::shard::{Out, TransactionShard};
 use super::state::TransactionState;
+use super::transition::KIP_890;
 
 /// The maximum tombstones of expired transactional ids in one batch.
 const TOMBSTONES_MAX: usize = 1_000;
@@ -75,7 +76,10 @@ impl TransactionShard {
     fn abort_timed_out(&mut self, id: &ByteString, now: Now, out: &mut Out) {
         let Some(entry) = self.ids.get(id) else { return };
         if entry.txn.state == TransactionState::Ongoing {
-            let aborting = entry.txn.abort(self.config.bumps_epoch(), now.wall);
+            // A producer may still follow KIP-890 after a downgrade of `transaction.version`.
+            let is_kip_890 =
+                self.config.has_flexible_records() && entry.txn.client_version >= KIP_890;
+            let aborting = entry.txn.abort(self.config.bumps_epoch() || is_kip_890, now.wall);
             self.timed_out = Some(TimedOut {
                 transactional_id: id.clone(),
                 producer_id: aborting.producer_id,

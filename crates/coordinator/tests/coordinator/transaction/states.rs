@@ -223,3 +223,16 @@ fn a_timeout_is_reported_once_its_abort_is_in_the_log() {
         assert_eq!(run.node.shard.timed_out().map(|txn| txn.timeout_ms), expected);
     }
 }
+
+#[test]
+fn a_producer_recovers_from_a_timeout_after_a_downgrade() {
+    use ottla_coordinator::Machine as _;
+    let mut run = Run::new(CLIENT);
+    run.send(Add);
+    run.node.shard.set_config(TransactionConfig { transaction_version: 1, ..Default::default() });
+    for step in [Timeout, Markers, Abort] {
+        run.replicate();
+        run.send(step);
+    }
+    assert_eq!(run.replicate(), OK);
+}
