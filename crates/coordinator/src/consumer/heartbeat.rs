@@ -599,7 +599,9 @@ impl Plan<'_> {
         };
         let version = self.image.provenance().offset;
         for (text, topics) in &mut regexes {
-            let matching = subscription::matching(self.image, text, filter);
+            // A Kafka coordinator may have resolved a regex that exceeds the limits here.
+            let matching =
+                subscription::matching(self.image, text, filter).unwrap_or_else(|| topics.clone());
             if *topics != matching || !known.contains_key(text) {
                 *topics = matching;
                 to.push(records::regex(self.group_id, text, topics, version, self.now.wall));

@@ -51,17 +51,17 @@ pub(crate) fn regex(member: &ConsumerGroupMemberMetadataValue) -> Option<&ByteSt
     member.subscribed_topic_regex.as_ref().filter(|text| !text.is_empty())
 }
 
-/// The sorted names of the authorized topics that match the regex `text`. A stored regex that no
-/// longer compiles matches nothing.
-pub(crate) fn matching(image: &Image, text: &str, filter: &TopicFilter) -> Vec<ByteString> {
-    let Some(pattern) = stored_subscription(text) else { return Vec::new() };
+/// The sorted names of the authorized topics that match the regex `text`; `None` if a stored
+/// regex does not compile.
+pub(crate) fn matching(image: &Image, text: &str, filter: &TopicFilter) -> Option<Vec<ByteString>> {
+    let pattern = stored_subscription(text)?;
     let names = image.topics().map(|topic| &*topic.name);
     let mut names: Vec<ByteString> = names
         .filter(|name| pattern.is_match(name) && filter.sees(name))
         .map(ByteString::from)
         .collect();
     names.sort_unstable();
-    names
+    Some(names)
 }
 
 /// The names of all subscribed topics, including topics that do not exist.

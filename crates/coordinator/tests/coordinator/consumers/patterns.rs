@@ -110,3 +110,22 @@ fn a_regex_is_resolved_again_without_a_metadata_change() {
         group.heartbeat(heartbeat("a", 2, None)) == "3 [1-0 2-0]"
     }));
 }
+
+#[test]
+fn a_stored_pattern_above_the_size_limit_keeps_its_topics() {
+    let mut group = Group::new(&[(1, 1)], 0);
+    let pattern = format!("t1{}", "|x[a-z]{1,100}y".repeat(50));
+    assert_eq!(group.heartbeat(subscribe("a", &pattern)), "2 [1-0]");
+    for entry in &mut group.node.log {
+        let Entry::Record(_, record) = entry else { continue };
+        for bytes in record.value.iter_mut().chain([&mut record.key]) {
+            while let Some(at) = bytes.windows(4).position(|window| window == b"100}") {
+                *bytes = [&bytes[..at], b"999}", &bytes[at + 4..]].concat().into();
+            }
+        }
+    }
+    group.node.reload(false);
+    group.node.delete_topics(image(&[(1, 1)]));
+    group.node.advance(1000);
+    assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null");
+}
