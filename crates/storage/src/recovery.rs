@@ -294,6 +294,9 @@ impl Log {
         let (mut at, mut gaps) = (first, Gaps::new(self, first, recovery_point));
         while at < self.segments.len() {
             let last_indexed = self.last_indexed_offset(at)?;
+            // A flushed segment is only reindexed. The scrub reports its corrupt batches.
+            let verify_crc =
+                self.segments.get(at + 1).is_none_or(|next| next.base > recovery_point);
             let active = at + 1 == self.segments.len();
             let Some(segment) = self.segments.get_mut(at) else { break };
             segment.durable = false;
@@ -303,7 +306,7 @@ impl Log {
                 // rebuilds the rest.
                 segment.txn_len = txn_index::truncate(&self.loc, segment.base, recovery_point)?;
             }
-            let reindexer = Reindexer { loc: &self.loc, interval, verify_crc: true };
+            let reindexer = Reindexer { loc: &self.loc, interval, verify_crc };
             let mut summary = ScanSummary::new(segment.base);
             let start = if at == first {
                 reindexer.trusted_start(segment, indexed_to)?

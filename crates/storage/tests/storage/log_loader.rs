@@ -69,3 +69,14 @@ fn producers_survive_retention_between_two_crashes() {
     let (log, _) = open(&disk.crash_drop_all(), &small(), unclean(Offset(2))).unwrap();
     assert_eq!(log.producer_count(), 1);
 }
+
+#[test]
+fn a_corrupt_record_in_a_flushed_segment_does_not_truncate_the_log() {
+    let disk = MemDisk::with_dirs(&["/data", DIR]);
+    let mut corrupt = placed(0, "v");
+    *corrupt.last_mut().unwrap() ^= 1;
+    disk.put(segment_path(0), &corrupt);
+    disk.put(segment_path(1), &placed(1, "w"));
+    let (log, report) = open(&disk, &small(), unclean(Offset(1))).unwrap();
+    assert_eq!((report.cut, log.log_end_offset()), (None, Offset(2)));
+}
