@@ -28,6 +28,12 @@ impl ColdRead {
         self.file.fetch(self.position, self.len)
     }
 
+    /// Extends the range by as many bytes as lie between `start` and the range. A scan that restarts at
+    /// `start` after each load then takes linear time.
+    pub(crate) fn doubled_from(self, start: u64) -> Self {
+        Self { len: self.len + self.position.saturating_sub(start), ..self }
+    }
+
     /// Whether `other` refers to the same range of the same file.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {

@@ -88,7 +88,14 @@ impl LogReader<'_> {
         let path = loc.path(segment.base, ext::LOG);
         let file = segment.file(loc)?;
         let mut scanner = Scanner::new(file.as_ref(), position, segment.size, SEEK_CHUNK);
-        while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
+        // A backfill of older timestamps has no time index entries, so this scan can be long.
+        let read_ahead = |error| match error {
+            StorageError::Cold(cold) => StorageError::Cold(cold.doubled_from(position.into())),
+            error => error,
+        };
+        while let Step::Entry { position, entry } =
+            scanner.step_headers().context("read", &path).map_err(read_ahead)?
+        {
             if entry.max_timestamp < target {
                 continue;
             }
