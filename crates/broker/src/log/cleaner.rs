@@ -381,6 +381,12 @@ impl Cleaner {
         let Some(backlog) = self.backlog(partition, rules)?.filter(|backlog| backlog.is_due) else {
             return Ok(None);
         };
+        // Crash recovery must not replay compacted segments: an older producer snapshot may hold an open
+        // transaction whose marker is gone.
+        let state = self.ctx.state_of(&partition.directory());
+        if !state.is_some_and(|state| self.checkpoints.checkpoint_log_offsets(state)) {
+            return Ok(None);
+        }
         partition
             .replace_segments(|log| Ok(log.start_cleaning(rules, &backlog.range, now)))
             .ok()
