@@ -398,7 +398,12 @@ impl Quorum {
         if self.is_leading() || self.state.leader.is_some_and(|known| known != request.leader) {
             return Err(Rejection::Invalid);
         }
+        let (known, deadline) = (self.state.leader, self.election_deadline);
         self.become_follower(request.leader, request.address.clone(), now);
+        if known == Some(request.leader) {
+            // Only a successful fetch proves that the leader is reachable.
+            self.election_deadline = deadline;
+        }
         Ok(())
     }
 

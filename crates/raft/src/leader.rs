@@ -196,6 +196,9 @@ impl Quorum {
         let last_fetch = last_fetch.get(majority - 1).copied().unwrap_or(at);
         if at.since(last_fetch) >= timeout + timeout / 2 {
             self.step_down(ResignReason::NoMajority, out);
+            // Let the other voters go first: this node may be able to send, but not to accept connections.
+            let wait = timeout + self.config.timing.election_timeout;
+            self.no_election_before = self.no_election_before.max(at.plus(wait));
             self.schedule_election(now);
             return;
         }

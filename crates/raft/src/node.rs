@@ -71,7 +71,7 @@ pub struct Quorum {
     /// The time at which a follower or candidate starts its next election.
     pub(crate) election_deadline: Monotonic,
     /// The earliest time at which this node may start an election after a failed or hung disk
-    /// write.
+    /// write, or after it has lost its majority.
     pub(crate) no_election_before: Monotonic,
     /// The number of consecutive elections that this node has lost.
     pub(crate) lost_elections: u32,

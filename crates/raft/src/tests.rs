@@ -730,3 +730,14 @@ fn one_rejection_that_names_the_lost_leader_does_not_end_a_pre_vote() {
     }
     assert_eq!(quorum.leader().1, LeaderEpoch(5));
 }
+
+#[test]
+fn a_repeated_begin_quorum_epoch_does_not_postpone_the_election() {
+    let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3])), 4, 9);
+    quorum.step(Input::Start, at(0)).unwrap();
+    for millis in [0, 500, 1000, 1500] {
+        quorum.step(begin_epoch(2, LeaderEpoch(4)), at(millis)).unwrap();
+    }
+    let actions = quorum.step(Input::Tick, at(2000)).unwrap();
+    assert!(actions.iter().any(|action| matches!(action, Action::Ask(_))), "{actions:?}");
+}
