@@ -258,6 +258,12 @@ impl MetadataQuorum {
 impl State {
     /// Validates the fetch offset and epoch: the fetcher may continue, must truncate, or needs a snapshot.
     fn validate_fetch(&self, fetch: &LogFetch) -> Result<FetchValidation, ErrorCode> {
+        if self.raft.quorum_state().leader.is_some()
+            && self.raft.leader() == (None, fetch.leader_epoch)
+        {
+            // This node has resigned. Only this error makes a Kafka observer look for another controller.
+            return Err(ErrorCode::BrokerNotAvailable);
+        }
         self.raft.check_leader(fetch.leader_epoch)?;
         let end_of_epoch = match self.log.end_offset_for_epoch(fetch.last_epoch) {
             // The epoch is unknown: the fetcher is ahead, or the log is empty.
