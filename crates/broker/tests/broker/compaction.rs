@@ -257,3 +257,15 @@ fn records_that_replace_those_lost_in_recovery_are_compacted() {
         assert_eq!(megabytes(&node, 0), 1);
     }
 }
+
+#[test]
+fn a_compaction_waits_for_the_checkpoint_of_the_recovery_point() {
+    let (disk, node) = start(&COMPACTED);
+    disk.fail(Fault::on(OpKind::Write).path("/data/recovery-point*").error(Errno::NoSpace));
+    fill(&node, 0, 3);
+    pass(&node, 3);
+    assert_eq!(megabytes(&node, 0), 3);
+    disk.clear_faults();
+    pass(&node, 3);
+    assert_eq!(megabytes(&node, 0), 1);
+}
