@@ -565,15 +565,8 @@ impl Moves {
             matches!(stop, MoveError::SourceIo(_) | MoveError::Source(PartitionError::Read(_)));
         let has_failed = partition.directory().offline().is_some()
             || (is_unreadable && future.requested_at.is_some());
-        let FutureLog { target, dir_name, .. } = &future;
-        if !has_failed
-            || target.offline().is_some()
-            || !self.ctx.disk().exists(&target.path.join(dir_name))?
-        {
-            return self.discard(partition, future);
-        }
-        let name = &partition.name;
-        Ok(self.deleter.rename_stray(target, dir_name, &name.topic, name.index, SOURCE_FAILED)?)
+        // The next start promotes the future log if the metadata names its directory, or else sets it aside.
+        if has_failed { Ok(()) } else { self.discard(partition, future) }
     }
 
     fn abort_move(

@@ -55,18 +55,19 @@ fn with_complete_copy() -> (MemDisk, Fixture) {
 #[test]
 fn a_future_log_outlives_its_failed_source() {
     let (disk, fixture) = with_complete_copy();
+    fixture.logs.ctx.directories[1].take_offline("the disk failed");
+    run_jobs(&fixture);
     let (restarted, image) = (disk.crash_keep_all(), tiered_image(MORE_ID));
     let (_, _, logs) = open_manager(&restarted, &SETTINGS, &image, &[DIR, MORE]);
     logs.ctx.directories[1].take_offline("the disk failed");
     logs.open_log(&image, &only(logs.prepare(&image)));
     logs.moves.resume();
+    let entries = restarted.list(Path::new(DIR)).unwrap();
+    assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "{entries:?}");
 
-    fixture.logs.ctx.directories[1].take_offline("the disk failed");
-    run_jobs(&fixture);
-    for disk in [restarted, disk] {
-        let entries = disk.list(Path::new(DIR)).unwrap();
-        assert!(entries.iter().any(|entry| entry.name.ends_with("-stray")), "{entries:?}");
-    }
+    let assigned =
+        Fixture::start_in(&disk.crash_keep_all(), &[SETTINGS[1]], tiered_image(DIR_ID), &[DIR]);
+    assert_eq!(assigned.partition.log_end_offset().0, 1);
 }
 
 #[test]
