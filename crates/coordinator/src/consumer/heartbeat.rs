@@ -91,8 +91,9 @@ pub(super) struct Outcome {
     /// leaving member's timer keeps running, so the member still expires if the records of its
     /// departure fail to append.
     session_ms: Option<i32>,
-    /// Whether the stored group accounts for all topic changes in the current metadata image.
+    /// Whether `group_epoch` accounts for all topic changes in the current metadata image.
     is_refreshed: bool,
+    group_epoch: i32,
     /// Whether this heartbeat resolved the group's regexes against a new metadata image.
     is_resolved: bool,
 }
@@ -147,6 +148,7 @@ impl GroupShard {
         if let Some(known) = self.consumers.get_mut(group) {
             if outcome.is_refreshed {
                 known.refreshed_image = self.topics.image_version();
+                known.refreshed_epoch = outcome.group_epoch;
             }
             if outcome.is_resolved {
                 known.resolved = now.monotonic;
@@ -211,6 +213,7 @@ impl GroupShard {
             image: &image,
             is_refreshed: !is_new
                 && group.refreshed_image == self.topics.image_version()
+                && group.epochs.group >= group.refreshed_epoch
                 && (group.regexes.is_empty()
                     || ctx.now.monotonic < group.resolved.plus_millis(REGEX_AGE_MS_MAX)),
             is_new: is_new && group.is_empty(),
@@ -487,9 +490,8 @@ impl Plan<'_> {
             response,
             member_id: self.member_id.clone(),
             session_ms: Some(session_timeout_ms(self.member, times)),
-            // The record with a new group epoch may fail to append. So after an epoch bump, the
-            // next heartbeat must check the topic metadata again.
-            is_refreshed: is_refreshed && epoch == self.group.epochs.group,
+            is_refreshed,
+            group_epoch: epoch,
             is_resolved: is_refreshed && !self.is_refreshed,
         }
     }

@@ -56,6 +56,8 @@ pub(crate) struct ConsumerGroup {
     /// The version of the metadata image in which the group's topics were last checked for changes.
     /// This field is not persisted.
     refreshed_image: u64,
+    /// The group epoch after that check. If the stored epoch is lower, its append has failed.
+    refreshed_epoch: i32,
     /// The time at which the group's regex subscriptions were last matched against the topic names.
     /// This field is not persisted.
     resolved: Monotonic,

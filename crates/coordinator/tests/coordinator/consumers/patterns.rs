@@ -129,3 +129,15 @@ fn a_stored_pattern_above_the_size_limit_keeps_its_topics() {
     group.node.advance(1000);
     assert_eq!(group.heartbeat(heartbeat("a", 2, None)), "2 null");
 }
+
+#[test]
+fn regex_members_with_different_acls_do_not_keep_rebalancing() {
+    let mut group = Group::new(&[(1, 2), (2, 2)], 0);
+    group.heartbeat(subscribe("a", "t.*"));
+    group.node.advance(1000);
+    let (request, filter) = (subscribe("b", "t.*").into(), TopicFilter::new(|t| t != "t2"));
+    group.send(Command::ConsumerGroupHeartbeat { request, filter }, 1);
+    group.node.advance(1000);
+    group.heartbeat(heartbeat("a", 2, None));
+    assert_eq!(group.describe().group_epoch, 3);
+}
