@@ -69,6 +69,8 @@ struct State {
     is_urgent: bool,
     controller_epoch: Option<LeaderEpoch>,
     disks: DiskHealth,
+    /// The earliest time of the next [`State::register_directories`].
+    directories_at: Monotonic,
 }
 
 struct TickWaker(Arc<dyn Runtime>);
@@ -97,6 +99,7 @@ impl BrokerLifecycle {
             is_urgent: false,
             controller_epoch: None,
             disks: DiskHealth::default(),
+            directories_at: Monotonic(0),
         };
         Self { state: Mutex::new(state), is_withdrawn: AtomicBool::new(false) }
     }
@@ -222,6 +225,25 @@ impl State {
         None
     }
 
+    /// Registers again in the same epoch if the registration predates metadata.version 3.7-IV2, and so lists
+    /// no log directories. Kafka's counterpart is `BrokerRegistrationTracker`.
+    fn register_directories(&mut self, node: &NodeLifecycle, now: Now) {
+        let image = node.cache.image();
+        let registered =
+            image.broker(node.cache.node_id()).filter(|it| it.epoch == node.cache.epoch());
+        let is_outdated = image.metadata_version().has_directories()
+            && registered.is_some_and(|it| it.log_dirs.is_empty());
+        if is_outdated && now.monotonic >= self.directories_at {
+            self.directories_at =
+                now.monotonic.plus(node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
+            drop(
+                node.quorum
+                    .send_command(now, Command::BrokerRegistration(self.registration.clone())),
+            );
+            node.logs.assignments.assign_directories(&image, image.topics());
+        }
+    }
+
     /// Schedules a retry, and logs the error unless it repeats the previous one.
     fn back_off(&mut self, error: ErrorCode, what: &str, now: Now) {
         if self.last_logged_error.replace(error) != Some(error) {
@@ -238,6 +260,9 @@ impl State {
                  leaderships"
             );
             return Some(Stage::Gone);
+        }
+        if self.stage == Stage::Serving {
+            self.register_directories(node, now);
         }
         if self.in_flight.is_none() && std::mem::take(&mut self.is_urgent) {
             self.next_at = now.monotonic;
