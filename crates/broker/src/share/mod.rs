@@ -273,10 +273,13 @@ fn to_client_error(error: ErrorCode) -> ErrorCode {
         }
         ErrorCode::NotCoordinator
         | ErrorCode::CoordinatorLoadInProgress
-        | ErrorCode::RequestTimedOut | ErrorCode::NetworkException => ErrorCode::CoordinatorNotAvailable,
-ErrorCode::None | ErrorCode::CoordinatorNotAvailable | ErrorCode::UnknownTopicOrPartition => error,
-// This includes INVALID_REQUEST for a partition whose state is uninitialized or deleted.
-_ => ErrorCode::UnknownServerError,
+        | ErrorCode::RequestTimedOut
+        | ErrorCode::NetworkException => ErrorCode::CoordinatorNotAvailable,
+        ErrorCode::None
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::UnknownTopicOrPartition => error,
+        // This includes INVALID_REQUEST for a partition whose state is uninitialized or deleted.
+        _ => ErrorCode::UnknownServerError,
     }
 }
 

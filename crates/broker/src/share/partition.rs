@@ -223,7 +223,7 @@ impl SharedPartition {
                     let start = response.start_offset;
                     LoadState::Ready(SharePartition::new(limits, start, &response.batches))
                 }
-                
+
                 error => LoadState::Failed(to_client_error(error)),
             };
         });
