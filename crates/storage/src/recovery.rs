@@ -20,7 +20,7 @@ use self::gaps::Gaps;
 use self::invalid_tail::InvalidTail;
 use crate::config::{LogConfig, OpenLog};
 use crate::disk::{DirEntry, OpenMode};
-use crate::epochs::EpochCache;
+use crate::epochs::{EpochCache, EpochEntry};
 use crate::error::{Context, StorageError};
 use crate::flush::epoch_path;
 use crate::index_file::OffsetEntry;
@@ -291,6 +291,7 @@ impl Log {
         let mut from = self.segments.get(first).map_or(recovery_point, |segment| segment.base);
         let interval = self.config.index_interval_bytes;
         let indexed_to = self.indexes_synced_to(first, recovery_point);
+        let checkpointed = self.epochs.entries().to_vec();
         let (mut at, mut gaps) = (first, Gaps::new(self, first, recovery_point));
         while at < self.segments.len() {
             let last_indexed = self.last_indexed_offset(at)?;
@@ -338,6 +339,7 @@ impl Log {
             }
             at += 1;
         }
+        self.restore_compacted_epochs(&checkpointed)?;
         self.unsynced.cap(self.next_offset);
         Ok(from)
     }
@@ -389,6 +391,37 @@ impl Log {
         if changed {
             self.unsynced.epochs.change();
         }
+    }
+
+    /// Restores the checkpointed epoch starts that lie in a gap between the batches. Compaction has
+    /// removed their first batches, and the previous epoch would otherwise seem to end too late.
+    fn restore_compacted_epochs(
+        &mut self,
+        checkpointed: &[EpochEntry],
+    ) -> Result<(), StorageError> {
+        let mut entries = self.epochs.entries().to_vec();
+        for entry in checkpointed {
+            let start = entry.start_offset;
+            if start >= self.next_offset || self.epochs.epoch_at(start) >= Some(entry.epoch) {
+                continue;
+            }
+            for segment in self.segments.iter().skip(self.segment_at(start)) {
+                let Some((_, next)) = segment.find(&self.loc, start)? else { continue };
+                if next.base_offset > start && next.leader_epoch >= entry.epoch {
+                    entries.push(*entry);
+                }
+                break;
+            }
+        }
+        if entries.len() > self.epochs.entries().len() {
+            entries.sort_by_key(|entry| entry.start_offset);
+            self.epochs.clear();
+            for entry in entries {
+                self.epochs.assign(entry.epoch, entry.start_offset);
+            }
+            self.unsynced.epochs.change();
+        }
+        Ok(())
     }
 
     /// Truncates segment `at` after its last valid batch, and deletes all later segments. If the

@@ -513,3 +513,23 @@ fn segments_are_not_merged_beyond_segment_index_bytes() {
     clean(&mut log, 0);
     assert_eq!(log.segment_bases().collect::<Vec<_>>(), [0, 3, 5].map(Offset));
 }
+
+#[test]
+fn recovery_keeps_the_start_of_an_epoch_whose_first_batch_was_compacted() {
+    for recovery_point in [0, 3] {
+        let (disk, mut log) = new_log();
+        let old = ottla_protocol::ids::LeaderEpoch(2);
+        let mut builder = ottla_protocol::records::BatchBuilder::new(BatchOptions::default());
+        builder.append(Timestamp(T0), Some("k".as_bytes()), Some("v".as_bytes())).unwrap();
+        let (bytes, rules) = (builder.build().unwrap(), ottla_storage::ProduceRules::default());
+        let valid = ottla_storage::validate(&bytes, &rules, at(0)).unwrap();
+        log.append_as_leader(&valid, None, old, at(0)).unwrap();
+        put(&mut log, "x", Some("1"), 0);
+        put(&mut log, "x", Some("2"), 0);
+        seal(&mut log, 0);
+        clean(&mut log, 0);
+        drop(log);
+        let (log, _) = open(&disk, &small_compacted(), unclean(Offset(recovery_point))).unwrap();
+        assert_eq!(log.end_offset_for_epoch(old), (old, Offset(1)));
+    }
+}
