@@ -236,7 +236,8 @@ pub enum RaftError {
     /// This node is a controller, but is missing from the static voter set.
     #[error(
         "node {node} is a controller, but the voters are {voters}: add it to \
-         controller.quorum.voters"
+         controller.quorum.voters or, in a dynamic quorum, copy __cluster_metadata-0 from the \
+         active controller, without quorum-state*"
     )]
     NotVoter {
         /// The local node id.
