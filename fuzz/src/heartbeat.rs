@@ -11,8 +11,8 @@ use ottla_protocol::messages::BrokerHeartbeatResponse;
 use crate::input::{Input, chunk};
 use ottla_fixtures::controller::Cluster;
 
-/// The tags of fast failover and of log reports.
-const TAGS: [u32; 2] = [20_302, 20_300];
+/// The tags of fast failover, log reports and disk reports.
+const TAGS: [u32; 3] = [20_302, 20_300, 20_304];
 
 /// The unit of the delay before a heartbeat.
 const DELAY_MS: u64 = 100;

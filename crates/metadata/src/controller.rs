@@ -4,7 +4,7 @@
 //! The metadata changes only by replaying records. Commands see uncommitted records, while readers
 //! get only the committed image.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ use ottla_protocol::ids::{BrokerId, Monotonic, Now, Offset};
 
 use crate::command::{Command, CommandContext, ControllerError, Outcome, Response, dispatch};
 use crate::commands::{Env, run_internal};
+use crate::disk_report::Disks;
+use crate::early_fencing::{Guards, Veto};
 use crate::fast_failover::Detector;
 use crate::healing::{Healer, HealingStep, PlanningMode};
 use crate::heartbeats::Heartbeats;
@@ -105,6 +107,7 @@ pub struct Controller {
     pending: VecDeque<(Offset, Loader)>,
     heartbeats: Heartbeats,
     detector: Detector,
+    disks: Disks,
     recovery: Recovery,
     healer: Healer,
     outages: Outages,
@@ -129,6 +132,7 @@ impl Controller {
             pending: VecDeque::new(),
             heartbeats: Heartbeats::default(),
             detector: Detector::default(),
+            disks: Disks::default(),
             recovery: Recovery::default(),
             healer: Healer::default(),
             outages: Outages::default(),
@@ -178,6 +182,7 @@ impl Controller {
             config: &self.config,
             heartbeats: &mut self.heartbeats,
             detector: &mut self.detector,
+            disks: &mut self.disks,
             recovery: &mut self.recovery,
             healer: &mut self.healer,
             outages: &self.outages,
@@ -240,6 +245,7 @@ impl Controller {
         self.active = true;
         self.recovery = Recovery::default();
         self.healer = Healer::default();
+        self.disks = Disks::default();
         self.last_append = now.monotonic;
         self.checks = ElectionCheck::all(&self.config, now.monotonic);
         self.heartbeats.restart(self.speculative.working(), now.monotonic);
@@ -249,6 +255,32 @@ impl Controller {
     /// Ends the session of the broker with this epoch at once, because its process has exited.
     pub fn end_session(&mut self, id: BrokerId, epoch: i64) {
         self.heartbeats.end(id, epoch);
+    }
+
+    /// Ends the session of a broker whose listener refuses connections. `refusing` holds all such brokers,
+    /// and `connected` those with a heartbeat connection to this node.
+    ///
+    /// # Errors
+    /// A guard objects, and the broker keeps its session.
+    #[doc(hidden)]
+    pub fn end_refused_session(
+        &mut self,
+        id: BrokerId,
+        epoch: i64,
+        refusing: &BTreeSet<BrokerId>,
+        connected: &BTreeSet<BrokerId>,
+    ) -> Result<(), Veto> {
+        // A new controller cannot expect a heartbeat connection from a broker that has yet to find it.
+        let is_linked = |other| connected.contains(&other) || !self.heartbeats.has_contacted(other);
+        let is_in_contact = |other| {
+            other == self.config.node_id
+                || (other != id && is_linked(other) && !refusing.contains(&other))
+        };
+        let guards =
+            Guards { image: self.speculative.working(), config: &self.config, disks: &self.disks };
+        guards.check(id, is_in_contact, 0)?;
+        self.heartbeats.end(id, epoch);
+        Ok(())
     }
 
     /// Returns and clears the warnings that explain why partitions stay offline.
@@ -274,7 +306,12 @@ impl Controller {
     pub fn review_silent_brokers(&mut self, unresponsive: Duration, now: Now) {
         if self.detector.next_review().is_some() {
             self.detector.extend(unresponsive, now.monotonic);
-            self.detector.review(self.speculative.working(), now.monotonic);
+            let guards = Guards {
+                image: self.speculative.working(),
+                config: &self.config,
+                disks: &self.disks,
+            };
+            self.detector.review(guards, now.monotonic);
         }
     }
 

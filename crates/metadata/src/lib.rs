@@ -19,6 +19,8 @@ mod commands;
 mod compat;
 mod configs;
 mod controller;
+mod disk_report;
+mod early_fencing;
 mod election;
 pub mod fast_failover;
 pub mod features;
@@ -47,6 +49,10 @@ pub use command::{
 pub use commands::{credential_record, fence_duplicates};
 pub use configs::effective_broker;
 pub use controller::{Controller, ControllerConfig};
+#[doc(hidden)]
+pub use disk_report::{DiskCondition, DiskReport};
+#[doc(hidden)]
+pub use early_fencing::Veto;
 pub use healing::{HealingStep, PlanningTask};
 pub use image::{
     BrokerRegistration, ConfigMap, ConfigResource, ControllerRegistration, DelegationToken,

@@ -33,4 +33,8 @@ private_tags! {
     /// A request with this field gets it back in the entry of each tiered partition that the broker
     /// leads. It holds six 64-bit integers; a later release may append more.
     REMOTE_STATUS = 20_303 in DescribeLogDirs;
+    /// Carries the state of a broker's disks. A controller that acts on it responds with an empty field.
+    DISK_REPORT = 20_304 in BrokerHeartbeat;
+    /// Carries the topics whose acknowledged records the broker's previous process had all synced.
+    SYNCED_TOPICS = 20_305 in BrokerRegistration;
 }

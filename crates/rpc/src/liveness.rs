@@ -2,7 +2,7 @@
 //!
 //! Lock order: `failed_since`, then the probes. No lock is taken while `observer` is locked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -100,6 +100,12 @@ impl BrokerLiveness {
         connections.remove(&id);
         drop(connections);
         self.suspect(id);
+    }
+
+    /// Returns the brokers that have a heartbeat connection to this node.
+    #[doc(hidden)]
+    pub fn connected_brokers(&self) -> BTreeSet<BrokerId> {
+        self.connections.lock().keys().copied().collect()
     }
 
     /// Whether a broker has a heartbeat connection to this node.

@@ -1,11 +1,11 @@
-//! Probes that prove a broker's process dead, so that the controller can fence it before its session expires.
+//! Probes that find a broker's process gone, so that the controller can fence it before its session expires.
 //!
 //! Every controller, active or not, connects to a broker's listeners once the broker is unfenced. A refused
 //! connection later proves the broker dead only if that listener accepted one in the same broker epoch: other
 //! listeners may never have been reachable from here. Without proof, the broker is fenced by fast failover
 //! or after `broker.session.timeout.ms`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_config::BrokerConfig;
@@ -34,9 +34,15 @@ const BACKOFF_MAX: Duration = Duration::from_mins(1);
 /// How long a refused connection proves a broker dead. This must be longer than a controller election.
 const PROOF_VALID: Duration = Duration::from_secs(2);
 
+/// How long a listener must refuse connections before the controller judges it. Meanwhile, all other brokers
+/// are probed too: if they also refuse, a proxy or the network has failed, and not the processes.
+const CONFIRM_AFTER: Duration = Duration::from_millis(50);
+
 pub(crate) struct Target {
     epoch: i64,
     is_suspected: bool,
+    /// When the broker is reported to the controller, if it still refuses connections then.
+    confirm_at: Option<Monotonic>,
     listeners: BTreeMap<Address, Endpoint>,
 }
 
@@ -45,6 +51,8 @@ struct Endpoint {
     was_reached: bool,
     refused_at: Option<Monotonic>,
     in_flight: bool,
+    /// Whether one probe is due because another broker refuses connections.
+    needs_comparison: bool,
     /// Probes since the broker was unfenced or last suspected.
     probes: u32,
     next_at: Monotonic,
@@ -65,7 +73,7 @@ impl BrokerLiveness {
         let now = self.runtime.monotonic();
         let mut targets = self.probes.lock();
         let Some(target) = targets.get_mut(&id) else { return };
-        target.is_suspected = true;
+        (target.is_suspected, target.confirm_at) = (true, None);
         for endpoint in target.listeners.values_mut().filter(|endpoint| endpoint.was_reached) {
             (endpoint.probes, endpoint.next_at) = (0, now);
         }
@@ -83,16 +91,18 @@ impl BrokerLiveness {
         targets.retain(|id, target| {
             image.broker(*id).is_some_and(|broker| broker.epoch == target.epoch && !broker.fenced)
         });
+        begin_confirmations(&mut targets, now);
         let node_id = self.cache.node_id();
         for broker in image.brokers().filter(|broker| !broker.fenced && broker.id != node_id) {
             let target = targets.entry(broker.id).or_insert_with(|| Target::new(broker, &config));
             let probe = Probe { id: broker.id, epoch: broker.epoch };
-            if target.is_suspected && target.is_dead(now) {
+            if target.confirm_at.take_if(|at| *at <= now).is_some() {
                 target.is_suspected = false;
                 self.runtime.submit(probe);
             }
+            next = next.min(target.confirm_at.unwrap_or(Monotonic::NEVER));
             for (address, endpoint) in target.pending_listeners() {
-                if endpoint.next_at <= now {
+                if std::mem::take(&mut endpoint.needs_comparison) || endpoint.next_at <= now {
                     endpoint.in_flight = true;
                     due.push((probe, address.clone()));
                 } else {
@@ -103,6 +113,13 @@ impl BrokerLiveness {
         drop(targets);
         due.into_iter().for_each(|(probe, address)| probe.send(self, address));
         next
+    }
+
+    /// Returns the brokers whose listeners refuse connections.
+    #[doc(hidden)]
+    pub fn refusing(&self, now: Monotonic) -> BTreeSet<BrokerId> {
+        let targets = self.probes.lock();
+        targets.iter().filter(|(_, target)| target.is_dead(now)).map(|(id, _)| *id).collect()
     }
 
     fn complete(&self, probe: Probe, address: &Address, error: Option<&CallError>, now: Monotonic) {
@@ -120,6 +137,24 @@ impl BrokerLiveness {
     }
 }
 
+/// Starts [`CONFIRM_AFTER`] for each suspected broker that has begun to refuse connections.
+fn begin_confirmations(targets: &mut BTreeMap<BrokerId, Target>, now: Monotonic) {
+    let mut has_begun = false;
+    for target in targets.values_mut() {
+        if !(target.is_suspected && target.is_dead(now)) {
+            target.confirm_at = None;
+        } else if target.confirm_at.is_none() {
+            target.confirm_at = Some(now.plus(CONFIRM_AFTER));
+            has_begun = true;
+        }
+    }
+    if has_begun {
+        for endpoint in targets.values_mut().flat_map(|target| target.listeners.values_mut()) {
+            endpoint.needs_comparison = endpoint.was_reached;
+        }
+    }
+}
+
 impl Target {
     /// Selects the listeners to probe: the broker's inter-broker listener, or all its listeners if this node
     /// is a dedicated controller without `inter.broker.listener.name` or the broker has no such listener.
@@ -130,7 +165,12 @@ impl Target {
             named.map_or(&*broker.listeners, std::slice::from_ref).iter().map(|listener| {
                 (Address { host: listener.host.clone(), port: listener.port }, Endpoint::default())
             });
-        Self { epoch: broker.epoch, is_suspected: false, listeners: listeners.collect() }
+        Self {
+            epoch: broker.epoch,
+            is_suspected: false,
+            confirm_at: None,
+            listeners: listeners.collect(),
+        }
     }
 
     fn was_reached(&self) -> bool {
@@ -151,7 +191,7 @@ impl Target {
         self.listeners.iter_mut().filter(move |(_, endpoint)| {
             let may_prove =
                 is_suspected && endpoint.was_reached && endpoint.probes < SUSPECT_PROBES;
-            !endpoint.in_flight && (!was_reached || may_prove)
+            !endpoint.in_flight && (!was_reached || may_prove || endpoint.needs_comparison)
         })
     }
 }

@@ -1,16 +1,18 @@
 //! Handles this broker's full, hung and failed disks.
 //!
-//! The broker first hands over the affected leaderships ([`Handover`]). If that is not enough, it withdraws:
-//! it requests fencing and closes client connections until the disk recovers. It does not withdraw if no
-//! other broker has an in-sync replica to take over.
+//! The broker hands over the affected leaderships ([`Handover`]), and reports its disks in each heartbeat.
+//! The controller decides whether to fence it. Only then does the broker withdraw: it closes its client
+//! connections, because its metadata may be stale. Under a controller that ignores the reports, such as
+//! Kafka's, a blocked broker requests its own fencing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_config::keys;
-use ottla_metadata::Image;
+use ottla_metadata::{DiskCondition, DiskReport, Image};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Monotonic, Now};
+use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 
@@ -26,12 +28,17 @@ pub(super) struct DiskHealth {
     handover: Handover,
     /// The time at which each offline log directory was first detected.
     failed: BTreeMap<Uuid, Monotonic>,
+    report: DiskReport,
+    /// Whether the controller ignored the last report.
+    is_report_ignored: bool,
     wants_fence: bool,
+    is_withdrawn: bool,
 }
 
 impl DiskHealth {
-    pub(super) fn wants_fence(&self) -> bool {
-        self.wants_fence
+    /// Whether the controller has fenced this broker because of its disks.
+    pub(super) fn is_withdrawn(&self) -> bool {
+        self.is_withdrawn
     }
 
     /// Checks the disks, at least once per heartbeat. Returns whether a heartbeat must be sent immediately.
@@ -39,43 +46,62 @@ impl DiskHealth {
         let timeout_ms = node.cache.config().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS);
         let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
         let before = (self.failed.len(), self.wants_fence);
-        let mut longest_stall = Duration::ZERO;
+        let condition = match node.quorum.write_failing_since() {
+            Some(since) if now.monotonic.since(since) >= METADATA_STALE_AFTER => {
+                DiskCondition::Blocked
+            }
+            Some(_) => DiskCondition::Impaired,
+            None => DiskCondition::Working,
+        };
+        let mut report = DiskReport { condition, stalled: Vec::new() };
         for directory in node.logs.directories() {
             let stall = node.runtime.disk_stall(&directory.path);
-            if directory.has_metadata_log() || node.runtime.disk_stall_blocks(&directory.path) {
-                longest_stall = longest_stall.max(stall);
-            }
+            let blocks = stall >= timeout / 2 && node.runtime.disk_stall_blocks(&directory.path);
+            directory.set_hung(blocks);
             report_hung(node, directory, stall >= timeout / 2, now);
+            // Report a stall long before acting on it, so that the controller knows of those that began
+            // a little later on other brokers.
+            if stall >= timeout / 10 || directory.is_stalled() {
+                report.stalled.push(directory.id);
+            }
+            if stall >= timeout {
+                let condition =
+                    if blocks { DiskCondition::Blocked } else { DiskCondition::Impaired };
+                report.condition = report.condition.max(condition);
+            }
             self.check_reported(node, directory, timeout, now.monotonic);
         }
         self.handover.tick(node, now);
-        let failing_for = node.quorum.write_failing_since().map(|since| now.monotonic.since(since));
-        let reason = if longest_stall >= timeout {
-            Some("a disk operation has not completed within log.dir.failure.timeout.ms")
-        } else if failing_for.is_some_and(|duration| duration >= METADATA_STALE_AFTER) {
-            Some("it cannot write the metadata log")
-        } else if self.handover.is_unsupported() {
-            Some(
-                "a log directory is full or hung, and the controller does not support a leadership handover",
-            )
-        } else {
-            None
-        };
-        match reason {
-            Some(reason) if !self.wants_fence && is_replaceable(node, &node.cache.image()) => {
-                tracing::error!(
-                    "this broker requests to be fenced and rejects clients: {reason}; free disk \
-                     space or repair the disk"
-                );
-                self.wants_fence = true;
-            }
-            None if self.wants_fence => {
-                tracing::info!("the disks have recovered; this broker requests to be unfenced");
-                self.wants_fence = false;
-            }
+        self.wants_fence = self.is_report_ignored
+            && (report.condition == DiskCondition::Blocked || self.handover.is_unsupported())
+            && (self.wants_fence || is_replaceable(node, &node.cache.image()));
+        let has_changed = report != self.report || before != (self.failed.len(), self.wants_fence);
+        self.report = report;
+        self.update_withdrawal(self.is_withdrawn);
+        has_changed
+    }
+
+    pub(super) fn attach(&self, request: &mut BrokerHeartbeatRequest) {
+        request.want_fence = self.wants_fence;
+        self.report.attach(request);
+    }
+
+    pub(super) fn on_heartbeat_response(&mut self, response: &BrokerHeartbeatResponse) {
+        self.is_report_ignored = !DiskReport::is_supported(response);
+        self.update_withdrawal(response.is_fenced);
+    }
+
+    fn update_withdrawal(&mut self, is_fenced: bool) {
+        let withdraws =
+            is_fenced && (self.wants_fence || self.report.condition != DiskCondition::Working);
+        match (std::mem::replace(&mut self.is_withdrawn, withdraws), withdraws) {
+            (false, true) => tracing::error!(
+                "this broker is fenced and rejects clients: a log directory is full or hung; free \
+                 disk space or repair the disk"
+            ),
+            (true, false) => tracing::info!("this broker serves clients again"),
             _ => {}
         }
-        before != (self.failed.len(), self.wants_fence)
     }
 
     /// Exits the process if the controller has not learned of a failed directory within `timeout`. The
@@ -107,7 +133,7 @@ impl DiskHealth {
 }
 
 fn report_hung(node: &NodeLifecycle, directory: &Directory, is_hung: bool, now: Now) {
-    if !directory.set_hung(is_hung) {
+    if !directory.set_sync_hung(is_hung) {
         return;
     }
     let path = directory.path.display();

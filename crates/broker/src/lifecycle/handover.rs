@@ -47,7 +47,8 @@ impl Handover {
                 partition_errors(&result).values().any(|error| *error == ErrorCode::InvalidRequest);
         }
         let directories = node.logs.directories();
-        let is_stalled = directories.iter().any(|dir| dir.is_stalled() && dir.offline().is_none());
+        let is_stalled =
+            directories.iter().any(|dir| dir.is_stalled_for_syncs() && dir.offline().is_none());
         self.is_unsupported &= is_stalled;
         let is_degraded = is_stalled
             || directories.iter().any(|directory| directory.offline().is_some())
@@ -96,7 +97,7 @@ fn successors_needed(replica: Option<&Partition>) -> Option<usize> {
         return Some(1);
     };
     let min_isr = usize::try_from(replica.topic_config().min_insync_replicas).unwrap_or(1).max(1);
-    replica.directory().is_stalled().then_some(min_isr)
+    replica.is_stalled().then_some(min_isr)
 }
 
 fn without_leader(image: &Image, index: PartitionIndex, state: &PartitionImage) -> PartitionData {

@@ -50,7 +50,7 @@ pub enum Stage {
 /// The state machine that moves a broker through its [`Stage`]s.
 pub(super) struct BrokerLifecycle {
     state: Mutex<State>,
-    /// Whether the broker requests fencing because of its disks.
+    /// Whether the broker is fenced because of its disks.
     is_withdrawn: AtomicBool,
 }
 
@@ -117,7 +117,6 @@ impl BrokerLifecycle {
                 let epoch = node.quorum.leader_address().map(|(_, epoch)| epoch);
                 state.is_urgent |= std::mem::replace(&mut state.controller_epoch, epoch) != epoch;
                 state.is_urgent |= state.disks.check(node, now);
-                self.is_withdrawn.store(state.disks.wants_fence(), Ordering::Relaxed);
             }
             while let Some(next) = state.step(node, now) {
                 state.stage = next;
@@ -125,6 +124,7 @@ impl BrokerLifecycle {
                 state.next_at = now.monotonic;
                 state.stage_waiters.take_into(wakes);
             }
+            self.is_withdrawn.store(state.disks.is_withdrawn(), Ordering::Relaxed);
             let next = if state.in_flight.is_some() { Monotonic::NEVER } else { state.next_at };
             if state.stage == Stage::Leaving { next.min(state.deadline) } else { next }
         })
@@ -268,8 +268,9 @@ impl State {
             self.next_at = now.monotonic;
         }
         let request = |state: &Self| {
-            let mut request = node.heartbeat_request(state.disks.wants_fence());
+            let mut request = node.heartbeat_request();
             node.quorum.liveness().attach_observations(&mut request);
+            state.disks.attach(&mut request);
             Command::BrokerHeartbeat(BrokerHeartbeatRequest { want_shut_down, ..request })
         };
         let response = match self.poll_response(node, now, request)? {
@@ -298,6 +299,7 @@ impl State {
                 return None;
             }
         }
+        self.disks.on_heartbeat_response(&response);
         if StorageReport::is_requested(&response) {
             node.logs.reporter.request();
         }
@@ -305,7 +307,7 @@ impl State {
             .unwrap_or_else(|| node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
         self.next_at = match self.stage {
             _ if self.is_urgent => now.monotonic.plus_millis(1),
-            Stage::Serving if response.is_fenced == self.disks.wants_fence() => {
+            Stage::Serving if response.is_fenced == self.disks.is_withdrawn() => {
                 now.monotonic.plus(interval)
             }
             _ => now.monotonic.plus(FAST_HEARTBEAT_INTERVAL),
@@ -320,7 +322,7 @@ impl State {
 
 impl NodeLifecycle {
     /// Builds a heartbeat with the failed and cordoned log directories.
-    pub(super) fn heartbeat_request(&self, want_fence: bool) -> BrokerHeartbeatRequest {
+    pub(super) fn heartbeat_request(&self) -> BrokerHeartbeatRequest {
         let failed =
             self.logs.directories().iter().filter(|directory| directory.offline().is_some());
         let mut request = BrokerHeartbeatRequest {
@@ -328,7 +330,6 @@ impl NodeLifecycle {
             broker_id: self.cache.node_id().0,
             broker_epoch: self.cache.epoch(),
             current_metadata_offset: self.cache.image().provenance().offset.0,
-            want_fence,
             cordoned_log_dirs: self.logs.assignments.unreported_cordoned_dirs(&self.cache.image()),
             ..BrokerHeartbeatRequest::default()
         };
@@ -358,7 +359,7 @@ impl NodeLifecycle {
         }
     }
 
-    /// Whether the broker requests fencing because its disks fail. It then serves no clients: its metadata
+    /// Whether the broker is fenced because of its disks. It then serves no clients: its metadata
     /// may be stale.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.broker.as_ref().is_some_and(|broker| broker.is_withdrawn.load(Ordering::Relaxed))

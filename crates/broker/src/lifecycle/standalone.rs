@@ -42,7 +42,7 @@ impl NodeLifecycle {
         if !self.quorum.is_alone() || self.cache.epoch() < 0 {
             return Ok(());
         }
-        let heartbeat = Command::BrokerHeartbeat(self.heartbeat_request(false));
+        let heartbeat = Command::BrokerHeartbeat(self.heartbeat_request());
         let result = match self.run_command(heartbeat, commit) {
             Ok(Response::BrokerHeartbeat(response)) => check_error_code(response.error_code),
             other => other.and(Err(ErrorCode::UnknownServerError)),
@@ -65,7 +65,7 @@ impl NodeLifecycle {
         // Two heartbeats suffice. The first resigns the leaderships. The second gets permission to shut down,
         // because there is no other broker to wait for.
         for _ in 0..2 {
-            let mut request = self.heartbeat_request(false);
+            let mut request = self.heartbeat_request();
             request.want_shut_down = true;
             match self.run_command(Command::BrokerHeartbeat(request), commit) {
                 Ok(Response::BrokerHeartbeat(response)) if response.should_shut_down => return,

@@ -298,7 +298,11 @@ impl LogManager {
             return None;
         }
         let load = |(dir, _): &(&Arc<Directory>, _)| {
-            (self.ctx.is_cordoned(dir), dir.is_stalled(), self.ctx.partitions.count_in(dir.id))
+            (
+                self.ctx.is_cordoned(dir),
+                dir.is_stalled_for_syncs(),
+                self.ctx.partitions.count_in(dir.id),
+            )
         };
         let least_loaded = || online.filter(|(dir, _)| dir.accepts_replicas()).min_by_key(load);
         candidates.first().copied().or(assigned_dir).or_else(least_loaded)

@@ -66,16 +66,24 @@ impl MetadataQuorum {
         features
     }
 
-    /// Fences a broker that a probe found dead, unless it has a heartbeat connection.
-    pub(crate) fn fence_dead_broker(&self, probe: Probe) {
-        if self.is_leading() && !self.liveness.is_connected(probe.id) {
-            tracing::warn!(
-                "broker {} is gone: it has no heartbeat connection and its listener refuses \
-                 connections",
-                probe.id
-            );
-            self.end_session(probe.id, probe.epoch);
+    /// Has the controller judge a broker whose listener refuses connections, unless it has a heartbeat connection.
+    pub(crate) fn fence_dead_broker(&self, Probe { id, epoch }: Probe) {
+        let now = self.runtime.monotonic();
+        let (refusing, connected) =
+            (self.liveness.refusing(now), self.liveness.connected_brokers());
+        if !self.is_leading() || connected.contains(&id) || !refusing.contains(&id) {
+            return;
         }
+        let ended =
+            self.state.lock().controller.end_refused_session(id, epoch, &refusing, &connected);
+        let evidence = "it has no heartbeat connection and its listener refuses connections";
+        match ended {
+            Ok(()) => tracing::warn!("broker {id} is gone: {evidence}"),
+            Err(veto) => {
+                tracing::warn!("broker {id} keeps its session although {evidence}: {veto}")
+            }
+        }
+        self.runtime.schedule_control(now);
     }
 
     /// Ends a broker's session when a new incarnation registers with one of its log directories and

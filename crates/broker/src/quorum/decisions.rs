@@ -1,7 +1,8 @@
 //! Logs the controller's fencing, ISR changes and elections with their reasons.
 
 use ottla_metadata::{
-    Command, CommandContext, Controller, Image, LeaderRecovery, PartitionImage, VersionedRecord,
+    Command, CommandContext, Controller, DiskCondition, DiskReport, Image, LeaderRecovery,
+    PartitionImage, VersionedRecord,
 };
 use ottla_protocol::MetadataRecord;
 use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
@@ -50,6 +51,10 @@ impl Decision {
                     "has caught up and is sending heartbeats"
                 } else if request.offline_log_dirs.iter().any(|dir| broker.log_dirs.contains(dir)) {
                     "reported a failed log directory"
+                } else if DiskReport::read(request)
+                    .is_some_and(|it| it.condition != DiskCondition::Working)
+                {
+                    "reported that a disk hangs or cannot take the metadata log"
                 } else {
                     "sent the heartbeat that completed the comparison of the replicas' logs"
                 };

@@ -174,7 +174,8 @@ fn alter(
     let eligible = isr.iter().filter(|(id, epoch)| is_eligible(env, old, *id, *epoch));
     change.isr = eligible.map(|(id, _)| *id).collect();
     if isr.iter().all(|(id, _)| *id != leader) {
-        if change.isr.iter().all(|id| env.image.has_lost(old, *id)) {
+        if change.isr.iter().all(|id| env.image.has_lost(old, *id) || !env.disks.can_lead(old, *id))
+        {
             return Err(ErrorCode::IneligibleReplica);
         }
         change.without = Some(leader);

@@ -11,6 +11,8 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::isr_updates::{self, elect_on_unfence, remove_broker, remove_failed_directories};
 use super::{Env, Run};
+use crate::disk_report::DiskReport;
+use crate::early_fencing::Guards;
 use crate::image::BrokerRegistration;
 use crate::record::VersionedRecord;
 
@@ -40,6 +42,7 @@ impl Run for BrokerHeartbeatRequest {
         };
         let offset = Offset(self.current_metadata_offset);
         env.heartbeats.touch(id, broker.epoch, env.ctx.now.monotonic, offset);
+        env.disks.receive(self, env.ctx.next_offset, env.ctx.now.monotonic);
         let next = next_state(self, broker, env);
         let mut records = records(self, broker, next, env);
         env.recovery.receive(image, self, env.ctx.now.monotonic);
@@ -57,6 +60,7 @@ impl Run for BrokerHeartbeatRequest {
         };
         env.healer.on_heartbeat(self, &mut response);
         env.detector.on_heartbeat(image, self, &mut response, env.ctx.now.monotonic);
+        DiskReport::acknowledge(self, &mut response);
         (records, response)
     }
 }
@@ -75,11 +79,12 @@ fn next_state(
     env: &Env<'_, '_>,
 ) -> State {
     let wants_shutdown = request.want_shut_down;
+    let fences = request.want_fence || is_fenced_for_disks(broker, env);
     match current_state(broker) {
         State::Fenced | State::ShutdownNow if wants_shutdown => State::ShutdownNow,
         State::Fenced | State::ShutdownNow => {
             let caught_up = request.current_metadata_offset >= broker.epoch;
-            if caught_up && !request.want_fence { State::Unfenced } else { State::Fenced }
+            if caught_up && !fences { State::Unfenced } else { State::Fenced }
         }
         State::Unfenced if wants_shutdown && !request.want_fence => {
             // If this broker shares its process with the active controller, both exit together. The
@@ -94,7 +99,7 @@ fn next_state(
             }
         }
         State::Unfenced if wants_shutdown => State::ShutdownNow,
-        State::Unfenced if request.want_fence => State::Fenced,
+        State::Unfenced if fences => State::Fenced,
         State::Unfenced => State::Unfenced,
         State::ControlledShutdown => {
             let done = !env.image.has_leaderships(broker.id)
@@ -102,6 +107,16 @@ fn next_state(
             if done { State::ShutdownNow } else { State::ControlledShutdown }
         }
     }
+}
+
+/// Whether a broker's disks block it, and the guards allow its fencing. Such a broker returns as soon as
+/// either no longer holds.
+fn is_fenced_for_disks(broker: &BrokerRegistration, env: &Env<'_, '_>) -> bool {
+    // A new controller changes nothing until it knows the state of the other brokers' disks.
+    let is_in_contact = |id| broker.fenced || env.heartbeats.has_contacted(id);
+    let guards = Guards { image: env.image, config: env.config, disks: env.disks };
+    env.disks.is_blocked(broker.id, broker.fenced, env.ctx.now.monotonic)
+        && guards.check(broker.id, is_in_contact, 0).is_ok()
 }
 
 /// Builds the records that move a broker to the state `next`, in the same order as Kafka. Partition

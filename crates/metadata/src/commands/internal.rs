@@ -6,6 +6,7 @@ use ottla_protocol::messages as m;
 use super::{Env, isr_updates, tokens};
 use crate::bootstrap;
 use crate::command::{Command, Response};
+use crate::early_fencing::Guards;
 use crate::record::VersionedRecord;
 
 /// Runs a command that the controller itself has scheduled.
@@ -41,9 +42,11 @@ fn activate(env: &Env<'_, '_>) -> Vec<VersionedRecord> {
 
 fn fence_stale(env: &mut Env<'_, '_>) -> Vec<VersionedRecord> {
     let stale = env.heartbeats.stale(env.image, env.ctx.now.monotonic, env.config.session_timeout);
+    let guards = Guards { image: env.image, config: env.config, disks: env.disks };
     // Fence only one broker per command. If several brokers have failed, the next command then sees
     // this broker as fenced, and does not elect it as a leader.
-    let id = stale.first().copied().or_else(|| env.detector.take_verdict(env.image));
+    let id =
+        stale.first().copied().or_else(|| env.detector.take_verdict(guards, env.ctx.now.monotonic));
     let Some(broker) = id.and_then(|id| env.image.broker(id)).filter(|broker| !broker.fenced)
     else {
         return Vec::new();

@@ -30,6 +30,7 @@ use ottla_protocol::ids::BrokerId;
 
 use crate::command::{ApiError, CommandContext};
 use crate::controller::ControllerConfig;
+use crate::disk_report::Disks;
 use crate::fast_failover::Detector;
 use crate::healing::Healer;
 use crate::heartbeats::Heartbeats;
@@ -56,6 +57,7 @@ pub(crate) struct Env<'a, 'c> {
     pub(crate) config: &'a ControllerConfig,
     pub(crate) heartbeats: &'a mut Heartbeats,
     pub(crate) detector: &'a mut Detector,
+    pub(crate) disks: &'a mut Disks,
     pub(crate) recovery: &'a mut Recovery,
     pub(crate) healer: &'a mut Healer,
     pub(crate) outages: &'a Outages,

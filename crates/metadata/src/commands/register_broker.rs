@@ -39,6 +39,7 @@ impl Run for BrokerRegistrationRequest {
             }
             _ => {
                 env.recovery.forget(id);
+                env.disks.forget(id);
                 records = remove_replicas(env, env.image, id, |_, partition| {
                     Some(departure(self, env.image, partition))
                 });

@@ -33,6 +33,7 @@ impl Run for UnregisterBrokerRequest {
             ..Default::default()
         }));
         env.heartbeats.forget(id);
+        env.disks.forget(id);
         env.recovery.forget(id);
         (records, UnregisterBrokerResponse { error_message: None, ..Default::default() })
     }

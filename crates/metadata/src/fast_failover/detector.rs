@@ -13,7 +13,7 @@ use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use super::wire::{Assignment, Observation, Report};
 use super::{HEARTBEAT_INTERVAL, OVERDUE_AFTER, Suspect, UNREACHABLE_AFTER};
 use crate::controller::ControllerConfig;
-use crate::election::allows_unclean;
+use crate::early_fencing::{Guards, Veto};
 use crate::image::{BrokerRegistration, Image};
 
 /// How long a broker's heartbeats must be missing before the controller may fence it without
@@ -48,8 +48,7 @@ const BROKERS_MIN: usize = 3;
 pub(crate) struct Detector {
     node_id: Option<BrokerId>,
     is_enabled: bool,
-    /// The value of `unclean.leader.election.enable` in this node's static configuration.
-    unclean_election: bool,
+
     session_timeout: Duration,
     /// The regular heartbeat interval (`broker.heartbeat.interval.ms`). A broker uses it until the
     /// controller asks for more frequent heartbeats to detect failures sooner.
@@ -119,7 +118,7 @@ impl Detector {
         Self {
             node_id: Some(config.node_id),
             is_enabled: config.broker.uses_fast_failover(),
-            unclean_election: config.unclean_election,
+
             session_timeout: config.session_timeout,
             slow_interval: Duration::from_millis(interval_ms.unsigned_abs().into()),
             peers: image.brokers().map(peer).collect(),
@@ -188,7 +187,8 @@ impl Detector {
 
     /// For each broker with an overdue heartbeat, chooses other brokers that try to reach it. Also
     /// decides whether to fence one of the overdue brokers.
-    pub(crate) fn review(&mut self, image: &Image, now: Monotonic) {
+    pub(crate) fn review(&mut self, guards: Guards<'_>, now: Monotonic) {
+        let image = guards.image;
         self.verdict = None;
         self.peers.retain(|id, peer| image.broker(*id).is_some_and(|b| b.epoch == peer.epoch));
         self.peers.values_mut().for_each(|peer| peer.suspicion.observers.clear());
@@ -204,7 +204,7 @@ impl Detector {
             }
             next = next.min(peer.overdue_at().max(now.plus(REVIEW_INTERVAL)));
             if now >= peer.overdue_at() {
-                self.review_suspect(image, broker, now);
+                self.review_suspect(guards, broker, now);
             }
         }
         self.next_review = Some(next);
@@ -216,13 +216,11 @@ impl Detector {
         self.verdict.as_ref()
     }
 
-    /// Takes the pending fencing decision and returns the broker to fence. Returns `None` if an ISR
-    /// has shrunk since the decision, so that fencing could now cause an unclean election.
-    pub(crate) fn take_verdict(&mut self, image: &Image) -> Option<BrokerId> {
+    /// Takes the pending fencing decision and returns the broker to fence. Returns `None` if the
+    /// guards no longer allow it.
+    pub(crate) fn take_verdict(&mut self, guards: Guards<'_>, now: Monotonic) -> Option<BrokerId> {
         let id = self.verdict.take()?.id;
-        if self.risks_unclean_election(image, id) {
-            return None;
-        }
+        self.check_guards(guards, id, now).ok()?;
         self.peers.get_mut(&id)?.suspicion.is_fenced_early = true;
         Some(id)
     }
@@ -264,15 +262,18 @@ impl Detector {
         }
     }
 
-    fn review_suspect(&mut self, image: &Image, broker: &BrokerRegistration, now: Monotonic) {
+    fn review_suspect(&mut self, guards: Guards<'_>, broker: &BrokerRegistration, now: Monotonic) {
+        let image = guards.image;
         let observers = self.choose_observers(image, broker, now);
-        let verdict = self.judge(image, broker, &observers, now).filter(|_| self.verdict.is_none());
-        let is_irreplaceable = verdict.is_some() && !self.is_replaceable(image, broker.id, now);
+        let verdict = self.judge(broker, &observers, now).filter(|_| self.verdict.is_none());
+        let checked = verdict.as_ref().map(|_| self.check_guards(guards, broker.id, now));
+        let is_irreplaceable =
+            matches!(checked, Some(Err(Veto::NoSuccessor | Veto::UncleanElection)));
         if let Some(peer) = self.peers.get_mut(&broker.id) {
             peer.suspicion.observers = observers;
             peer.suspicion.is_irreplaceable = is_irreplaceable;
         }
-        if verdict.is_some() && !is_irreplaceable {
+        if checked == Some(Ok(())) {
             self.verdict = verdict;
         }
     }
@@ -299,7 +300,6 @@ impl Detector {
 
     fn judge(
         &self,
-        image: &Image,
         broker: &BrokerRegistration,
         observers: &[BrokerId],
         now: Monotonic,
@@ -320,39 +320,16 @@ impl Detector {
         agreeing.sort_unstable();
         let is_confirmed = !is_reachable
             && 2 * agreeing.len() > observers.len()
-            && agreeing.iter().any(|id| Some(BrokerId(*id)) != self.node_id)
-            && self.has_responsive_majority(image, now);
+            && agreeing.iter().any(|id| Some(BrokerId(*id)) != self.node_id);
         is_confirmed.then_some(Verdict { id: broker.id, silence, observers: agreeing })
     }
 
-    /// Whether a majority of brokers sends heartbeats on time. All unfenced brokers count towards
-    /// the total. A broker that was fenced as unreachable also counts until its session expires.
-    fn has_responsive_majority(&self, image: &Image, now: Monotonic) -> bool {
-        let in_session = self.peers.iter().filter(|(id, peer)| {
-            image.is_alive(**id) || peer.holds_session(self.session_timeout, now)
-        });
-        2 * self.responsive(image, now).count() > in_session.count()
-    }
-
-    /// Whether fencing broker `id` is useful and safe. It must share an ISR with a responsive
-    /// broker that can take over, and fencing must not risk an unclean election.
-    fn is_replaceable(&self, image: &Image, id: BrokerId, now: Monotonic) -> bool {
-        let can_continue = |other: &BrokerId| {
-            *other != id && self.peers.get(other).is_some_and(|peer| peer.is_responsive(now))
-        };
-        let mut partitions = image.topics().flat_map(|topic| topic.partitions());
-        partitions.any(|(_, state)| state.isr.contains(&id) && state.isr.iter().any(can_continue))
-            && !self.risks_unclean_election(image, id)
-    }
-
-    /// Whether fencing the broker could elect a replica outside the ISR, which loses committed records.
-    fn risks_unclean_election(&self, image: &Image, id: BrokerId) -> bool {
-        let controller = self.node_id.unwrap_or(BrokerId::NONE);
-        image.topics().any(|topic| {
-            let mut partitions = topic.partitions();
-            partitions.any(|(_, state)| state.replicas.len() > 1 && state.isr.as_slice() == [id])
-                && allows_unclean(image, &topic.name, controller, self.unclean_election)
-        })
+    fn check_guards(&self, guards: Guards<'_>, id: BrokerId, now: Monotonic) -> Result<(), Veto> {
+        let fenced = self.peers.iter().filter(|(id, _)| !guards.image.is_alive(**id));
+        let unreachable = fenced.filter(|(_, peer)| peer.holds_session(self.session_timeout, now));
+        let is_responsive =
+            |other| self.peers.get(&other).is_some_and(|peer| peer.is_responsive(now));
+        guards.check(id, is_responsive, unreachable.count())
     }
 
     fn responsive<'a>(

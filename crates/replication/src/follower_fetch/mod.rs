@@ -279,10 +279,11 @@ impl ReplicaManager {
         now: Monotonic,
     ) -> FetchRequest {
         let (config, limits) = (self.cache.config(), self.fetch_limits());
-        let any_stalled = any_unopened || self.logs.directories().iter().any(|d| d.is_stalled());
+        let any_stalled =
+            any_unopened || self.logs.directories().iter().any(|d| d.is_stalled_for_syncs());
         let bytes_max = |key: PartitionKey| {
             let local = || self.partitions.get(key.topic_id, key.index.0);
-            if any_stalled && local().is_none_or(|local| local.directory().is_stalled()) {
+            if any_stalled && local().is_none_or(|local| local.is_stalled()) {
                 return crate::STALLED_FETCH_BYTES;
             }
             let share = fetcher.size.share(key);

@@ -25,8 +25,10 @@ pub struct Directory {
     node: Arc<NodeDirs>,
     /// Whether a write failed for lack of disk space, and no space has been freed since.
     is_full: AtomicBool,
-    /// A disk operation has not returned for half of `log.dir.failure.timeout.ms`.
+    /// Whether an operation that blocks requests has not returned for half of `log.dir.failure.timeout.ms`.
     is_hung: AtomicBool,
+    /// The same for any operation, including an fsync that no request waits for.
+    is_sync_hung: AtomicBool,
     offline: OnceLock<String>,
     /// Whether shutdown stopped waiting before every log was synced.
     unclean: AtomicBool,
@@ -154,6 +156,7 @@ impl Directory {
             node: Arc::clone(node),
             is_full: AtomicBool::new(false),
             is_hung: AtomicBool::new(false),
+            is_sync_hung: AtomicBool::new(false),
             offline: OnceLock::new(),
             unclean: AtomicBool::new(false),
             deferred_flushes: Mutex::default(),
@@ -197,6 +200,18 @@ impl Directory {
     /// Marks the directory as hung or not. Returns whether the state changed.
     pub fn set_hung(&self, is_hung: bool) -> bool {
         self.set_condition(&self.is_hung, is_hung)
+    }
+
+    /// Marks the directory's fsyncs as hung or not. Returns whether the state changed.
+    #[doc(hidden)]
+    pub fn set_sync_hung(&self, is_hung: bool) -> bool {
+        self.set_condition(&self.is_sync_hung, is_hung)
+    }
+
+    /// Whether the directory is stalled at least for the logs with `flush.messages=1`.
+    #[doc(hidden)]
+    pub fn is_stalled_for_syncs(&self) -> bool {
+        self.is_stalled() || self.is_sync_hung.load(Ordering::Acquire)
     }
 
     fn set_condition(&self, condition: &AtomicBool, value: bool) -> bool {

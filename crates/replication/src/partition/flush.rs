@@ -47,6 +47,16 @@ impl Partition {
         Some(state.log.shared_flush())
     }
 
+    /// Whether a full or hung disk keeps this replica from acknowledging records. Takes no lock.
+    #[doc(hidden)]
+    pub fn is_stalled(&self) -> bool {
+        let directory = self.directory.load();
+        match self.config.load().flush_messages {
+            1 => directory.is_stalled_for_syncs(),
+            _ => directory.is_stalled(),
+        }
+    }
+
     /// Cancels a flush that was started but not run.
     pub fn end_flush(&self) {
         self.state.lock().flush = Flush::Idle;

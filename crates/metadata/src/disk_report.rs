@@ -1,0 +1,140 @@
+//! The state of its disks that a broker reports in each heartbeat, and the controller's record of it.
+//!
+//! The tagged field holds one byte for the [`DiskCondition`], and then the id of each stalled log
+//! directory. Kafka's controllers ignore it. Any change to this format requires a new tag.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_protocol::Uuid;
+use ottla_protocol::codec::UnknownTaggedField;
+use ottla_protocol::ids::{BrokerId, Monotonic, Offset};
+use ottla_protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_protocol::private_tags::DISK_REPORT;
+
+use crate::image::PartitionImage;
+use crate::placement::{MIGRATING_DIRECTORY, UNASSIGNED_DIRECTORY};
+
+/// The maximum number of stalled directories that the controller reads from a report.
+const DIRECTORIES_MAX: usize = 1024;
+
+/// How long an impaired broker may fail to apply metadata before it counts as blocked.
+const STALE_AFTER: Duration = Duration::from_secs(2);
+
+/// Whether a broker's disks let it serve clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskCondition {
+    /// The broker works, although some directories may be stalled.
+    #[default]
+    Working = 0,
+    /// A disk operation hangs or a metadata write fails, but the broker may still work.
+    Impaired = 1,
+    /// A disk keeps the broker from handling requests or from following the metadata log.
+    Blocked = 2,
+}
+
+/// The state of one broker's disks.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DiskReport {
+    /// The effect of the disks on the whole broker.
+    pub condition: DiskCondition,
+    /// The log directories that are full or slow to respond.
+    pub stalled: Vec<Uuid>,
+}
+
+/// The latest report of each broker whose disks have a problem.
+#[derive(Debug, Default)]
+pub(crate) struct Disks(BTreeMap<BrokerId, Reported>);
+
+#[derive(Debug)]
+struct Reported {
+    report: DiskReport,
+    /// If the broker lacks metadata: its metadata offset, and when it first lagged at that offset.
+    lag: Option<(i64, Monotonic)>,
+}
+
+impl DiskReport {
+    /// Adds the report to a heartbeat.
+    pub fn attach(&self, request: &mut BrokerHeartbeatRequest) {
+        let ids = self.stalled.iter().flat_map(|id| id.0);
+        let data = std::iter::once(self.condition as u8).chain(ids).collect();
+        request.unknown_tagged_fields.push(UnknownTaggedField { tag: DISK_REPORT, data });
+    }
+
+    /// Whether the controller that sent `response` acts on these reports.
+    #[must_use]
+    pub fn is_supported(response: &BrokerHeartbeatResponse) -> bool {
+        response.unknown_tagged_fields.as_slice().iter().any(|field| field.tag == DISK_REPORT)
+    }
+
+    /// Tells a broker that has sent a report that this controller acts on it.
+    pub(crate) fn acknowledge(
+        request: &BrokerHeartbeatRequest,
+        response: &mut BrokerHeartbeatResponse,
+    ) {
+        if Self::read(request).is_some() {
+            response
+                .unknown_tagged_fields
+                .push(UnknownTaggedField { tag: DISK_REPORT, data: Bytes::new() });
+        }
+    }
+
+    /// Decodes the report in a heartbeat; `None` if it is missing or malformed.
+    #[must_use]
+    pub fn read(request: &BrokerHeartbeatRequest) -> Option<Self> {
+        use DiskCondition::{Blocked, Impaired, Working};
+        let fields = request.unknown_tagged_fields.as_slice();
+        let (code, ids) =
+            fields.iter().find(|field| field.tag == DISK_REPORT)?.data.split_first()?;
+        let condition = *[Working, Impaired, Blocked].get(usize::from(*code))?;
+        let (ids, []) = ids.as_chunks() else { return None };
+        Some(Self {
+            condition,
+            stalled: ids.iter().take(DIRECTORIES_MAX).copied().map(Uuid).collect(),
+        })
+    }
+}
+
+impl Disks {
+    /// Stores the report in a heartbeat. `log_end` is the end offset of the metadata log.
+    pub(crate) fn receive(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+        log_end: Offset,
+        now: Monotonic,
+    ) {
+        let (id, offset) = (BrokerId(request.broker_id), request.current_metadata_offset);
+        let lag = self.0.remove(&id).and_then(|old| old.lag).filter(|(at, _)| *at == offset);
+        let lag = lag.or((offset < log_end.0 - 1).then_some((offset, now)));
+        if let Some(report) = DiskReport::read(request).filter(|it| *it != DiskReport::default()) {
+            self.0.insert(id, Reported { report, lag });
+        }
+    }
+
+    pub(crate) fn forget(&mut self, id: BrokerId) {
+        self.0.remove(&id);
+    }
+
+    /// Whether the broker's disks keep it from serving clients. An impaired broker that is fenced must
+    /// catch up with the metadata first.
+    pub(crate) fn is_blocked(&self, id: BrokerId, is_fenced: bool, now: Monotonic) -> bool {
+        self.0.get(&id).is_some_and(|Reported { report, lag }| match report.condition {
+            DiskCondition::Working => false,
+            DiskCondition::Impaired => {
+                lag.is_some_and(|(_, since)| is_fenced || now.since(since) >= STALE_AFTER)
+            }
+            DiskCondition::Blocked => true,
+        })
+    }
+
+    /// Whether nothing in the broker's report speaks against its replica as the partition's leader.
+    pub(crate) fn can_lead(&self, partition: &PartitionImage, id: BrokerId) -> bool {
+        let Some(Reported { report, .. }) = self.0.get(&id) else { return true };
+        let is_stalled = match partition.directory_of(id) {
+            None | Some(UNASSIGNED_DIRECTORY | MIGRATING_DIRECTORY) => !report.stalled.is_empty(),
+            Some(directory) => report.stalled.contains(&directory),
+        };
+        report.condition == DiskCondition::Working && !is_stalled
+    }
+}
