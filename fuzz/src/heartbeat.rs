@@ -9,7 +9,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::BrokerHeartbeatResponse;
 
 use crate::input::{Input, chunk};
-use ottla_fixtures::controller::Cluster;
+use ottla_fixtures::controller::{Cluster, config, incarnation};
 
 /// The tags of fast failover, log reports and disk reports.
 const TAGS: [u32; 3] = [20_302, 20_300, 20_304];
@@ -45,7 +45,10 @@ pub fn heartbeat(data: &[u8]) {
 }
 
 fn three_brokers() -> Cluster {
-    let mut cluster = Cluster::brokers(&[1, 2, 3]);
+    let settings = [("ottla.fast.failover.enable", "true")];
+let broker = ottla_config::BrokerConfig::load(None, &settings).expect("valid settings").0.into();
+let mut cluster = Cluster::with(ottla_metadata::ControllerConfig { broker, ..config() });
+for id in 1..=3_u8 { cluster.start_broker(id.into(), incarnation(id.into())); }
     cluster.create("t", &[&[1, 2, 3]]);
     cluster
 }

@@ -13,6 +13,7 @@ from harness.network import Route, run
 # From <sched.h>.
 CLONE_NEWNS = 0x20000
 # Part of the reason that the controller logs when it fences a broker before its session expires.
+FAST_FAILOVER = {"ottla.fast.failover.enable": "true"}
 FENCED_EARLY = "cannot reach it (ottla.fast.failover.enable)"
 
 

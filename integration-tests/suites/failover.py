@@ -108,7 +108,7 @@ def abort_after_commit(address: str) -> None:
 
 def freeze_a_leader() -> None:
     with ExitStack() as cleanup:
-        cluster = Cluster(["ottla"] * 3, [], SETTINGS)
+        cluster = Cluster(["ottla"] * 3, [], SETTINGS | faults.FAST_FAILOVER)
         cleanup.callback(cluster.remove)
         cleanup.callback(cluster.keep_logs, install.HOME.parent / ".build" / "integration-logs", "failover-freeze")
         create_replicated(cluster.start().address, {"frozen": PARTITIONS})

@@ -115,6 +115,8 @@ pub(crate) struct Topology {
     pub(crate) is_self_healing: bool,
     /// Whether `quorum-state` is deleted before every start, as Strimzi does.
     pub(crate) deletes_quorum_state: bool,
+    /// Whether `ottla.fast.failover.enable` is set.
+    pub(crate) has_fast_failover: bool,
     /// Whether the run begins with a single fault that fast failover must judge. Overlapping faults almost never
     /// leave it a case that the checkers can decide.
     pub(crate) tests_fast_failover: bool,
@@ -165,6 +167,7 @@ impl Topology {
             has_small_segments: false,
             is_self_healing: false,
             deletes_quorum_state: false,
+            has_fast_failover: false,
             tests_fast_failover: false,
             tests_frozen_leader: false,
             traffic: Traffic::default(),
@@ -204,6 +207,7 @@ impl Topology {
             has_small_segments: rng.chance(1, 3),
             is_self_healing: false,
             deletes_quorum_state: false,
+            has_fast_failover: false,
             tests_fast_failover: false,
             tests_frozen_leader: false,
             traffic: Traffic::default(),
@@ -249,17 +253,21 @@ impl Topology {
         // With `min.insync.replicas=1`, the other broker leaves the ISR without joining the ELR.
         let may_lead_alone = (self.brokers, self.replicas, self.min_isr) == (2, 2, 1)
             && self.has_dedicated_controllers;
-        let has_fast_failover = self.has_default_timeouts && self.brokers >= 3 && self.replicas > 1;
-        Self {
+        let has_observers = self.has_default_timeouts && self.brokers >= 3 && self.replicas > 1;
+        let drawn = Self {
             is_self_healing,
             deletes_quorum_state: rng.chance(1, 3),
             cleaner_threads: rng.between(1, 4),
             mover_threads: rng.below(4),
             fetchers: rng.between(1, 4),
-            tests_fast_failover: has_fast_failover && !self.is_changing && rng.chance(1, 4),
+            tests_fast_failover: has_observers && !self.is_changing && rng.chance(1, 4),
             tests_frozen_leader: may_lead_alone && profile.tiering().is_none() && rng.chance(1, 3),
             traffic: Traffic::new(profile, rng),
             ..self
+        };
+        Self {
+            has_fast_failover: drawn.tests_fast_failover || (has_observers && rng.chance(1, 2)),
+            ..drawn
         }
     }
 
@@ -309,6 +317,7 @@ impl Topology {
         lines.extend(self.has_metadata_dir.then(|| format!("metadata.log.dir={METADATA_DIR}")));
         lines.extend(self.rack(id).map(|rack| format!("broker.rack=rack-{rack}")));
         lines.extend(self.is_self_healing.then(|| SELF_HEALING.to_owned()));
+        lines.push(format!("ottla.fast.failover.enable={}", self.has_fast_failover));
         lines.push(format!("log.cleaner.threads={}", self.cleaner_threads));
         lines.push(format!("replica.fetch.max.bytes={}", self.traffic.follower_limit));
         lines.extend(

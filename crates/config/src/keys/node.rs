@@ -53,8 +53,7 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .read(),
     KeyDef::boolean(
-        "ottla.fast.failover.enable",
-        Is("true"),
+        "ottla.fast.failover.enable", Is("false"),
         "Whether a broker is fenced after three seconds without a heartbeat if other brokers cannot \
          reach it either. Applies only while the active controller and all unfenced brokers enable \
          it and set neither `broker.session.timeout.ms` nor `broker.heartbeat.interval.ms`.",

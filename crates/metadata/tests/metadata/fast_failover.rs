@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::BrokerConfig;
-use ottla_fixtures::controller::{Cluster, config, incarnation, registration};
+use ottla_fixtures::controller::{Cluster, incarnation, registration};
 use ottla_metadata::fast_failover::Observer;
 use ottla_metadata::{Command, ControllerConfig};
 use ottla_protocol::ids::BrokerId;
@@ -13,6 +13,12 @@ use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::{ErrorCode, messages as m};
 
 const STEP_MS: u64 = 50;
+const ENABLE: (&str, &str) = ("ottla.fast.failover.enable", "true");
+
+fn config() -> ControllerConfig {
+    let broker = Arc::new(BrokerConfig::load(None, &[ENABLE]).unwrap().0);
+    ControllerConfig { broker, ..ottla_fixtures::controller::config() }
+}
 
 /// A simulated cluster whose controller runs on node 1.
 struct World {
@@ -263,13 +269,13 @@ fn one_broker_that_does_not_take_part_turns_fast_failover_off() {
 }
 
 #[test]
-fn the_setting_and_explicit_timeouts_turn_fast_failover_off() {
+fn fast_failover_is_off_by_default_and_with_explicit_timeouts() {
     for setting in [
-        ("ottla.fast.failover.enable", "false"),
-        ("broker.session.timeout.ms", "9000"),
-        ("broker.heartbeat.interval.ms", "2000"),
+        vec![],
+        vec![ENABLE, ("broker.session.timeout.ms", "9000")],
+        vec![ENABLE, ("broker.heartbeat.interval.ms", "2000")],
     ] {
-        let broker = Arc::new(BrokerConfig::load(None, &[setting]).unwrap().0);
+        let broker = Arc::new(BrokerConfig::load(None, &setting).unwrap().0);
         let mut world = World::with(3, ControllerConfig { broker, ..config() });
         assert_eq!(world.freeze(3), 9, "{setting:?}");
     }

@@ -42,7 +42,7 @@ impl Simulation {
     /// Follows the nodes' conditions, and decides whether a broker must be fenced early.
     pub(crate) fn track_silent_broker(&mut self) {
         let topology = self.topology;
-        if !topology.has_default_timeouts || topology.brokers < 3 || topology.is_changing {
+        if !topology.has_fast_failover || topology.is_changing {
             return;
         }
         let image = &self.invariants.image;
