@@ -1,4 +1,5 @@
-//! Prevents a voter from being the leader while its disk is full or hung. Kafka has no counterpart.
+//! Lets elections finish on slow disks, and prevents a voter from being the leader while its disk is full or
+//! hung. Kafka has no counterpart.
 
 use std::time::Duration;
 
@@ -8,11 +9,59 @@ use crate::action::{Action, ResignReason};
 use crate::message::RaftRequest;
 use crate::node::{Quorum, Role};
 
+/// The limit of [`Quorum::timeout_extension`].
+const EXTENSION_MAX: Duration = Duration::from_secs(8);
+
+/// The evidence that the current election needs longer timeouts. A commit resets it.
+#[derive(Debug, Default)]
+pub(crate) struct ElectionPace {
+    /// How long the last write of `quorum-state` took.
+    write_time: Duration,
+    /// The epochs that this node has entered since the last commit.
+    pub(crate) epochs: u32,
+}
+
 impl Quorum {
+    /// The time that is added to the election, fetch and request timeouts until a leader commits.
+    ///
+    /// Before a voter can respond to a new leader, it writes its vote, the leader's id and the log. The local
+    /// disk gives an estimate of that time. Each failed epoch raises it, because other disks may be slower.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn timeout_extension(&self) -> Duration {
+        let backoff = self.config.timing.election_timeout * self.pace.epochs.saturating_sub(1);
+        (self.pace.write_time * 3).max(backoff).min(EXTENSION_MAX)
+    }
+
+    /// Reports how long an [`Action::PersistQuorumState`] took. The timers that it began start now.
+    #[doc(hidden)]
+    pub fn state_persisted(&mut self, took: Duration) {
+        let before = self.timeout_extension();
+        self.pace.write_time = took;
+        let delay = took + self.timeout_extension().saturating_sub(before);
+        self.election_deadline = self.election_deadline.plus(delay);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.since = leader.since.plus(took);
+        }
+    }
+
+    /// Restarts the election timer with a randomized timeout.
+    pub(crate) fn reset_election_timer(&mut self, now: Now) {
+        let wait = self.config.timing.election_timeout;
+        self.election_deadline =
+            now.monotonic.plus(wait + self.jitter(wait) + self.timeout_extension());
+    }
+
+    /// Gives the leader one more fetch timeout before this node starts an election.
+    pub(crate) fn reset_fetch_timer(&mut self, now: Now) {
+        self.election_deadline =
+            now.monotonic.plus(self.config.timing.fetch_timeout + self.timeout_extension());
+    }
+
     /// How long an fsync of the leader may take before the driver calls [`Quorum::cannot_write`].
     #[must_use]
     pub fn sync_timeout(&self) -> Duration {
-        self.config.timing.fetch_timeout * 2
+        self.config.timing.fetch_timeout * 2 + self.timeout_extension()
     }
 
     /// Reports a full disk or a hung fsync. This node then starts no election for the duration of

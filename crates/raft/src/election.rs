@@ -87,6 +87,7 @@ impl Quorum {
         let me = self.config.replica;
         let epoch = LeaderEpoch(self.state.epoch.0.saturating_add(1));
         self.state = QuorumState { epoch, leader: None, voted: Some(me) };
+        self.pace.epochs = self.pace.epochs.saturating_add(1);
         self.begin_candidacy(false, now);
         if !self.is_alone() {
             self.request_votes(false, out);
@@ -105,8 +106,7 @@ impl Quorum {
             rejected: BTreeSet::new(),
             is_elected,
         });
-        let wait = self.config.timing.election_timeout;
-        self.election_deadline = now.monotonic.plus(wait + self.jitter(wait));
+        self.reset_election_timer(now);
     }
 
     fn request_votes(&mut self, pre_vote: bool, out: &mut Vec<Action>) {
@@ -260,14 +260,14 @@ impl Quorum {
     ) {
         self.step_down(ResignReason::NewEpoch, out);
         self.state = QuorumState { epoch, leader: None, voted: None };
+        self.pace.epochs = self.pace.epochs.saturating_add(1);
         self.fetch.forget_leader();
         if self.is_alone() {
             // No other voter can become the leader, so start the election immediately.
             self.election_deadline = now.monotonic;
             return;
         }
-        let wait = self.config.timing.election_timeout;
-        self.election_deadline = now.monotonic.plus(wait + self.jitter(wait));
+        self.reset_election_timer(now);
     }
 
     /// Handles a Vote request, which may be a pre-vote.
@@ -319,8 +319,7 @@ impl Quorum {
         if granted && !request.pre_vote {
             self.role = Role::Follower;
             self.state.voted = Some(request.candidate);
-            let wait = self.config.timing.election_timeout;
-            self.election_deadline = now.monotonic.plus(wait + self.jitter(wait));
+            self.reset_election_timer(now);
         } else if granted && request.candidate.id < self.config.replica.id {
             // The followers of an unresponsive leader time out together, and may split the vote. A
             // split vote costs a whole election timeout, so this node abandons its own pre-vote in

@@ -113,7 +113,7 @@ impl Quorum {
         self.state.leader = Some(leader);
         self.state.voted = None;
         self.fetch.follow(leader, address);
-        self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
+        self.reset_fetch_timer(now);
     }
 
     /// Configures an observer to avoid an unresponsive leader for one election timeout, and to
@@ -186,7 +186,7 @@ impl Quorum {
         let is_awaited = self.is_awaited(number);
         if is_awaited {
             self.fetch.last_response = Some(now.monotonic);
-            self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
+            self.reset_fetch_timer(now);
         }
         is_awaited
     }
@@ -271,7 +271,10 @@ impl Quorum {
         self.fetch.last_response = Some(now.monotonic);
         self.fetch.lost = None;
         self.lost_elections = 0;
-        self.election_deadline = now.monotonic.plus(self.config.timing.fetch_timeout);
+        if response.high_watermark >= Offset::ZERO {
+            self.pace = <_>::default();
+        }
+        self.reset_fetch_timer(now);
         self.maybe_update_voter_entry(now, out);
         match response.place {
             FetchValidation::Here => FetchAction::Append,
@@ -393,10 +396,11 @@ impl Quorum {
     }
 
     /// Unblocks the next fetch once an fsync covers the whole log.
-    pub(crate) fn synced(&mut self) {
+    pub(crate) fn synced(&mut self, now: Now) {
         if self.fetch.is_syncing && self.flushed >= self.log_end {
             self.fetch.is_syncing = false;
             self.fetch.complete();
+            self.reset_fetch_timer(now);
         }
     }
 

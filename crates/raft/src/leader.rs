@@ -95,7 +95,7 @@ impl Quorum {
         while let Some((_, bytes)) = unflushed.batches.pop_front_if(|(last, _)| *last <= end) {
             unflushed.bytes = unflushed.bytes.saturating_sub(bytes);
         }
-        self.synced();
+        self.synced(now);
         self.maybe_advance_high_watermark(now, out);
         Ok(())
     }
@@ -142,6 +142,7 @@ impl Quorum {
             return;
         }
         self.high_watermark = Some(end);
+        self.pace = <_>::default();
         self.last_commit = now.wall;
         self.voters.committed(end);
         out.push(Action::HighWatermark(end));
@@ -178,7 +179,7 @@ impl Quorum {
     /// BeginQuorumEpoch to the voters that are not fetching.
     pub(crate) fn check_quorum(&mut self, now: Now, out: &mut Vec<Action>) {
         let (me, timeout) = (self.config.replica.id, self.config.timing.fetch_timeout);
-        let at = now.monotonic;
+        let (at, extension) = (now.monotonic, self.timeout_extension());
         let majority = self.voter_set().majority();
         let Role::Leader(leader) = &mut self.role else { return };
         if at < leader.next_quorum_check {
@@ -194,7 +195,7 @@ impl Quorum {
         let mut last_fetch: Vec<_> = voters.iter().map(|voter| last(voter.key.id)).collect();
         last_fetch.sort_unstable_by(|a, b| b.cmp(a));
         let last_fetch = last_fetch.get(majority - 1).copied().unwrap_or(at);
-        if at.since(last_fetch) >= timeout + timeout / 2 {
+        if at.since(last_fetch) >= timeout + timeout / 2 + extension {
             self.step_down(ResignReason::NoMajority, out);
             // Let the other voters go first: this node may be able to send, but not to accept connections.
             let wait = timeout + self.config.timing.election_timeout;

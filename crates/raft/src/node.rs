@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 
 use crate::action::{Action, Ids, Input, RaftError, ResignReason, Start, VoterSource};
+use crate::disk::ElectionPace;
 use crate::election::Candidate;
 use crate::follower::FetchState;
 use crate::leader::{Leader, Unflushed};
@@ -75,6 +76,7 @@ pub struct Quorum {
     pub(crate) no_election_before: Monotonic,
     /// The number of consecutive elections that this node has lost.
     pub(crate) lost_elections: u32,
+    pub(crate) pace: ElectionPace,
     pub(crate) log_end: Offset,
     pub(crate) last_epoch: LeaderEpoch,
     /// The offset below which the local log is durable.
@@ -175,6 +177,7 @@ impl Quorum {
             election_deadline: Monotonic::NEVER,
             no_election_before: Monotonic(0),
             lost_elections: 0,
+            pace: ElectionPace::default(),
             log_end: start.log_end,
             last_epoch: start.last_epoch,
             flushed: start.log_end,

@@ -170,7 +170,12 @@ impl MetadataQuorum {
         loop {
             while let Some(action) = actions.pop_front() {
                 let Action::PersistQuorumState(quorum_state) = action else {
-                    state.apply(action, now, effects);
+                    // An earlier action may have waited for the disk.
+                    state.apply(
+                        action,
+                        Now { monotonic: self.runtime.monotonic().max(now.monotonic), ..now },
+                        effects,
+                    );
                     continue;
                 };
                 let voters = state.raft.voters();
@@ -178,6 +183,7 @@ impl MetadataQuorum {
                 state.quorum_state_dirty = true;
                 let has_peers =
                     state.controller.config().broker.is_controller() && !state.raft.is_alone();
+                let started = self.runtime.monotonic();
                 let written =
                     state.unlocked(|| state_file::write(&*self.disk, &self.dir, &text, has_peers));
                 if let Err(error) = written {
@@ -188,6 +194,7 @@ impl MetadataQuorum {
                     return Err(error);
                 }
                 state.quorum_state_dirty = false;
+                state.raft.state_persisted(self.runtime.monotonic().since(started));
             }
             let Some(batch) = state.raft.to_write() else { return Ok(()) };
             if let Err(error) = state.write_control(&batch, now) {

@@ -187,7 +187,7 @@ impl MetadataQuorum {
             };
             quorum.on_voter_response(&sent, parsed);
         };
-        let timeout = self.request_timeout();
+        let timeout = self.election_request_timeout();
         self.send_request(TrafficClass::Quorum, to, version, request, timeout, on_response);
     }
 
@@ -200,6 +200,11 @@ impl MetadataQuorum {
         self.cache.duration(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS)
     }
 
+    /// The timeout of a request whose response may wait for the other voter's disk.
+    fn election_request_timeout(&self) -> Duration {
+        self.request_timeout() + self.state.status().timeout_extension
+    }
+
     /// Sends a request to a voter and submits its response or failure to Raft.
     fn send_to_voter<R: Request>(
         &self,
@@ -208,7 +213,7 @@ impl MetadataQuorum {
         parse: impl FnOnce(R::Response) -> Option<RaftResponse> + Send + 'static,
     ) {
         let version = self.cache.image().metadata_version().request_version::<R>();
-        let (to, timeout) = (sent.address.clone(), self.request_timeout());
+        let (to, timeout) = (sent.address.clone(), self.election_request_timeout());
         let on_response = move |quorum: &Self, response: Result<_, _>| {
             quorum.on_voter_response(&sent, response.ok().and_then(parse));
         };

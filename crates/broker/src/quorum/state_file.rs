@@ -48,8 +48,8 @@ pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
     [QUORUM_STATE, BACKUP].into_iter().try_for_each(|name| read(disk, &dir.join(name)).map(drop))
 }
 
-/// Replaces `quorum-state` durably. The backup comes first, so it has every vote that another node knows of.
-/// A node that shares no elections with others passes `has_peers = false` and saves two fsyncs.
+/// Replaces `quorum-state` and its backup durably, with one sync of the directory. A node that shares no
+/// elections with others passes `has_peers = false` and writes no backup.
 pub(super) fn write(
     disk: &dyn Disk,
     dir: &Path,
@@ -57,7 +57,7 @@ pub(super) fn write(
     has_peers: bool,
 ) -> Result<(), QuorumError> {
     if has_peers {
-        files::replace(disk, &dir.join(BACKUP), text.as_bytes())?;
+        files::replace_unsynced_name(disk, &dir.join(BACKUP), text.as_bytes())?;
     }
     Ok(files::replace(disk, &dir.join(QUORUM_STATE), text.as_bytes())?)
 }

@@ -2,6 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_protocol::ids::{LeaderEpoch, Monotonic};
 use ottla_raft::Address;
@@ -17,6 +18,7 @@ pub(super) struct Status {
     pub(super) has_caught_up: bool,
     pub(super) kraft_version: i16,
     pub(super) lost_elections: u32,
+    pub(super) timeout_extension: Duration,
     pub(super) leader_address: Option<(Address, LeaderEpoch)>,
     pub(super) write_failing_since: Option<Monotonic>,
 }
@@ -44,6 +46,7 @@ impl Status {
             has_caught_up: raft.high_watermark().is_some_and(|end| state.committed_end() >= end),
             kraft_version: raft.voters().kraft_version(),
             lost_elections: raft.defeats(),
+            timeout_extension: raft.timeout_extension(),
             leader_address: raft.leader_address(),
             write_failing_since: state.writes.failing_since(),
         }

@@ -16,14 +16,23 @@ const BYTES_MAX: u64 = 512 << 20;
 /// # Errors
 /// An I/O error. The file then has its old content, or new content that may not be durable.
 pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), DirsError> {
+    replace_unsynced_name(disk, path, bytes)?;
+    sync_parent(disk, path)
+}
+
+/// Like [`replace`], but a crash may restore the old content until the caller syncs the directory.
+///
+/// # Errors
+/// As [`replace`].
+#[doc(hidden)]
+pub fn replace_unsynced_name(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), DirsError> {
     let temporary = temporary(path);
     let file = disk.open(&temporary, OpenMode::Create).at("create", &temporary)?;
     file.set_len(0).at("truncate", &temporary)?; // A crash may have left this file.
     file.write_at(&[IoSlice::new(bytes)], 0).at("write", &temporary)?;
     file.sync().at("sync", &temporary)?;
     drop(file);
-    disk.rename(&temporary, path).at("rename to", path)?;
-    sync_parent(disk, path)
+    disk.rename(&temporary, path).at("rename to", path)
 }
 
 /// Writes a file in place, without making it durable.
