@@ -180,15 +180,25 @@ impl Client {
         self.buffer.get_or_insert_default();
     }
 
+    /// The address that the connection leads to; `None` if it is closed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn peer_address(&self) -> Option<SocketAddr> {
+        self.socket().peer_addr().ok()
+    }
+
+    fn socket(&self) -> &TcpStream {
+        match &self.stream {
+            Stream::Plain(stream) => stream.get_ref(),
+            Stream::Tls(stream) => stream.get_ref().0.get_ref(),
+        }
+    }
+
     /// Resets the connection and discards unsent bytes. After an ordinary close the kernel keeps retransmitting them,
     /// and would deliver a request long after its sender gave up.
     pub fn abort(self) {
-        let socket = match &self.stream {
-            Stream::Plain(stream) => stream.get_ref(),
-            Stream::Tls(stream) => stream.get_ref().0.get_ref(),
-        };
         // It fails only on a socket that is closed already.
-        let _ = socket2::SockRef::from(socket).set_linger(Some(Duration::ZERO));
+        let _ = socket2::SockRef::from(self.socket()).set_linger(Some(Duration::ZERO));
     }
 
     /// Sends one request, given without its size, and waits for one response.

@@ -33,6 +33,9 @@ use crate::security::tls::TlsKeys;
 /// How long an idle connection stays open.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
+/// How often a connection in use checks that its host name still leads to its peer.
+const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How long a shutdown waits for a thread that appends to a log or looks up a name.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -174,6 +177,7 @@ impl Peers {
             raft_traffic: Arc::clone(&self.raft_traffic),
             client: None,
             reauthenticate_at: None,
+            address_checked: Instant::now(),
             logged_error: None,
             failed_connects: 0,
         };
@@ -234,6 +238,7 @@ struct PeerConnection {
     client: Option<Client>,
     /// When to replace the connection, ahead of the expiry of its SASL session.
     reauthenticate_at: Option<Instant>,
+    address_checked: Instant,
     /// The last authentication error that was logged, to avoid repeating it.
     logged_error: Option<String>,
     /// The number of consecutive failed connects. Each doubles the connection setup timeout (KIP-601).
@@ -270,7 +275,7 @@ impl PeerConnection {
         if self.only_connects {
             return self.prober.probe(&self.dns, &self.to).await.map(|()| Bytes::new());
         }
-        if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {
+        if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) || self.has_peer_moved() {
             self.client = None;
         }
         let is_retriable = self.client.is_some()
@@ -285,6 +290,19 @@ impl PeerConnection {
             }
             response => response,
         }
+    }
+
+    /// Whether the host name no longer leads to the connection's peer. That peer may be another node, which
+    /// has taken over the address and would reject the requests forever.
+    fn has_peer_moved(&mut self) -> bool {
+        if self.address_checked.elapsed() < ADDRESS_CHECK_INTERVAL {
+            return false;
+        }
+        self.address_checked = Instant::now();
+        let (host, peer) = (&self.to.host, self.client.as_ref().and_then(Client::peer_address));
+        let Some(peer) = peer.filter(|peer| self.dns.has_moved(host, *peer)) else { return false };
+        tracing::info!("{host} no longer resolves to {}; reconnecting", peer.ip());
+        true
     }
 
     async fn request_once(
@@ -447,6 +465,7 @@ mod tests {
                 raft_traffic: Arc::default(),
                 client: None,
                 reauthenticate_at: None,
+                address_checked: Instant::now(),
                 logged_error: None,
                 failed_connects: 0,
             };

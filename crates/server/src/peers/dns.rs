@@ -15,6 +15,9 @@ use tokio::time::{Instant, timeout_at};
 /// How long a lookup may take before the host's cached addresses are used instead.
 const FALLBACK_AFTER: Duration = Duration::from_millis(200);
 
+/// How often the name of a connected node is resolved again.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
 type LookupResult = Result<Vec<SocketAddr>, String>;
 type Lookup = watch::Receiver<Option<LookupResult>>;
 type LookupFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
@@ -30,6 +33,8 @@ pub(crate) struct DnsCache {
 struct Entry {
     cached: Vec<SocketAddr>,
     running: Option<(Instant, Lookup)>,
+    /// When the last lookup ended.
+    refreshed: Option<Instant>,
 }
 
 impl Default for DnsCache {
@@ -67,6 +72,22 @@ impl DnsCache {
         Ok(found.into_iter().map(|at| SocketAddr::new(at.ip(), port)).collect())
     }
 
+    /// Whether `host` now resolves only to other addresses than `connected`. This never waits: it compares
+    /// with the last successful lookup, and starts another if that is old.
+    pub(crate) fn has_moved(self: &Arc<Self>, host: &str, connected: SocketAddr) -> bool {
+        let entries = self.entries.lock();
+        let Some(Entry { cached, refreshed, .. }) = entries.get(host) else { return false };
+        // A connection to the wildcard address has a local address as its peer.
+        let leads_there = |at: &SocketAddr| at.ip() == connected.ip() || at.ip().is_unspecified();
+        let has_moved = !cached.is_empty() && !cached.iter().any(leads_there);
+        let is_old = refreshed.is_some_and(|at| at.elapsed() >= REFRESH_INTERVAL);
+        drop(entries);
+        if is_old {
+            self.join_lookup(host);
+        }
+        has_moved
+    }
+
     /// Joins the running lookup of `host` or starts one. Returns its start time, its result channel and the
     /// cached addresses.
     fn join_lookup(self: &Arc<Self>, host: &str) -> (Instant, Lookup, Vec<SocketAddr>) {
@@ -90,6 +111,7 @@ impl DnsCache {
     fn finish_lookup(&self, host: &str, result: &LookupResult) {
         if let Some(entry) = self.entries.lock().get_mut(host) {
             entry.running = None;
+            entry.refreshed = Some(Instant::now());
             if let Ok(found) = result {
                 entry.cached.clone_from(found);
             }
