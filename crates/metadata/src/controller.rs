@@ -21,7 +21,6 @@ use crate::healing::{Healer, HealingStep, PlanningMode};
 use crate::heartbeats::Heartbeats;
 use crate::image::{Image, Provenance, ReplayError};
 use crate::loader::Loader;
-use crate::outages::Outages;
 use crate::periodic::ElectionCheck;
 use crate::recovery::Recovery;
 
@@ -110,7 +109,6 @@ pub struct Controller {
     disks: Disks,
     recovery: Recovery,
     healer: Healer,
-    outages: Outages,
     active: bool,
     /// The periodic checks for preferred and unclean leader elections; empty on a standby
     /// controller.
@@ -135,7 +133,6 @@ impl Controller {
             disks: Disks::default(),
             recovery: Recovery::default(),
             healer: Healer::default(),
-            outages: Outages::default(),
             active: false,
             checks: Vec::new(),
             last_append: Monotonic(0),
@@ -185,7 +182,6 @@ impl Controller {
             disks: &mut self.disks,
             recovery: &mut self.recovery,
             healer: &mut self.healer,
-            outages: &self.outages,
             ctx,
         };
         let (records, response) = run(command, &mut env);
@@ -213,9 +209,7 @@ impl Controller {
         records: impl IntoIterator<Item = &'a MetadataRecord>,
     ) -> Result<(), ReplayError> {
         let mut next = self.speculative.clone();
-        let records: Vec<_> = records.into_iter().collect();
-        next.apply_batch(at, records.iter().copied())?;
-        self.outages.replay(self.speculative.working(), &records, at.timestamp);
+        next.apply_batch(at, records)?;
         self.pending.push_back((at.offset, next.clone()));
         self.speculative = next;
         Ok(())

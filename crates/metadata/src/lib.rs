@@ -30,7 +30,6 @@ mod image;
 mod loader;
 mod log_report;
 pub mod names;
-mod outages;
 mod periodic;
 pub mod placement;
 mod random;

@@ -15,11 +15,7 @@ use ottla_protocol::messages::BrokerHeartbeatRequest;
 use crate::image::convert::raw_ids;
 use crate::image::{Image, Indexed, LeaderRecovery, PartitionId, PartitionImage};
 use crate::log_report::LogReport;
-use crate::outages::Outages;
 
-/// During unclean recovery, the controller waits this long for a replica that was already
-/// unavailable long before the partition went offline.
-const ABSENT_TIMEOUT: Duration = Duration::from_mins(5);
 /// How often the controller checks all leaderless partitions for a replica that it can elect
 /// through unclean recovery (KIP-966).
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,7 +52,8 @@ enum OfflineReason {
 #[derive(Debug)]
 struct Offline {
     leader_epoch: LeaderEpoch,
-    since: Monotonic,
+    /// When the controller stops waiting for the absent replicas. It is set once nothing else is missing.
+    deadline: Option<Monotonic>,
     positions: BTreeMap<BrokerId, Position>,
     logged: Option<OfflineReason>,
 }
@@ -119,12 +116,7 @@ impl Recovery {
 
     /// Stores the log end positions that a heartbeat reports for leaderless partitions. The caller
     /// has validated the broker epoch.
-    pub(crate) fn receive(
-        &mut self,
-        image: &Image,
-        request: &BrokerHeartbeatRequest,
-        now: Monotonic,
-    ) {
+    pub(crate) fn receive(&mut self, image: &Image, request: &BrokerHeartbeatRequest) {
         let (broker, reports) = (BrokerId(request.broker_id), LogReport::read(request));
         let mut is_new = self.can_report.insert(broker, reports.is_some()).is_none();
         for report in reports.into_iter().flatten() {
@@ -134,8 +126,8 @@ impl Recovery {
                 partition.leader().is_none() && partition.leader_epoch == report.leader_epoch;
             if is_current && partition.replicas.contains(&broker) {
                 let position = Position { last_epoch: report.last_epoch, log_end: report.log_end };
-                is_new |= self.entry(id, partition, now).positions.insert(broker, position)
-                    != Some(position);
+                is_new |=
+                    self.entry(id, partition).positions.insert(broker, position) != Some(position);
             }
         }
         if is_new {
@@ -143,14 +135,10 @@ impl Recovery {
         }
     }
 
-    fn entry(
-        &mut self,
-        id: PartitionId,
-        partition: &PartitionImage,
-        now: Monotonic,
-    ) -> &mut Offline {
+    fn entry(&mut self, id: PartitionId, partition: &PartitionImage) -> &mut Offline {
         let leader_epoch = partition.leader_epoch;
-        let new = || Offline { leader_epoch, since: now, positions: BTreeMap::new(), logged: None };
+        let new =
+            || Offline { leader_epoch, deadline: None, positions: BTreeMap::new(), logged: None };
         let offline = self.offline.entry(id).or_insert_with(new);
         if offline.leader_epoch != leader_epoch {
             *offline = new();
@@ -173,7 +161,7 @@ impl Recovery {
     pub(crate) fn scan(
         &mut self,
         image: &Image,
-        outages: &Outages,
+        wait: Wait<'_>,
         now: Monotonic,
     ) -> BTreeMap<PartitionId, BrokerId> {
         let changed = std::mem::take(&mut self.changed);
@@ -185,7 +173,7 @@ impl Recovery {
             });
         }
         let can_report = self.can_report.clone();
-        let scan = Scan { image, outages, can_report: &can_report, now };
+        let scan = Scan { image, wait, can_report: &can_report, now };
         let mut leaders = BTreeMap::new();
         for Indexed { id, topic, partition } in image.leaderless_partitions() {
             let is_due = is_full || partition.replicas.iter().any(|id| changed.contains(id));
@@ -193,8 +181,10 @@ impl Recovery {
                 continue;
             }
             let has_capacity = self.notices.len() < NOTICES_MAX;
-            let offline = self.entry(id, partition, now);
-            match scan.choose(id, partition, offline) {
+            let offline = self.entry(id, partition);
+            let chosen = scan.choose(id, partition, offline);
+            let deadline = offline.deadline.filter(|at| *at > now).unwrap_or(Monotonic::NEVER);
+            match chosen {
                 Ok(leader) => drop(leaders.insert(id, leader)),
                 Err(obstacle) if has_capacity && offline.logged.as_ref() != Some(&obstacle) => {
                     offline.logged = Some(obstacle.clone());
@@ -207,6 +197,7 @@ impl Recovery {
                 }
                 Err(_) => {}
             }
+            self.next_full_scan = self.next_full_scan.min(deadline);
         }
         leaders
     }
@@ -242,9 +233,17 @@ impl Offline {
     }
 }
 
+/// How long unclean recovery waits for replicas that have not reported their logs.
+pub(crate) struct Wait<'a> {
+    /// `ottla.unclean.recovery.timeout.ms`; `None` for no limit.
+    pub(crate) timeout: Option<Duration>,
+    /// Whether a broker is running and still opens its logs. The timeout does not apply to it.
+    pub(crate) is_starting: &'a dyn Fn(BrokerId) -> bool,
+}
+
 struct Scan<'a> {
     image: &'a Image,
-    outages: &'a Outages,
+    wait: Wait<'a>,
     can_report: &'a BTreeMap<BrokerId, bool>,
     now: Monotonic,
 }
@@ -254,7 +253,7 @@ impl Scan<'_> {
         &self,
         id: PartitionId,
         partition: &PartitionImage,
-        offline: &Offline,
+        offline: &mut Offline,
     ) -> Result<BrokerId, OfflineReason> {
         if !is_needed(partition) {
             return Err(OfflineReason::Eligible(raw_ids(
@@ -277,13 +276,13 @@ impl Scan<'_> {
         let best_with_records = best.filter(|best| offline.has_records(*best));
         // One empty log may be the result of a wiped disk. Accept that the partition is really
         // empty only if a second replica also reports an empty log.
-        let looks_intact = last.is_some() && (best_with_records.is_some() || ranked.len() > 1);
-        absent.retain(|broker| {
-            let is_registered = self.image.broker(*broker).is_some();
-            let is_skipped = looks_intact && self.is_long_absent(*broker, id, offline);
-            Some(*broker) == last || (is_registered && !is_skipped)
-        });
-        if !absent.is_empty() {
+        let looks_intact = best_with_records.is_some() || (last.is_some() && ranked.len() > 1);
+        absent.retain(|broker| Some(*broker) == last || self.image.broker(*broker).is_some());
+        // Like Kafka, never give up on the last leader, unless its log is known to be lost.
+        let is_awaited =
+            |id: &BrokerId| Some(*id) == last_leader(partition) || (self.wait.is_starting)(*id);
+        let may_skip = looks_intact && !absent.iter().any(is_awaited);
+        if !(absent.is_empty() || (may_skip && self.has_timed_out(offline))) {
             return Err(OfflineReason::Absent(raw_ids(&absent)));
         }
         match (unsupported.first(), best_with_records) {
@@ -303,11 +302,10 @@ impl Scan<'_> {
         winner.ok_or_else(|| OfflineReason::Absent(raw_ids(&winners)))
     }
 
-    /// Whether the controller may elect a leader without waiting any longer for the replica on
-    /// `broker`. That is safe if the replica became unavailable long before the partition went
-    /// offline: the other replicas had time to flush every record that it holds.
-    fn is_long_absent(&self, broker: BrokerId, id: PartitionId, offline: &Offline) -> bool {
-        self.now >= offline.since.plus(ABSENT_TIMEOUT)
-            && self.outages.absence(self.image, broker, id) >= ABSENT_TIMEOUT
+    /// Whether the wait for absent replicas is over. The first call starts it.
+    fn has_timed_out(&self, offline: &mut Offline) -> bool {
+        self.wait.timeout.is_some_and(|timeout| {
+            self.now >= *offline.deadline.get_or_insert(self.now.plus(timeout))
+        })
     }
 }

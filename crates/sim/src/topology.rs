@@ -36,6 +36,7 @@ listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
 auto.create.topics.enable=false
 log.message.timestamp.after.max.ms=9223372036854775807
 metadata.log.max.record.bytes.between.snapshots=3000
+ottla.unclean.recovery.timeout.ms=-1
 ottla.log.scrub.interval.ms=0
 ottla.log.scrub.bytes.per.second=100000
 group.initial.rebalance.delay.ms=50

@@ -112,7 +112,7 @@ impl BrokerLifecycle {
     /// Advances through as many stages as possible. Returns the time of the next tick.
     pub(super) fn tick(&self, node: &NodeLifecycle, now: Now) -> Monotonic {
         update_and_wake(&self.state, |state, wakes| {
-            if matches!(state.stage, Stage::Joining | Stage::Serving) {
+            if matches!(state.stage, Stage::Registered | Stage::Joining | Stage::Serving) {
                 // Heartbeat at once to a new controller: it probes the brokers that it has not heard from.
                 let epoch = node.quorum.leader_address().map(|(_, epoch)| epoch);
                 state.is_urgent |= std::mem::replace(&mut state.controller_epoch, epoch) != epoch;
@@ -162,8 +162,10 @@ impl State {
                 node.quorum.has_caught_up().then_some(Stage::Registering)
             }
             Stage::Registering => self.register(node, now),
-            Stage::Joining | Stage::Serving | Stage::Leaving => self.heartbeat(node, now),
-            Stage::Registered | Stage::Gone | Stage::Refused(_) => {
+            Stage::Registered | Stage::Joining | Stage::Serving | Stage::Leaving => {
+                self.heartbeat(node, now)
+            }
+            Stage::Gone | Stage::Refused(_) => {
                 self.next_at = Monotonic::NEVER;
                 None
             }
@@ -271,6 +273,11 @@ impl State {
             let mut request = node.heartbeat_request();
             node.quorum.liveness().attach_observations(&mut request);
             state.disks.attach(&mut request);
+            if state.stage == Stage::Registered {
+                // Show that the logs are being opened. Without an offset, the broker stays fenced; unlike
+                // `want_fence`, that does no harm if the heartbeat arrives late.
+                request.current_metadata_offset = -1;
+            }
             Command::BrokerHeartbeat(BrokerHeartbeatRequest { want_shut_down, ..request })
         };
         let response = match self.poll_response(node, now, request)? {
@@ -307,6 +314,7 @@ impl State {
             .unwrap_or_else(|| node.cache.duration(keys::BROKER_HEARTBEAT_INTERVAL_MS));
         self.next_at = match self.stage {
             _ if self.is_urgent => now.monotonic.plus_millis(1),
+            Stage::Registered => now.monotonic.plus(interval),
             Stage::Serving if response.is_fenced == self.disks.is_withdrawn() => {
                 now.monotonic.plus(interval)
             }

@@ -312,6 +312,7 @@ handles! {
     OTTLA_LOG_FORMAT: String = "ottla.log.format";
     OTTLA_LOG_LEVEL: String = "ottla.log.level";
     OTTLA_FAST_FAILOVER_ENABLE: bool = "ottla.fast.failover.enable";
+    OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS: i64 = "ottla.unclean.recovery.timeout.ms";
     OTTLA_AUDIT_LOG_FILE: String = "ottla.audit.log.file";
     OTTLA_SELF_HEALING_ENABLE: bool = "ottla.self.healing.enable";
     OTTLA_SELF_HEALING_DELAY_MS: i64 = "ottla.self.healing.delay.ms";

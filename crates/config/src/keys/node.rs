@@ -59,6 +59,14 @@ pub(super) const KEYS: &[KeyDef] = &[
          it and set neither `broker.session.timeout.ms` nor `broker.heartbeat.interval.ms`.",
     )
     .read(),
+    KeyDef::long(
+        "ottla.unclean.recovery.timeout.ms",
+        Is("30000"),
+        "How long the controller waits for absent replicas of a partition whose in-sync replicas may all \
+         have lost records. It then elects the most complete log of the others. -1 waits forever.",
+    )
+    .valid(AtLeast(-1))
+    .read(),
     KeyDef::int(
         "initial.broker.registration.timeout.ms",
         Is("60000"),

@@ -45,7 +45,7 @@ impl Run for BrokerHeartbeatRequest {
         env.disks.receive(self, env.ctx.next_offset, env.ctx.now.monotonic);
         let next = next_state(self, broker, env);
         let mut records = records(self, broker, next, env);
-        env.recovery.receive(image, self, env.ctx.now.monotonic);
+        env.recovery.receive(image, self);
         records.extend(isr_updates::elect_recovered(env, id, &records));
         if next == State::ControlledShutdown {
             env.heartbeats.begin_shutdown(id, env.ctx.next_offset);

@@ -1,6 +1,9 @@
 //! Updates leaders and ISRs when a broker or log directory goes offline or returns, like Kafka's
 //! `ReplicationControlManager.generateLeaderAndIsrUpdates`.
 
+use std::time::Duration;
+
+use ottla_config::keys;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages as m;
@@ -117,7 +120,15 @@ pub(super) fn elect_recovered(
         return Vec::new();
     }
     let Some(image) = env.image_after(earlier) else { return Vec::new() };
-    let leaders = env.recovery.scan(&image, env.outages, now);
+    let is_starting = |id| {
+        !image.is_alive(id)
+            && env.heartbeats.has_valid_session(id, now, env.config.session_timeout)
+            && !env.disks.is_blocked(id, true, now)
+    };
+    let timeout_ms = env.config.broker.get(keys::OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS);
+    let timeout = u64::try_from(timeout_ms).ok().map(Duration::from_millis);
+    let leaders =
+        env.recovery.scan(&image, recovery::Wait { timeout, is_starting: &is_starting }, now);
     // Appending the election records may fail. Check the same partitions again at the next
     // heartbeat, so that the elections are retried in that case.
     leaders.values().for_each(|leader| env.recovery.scan_soon(*leader));

@@ -35,7 +35,6 @@ use crate::fast_failover::Detector;
 use crate::healing::Healer;
 use crate::heartbeats::Heartbeats;
 use crate::image::{BrokerRegistration, Image};
-use crate::outages::Outages;
 use crate::placement::is_cordoned;
 use crate::record::VersionedRecord;
 use crate::recovery::Recovery;
@@ -60,7 +59,6 @@ pub(crate) struct Env<'a, 'c> {
     pub(crate) disks: &'a mut Disks,
     pub(crate) recovery: &'a mut Recovery,
     pub(crate) healer: &'a mut Healer,
-    pub(crate) outages: &'a Outages,
     pub(crate) ctx: &'a mut CommandContext<'c>,
 }
 

@@ -8,17 +8,11 @@ use ottla_protocol::messages as m;
 /// Creates two clusters, with and without ELR, in which all three replicas are fenced. Broker 3 was
 /// the last leader.
 fn crashed() -> [Cluster; 2] {
-    crashed_apart(0)
-}
-
-/// As [`crashed`], with `millis` between the failures.
-fn crashed_apart(millis: u64) -> [Cluster; 2] {
     [1, 0].map(|level| {
         let mut cluster = Cluster::brokers(&[1, 2, 3]);
         set_elr_level(&mut cluster, level);
         cluster.create("t", &[&[1, 2, 3]]);
         for id in 1..=3 {
-            cluster.millis += millis;
             cluster.send_heartbeat(id, true, false);
         }
         cluster
@@ -140,51 +134,9 @@ fn reports_of_an_earlier_process_or_leader_epoch_do_not_count() {
 }
 
 #[test]
-fn only_a_replica_that_was_fenced_long_before_the_outage_is_skipped() {
-    for (absent_ms, ends, want) in [
-        (600_000, [100, 100], 3),
-        (600_000, [100, 99], 2),
-        (600_000, [0, 0], 3),
-        (1000, [100, 100], -1),
-    ] {
-        for mut cluster in crashed_apart(absent_ms) {
-            // A failover resets the heartbeat times, but must not reset how long a broker has been
-            // absent.
-            let now = cluster.now();
-            cluster.controller.activate(now);
-            restart(&mut cluster, &[2, 3]);
-            report(&mut cluster, 2, ends[0]);
-            assert_eq!(report(&mut cluster, 3, ends[1]), -1);
-            cluster.millis += 300_000;
-            assert_eq!(report(&mut cluster, 3, ends[1]), want, "{absent_ms} {ends:?}");
-        }
-    }
-}
-
-#[test]
-fn a_live_replica_whose_directory_failed_long_before_the_outage_is_skipped() {
-    for (failed_ms, want) in [(600_000, 1), (1000, -1)] {
-        let mut cluster = Cluster::brokers(&[1]);
-        let log_dirs = vec![dir(3), dir(30)];
-        cluster.run(m::BrokerRegistrationRequest { log_dirs, ..unclean(&cluster, 3) });
-        cluster.send_heartbeat(3, false, false);
-        cluster.create("t", &[&[1, 3]]);
-        cluster.assign(3, dir(30));
-        let offline_log_dirs = vec![dir(30)];
-        cluster.run(m::BrokerHeartbeatRequest { offline_log_dirs, ..cluster.heartbeat(3) });
-        cluster.millis += failed_ms;
-        cluster.send_heartbeat(1, true, false);
-        restart(&mut cluster, &[1]);
-        send(&mut cluster, 3, &[]);
-        assert_eq!(report(&mut cluster, 1, 100), -1);
-        cluster.millis += 300_000;
-        assert_eq!(report(&mut cluster, 1, 100), want, "{failed_ms}");
-    }
-}
-
-#[test]
-fn an_empty_last_leader_alone_does_not_replace_long_absent_replicas() {
-    for mut cluster in crashed_apart(600_000) {
+fn an_empty_last_leader_alone_does_not_replace_absent_replicas() {
+    for mut cluster in crashed() {
+        cluster.millis += 10_000;
         restart(&mut cluster, &[3]);
         report(&mut cluster, 3, 0);
         cluster.millis += 300_000;
@@ -271,4 +223,38 @@ fn an_offline_partition_keeps_its_elr_when_the_feature_is_disabled() {
     set_elr_level(&mut cluster, 0);
     assert_eq!(report(&mut cluster, 1, 5), -1);
     assert_eq!(report(&mut cluster, 3, 100), 3);
+}
+
+#[test]
+fn an_absent_replica_is_awaited_for_thirty_seconds() {
+    for (ends, want) in [([100, 100], 3), ([100, 99], 2), ([0, 0], 3), ([100, 0], 2)] {
+        for mut cluster in crashed() {
+            cluster.millis += 600_000;
+            restart(&mut cluster, &[2, 3]);
+            report(&mut cluster, 2, ends[0]);
+            for (millis, want) in [(0, -1), (29_000, -1), (1000, want)] {
+                cluster.millis += millis;
+                assert_eq!(report(&mut cluster, 3, ends[1]), want, "{millis} {ends:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_last_leader_and_a_broker_that_opens_its_logs_are_awaited_without_a_timeout() {
+    for (present, starting) in [(2, None), (3, Some(1))] {
+        for mut cluster in crashed() {
+            restart(&mut cluster, &[1, 2, 3]);
+            for _ in 0..50 {
+                cluster.millis += 2000;
+                if let Some(id) = starting {
+                    cluster.run(m::BrokerHeartbeatRequest {
+                        current_metadata_offset: -1,
+                        ..cluster.heartbeat(id)
+                    });
+                }
+                assert_eq!(report(&mut cluster, present, 100), -1, "{starting:?}");
+            }
+        }
+    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_config::REMOTE_LOG_METADATA_TOPIC;
-use ottla_metadata::{Image, PartitionImage};
+use ottla_metadata::{Image, LeaderRecovery, PartitionImage};
 use ottla_protocol::ids::{BrokerId, PartitionIndex};
 
 use super::invariants::describe;
@@ -86,7 +86,9 @@ impl AvailabilityChecker {
         let is_healthy = |id: &BrokerId| self.of(*id) == Condition::Healthy;
         self.has_quorum
             && partition.leader().is_none_or(|id| self.of(id) != Condition::Degraded)
-            && partition.isr.iter().chain(&partition.elr).any(is_healthy)
+            // Without ELR, this state marks a last ISR member that may have lost records.
+&& (partition.leader().is_some() || partition.leader_recovery != LeaderRecovery::Recovering)
+&& partition.isr.iter().chain(&partition.elr).any(is_healthy)
             && partition.replicas.iter().copied().filter(is_healthy).count() >= min_isr
     }
 }
