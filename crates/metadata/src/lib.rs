@@ -39,6 +39,7 @@ mod recovery;
 mod scale_tests;
 pub mod snapshot;
 mod storage_report;
+mod synced_topics;
 mod tokens;
 
 pub use command::{
@@ -63,4 +64,6 @@ pub use log_report::LogReport;
 pub use random::{Random, SplitMix64};
 pub use record::{VersionedRecord, record_name};
 pub use storage_report::StorageReport;
+#[doc(hidden)]
+pub use synced_topics::SyncedTopics;
 pub use tokens::token_hmac;

@@ -42,6 +42,17 @@ pub struct Space {
     pub available: u64,
 }
 
+/// Identifies the storage of a log directory. The values are opaque and contain no whitespace.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeId {
+    /// Stays the same across reboots, but differs for a copy of the directory's files.
+    pub files: String,
+    /// Stays the same only while the page cache keeps the unsynced writes: until a reboot or an
+    /// unmount. `None` if that is unknown.
+    pub mount: Option<String>,
+}
+
 /// A file system.
 ///
 /// Storage assumes this crash model: any subset of the unsynced writes, truncations, creations,
@@ -75,6 +86,12 @@ pub trait Disk: Send + Sync + 'static {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>>;
     /// Space of the file system that holds `path`.
     fn space(&self, path: &Path) -> io::Result<Space>;
+
+    /// Identifies the storage of a formatted log directory, if possible.
+    #[doc(hidden)]
+    fn volume_id(&self, _log_dir: &Path) -> Option<VolumeId> {
+        None
+    }
 }
 
 /// An open file. It stays readable after it was renamed or removed, until the value is dropped.

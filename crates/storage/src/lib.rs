@@ -49,6 +49,8 @@ pub use clean::{
 };
 pub use cold::ColdRead;
 pub use config::{LocalRetention, LogConfig, OpenLog};
+#[doc(hidden)]
+pub use disk::VolumeId;
 pub use disk::{DirEntry, Disk, DiskFile, OpenMode, Space};
 pub use epochs::{EpochCache, EpochEntry};
 pub use error::{

@@ -42,6 +42,7 @@ struct Inner {
     state: State,
     faults: Faults,
     locks: BTreeSet<Ino>,
+    volume_id: Option<ottla_storage::VolumeId>,
     during_sync: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -73,8 +74,13 @@ impl MemDisk {
     }
 
     fn from_state(state: State) -> Self {
-        let inner =
-            Inner { state, faults: Faults::default(), locks: BTreeSet::new(), during_sync: None };
+        let inner = Inner {
+            state,
+            faults: Faults::default(),
+            locks: BTreeSet::new(),
+            volume_id: None,
+            during_sync: None,
+        };
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
@@ -142,6 +148,15 @@ impl MemDisk {
     /// ENOSPC after what fits.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.inner.lock().faults.capacity = bytes;
+    }
+
+    /// Sets the result of [`Disk::volume_id`]. The disk that a crash leaves has none.
+    #[doc(hidden)]
+    pub fn set_volume_id(&self, files: u64, mount: u64) {
+        self.inner.lock().volume_id = Some(ottla_storage::VolumeId {
+            files: files.to_string(),
+            mount: Some(mount.to_string()),
+        });
     }
 
     /// Makes one directory a full volume: writes below it that need another page fail with ENOSPC.
@@ -480,6 +495,10 @@ impl Disk for MemDisk {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         Ok(Box::new(MemLock { inner: Arc::clone(&self.inner), ino }))
+    }
+
+    fn volume_id(&self, _log_dir: &Path) -> Option<ottla_storage::VolumeId> {
+        self.inner.lock().volume_id.clone()
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {

@@ -92,6 +92,7 @@ impl ReplicaPublisher {
         self.logs
             .assignments
             .assign_directories(image, topics.iter().filter_map(|id| image.topic_by_id(*id)));
+        self.logs.proof.review(image, topics.iter().copied());
         if self.replicas.on_topics_changed(image, topics) {
             self.lifecycle.heartbeat_soon();
         }

@@ -162,6 +162,7 @@ impl State {
                 node.quorum.has_caught_up().then_some(Stage::Registering)
             }
             Stage::Registering => self.register(node, now),
+            Stage::Joining if node.logs.proof.is_refuted() => self.register(node, now),
             Stage::Registered | Stage::Joining | Stage::Serving | Stage::Leaving => {
                 self.heartbeat(node, now)
             }
@@ -191,7 +192,7 @@ impl State {
     }
 
     fn register(&mut self, node: &NodeLifecycle, now: Now) -> Option<Stage> {
-        if node.cache.epoch() >= 0 {
+        if self.stage == Stage::Registering && node.cache.epoch() >= 0 {
             // Wait until the local image includes the registration record, whose offset is the broker epoch.
             self.next_at = Monotonic::NEVER;
             let published_offset = node.cache.image().provenance().offset.0;
@@ -202,7 +203,7 @@ impl State {
             Ok(Response::BrokerRegistration(response)) if response.error_code == 0 => {
                 node.cache.set_epoch(response.broker_epoch);
                 self.last_logged_error = None;
-                return self.register(node, now);
+                return self.step(node, now);
             }
             Ok(Response::BrokerRegistration(response)) => {
                 ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
@@ -376,6 +377,12 @@ impl NodeLifecycle {
     /// Starts the heartbeats that request unfencing. Call it once the logs are open.
     pub(crate) fn join(&self) {
         if let Some(broker) = &self.broker {
+            if self.logs.proof.is_refuted() {
+                let registration = &mut broker.state.lock().registration;
+                registration.incarnation_id = self.runtime.random_uuid();
+                registration.previous_broker_epoch = -1;
+                registration.unknown_tagged_fields = <_>::default();
+            }
             broker.transition_to(self, Stage::Joining, Monotonic::NEVER);
         }
     }

@@ -31,7 +31,7 @@ impl NodeLifecycle {
         let online = directories.filter(|dir| dir.holds_replicas() && dir.offline().is_none());
         let mut log_dirs: Vec<_> = online.map(|directory| directory.id).collect();
         log_dirs.sort_unstable();
-        BrokerRegistrationRequest {
+        let mut request = BrokerRegistrationRequest {
             broker_id: self.cache.node_id().0,
             cluster_id: self.cache.cluster_id().into(),
             incarnation_id: self.runtime.random_uuid(),
@@ -39,8 +39,23 @@ impl NodeLifecycle {
             features: features.collect(),
             rack: config.get(keys::BROKER_RACK).map(Into::into),
             log_dirs,
-            previous_broker_epoch: if self.logs.lacks_log() { -1 } else { previous_epoch },
+            previous_broker_epoch: -1,
             ..BrokerRegistrationRequest::default()
+        };
+        if !self.logs.lacks_log() {
+            self.claim_intact_logs(&mut request, previous_epoch);
+        }
+        request
+    }
+
+    /// Adds what the clean shutdown in `previous_epoch`, or else the restart proof, says about the logs.
+    fn claim_intact_logs(&self, request: &mut BrokerRegistrationRequest, previous_epoch: i64) {
+        match self.logs.proof.read().filter(|_| previous_epoch < 0) {
+            None => request.previous_broker_epoch = previous_epoch,
+            Some(proof) if proof.is_same_mount => {
+                request.previous_broker_epoch = proof.synced.broker_epoch
+            }
+            Some(proof) => proof.synced.attach(request),
         }
     }
 

@@ -39,7 +39,7 @@ impl NodeLifecycle {
 
     /// Sends the heartbeat that unfences the broker, if this node is the only voter.
     pub(crate) fn unfence_locally(&self, commit: Commit<'_>) -> Result<(), ErrorCode> {
-        if !self.quorum.is_alone() || self.cache.epoch() < 0 {
+        if !self.quorum.is_alone() || self.cache.epoch() < 0 || self.logs.proof.is_refuted() {
             return Ok(());
         }
         let heartbeat = Command::BrokerHeartbeat(self.heartbeat_request());

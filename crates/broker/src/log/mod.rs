@@ -31,6 +31,7 @@ mod open;
 mod record_times;
 mod recovery;
 mod repair;
+mod restart_proof;
 mod retention;
 mod scrub;
 mod shutdown;
@@ -76,6 +77,7 @@ use self::deletion::Deleter;
 use self::disk_usage::DiskMonitor;
 use self::flusher::Flusher;
 use self::moves::Moves;
+use self::restart_proof::RestartProof;
 use self::scrub::Scrubber;
 use self::storage_report::StorageReporter;
 use self::tasks::DirectoryState;
@@ -123,6 +125,7 @@ pub(crate) struct LogManager {
     pub(crate) scrubber: Scrubber,
     pub(crate) reporter: Arc<StorageReporter>,
     pub(crate) disk_monitor: DiskMonitor,
+    pub(crate) proof: RestartProof,
     metrics: Arc<Metrics>,
     /// Whether shutdown has closed the logs.
     is_closed: RwLock<bool>,
@@ -171,6 +174,7 @@ impl LogManager {
             flusher: Flusher::new(&ctx, &checkpoints, &deps.flush_listener),
             moves: Moves::new(&ctx, &checkpoints, &deleter, &cleaner, &assignments, &move_table),
             scrubber: Scrubber::new(&ctx),
+            proof: RestartProof::new(&ctx),
             disk_monitor: DiskMonitor::new(&ctx, &reporter),
             ctx,
             checkpoints,
@@ -219,6 +223,9 @@ impl LogManager {
     pub(crate) fn configure_topic(&self, image: &Image, topic: &TopicImage) {
         let config = self.ctx.cache.config();
         let topic_config = Arc::new(topic_config::config(image, &config, &topic.name));
+        if topic_config.flush_messages != 1 {
+            self.proof.unlist(topic.id);
+        }
         for (index, _) in topic.partitions() {
             if let Some(partition) = self.ctx.partitions.get(topic.id, index.0) {
                 let jitter = self.ctx.runtime.random();
@@ -233,6 +240,7 @@ impl LogManager {
                 }
             }
         }
+        self.proof.review(image, [topic.id]);
     }
 }
 

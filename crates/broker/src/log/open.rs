@@ -120,6 +120,9 @@ impl LogManager {
         if directory.offline().is_some() {
             return;
         }
+        if is_new {
+            self.proof.on_missing_records(&topic.name, partition);
+        }
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
             Ok(OpenedLog { log, must_sync, high_watermark }) => {
@@ -214,6 +217,12 @@ impl LogManager {
         let disk = self.ctx.log_disk.clone();
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         report_recovery(&topic.name, index, &report);
+        // A corrupt batch before valid ones is no torn write. With `flush.messages=1`, it may still be unacknowledged.
+        let is_corrupt = report.cut.as_ref().is_some_and(|cut| !cut.kept.is_empty())
+            && topic_config.flush_messages != 1;
+        if is_corrupt || log.log_end_offset() < recovery_point.max(high_watermark) {
+            self.proof.on_missing_records(&topic.name, replica.state);
+        }
         let repairer = self.ctx.state_of(replica.directory).map(|state| &state.repairer);
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
             log.require_repair();

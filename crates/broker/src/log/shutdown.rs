@@ -106,9 +106,13 @@ impl LogManager {
         for directory in &self.ctx.directories {
             if let Some(reason) = directory.unclean_reason() {
                 dirs.set_offline(&directory.path, reason.to_owned());
+            } else {
+                self.proof.close(directory);
             }
         }
-        let clean = CleanShutdown { broker_epoch: Some(self.ctx.cache.epoch()) };
+        let clean = CleanShutdown {
+            broker_epoch: Some(self.ctx.cache.epoch()).filter(|_| !self.proof.is_refuted()),
+        };
         for (path, error) in dirs.close(clean) {
             let path = path.display();
             tracing::warn!("failed to write the clean shutdown marker in {path}: {error}");

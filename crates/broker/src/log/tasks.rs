@@ -50,6 +50,8 @@ pub enum JobSequence {
     Mover(usize),
     /// The steps of tiered storage that concern no single partition.
     Remote,
+    /// The updates of the files with which a restarted broker proves that it has lost no records.
+    RestartProof,
 }
 
 /// A unit of background work on one log directory, or one step of a cleaner or a mover.
@@ -62,6 +64,7 @@ pub(super) enum Task {
     RemoveDirectory(Arc<DirectoryState>, PathBuf),
     Clean(usize),
     Move(usize),
+    RestartProof,
 }
 
 /// The recurring work of a log directory. Each kind is queued at most once, so a hung disk builds no backlog.
@@ -105,7 +108,7 @@ impl LogTask {
             | Task::Retention(state, _)
             | Task::Delete(state, _)
             | Task::RemoveDirectory(state, _) => Some(&state.directory),
-            Task::Clean(_) | Task::Move(_) => None,
+            Task::Clean(_) | Task::Move(_) | Task::RestartProof => None,
         }
     }
 
@@ -126,6 +129,7 @@ impl LogTask {
             | Task::RemoveDirectory(state, _) => JobSequence::Cleanup(state.number),
             Task::Clean(worker) => JobSequence::Cleaner(*worker),
             Task::Move(worker) => JobSequence::Mover(*worker),
+            Task::RestartProof => JobSequence::RestartProof,
         }
     }
 
@@ -150,6 +154,7 @@ impl fmt::Debug for LogTask {
             Task::RemoveDirectory(_, path) => write!(f, "remove {}", path.display()),
             Task::Clean(worker) => write!(f, "step of cleaner {worker}"),
             Task::Move(worker) => write!(f, "step of mover {worker}"),
+            Task::RestartProof => write!(f, "update the restart proof"),
         }
     }
 }
@@ -236,6 +241,7 @@ impl LogManager {
             Task::RemoveDirectory(_, path) => self.deleter.remove_directory(path),
             Task::Clean(worker) => self.cleaner.run_worker(worker),
             Task::Move(worker) => self.moves.run_worker(worker),
+            Task::RestartProof => self.proof.update(),
         }
     }
 

@@ -64,8 +64,8 @@ impl Decision {
                 let known = image.broker(BrokerId(request.broker_id));
                 let is_clean =
                     known.is_some_and(|known| known.epoch == request.previous_broker_epoch);
-                let kind = if is_clean { "a clean" } else { "an unclean" };
-                format!("broker {} registered after {kind} shutdown", request.broker_id)
+                let state = if is_clean { "with intact logs" } else { "after an unclean shutdown" };
+                format!("broker {} registered {state}", request.broker_id)
             }
             Command::UnregisterBroker(request) => {
                 format!("broker {} was unregistered", request.broker_id)

@@ -14,6 +14,7 @@ use crate::features::KRAFT_VERSION;
 use crate::image::{BrokerRegistration, Image, Listener, PartitionImage, VersionRange};
 use crate::placement::{MIGRATING_DIRECTORY, RESERVED_DIRECTORIES, UNASSIGNED_DIRECTORY};
 use crate::record::VersionedRecord;
+use crate::synced_topics::SyncedTopics;
 
 impl Run for BrokerRegistrationRequest {
     type Response = BrokerRegistrationResponse;
@@ -40,8 +41,12 @@ impl Run for BrokerRegistrationRequest {
             _ => {
                 env.recovery.forget(id);
                 env.disks.forget(id);
-                records = remove_replicas(env, env.image, id, |_, partition| {
-                    Some(departure(self, env.image, partition))
+                let synced = SyncedTopics::read(self).unwrap_or_default();
+                records = remove_replicas(env, env.image, id, |key, partition| {
+                    let is_synced = synced.ids.contains(&key.topic);
+                    let intact_epoch =
+                        if is_synced { synced.broker_epoch } else { self.previous_broker_epoch };
+                    Some(departure(self, intact_epoch, env.image, partition))
                 });
             }
         }
@@ -55,15 +60,16 @@ impl Run for BrokerRegistrationRequest {
 }
 
 /// Determines whether a restarted broker may have lost records of `partition`, based on the
-/// broker's registration request.
+/// broker's registration request. The broker has all records that it acknowledged in `intact_epoch`.
 fn departure(
     request: &BrokerRegistrationRequest,
+    intact_epoch: i64,
     image: &Image,
     partition: &PartitionImage,
 ) -> Departure {
     let id = BrokerId(request.broker_id);
     let known = image.broker(id);
-    let mut is_clean = known.is_some_and(|known| known.epoch == request.previous_broker_epoch);
+    let mut is_clean = known.is_some_and(|known| known.epoch == intact_epoch);
     if partition.replicas.len() > 1 && image.metadata_version().has_directories() {
         let is_present = |dir: &Uuid| request.log_dirs.contains(dir);
         match partition.directory_of(id) {

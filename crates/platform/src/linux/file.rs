@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::fd::BorrowedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{Advice, fadvise};
+use rustix::fs::{Advice, AtFlags, FallocateFlags, StatxFlags, fadvise};
 use rustix::io::{Errno, ReadWriteFlags};
 
 use crate::Space;
@@ -14,6 +15,12 @@ use crate::Space;
 /// The maximum number of buffers in one `pwritev` (`IOV_MAX`).
 const PARTS_MAX: usize = 1024;
 
+const EXT4: u64 = 0xEF53;
+const XFS: u64 = 0x5846_5342;
+const BTRFS: u64 = 0x9123_683E;
+const F2FS: u64 = 0xF2F5_2010;
+const ZFS: u64 = 0x2FC1_2FC1;
+const OVERLAY: u64 = 0x794C_7630;
 const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58F6;
 
@@ -46,15 +53,7 @@ pub fn sync_file_system(directory: &File) -> Result<(), Errno> {
 /// Whether [`sync_file_system`] reports write errors on this directory's file system.
 #[must_use]
 pub fn sync_file_system_reports_errors(directory: &File) -> bool {
-    const EXT4: u64 = 0xEF53;
-    const XFS: u64 = 0x5846_5342;
-    const BTRFS: u64 = 0x9123_683E;
-    const F2FS: u64 = 0xF2F5_2010;
-    let kernel = rustix::system::uname();
-    let mut version = kernel.release().to_str().unwrap_or_default().split(['.', '-']);
-    let mut number = || version.next().and_then(|part| part.parse().ok()).unwrap_or(0_u32);
-    let recent = (number(), number()) >= (5, 8);
-    recent && [EXT4, XFS, BTRFS, F2FS, TMPFS].contains(&file_system(directory))
+    kernel_version() >= (5, 8) && [EXT4, XFS, BTRFS, F2FS, TMPFS].contains(&file_system(directory))
 }
 
 /// Whether the file is known to be on a file system in memory: tmpfs or ramfs.
@@ -107,6 +106,59 @@ pub fn space(path: &Path) -> io::Result<Space> {
         total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
         available_bytes: found.f_bavail.saturating_mul(found.f_frsize),
     })
+}
+
+/// Identifies the boot, and the mount of the local file system that holds `directory`. The value never
+/// returns after an unmount. `None` if the kernel has no such id.
+#[must_use]
+pub fn mount_id(directory: &Path) -> Option<String> {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let directory = File::open(directory).ok()?;
+    let mount = match file_system(&directory) {
+        EXT4 => superblock_id(&directory, "ext4").or_else(|| unique_mount_id(&directory)),
+        XFS => superblock_id(&directory, "xfs").or_else(|| unique_mount_id(&directory)),
+        BTRFS | F2FS | ZFS | TMPFS | OVERLAY => unique_mount_id(&directory),
+        _ => None,
+    };
+    Some(format!("{}/{}", boot.trim(), mount?))
+}
+
+/// The inode number of the file system's directory in sysfs. The kernel creates that directory when the
+/// device is first mounted, so the id survives the restart of a container, which only renews a bind mount.
+fn superblock_id(directory: &File, kind: &str) -> Option<String> {
+    let device = directory.metadata().ok()?.dev();
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let target = std::fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+    let entry = Path::new("/sys/fs").join(kind).join(target.file_name()?);
+    // Before Linux 5.5, sysfs may reuse inode numbers.
+    let inode = entry.metadata().ok().filter(|_| kernel_version() >= (5, 5))?.ino();
+    Some(format!("{kind}-{major}:{minor}-{inode}"))
+}
+
+/// The mount id that Linux 6.8 and later never reuse (`STATX_MNT_ID_UNIQUE`).
+fn unique_mount_id(directory: &File) -> Option<String> {
+    const UNIQUE: u32 = 0x4000;
+    let found =
+        rustix::fs::statx(directory, "", AtFlags::EMPTY_PATH, StatxFlags::from_bits_retain(UNIQUE))
+            .ok()?;
+    (found.stx_mask & UNIQUE != 0).then(|| format!("mount-{}", found.stx_mnt_id))
+}
+
+/// Allocates the blocks of a range without writing them, and extends the file if necessary.
+///
+/// # Errors
+/// `NOSPC` if the blocks are not free. Unsupported on some file systems.
+pub fn allocate(file: &File, position: u64, len: u64) -> Result<(), Errno> {
+    rustix::io::retry_on_intr(|| {
+        rustix::fs::fallocate(file, FallocateFlags::empty(), position, len)
+    })
+}
+
+fn kernel_version() -> (u32, u32) {
+    let kernel = rustix::system::uname();
+    let mut version = kernel.release().to_str().unwrap_or_default().split(['.', '-']);
+    let mut number = || version.next().and_then(|part| part.parse().ok()).unwrap_or(0);
+    (number(), number())
 }
 
 /// The magic number of the file's file system; 0 if `fstatfs` fails.

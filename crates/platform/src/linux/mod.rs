@@ -15,6 +15,8 @@ pub use file::{
     advise_random, drop_cached, is_memory_backed, read_nowait, space, sync_all, sync_data,
     sync_file_system, sync_file_system_reports_errors, write_parts_at,
 };
+#[doc(hidden)]
+pub use file::{allocate, mount_id};
 pub use memory::{cgroup_memory_limit, dirty_bytes, memory, physical_memory_bytes};
 pub use process::{
     cpu_seconds_of, io_counters, pid_space, process_usage, raise_open_files_limit, random_bytes,

@@ -134,6 +134,20 @@ fn parts_in_one_write(lengths: impl Iterator<Item = usize>) -> usize {
     lengths.take(PARTS_MAX).take_while(fits).count()
 }
 
+/// Always `None`: POSIX identifies neither a boot nor a mount.
+#[must_use]
+pub fn mount_id(_directory: &Path) -> Option<String> {
+    None
+}
+
+/// Would allocate the blocks of a range without writing them.
+///
+/// # Errors
+/// Always unsupported.
+pub fn allocate(_file: &File, _position: u64, _len: u64) -> Result<(), Errno> {
+    Err(Errno::NOSYS)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -30,6 +30,7 @@ pub struct Directory {
     /// The same for any operation, including an fsync that no request waits for.
     is_sync_hung: AtomicBool,
     offline: OnceLock<String>,
+    on_failure: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// Whether shutdown stopped waiting before every log was synced.
     unclean: AtomicBool,
     /// Partitions whose last flush failed for lack of disk space or file descriptors.
@@ -158,6 +159,7 @@ impl Directory {
             is_hung: AtomicBool::new(false),
             is_sync_hung: AtomicBool::new(false),
             offline: OnceLock::new(),
+            on_failure: OnceLock::new(),
             unclean: AtomicBool::new(false),
             deferred_flushes: Mutex::default(),
             unsynced: Mutex::default(),
@@ -288,6 +290,13 @@ impl Directory {
         }
     }
 
+    /// Sets the action that runs when the directory goes offline, before the node may exit. It runs under
+    /// the caller's locks. Only the first call has an effect.
+    #[doc(hidden)]
+    pub fn on_failure(&self, action: impl Fn() + Send + Sync + 'static) {
+        self.on_failure.get_or_init(|| Box::new(action));
+    }
+
     /// Takes the directory offline and records the first reason. Exits if the node cannot run without it.
     pub fn take_offline(&self, reason: &str) {
         if self.offline.set(reason.to_owned()).is_ok() {
@@ -296,6 +305,7 @@ impl Directory {
                 "log directory is offline: {reason}; its partitions reject requests until a \
                  restart recovers it"
             );
+            self.on_failure.get().inspect(|action| action());
             self.node.failed(&self.path, reason);
         }
     }

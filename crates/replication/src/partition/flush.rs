@@ -57,6 +57,14 @@ impl Partition {
         }
     }
 
+    /// Whether every record that this replica has acknowledged is synced, and later ones will be.
+    #[doc(hidden)]
+    pub fn has_synced_all_acks(&self) -> bool {
+        let state = self.state.lock();
+        state.synced_acks
+            && state.log.flushed_offset() >= state.synced_acks_from.min(state.log.log_end_offset())
+    }
+
     /// Cancels a flush that was started but not run.
     pub fn end_flush(&self) {
         self.state.lock().flush = Flush::Idle;

@@ -135,6 +135,8 @@ struct State {
     removed: Option<RemovalReason>,
     /// Acknowledgements and the high watermark wait for fsync (`flush.messages=1`).
     synced_acks: bool,
+    /// Records below this offset may have been acknowledged without an fsync.
+    synced_acks_from: Offset,
     high_watermark: Offset,
     /// The log start offset in the latest fetch response, with the leader epoch of that fetch.
     leader_log_start: Option<(LeaderEpoch, Offset)>,
@@ -174,6 +176,7 @@ impl Partition {
             min_isr,
             removed: None,
             synced_acks,
+            synced_acks_from: high_watermark,
             high_watermark,
             leader_log_start: None,
             truncating_to: None,
@@ -267,6 +270,9 @@ impl Partition {
         let mut wakes = Wakes::default();
         {
             let mut state = self.state.lock();
+            if !state.synced_acks {
+                state.synced_acks_from = state.log.log_end_offset();
+            }
             state.synced_acks = log_config.flush_messages == 1;
             let was_tiered = state.log.is_tiered();
             state.log.update_config(log_config);

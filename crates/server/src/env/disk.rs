@@ -7,14 +7,15 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use ottla_platform::{Errno, FileLock, is_unsupported};
-use ottla_storage::{DirEntry, Disk, DiskFile, OpenMode, Space};
+use ottla_storage::dirs::META_PROPERTIES;
+use ottla_storage::{DirEntry, Disk, DiskFile, OpenMode, Space, VolumeId};
 use parking_lot::Mutex;
 
 use self::case_guard::CaseGuard;
@@ -280,6 +281,13 @@ impl Disk for RealDisk {
             );
         }
         Ok(Box::new(lock))
+    }
+
+    fn volume_id(&self, log_dir: &Path) -> Option<VolumeId> {
+        // No tool can copy a file's change time.
+        let meta = fs::metadata(log_dir.join(META_PROPERTIES)).ok()?;
+        let files = format!("{}-{}.{}", meta.ino(), meta.ctime(), meta.ctime_nsec());
+        Some(VolumeId { files, mount: ottla_platform::mount_id(log_dir) })
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {

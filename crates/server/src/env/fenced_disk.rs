@@ -122,6 +122,10 @@ impl Disk for FencedDisk {
         self.fence.check()?;
         self.disk.space(path)
     }
+
+    fn volume_id(&self, log_dir: &Path) -> Option<ottla_storage::VolumeId> {
+        self.disk.volume_id(log_dir)
+    }
 }
 
 impl DiskFile for FencedFile {

@@ -350,6 +350,7 @@ impl Simulation {
         self.record_exit(crash, broker);
         if !keeps_disk {
             self.damage_disk(id, |storage, rng| {
+                storage.boots += u64::from(crash_kind == CrashKind::PowerLoss);
                 storage.replace(match crash_kind {
                     CrashKind::PowerLoss => storage.disk.crash(rng.next_u64()),
                     CrashKind::Kill => storage.disk.crash_keep_all(),

@@ -41,6 +41,10 @@ pub(crate) struct Storage {
     ids: BTreeMap<&'static str, Uuid>,
     fault: Option<DiskFault>,
     backup: Option<MemDisk>,
+    /// How often the files were restored from a copy.
+    restores: u64,
+    /// How often the page cache was lost.
+    pub(crate) boots: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,6 +100,8 @@ impl Storage {
             has_sync_error: false,
             fault: None,
             backup: None,
+            restores: 0,
+            boots: 0,
         }
     }
 
@@ -129,6 +135,7 @@ impl Storage {
 
     pub(crate) fn set_fault(&mut self, fault: Option<DiskFault>) {
         self.fault = fault;
+        self.disk.set_volume_id(self.restores, self.boots);
         self.disk.clear_faults();
         self.disk.set_capacity(None);
         self.disk.set_full_dir(None);
@@ -205,6 +212,7 @@ impl Storage {
                 }
             }
         }
+        self.restores += 1;
         self.replace(backup.crash_keep_all());
     }
 

@@ -8,6 +8,7 @@ mod disks;
 mod forwarding;
 mod quorum;
 mod replication;
+mod restart_proof;
 
 use std::path::Path;
 

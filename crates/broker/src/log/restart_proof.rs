@@ -1,0 +1,242 @@
+//! Lets the next process prove that a crash lost no acknowledged record. Kafka has no counterpart.
+//!
+//! A file in each log directory names the broker epoch, the mount and the topics with `flush.messages=1`. On
+//! the same mount, the page cache has kept every write. Otherwise only those topics are intact. The controller
+//! treats a proven replica as after a clean shutdown.
+//!
+//! Invariants: a topic is listed only after all its acknowledged records are synced, and is durably unlisted
+//! before it acknowledges an unsynced one. An I/O error removes the files.
+//!
+//! Lock order: `writing`, `state`, a partition.
+
+mod file;
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use ottla_metadata::{Image, LeaderRecovery, PartitionImage, SyncedTopics, TopicImage};
+use ottla_protocol::Uuid;
+use ottla_replication::partition::{Directory, Partition};
+use ottla_storage::VolumeId;
+use parking_lot::Mutex;
+
+use self::file::Proof;
+use super::context::LogContext;
+use super::tasks::Task;
+
+/// The delay before a failed write, or a topic with unsynced records, is tried again.
+const RETRY_BACKOFF_MS: i64 = 1000;
+
+/// Reads the previous process's proof, and maintains this one's.
+pub(crate) struct RestartProof {
+    ctx: Arc<LogContext>,
+    /// The directories with replicas. Empty if one of them cannot be identified.
+    volumes: Vec<(Arc<Directory>, VolumeId)>,
+    state: Mutex<State>,
+    /// Held while the files change.
+    writing: Mutex<()>,
+    /// The broker epoch whose registration claimed records that are missing.
+    refuted_epoch: AtomicI64,
+}
+
+#[derive(Default)]
+struct State {
+    /// The topics that the files may list.
+    listed: BTreeSet<Uuid>,
+    /// The topics with `flush.messages=1` that are not listed yet.
+    pending: BTreeSet<Uuid>,
+    /// Whether the files hold this process's epoch and all of `listed`, or are being written so.
+    is_written: bool,
+    is_queued: bool,
+}
+
+impl RestartProof {
+    pub(super) fn new(ctx: &Arc<LogContext>) -> Self {
+        let directories = ctx.directories.iter().filter(|directory| directory.holds_replicas());
+        let volumes =
+            directories.map(|dir| Some((Arc::clone(dir), ctx.disk().volume_id(&dir.path)?)));
+        let volumes: Vec<_> = volumes.collect::<Option<_>>().unwrap_or_default();
+        let paths: Vec<_> = volumes.iter().map(|(dir, _)| dir.path.join(file::NAME)).collect();
+        for (directory, _) in &volumes {
+            let (disk, paths) = (Arc::clone(&ctx.disk), paths.clone());
+            // One missing file voids the proof. A file system that rejects the removal needs a new mount.
+            directory
+                .on_failure(move || paths.iter().for_each(|path| drop(disk.remove_file(path))));
+        }
+        let (state, writing) = <_>::default();
+        Self {
+            ctx: Arc::clone(ctx),
+            volumes,
+            state,
+            writing,
+            refuted_epoch: AtomicI64::new(i64::MIN),
+        }
+    }
+
+    /// Returns what all directories together prove about the previous process.
+    pub(crate) fn read(&self) -> Option<Proof> {
+        let mut proofs = self.volumes.iter().map(|(dir, _)| file::read(self.ctx.disk(), &dir.path));
+        let mut all = proofs.next()??;
+        for proof in proofs {
+            let proof = proof.filter(|it| it.synced.broker_epoch == all.synced.broker_epoch)?;
+            all.is_same_mount &= proof.is_same_mount;
+            all.synced.ids.retain(|id| proof.synced.ids.contains(id));
+        }
+        Some(all).filter(|_| !self.has_failed())
+    }
+
+    /// Reports that startup found a replica without its log, or with fewer records than it once had.
+    pub(super) fn on_missing_records(&self, topic: &str, partition: &PartitionImage) {
+        let node = self.ctx.cache.node_id();
+        let is_trusted = partition.leader_recovery != LeaderRecovery::Recovering;
+        let is_eligible =
+            partition.elr.contains(&node) || (is_trusted && partition.isr.contains(&node));
+        if is_eligible
+            && partition.replicas.len() > 1
+            && !self.ctx.is_serving()
+            && !self.is_refuted()
+        {
+            tracing::warn!(
+                "a log of topic {topic} is missing or too short; registering again as after an unclean shutdown"
+            );
+            self.refuted_epoch.store(self.ctx.cache.epoch(), Ordering::Release);
+        }
+    }
+
+    /// Whether the controller trusts a replica that lacks records. The broker must then register again,
+    /// without a proof, before it is unfenced.
+    pub(crate) fn is_refuted(&self) -> bool {
+        self.refuted_epoch.load(Ordering::Acquire) == self.ctx.cache.epoch()
+    }
+
+    /// Schedules an update of the files if the changes of these topics require one.
+    pub(crate) fn review(&self, image: &Image, topics: impl IntoIterator<Item = Uuid>) {
+        if self.volumes.is_empty() || image.broker_count() < 2 {
+            return;
+        }
+        let mut state = self.state.lock();
+        for id in topics {
+            let Some(topic) = image.topic_by_id(id) else {
+                state.listed.remove(&id);
+                state.pending.remove(&id);
+                continue;
+            };
+            let replica = self.replicas(topic).flatten().next();
+            if replica.is_some_and(|it| it.topic_config().flush_messages == 1)
+                && !state.listed.contains(&id)
+            {
+                state.pending.insert(id);
+            }
+        }
+        self.schedule(&mut state, 0);
+    }
+
+    /// Durably unlists a topic. Call this before its replicas stop syncing each acknowledged record.
+    pub(super) fn unlist(&self, topic: Uuid) {
+        let mut state = self.state.lock();
+        state.pending.remove(&topic);
+        if !state.listed.remove(&topic) {
+            return;
+        }
+        drop(state);
+        // Removing the files works on a full disk too, and is cheap to repeat for many topics.
+        let _writing = self.writing.lock();
+        self.remove();
+        let mut state = self.state.lock();
+        let listed = std::mem::take(&mut state.listed);
+        state.pending.extend(listed);
+        state.is_written = false;
+        self.schedule(&mut state, RETRY_BACKOFF_MS);
+    }
+
+    /// Runs [`Task::RestartProof`]: lists the topics that have become provable, and writes the files.
+    pub(super) fn update(&self) {
+        let _writing = self.writing.lock();
+        if self.has_failed() {
+            return;
+        }
+        let is_written = self.next_content().is_none_or(|synced| {
+            let mut volumes = self.volumes.iter();
+            let written = volumes.try_for_each(|(dir, volume)| {
+                file::write(self.ctx.disk(), &dir.path, volume, &synced)
+            });
+            written.inspect_err(|error| tracing::debug!("{error}; retrying")).is_ok()
+        });
+        // A directory may have failed during the write.
+        if self.has_failed() {
+            return self.remove();
+        }
+        let mut state = self.state.lock();
+        state.is_written &= is_written;
+        state.is_queued = false;
+        self.schedule(&mut state, RETRY_BACKOFF_MS);
+    }
+
+    /// Removes a directory's file, which its clean shutdown marker is about to supersede.
+    pub(super) fn close(&self, directory: &Directory) {
+        if !self.volumes.is_empty() {
+            // A file that remains is still true.
+            let _ = self.ctx.disk().remove_file(&directory.path.join(file::NAME));
+        }
+    }
+
+    /// Lists the pending topics that are synced. Returns the content to write, if it has changed.
+    fn next_content(&self) -> Option<SyncedTopics> {
+        let (image, broker_epoch) = (self.ctx.cache.image(), self.ctx.cache.epoch());
+        if self.refuted_epoch.load(Ordering::Acquire) == broker_epoch {
+            return None;
+        }
+        let is_synced = |replica: Option<Arc<Partition>>| {
+            replica.is_some_and(|replica| {
+                let is_synced = replica.has_synced_all_acks();
+                if !is_synced {
+                    self.ctx.request_flush(&replica);
+                }
+                is_synced
+            })
+        };
+        let is_provable = |id: &Uuid| {
+            image.topic_by_id(*id).is_some_and(|topic| self.replicas(topic).all(is_synced))
+        };
+        let mut state = self.state.lock();
+        let added: Vec<_> = state.pending.extract_if(.., is_provable).collect();
+        let has_changed = !std::mem::replace(&mut state.is_written, true) || !added.is_empty();
+        state.listed.extend(added);
+        has_changed.then(|| SyncedTopics { broker_epoch, ids: state.listed.clone() })
+    }
+
+    fn schedule(&self, state: &mut State, wait_ms: i64) {
+        if !(state.is_queued || (state.is_written && state.pending.is_empty())) {
+            state.is_queued = true;
+            self.ctx.submit_step(wait_ms, Task::RestartProof);
+        }
+    }
+
+    /// Durably removes the files. A directory that keeps its file goes offline.
+    fn remove(&self) {
+        let disk = self.ctx.disk();
+        for (directory, _) in &self.volumes {
+            let removed = match disk.remove_file(&directory.path.join(file::NAME)) {
+                Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+                _ => disk.sync_dir(&directory.path),
+            };
+            if let Err(error) = removed {
+                directory.take_offline(&format!("failed to remove {}: {error}", file::NAME));
+            }
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.volumes.iter().any(|(directory, _)| directory.offline().is_some())
+    }
+
+    /// The topic's replicas on this broker; `None` for one whose log is not open.
+    fn replicas(&self, topic: &TopicImage) -> impl Iterator<Item = Option<Arc<Partition>>> {
+        let local = topic
+            .partitions()
+            .filter(|(_, state)| state.replicas.contains(&self.ctx.cache.node_id()));
+        local.map(|(index, _)| self.ctx.partitions.get(topic.id, index.0))
+    }
+}

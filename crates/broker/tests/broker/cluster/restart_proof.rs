@@ -1,0 +1,93 @@
+//! A crashed broker leads again at once only if it can prove that it has lost nothing.
+
+use super::*;
+
+/// Broker 2 is the last in-sync replica of `t`, and broker 3 stays down. `flush.messages` takes each of the
+/// values in turn, with a record after each.
+fn last_replica(flush_messages: &[&str]) -> Cluster {
+    let mut cluster = Cluster::stopped(3, 1);
+    cluster.disks.iter().for_each(|disk| disk.set_volume_id(0, 0));
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.create("t", &[2, 3]);
+    cluster.run_for(500);
+    cluster.kill(3);
+    cluster.until(|cluster| cluster.is_fenced(3), "without broker 3");
+    for (offset, value) in (0..).zip(flush_messages) {
+        cluster.configure((2, "t"), &[("flush.messages", value)]);
+        cluster.run_for(1500);
+        assert_eq!(cluster.produce(2, "t", "x"), Some((0, offset)));
+    }
+    cluster
+}
+
+/// Restarts broker 2 on the disk that `crash` returns, and returns whether it leads.
+fn leads_after(
+    cluster: &mut Cluster,
+    (files, mount): (u64, u64),
+    crash: fn(&MemDisk) -> MemDisk,
+) -> bool {
+    cluster.kill(2);
+    cluster.disks[1] = crash(&cluster.disks[1]);
+    cluster.disks[1].set_volume_id(files, mount);
+    cluster.start_node(2);
+    cluster.run_for(1000);
+    cluster.leader("t") == 2
+}
+
+#[test]
+fn a_kill_is_proven_harmless_only_for_the_same_files_on_the_same_mount() {
+    for (volume, leads) in [((0, 0), true), ((0, 1), false), ((1, 0), false)] {
+        let mut cluster = last_replica(&["1000"]);
+        for _ in 0..2 {
+            assert_eq!(
+                leads_after(&mut cluster, volume, MemDisk::crash_keep_all),
+                leads,
+                "{volume:?}"
+            );
+        }
+        cluster.run_for(31_000);
+        assert_eq!(cluster.produce(2, "t", "x"), Some((0, 1)), "{volume:?}");
+    }
+}
+
+#[test]
+fn a_power_failure_is_proven_harmless_only_if_every_acknowledged_record_was_synced() {
+    for (values, leads) in [(["1", "1"], true), (["1000", "1"], true), (["1", "1000"], false)] {
+        let mut cluster = last_replica(&values);
+        assert_eq!(leads_after(&mut cluster, (0, 1), MemDisk::crash_drop_all), leads, "{values:?}");
+        assert_eq!(cluster.log_end(2, "t") == Offset(2), leads, "{values:?}");
+    }
+}
+
+#[test]
+fn an_io_error_voids_the_proof() {
+    let mut cluster = last_replica(&["1"]);
+    cluster.disks[1].fail(Fault::on(OpKind::Sync).path("*/t-0/*").error(Errno::Io));
+    cluster.produce(2, "t", "x");
+    assert!(!leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all));
+}
+
+#[test]
+fn a_missing_or_shortened_log_refutes_the_proof_and_is_never_elected() {
+    for is_missing in [true, false] {
+        let mut cluster = last_replica(&["1000"]);
+        if is_missing {
+            cluster.disks[1].remove_dir_all(Path::new("/data/t-0")).unwrap();
+        } else {
+            cluster.run_for(40_000);
+            cluster.disks[1].put("/data/t-0/00000000000000000000.log", b"");
+        }
+        assert!(!leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all), "{is_missing}");
+        cluster.run_for(40_000);
+        assert_eq!(cluster.leader("t"), -1, "{is_missing}");
+    }
+}
+
+#[test]
+fn a_proof_does_not_make_a_lagging_replica_eligible() {
+    let mut cluster = last_replica(&["1"]);
+    cluster.kill(2);
+    cluster.start_node(3);
+    cluster.run_for(40_000);
+    assert_eq!(cluster.leader("t"), -1);
+}
