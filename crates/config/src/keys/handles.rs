@@ -306,6 +306,7 @@ handles! {
     OTTLA_SCHEMA_REGISTRY_URL: String = "ottla.schema.registry.url";
     OTTLA_SCHEMA_REGISTRY_LOGIN: Option<String> = "ottla.schema.registry.login";
     OTTLA_LOG_BACKGROUND_FLUSH_MS: i64 = "ottla.log.background.flush.ms";
+    OTTLA_LOG_DIR_RESERVED_BYTES: i64 = "ottla.log.dir.reserved.bytes";
     OTTLA_LOG_SCRUB_BYTES_PER_SECOND: i64 = "ottla.log.scrub.bytes.per.second";
     OTTLA_LOG_SCRUB_INTERVAL_MS: i64 = "ottla.log.scrub.interval.ms";
     OTTLA_LOG_OPEN_FILES_MAX: i32 = "ottla.log.open.files.max";

@@ -99,6 +99,14 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .read(),
     KeyDef::long(
+        "ottla.log.dir.reserved.bytes",
+        Is("-1"),
+        "Disk space in each directory that only the metadata log, checkpoints, indexes and internal \
+         topics may use. -1 reserves 1% of the volume, from 4 to 128 MiB, but at most a sixteenth; 0 nothing.",
+    )
+    .valid(AtLeast(-1))
+    .read(),
+    KeyDef::long(
         "ottla.log.background.flush.ms",
         Is("10000"),
         "Age at which written records are flushed to disk in the background, so that crash \

@@ -1,6 +1,7 @@
 //! Implements [`Disk`] on the operating system's file systems.
 
 mod case_guard;
+mod reserve;
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -19,6 +20,7 @@ use ottla_storage::{DirEntry, Disk, DiskFile, OpenMode, Space, VolumeId};
 use parking_lot::Mutex;
 
 use self::case_guard::CaseGuard;
+use self::reserve::{Priority, Reserve};
 use crate::env::closer::{ClosedLater, Closer};
 use crate::env::disk_monitor::DiskMonitor;
 
@@ -60,6 +62,7 @@ struct DataDir {
     written: Arc<AtomicU64>,
     /// `None` on a case-sensitive file system.
     case_guard: Option<CaseGuard>,
+    reserve: Option<Arc<Reserve>>,
 }
 
 /// Remembers a failed `syncfs`. The kernel reports a write error once per descriptor, so another caller would
@@ -90,8 +93,31 @@ impl RealDisk {
             closer: Arc::default(),
             written: Arc::default(),
             case_guard: CaseGuard::if_needed(path),
+            reserve: None,
         };
         Self { data_dirs: data_dirs.iter().map(data_dir).collect(), ..Self::default() }
+    }
+
+    /// Reserves `bytes` in each data directory, or a share of its volume if that is `None`.
+    pub(crate) fn with_reserve(mut self, bytes: Option<u64>) -> Self {
+        for dir in &mut self.data_dirs {
+            dir.reserve = Reserve::new(&dir.path, bytes).inspect(Reserve::review).map(Arc::new);
+        }
+        self
+    }
+
+    fn reserve(&self, path: &Path) -> Option<&Arc<Reserve>> {
+        self.data_dir(path)?.reserve.as_ref()
+    }
+
+    /// Runs an operation that adds the directory entry `path`, with reserved space if necessary.
+    fn add_entry<T>(&self, path: &Path, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        match self.reserve(path) {
+            Some(reserve) => {
+                reserve.spend(reserve.priority(path).min(Priority::Auxiliary), operation)
+            }
+            None => operation(),
+        }
     }
 
     /// The innermost data directory that contains `path`.
@@ -154,6 +180,7 @@ struct RealFile {
     fetched: Mutex<VecDeque<Range<u64>>>,
     /// Whether the file is on tmpfs or ramfs, where reads never block.
     is_memory: OnceLock<bool>,
+    reserve: Option<(Arc<Reserve>, Priority)>,
 }
 
 impl Disk for RealDisk {
@@ -170,11 +197,13 @@ impl Disk for RealDisk {
         let _operation = self.monitor(path).begin();
         let data_dir = self.data_dir(path);
         let closer = data_dir.map_or(&self.default_closer, |dir| &dir.closer);
-        let file = closer.adopt(self.access(path, || options.open(path))?);
+        let file = closer.adopt(self.access(path, || self.add_entry(path, || options.open(path)))?);
         let written = data_dir.map_or_else(Arc::default, |dir| Arc::clone(&dir.written));
         let (dirty, fetched, is_memory) = <_>::default();
         let monitor = Arc::clone(self.monitor(path));
-        Ok(Arc::new(RealFile { file, monitor, dirty, written, fetched, is_memory }))
+        let reserve =
+            self.reserve(path).map(|reserve| (Arc::clone(reserve), reserve.priority(path)));
+        Ok(Arc::new(RealFile { file, monitor, dirty, written, fetched, is_memory, reserve }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -203,7 +232,7 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let _operation = self.monitor(from).begin();
-        self.remove(from, || self.create(to, || fs::rename(from, to)))
+        self.remove(from, || self.create(to, || self.add_entry(to, || fs::rename(from, to))))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -292,8 +321,15 @@ impl Disk for RealDisk {
 
     fn space(&self, path: &Path) -> io::Result<Space> {
         let _operation = self.monitor(path).begin();
+        let is_full = self
+            .reserve(path)
+            .inspect(|reserve| reserve.review())
+            .is_some_and(|reserve| reserve.is_in_use());
         let found = ottla_platform::space(path)?;
-        Ok(Space { total: found.total_bytes, available: found.available_bytes })
+        Ok(Space {
+            total: found.total_bytes,
+            available: if is_full { 0 } else { found.available_bytes },
+        })
     }
 }
 
@@ -369,8 +405,17 @@ impl DiskFile for RealFile {
         self.written.fetch_add(total as u64, Ordering::Relaxed);
         self.dirty.fetch_add(total as u64, Ordering::Relaxed);
         let _operation = self.monitor.begin();
-        let written = ottla_platform::write_parts_at(&self.file, parts, position)?;
-        if written < total { write_rest(&self.file, parts, written, position) } else { Ok(()) }
+        let write = || {
+            let written = ottla_platform::write_parts_at(&self.file, parts, position)?;
+            if written < total { write_rest(&self.file, parts, written, position) } else { Ok(()) }
+        };
+        match &self.reserve {
+            None => write(),
+            Some((reserve, Priority::Records)) => {
+                reserve.admit_records(total as u64).and_then(|()| write())
+            }
+            Some((reserve, priority)) => reserve.spend(*priority, write),
+        }
     }
 
     fn modified(&self) -> io::Result<Option<SystemTime>> {
@@ -559,7 +604,7 @@ mod tests {
         let (file, is_memory) =
             (Arc::<Closer>::default().adopt(File::open(&path).unwrap()), OnceLock::from(false));
         let (monitor, dirty, written, fetched) = <_>::default();
-        let file = RealFile { file, monitor, dirty, written, fetched, is_memory };
+        let file = RealFile { file, monitor, dirty, written, fetched, is_memory, reserve: None };
         file.fetch(0, 10).unwrap();
         file.fetch(50, 10).unwrap();
         let known = [(0, 10), (2, 5), (50, 60), (5, 15), (20, 21)];

@@ -83,7 +83,8 @@ fn prepare(loaded: &Loaded, fail_stop: &FailStop) -> Result<(Supervisor, Resourc
     if let Some(plan) = format {
         auto_format::execute(&config, plan, &advertised_controller(&config, &bound))?;
     }
-    let real_disk = Arc::new(RealDisk::new(&all_dirs(&config)));
+    let reserved = u64::try_from(config.get(keys::OTTLA_LOG_DIR_RESERVED_BYTES)).ok();
+    let real_disk = Arc::new(RealDisk::new(&all_dirs(&config)).with_reserve(reserved));
     let fence = || Arc::new(FencedDisk::new(Arc::clone(&real_disk) as _, fail_stop));
     let fenced_disk = fail_stop.is_embedded().then(fence);
     let disk: Arc<dyn Disk> = match &fenced_disk {
