@@ -46,9 +46,12 @@ pub fn heartbeat(data: &[u8]) {
 
 fn three_brokers() -> Cluster {
     let settings = [("ottla.fast.failover.enable", "true")];
-let broker = ottla_config::BrokerConfig::load(None, &settings).expect("valid settings").0.into();
-let mut cluster = Cluster::with(ottla_metadata::ControllerConfig { broker, ..config() });
-for id in 1..=3_u8 { cluster.start_broker(id.into(), incarnation(id.into())); }
+    let broker =
+        ottla_config::BrokerConfig::load(None, &settings).expect("valid settings").0.into();
+    let mut cluster = Cluster::with(ottla_metadata::ControllerConfig { broker, ..config() });
+    for id in 1..=3_u8 {
+        cluster.start_broker(id.into(), incarnation(id.into()));
+    }
     cluster.create("t", &[&[1, 2, 3]]);
     cluster
 }

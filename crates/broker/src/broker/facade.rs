@@ -111,6 +111,13 @@ impl Broker {
         self.lifecycle.stage()
     }
 
+    /// Whether the broker is fenced because of its disks, and rejects clients.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_withdrawn(&self) -> bool {
+        self.lifecycle.is_withdrawn()
+    }
+
     /// Returns what this starting node needs from the controllers; `None` if it does not wait for them.
     #[must_use]
     pub fn startup_wait(&self) -> Option<StartupWait> {

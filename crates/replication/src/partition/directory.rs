@@ -210,6 +210,12 @@ impl Directory {
         self.set_condition(&self.is_sync_hung, is_hung)
     }
 
+    /// Whether a hung operation blocks requests.
+    #[doc(hidden)]
+    pub fn is_hung(&self) -> bool {
+        self.is_hung.load(Ordering::Acquire)
+    }
+
     /// Whether the directory is stalled at least for the logs with `flush.messages=1`.
     #[doc(hidden)]
     pub fn is_stalled_for_syncs(&self) -> bool {

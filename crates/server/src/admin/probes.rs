@@ -68,7 +68,11 @@ impl AdminState {
             return Err(progress + &lines);
         }
         let is_offline = findings.iter().any(|one| one.cause == cause::DIRECTORY_OFFLINE.name);
-        if is_offline { Err(lines) } else { Ok(lines) }
+        // A hung background fsync stops no client, and may affect all nodes at once.
+        let broker = &self.status.broker;
+        let stops_clients = broker.is_withdrawn()
+            || broker.directories().iter().any(|dir| dir.offline().is_some() || dir.is_hung());
+        if is_offline && stops_clients { Err(lines) } else { Ok(lines) }
     }
 }
 
