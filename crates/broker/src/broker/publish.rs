@@ -24,9 +24,12 @@ impl Broker {
         let image = Arc::new(image);
         let before = self.image();
         let delta = image.difference(&before);
-        if adds_replica(self.node_id(), &before, &image, &delta) {
+        if adds_replica(self.node_id(), &before, &image, &delta)
+            && !self.logs.is_unresponsive(self.config().metadata_log_dir().as_ref())
+        {
             // Sync the metadata log before creating the replicas' logs. `KnownTopics` can then identify them
-            // after a power failure, so their `partition.metadata` files need no fsync.
+            // after a power failure, so their `partition.metadata` files need no fsync. An unidentified
+            // log is only replicated again, which is better than waiting for a hung disk.
             self.quorum.sync_through(image.provenance().offset);
         }
         if delta.broker_configs {

@@ -61,7 +61,7 @@ impl DiskHealth {
             report_hung(node, directory, stall >= timeout / 2, now);
             // Report a stall long before acting on it, so that the controller knows of those that began
             // a little later on other brokers.
-            if stall >= timeout / 10 || directory.is_stalled() {
+            if node.logs.is_unresponsive(&directory.path) || directory.is_stalled() {
                 report.stalled.push(directory.id);
             }
             if stall >= timeout {

@@ -1,8 +1,10 @@
 //! The directories, replicas and scheduler that the log manager's components share. It calls none of them.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use ottla_config::keys;
 use ottla_metadata::Image;
@@ -59,6 +61,14 @@ impl Postponed {
 }
 
 impl LogContext {
+    /// Whether an operation in the directory has hung for a tenth of `log.dir.failure.timeout.ms`. The
+    /// metadata publisher then starts no other one there.
+    pub(super) fn is_unresponsive(&self, dir: &Path) -> bool {
+        let timeout_ms = self.cache.config().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS);
+        self.is_serving()
+            && self.runtime.disk_stall(dir) > Duration::from_millis(timeout_ms.unsigned_abs()) / 10
+    }
+
     pub(super) fn disk(&self) -> &dyn Disk {
         &*self.disk
     }

@@ -9,7 +9,7 @@ use ottla_protocol::ids::{Monotonic, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition, RemovalReason};
 use ottla_storage::{DeleteWork, dirs, is_out_of_files, is_temporary};
 
-use super::claims::log_name;
+use super::claims::{LogName, log_name};
 use super::context::LogContext;
 use super::tasks::{DirectoryState, Task};
 
@@ -27,7 +27,8 @@ impl Deleter {
     }
 
     /// Deletes the logs of removed replicas. Calls `unload` for each before it renames the log's directory. The
-    /// metadata publisher waits for this, so each log directory is synced only once.
+    /// metadata publisher waits for this, so each log directory is synced only once, and a hung one
+    /// is left to a background task.
     pub(crate) fn delete_replicas(
         &self,
         partitions: &[Arc<Partition>],
@@ -38,27 +39,48 @@ impl Deleter {
             partition.mark_removed(reason);
             unload(partition);
         }
-        for directory in &self.ctx.directories {
+        for state in &self.ctx.states {
+            let directory = &state.directory;
             let local = partitions.iter().filter(|log| Arc::ptr_eq(&log.directory(), directory));
             let names: Vec<_> = local.map(|partition| log_name(partition)).collect();
             if names.is_empty() {
                 continue;
             }
-            directory.changed.everything();
-            directory.checkpoints.lock().extend(names.iter().cloned());
-            let mut renamed = Vec::new();
-            for (topic, index) in &names {
-                let from = dirs::log_dir_name(topic, *index);
-                match self.rename_deleted(directory, &from, topic, *index) {
-                    Ok(path) => renamed.push(path),
-                    Err(error) => {
-                        directory.cleanup_failed(&format!("failed to delete {from}"), &error)
-                    }
-                }
+            if self.ctx.is_unresponsive(&directory.path) {
+                state.deferred_deletions.lock().extend(names);
+                self.ctx.runtime.submit(Task::DeleteDeferred(Arc::clone(state)).into());
+            } else {
+                self.delete_logs(directory, &names);
             }
-            if let Err(error) = self.finish_deletion(directory, renamed) {
-                directory.cleanup_failed("failed to sync the deletion of logs", &error);
+        }
+    }
+
+    /// Whether the deletion of a log with this name waits for a hung directory.
+    pub(super) fn is_deferred(&self, name: &LogName) -> bool {
+        let mut online = self.ctx.states.iter().filter(|state| state.directory.offline().is_none());
+        online.any(|state| state.deferred_deletions.lock().contains(name))
+    }
+
+    /// Runs [`Task::DeleteDeferred`].
+    pub(super) fn delete_deferred(&self, state: &DirectoryState) {
+        let names: Vec<_> = state.deferred_deletions.lock().iter().cloned().collect();
+        self.delete_logs(&state.directory, &names);
+        state.deferred_deletions.lock().retain(|name| names.binary_search(name).is_err());
+    }
+
+    fn delete_logs(&self, directory: &Directory, names: &[LogName]) {
+        directory.changed.everything();
+        directory.checkpoints.lock().extend(names.iter().cloned());
+        let mut renamed = Vec::new();
+        for (topic, index) in names {
+            let from = dirs::log_dir_name(topic, *index);
+            match self.rename_deleted(directory, &from, topic, *index) {
+                Ok(path) => renamed.push(path),
+                Err(error) => directory.cleanup_failed(&format!("failed to delete {from}"), &error),
             }
+        }
+        if let Err(error) = self.finish_deletion(directory, renamed) {
+            directory.cleanup_failed("failed to sync the deletion of logs", &error);
         }
     }
 

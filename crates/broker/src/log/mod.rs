@@ -44,6 +44,7 @@ mod throttle;
 pub(crate) mod time_search;
 pub mod topic_config;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -197,6 +198,10 @@ impl LogManager {
 
     pub(crate) fn is_cordoned(&self, directory: &Directory) -> bool {
         self.ctx.is_cordoned(directory)
+    }
+
+    pub(crate) fn is_unresponsive(&self, dir: &Path) -> bool {
+        self.ctx.is_unresponsive(dir)
     }
 
     pub(crate) fn open_files_max(&self) -> usize {

@@ -93,6 +93,14 @@ impl LogManager {
         let is_retry = self.ctx.postponed.partitions.lock().contains(&(topic.id, index));
         let timeout = if is_retry { Duration::ZERO } else { CLAIM_TIMEOUT };
         let name = (ByteString::from(&*topic.name), index);
+        // A postponed log may have files in any directory.
+        let is_hung = |dir: &Arc<Directory>| {
+            dir.holds_replicas() && dir.offline().is_none() && self.ctx.is_unresponsive(&dir.path)
+        };
+        if self.deleter.is_deferred(&name) || (is_retry && self.ctx.directories.iter().any(is_hung))
+        {
+            return self.postpone(topic, index, &OpenError::Hung);
+        }
         let Some(_claim) = self.ctx.claims.try_claim(name, timeout) else {
             return self.postpone(topic, index, &OpenError::Claimed);
         };
@@ -113,6 +121,9 @@ impl LogManager {
         };
         if directory.offline().is_some() {
             return;
+        }
+        if self.ctx.is_unresponsive(&directory.path) {
+            return self.postpone(topic, index, &OpenError::Hung);
         }
         let path = directory.path.join(dirs::log_dir_name(&topic.name, index));
         let is_new = !self.ctx.disk().exists(&path).unwrap_or(false)
@@ -274,8 +285,10 @@ impl LogManager {
         }
         let name = dirs::log_dir_name(&topic.name, index);
         let online = all.filter(|(directory, _)| directory.offline().is_none());
+        let is_new = !self.ctx.postponed.partitions.lock().contains(&(topic.id, index));
         let has_files = |(directory, _): &(&Arc<Directory>, &RecoveryState)| {
-            self.ctx.disk().exists(&directory.path.join(&name)).unwrap_or(false)
+            !(is_new && self.ctx.is_unresponsive(&directory.path))
+                && self.ctx.disk().exists(&directory.path.join(&name)).unwrap_or(false)
         };
         let candidates: Vec<_> = online.clone().filter(has_files).collect();
         let chosen = candidates.iter().copied().find(is_assigned).or_else(|| {
@@ -309,7 +322,7 @@ impl LogManager {
         let load = |(dir, _): &(&Arc<Directory>, _)| {
             (
                 self.ctx.is_cordoned(dir),
-                dir.is_stalled_for_syncs(),
+                dir.is_stalled() || self.ctx.is_unresponsive(&dir.path),
                 self.ctx.partitions.count_in(dir.id),
             )
         };
@@ -376,6 +389,8 @@ enum OpenError {
     Starting,
     #[error("a background task still works on an earlier log with this name")]
     Claimed,
+    #[error("an operation in a log directory hangs")]
+    Hung,
 }
 
 impl OpenError {
@@ -383,7 +398,7 @@ impl OpenError {
         match self {
             Self::Storage(error) => !error.is_fatal(),
             Self::Dirs(error) => error.is_temporary(),
-            Self::Checkpoint | Self::Starting | Self::Claimed => true,
+            Self::Checkpoint | Self::Starting | Self::Claimed | Self::Hung => true,
         }
     }
 }

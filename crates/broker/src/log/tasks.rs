@@ -62,6 +62,7 @@ pub(super) enum Task {
     Retention(Arc<DirectoryState>, PartitionId),
     Delete(Arc<DirectoryState>, DeleteWork),
     RemoveDirectory(Arc<DirectoryState>, PathBuf),
+    DeleteDeferred(Arc<DirectoryState>),
     Clean(usize),
     Move(usize),
     RestartProof,
@@ -89,6 +90,8 @@ pub(super) struct DirectoryState {
     queued: AtomicU8,
     /// The partitions whose [`Task::Retention`] is queued and has not started.
     pub(super) retention_requests: Mutex<BTreeSet<PartitionId>>,
+    /// The logs of removed replicas that wait for [`Task::DeleteDeferred`].
+    pub(super) deferred_deletions: Mutex<BTreeSet<LogName>>,
     pub(super) flush_times: Mutex<FlushTimes>,
     pub(super) cleaner_offsets: Mutex<CleanerOffsets>,
     /// The logs that are moving out of the directory, from their switch until it is durable.
@@ -107,6 +110,7 @@ impl LogTask {
             Task::Directory(state, _)
             | Task::Retention(state, _)
             | Task::Delete(state, _)
+            | Task::DeleteDeferred(state)
             | Task::RemoveDirectory(state, _) => Some(&state.directory),
             Task::Clean(_) | Task::Move(_) | Task::RestartProof => None,
         }
@@ -126,6 +130,7 @@ impl LogTask {
             )
             | Task::Retention(state, _)
             | Task::Delete(state, _)
+            | Task::DeleteDeferred(state)
             | Task::RemoveDirectory(state, _) => JobSequence::Cleanup(state.number),
             Task::Clean(worker) => JobSequence::Cleaner(*worker),
             Task::Move(worker) => JobSequence::Mover(*worker),
@@ -135,7 +140,7 @@ impl LogTask {
 
     /// Whether the task removes discarded files. Shutdown runs such a task instead of dropping it.
     pub(crate) const fn is_deletion(&self) -> bool {
-        matches!(self.0, Task::Delete(..) | Task::RemoveDirectory(..))
+        matches!(self.0, Task::Delete(..) | Task::DeleteDeferred(_) | Task::RemoveDirectory(..))
     }
 }
 
@@ -150,6 +155,9 @@ impl fmt::Debug for LogTask {
             }
             Task::Delete(state, _) => {
                 write!(f, "delete segments in {}", state.directory.path.display())
+            }
+            Task::DeleteDeferred(state) => {
+                write!(f, "delete logs in {}", state.directory.path.display())
             }
             Task::RemoveDirectory(_, path) => write!(f, "remove {}", path.display()),
             Task::Clean(worker) => write!(f, "step of cleaner {worker}"),
@@ -178,6 +186,7 @@ impl DirectoryState {
             directory: Arc::clone(directory),
             queued: AtomicU8::new(0),
             retention_requests: Mutex::default(),
+            deferred_deletions: Mutex::default(),
             flush_times: Mutex::default(),
             cleaner_offsets: Mutex::default(),
             replaced: Mutex::default(),
@@ -238,6 +247,7 @@ impl LogManager {
                 }
             }
             Task::Delete(_, work) => self.deleter.delete_segments(work),
+            Task::DeleteDeferred(state) => self.deleter.delete_deferred(&state),
             Task::RemoveDirectory(_, path) => self.deleter.remove_directory(path),
             Task::Clean(worker) => self.cleaner.run_worker(worker),
             Task::Move(worker) => self.moves.run_worker(worker),

@@ -412,3 +412,45 @@ fn a_log_that_could_not_be_opened_keeps_its_checkpoints_and_is_recovered_later()
     cluster.start_node(2);
     assert_eq!(cluster.log_start(2, "t"), 2);
 }
+
+#[test]
+fn a_topic_is_recreated_on_a_hung_disk_only_when_the_disk_responds() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[2]);
+    assert_eq!(cluster.produce(2, "t", "old"), Some((0, 0)));
+    cluster.node(2).world.set_disk_hung(true);
+    cluster.run_for(4000);
+    let request = m::DeleteTopicsRequest {
+        topic_names: vec!["t".into()],
+        timeout_ms: 1000,
+        ..Default::default()
+    };
+    assert_eq!(cluster.ask(1, 5, &request).unwrap().responses[0].error_code, 0);
+    cluster.create("t", &[2]);
+    cluster.run_for(3000);
+    assert!(!cluster.directories(2, "t").contains(&"t-0".to_owned()));
+    cluster.node(2).world.set_disk_hung(false);
+    cluster.until(
+        |cluster| cluster.directories(2, "t").contains(&"t-0".to_owned()),
+        "hosting the replica",
+    );
+    assert_eq!(cluster.produce(2, "t", "new"), Some((0, 0)));
+}
+
+#[test]
+fn brokers_with_hung_disks_are_fenced_only_while_a_healthy_replica_can_take_over() {
+    let mut cluster = Cluster::start(3);
+    cluster.create("t", &[2, 3]);
+    cluster.configure((2, "t"), &[("min.insync.replicas", "2")]);
+    for (id, is_hung, millis, fenced) in [
+        (2, true, 5000, [false, false]),
+        (3, true, 60_000, [false, false]),
+        (3, false, 3000, [true, false]),
+        (3, true, 60_000, [false, false]),
+    ] {
+        cluster.node(id).world.set_disk_hung(is_hung);
+        cluster.run_for(millis);
+        assert_eq!([2, 3].map(|id| cluster.is_fenced(id)), fenced, "{id} {is_hung}");
+        assert_eq!([2, 3].map(|id| !serves_clients(&cluster, id)), fenced, "{id} {is_hung}");
+    }
+}
