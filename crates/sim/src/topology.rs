@@ -36,7 +36,6 @@ listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT
 auto.create.topics.enable=false
 log.message.timestamp.after.max.ms=9223372036854775807
 metadata.log.max.record.bytes.between.snapshots=3000
-ottla.unclean.recovery.timeout.ms=-1
 ottla.log.scrub.interval.ms=0
 ottla.log.scrub.bytes.per.second=100000
 group.initial.rebalance.delay.ms=50
@@ -123,6 +122,10 @@ pub(crate) struct Topology {
     pub(crate) tests_fast_failover: bool,
     /// Whether the run fills a leader's metadata disk at the moment that it proposes an ISR expansion.
     pub(crate) tests_frozen_leader: bool,
+    /// Whether the run has a fault that hits all nodes alike.
+    pub(crate) has_correlated_fault: bool,
+    /// Whether unclean recovery stops waiting for absent replicas, which may have the last copy of a record.
+    pub(crate) has_recovery_timeout: bool,
     pub(crate) traffic: Traffic,
     cleaner_threads: u64,
     /// `num.replica.alter.log.dirs.threads`; 0 for its default.
@@ -171,6 +174,8 @@ impl Topology {
             has_fast_failover: false,
             tests_fast_failover: false,
             tests_frozen_leader: false,
+            has_correlated_fault: false,
+            has_recovery_timeout: false,
             traffic: Traffic::default(),
             cleaner_threads: 1,
             mover_threads: 0,
@@ -211,6 +216,8 @@ impl Topology {
             has_fast_failover: false,
             tests_fast_failover: false,
             tests_frozen_leader: false,
+            has_correlated_fault: false,
+            has_recovery_timeout: false,
             traffic: Traffic::default(),
             cleaner_threads: 1,
             mover_threads: 0,
@@ -254,6 +261,7 @@ impl Topology {
         // With `min.insync.replicas=1`, the other broker leaves the ISR without joining the ELR.
         let may_lead_alone = (self.brokers, self.replicas, self.min_isr) == (2, 2, 1)
             && self.has_dedicated_controllers;
+        let is_plain_cluster = matches!(profile, Profile::Cluster { .. });
         let has_observers = self.has_default_timeouts && self.brokers >= 3 && self.replicas > 1;
         let drawn = Self {
             is_self_healing,
@@ -268,6 +276,8 @@ impl Topology {
         };
         Self {
             has_fast_failover: drawn.tests_fast_failover || (has_observers && rng.chance(1, 2)),
+            has_correlated_fault: is_plain_cluster && self.brokers > 1 && rng.chance(1, 5),
+            has_recovery_timeout: is_plain_cluster && rng.chance(1, 5),
             ..drawn
         }
     }
@@ -319,6 +329,8 @@ impl Topology {
         lines.extend(self.rack(id).map(|rack| format!("broker.rack=rack-{rack}")));
         lines.extend(self.is_self_healing.then(|| SELF_HEALING.to_owned()));
         lines.push(format!("ottla.fast.failover.enable={}", self.has_fast_failover));
+        let recovery_timeout = if self.has_recovery_timeout { 3000 } else { -1 };
+        lines.push(format!("ottla.unclean.recovery.timeout.ms={recovery_timeout}"));
         lines.push(format!("log.cleaner.threads={}", self.cleaner_threads));
         lines.push(format!("replica.fetch.max.bytes={}", self.traffic.follower_limit));
         lines.extend(

@@ -105,7 +105,8 @@ impl Simulation {
         {
             Condition::Failed
         } else if partitions.next().is_some()
-            || self.now < machine.slow_until.max(machine.stalled_until)
+            || self.now
+                < machine.slow_until.max(machine.stalled_until).max(self.faults.degraded_until)
         {
             Condition::Degraded
         } else if machine.storage.fault().is_some() {

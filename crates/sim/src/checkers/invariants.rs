@@ -192,9 +192,24 @@ impl Simulation {
                     return Err(ViolationKind::UncleanElection.with(message));
                 }
                 self.invariants.recoveries += 1;
+                self.excuse_absent_replicas(name, (topic.id, index.0));
             }
         }
         Ok(())
+    }
+
+    /// Allows unclean recovery to lose records if it may have timed out, and a fault has damaged a replica.
+    fn excuse_absent_replicas(&mut self, topic: &str, partition_id: PartitionId) {
+        let mut damaged = self.invariants.damaged.iter();
+        if self.topology.has_recovery_timeout
+            && damaged.any(|key| key.topic == topic && key.index == partition_id.1)
+        {
+            self.invariants.lossy.insert(partition_id);
+            self.clients.has_lost_history = true;
+            if let Some(history) = self.model.ledger.partitions.get_mut(&partition_id) {
+                history.had_unclean_election = true;
+            }
+        }
     }
 
     /// Checks that every running ISR member has advanced its log start offset to each acknowledged

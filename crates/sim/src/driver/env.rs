@@ -8,6 +8,7 @@ use ottla_protocol::ids::{Monotonic, Now};
 use ottla_testkit::Rng;
 use ottla_tiered::ObjectStore;
 use parking_lot::Mutex;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,8 @@ struct State {
     effects: Effects,
     /// The directory in which an operation hangs, and when the hang began.
     stall: Option<(&'static str, Monotonic)>,
+    /// The time during which the background fsyncs of all directories hang.
+    sync_stall: Range<u64>,
 }
 
 /// The effects that the broker has requested since the last [`SimEnv::take`].
@@ -51,7 +54,13 @@ impl SimEnv {
     #[must_use]
     pub fn new(now: Now, rng: Rng) -> Arc<Self> {
         Arc::new(Self {
-            state: Mutex::new(State { now, rng, effects: Effects::default(), stall: None }),
+            state: Mutex::new(State {
+                now,
+                rng,
+                effects: Effects::default(),
+                stall: None,
+                sync_stall: 0..0,
+            }),
             store: Arc::default(),
         })
     }
@@ -66,6 +75,14 @@ impl SimEnv {
         let mut state = self.state.lock();
         let now = state.now.monotonic;
         state.stall.get_or_insert((dir, now));
+    }
+
+    pub(crate) fn stall_syncs(&self, during: Range<u64>) {
+        self.state.lock().sync_stall = during;
+    }
+
+    pub(crate) fn has_sync_stall(&self, now: u64) -> bool {
+        self.state.lock().sync_stall.contains(&now)
     }
 
     pub(crate) fn end_stall(&self) {
@@ -106,7 +123,13 @@ impl Env for SimEnv {
     fn disk_stall(&self, log_dir: &Path) -> Duration {
         let state = self.state.lock();
         let stall = state.stall.filter(|(dir, _)| log_dir == Path::new(dir));
-        Duration::from_micros(stall.map_or(0, |(_, since)| state.now.monotonic.0 - since.0))
+        let (now, syncs) = (state.now.monotonic.0, &state.sync_stall);
+        let since = stall.map(|(_, since)| since.0).or(syncs.contains(&now).then_some(syncs.start));
+        Duration::from_micros(since.map_or(0, |since| now - since))
+    }
+
+    fn disk_stall_blocks(&self, log_dir: &Path) -> bool {
+        self.state.lock().stall.is_some_and(|(dir, _)| log_dir == Path::new(dir))
     }
 
     fn give_up(&self, why: &str) {

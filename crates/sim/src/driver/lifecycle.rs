@@ -274,8 +274,9 @@ impl Simulation {
         }
         let process = self.machines[id].running();
         process.phase = Phase::Leaving;
-        if !process.broker.quorum.is_alone() {
-            process.broker.begin_controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT);
+        let broker = &process.broker;
+        if !broker.quorum.is_alone() || broker.image().has_active_broker_besides(broker.node_id()) {
+            broker.begin_controlled_shutdown(CONTROLLED_SHUTDOWN_TIMEOUT);
         }
         self.update_health();
     }

@@ -254,7 +254,13 @@ impl Machine {
     }
 
     pub(crate) fn is_stalled(&self, key: JobQueueKey, now: u64) -> bool {
-        now < self.stalled_until || self.stalled_queues.get(&key).is_some_and(|until| now < *until)
+        let syncs = matches!(
+            key.1,
+            JobSequence::Checkpoints(_) | JobSequence::Flushes(_) | JobSequence::RestartProof
+        );
+        now < self.stalled_until
+            || (syncs && self.process.as_ref().is_some_and(|it| it.env.has_sync_stall(now)))
+            || self.stalled_queues.get(&key).is_some_and(|until| now < *until)
     }
 
     /// Whether the next job of a queue would block on a hung directory. A job that names no directory is

@@ -269,6 +269,7 @@ impl Simulation {
         }
         self.check_repair()?;
         self.check_fast_failover()?;
+        self.check_correlated()?;
         self.check_progress()
     }
 

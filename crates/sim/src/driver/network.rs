@@ -103,6 +103,8 @@ pub(crate) struct Network {
     pub(crate) sockets: BTreeMap<ConnectionId, Socket>,
     pub(crate) next_connection: ConnectionId,
     pub(crate) partitions: Vec<NetworkPartition>,
+    /// Connections between nodes are refused until this time.
+    pub(crate) refuses_until: u64,
     latency_min: u64,
     /// The longest one-way latency, not counting latency spikes and flakiness.
     pub(crate) latency_max: u64,

@@ -143,7 +143,10 @@ impl Simulation {
             return self.poll_at(self.now, to.node, id);
         };
         if !std::mem::replace(&mut socket.is_established, true) {
-            let Some(process) = &mut self.machines[to.node].process else {
+            let is_refused =
+                self.now < self.network.refuses_until && matches!(socket.origin, Origin::Node(..));
+            let Some(process) = self.machines[to.node].process.as_mut().filter(|_| !is_refused)
+            else {
                 return self.transmit(id, Direction::ToClient, Packet::Refused);
             };
             if matches!(socket.origin, Origin::Node(_, key) if key.is_probe()) {

@@ -1,5 +1,6 @@
 //! Injects faults and ends them.
 
+mod correlated;
 pub(crate) mod schedule;
 mod tiered;
 
@@ -8,6 +9,7 @@ use std::path::Path;
 
 use ottla_storage::Disk;
 
+use self::correlated::Expectation;
 use self::schedule::{Fault, FaultKind, Trigger, Variant};
 use crate::clients::admin::voters::VoterAdmin;
 use crate::driver::lifecycle::Task;
@@ -28,6 +30,10 @@ pub(crate) struct Faults {
     pub(crate) until: u64,
     /// When the last [`Variant::FreeBytes`] ends.
     pub(crate) full_until: u64,
+    /// Until this time, a correlated fault excuses every node from the availability checks.
+    pub(crate) degraded_until: u64,
+    /// What a correlated fault must leave intact, and when to check it.
+    expectation: Option<(u64, Expectation)>,
     pub(crate) injected: BTreeMap<FaultKind, u64>,
     pub(crate) triggered: u64,
     pub(crate) has_destroyed_records: bool,
@@ -211,6 +217,9 @@ impl Simulation {
             Variant::FullMetadataLog => {
                 machine.storage.set_fault(Some(DiskFault::FullMetadataLog));
                 return FollowUp::Repair;
+            }
+            Variant::Correlated(fault, is_alone) => {
+                self.inject_correlated(id, fault, is_alone, end)
             }
             Variant::ControllerLinks => {
                 let links = self.topology.controllers().flat_map(|to| [(id, to), (to, id)]);

@@ -3,6 +3,7 @@
 use ottla_protocol::ApiKey;
 use ottla_testkit::Rng;
 
+use super::correlated::{self, Correlated};
 use crate::driver::network::Direction;
 use crate::time::SECOND;
 use crate::topology::{NodeId, Topology};
@@ -125,6 +126,8 @@ pub(crate) enum Variant {
     ControllerLinks,
     /// The metadata log has no space.
     FullMetadataLog,
+    /// A fault on all nodes, and whether no other fault overlaps it.
+    Correlated(Correlated, bool),
 }
 
 /// The faults of a run with their start times.
@@ -206,6 +209,8 @@ fn cluster_faults(topology: Topology, rng: &mut Rng) -> Vec<(u64, Fault)> {
         }
         let fault = failover_fault(topology, rng);
         faults.push((rng.between(5 * SECOND, 6 * SECOND), fault));
+    } else if topology.has_correlated_fault {
+        correlated::add(&mut faults, topology, rng);
     }
     faults
 }
