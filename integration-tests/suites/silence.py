@@ -313,6 +313,25 @@ def a_full_disk_is_told_and_readers_are_served():
 
 
 @scenario
+def metadata_changes_and_deletion_work_on_a_full_disk():
+    if subprocess.run(["unshare", "-rm", "true"], capture_output=True).returncode != 0:
+        raise Skip("no mount namespace here")
+    node = OnSmallDisk(settings={"log.segment.delete.delay.ms": 100}).start()
+    for topic in ("large", "kept"):
+        expect(ottla(node, "topic", "create", topic)[0], 0, "topic create")
+    values = ("x" * 100_000 + "\n") * 200
+    expect(ottla(node, "topic", "produce", "large", text=values)[0], 0, "topic produce")
+    filler = f"/proc/{node.process.pid}/root{node.data}/filler"
+    expect_in("No space left", subprocess.run(["dd", "if=/dev/zero", f"of={filler}"], capture_output=True, text=True).stderr)
+    # This record does not fit into the last page of the metadata log.
+    throttled = ",".join(f"{index}:1" for index in range(2000))
+    expect(ottla(node, "config", "set", "topic", "kept", f"leader.replication.throttled.replicas={throttled}")[0], 0, "config set")
+    expect(ottla(node, "topic", "delete", "large")[0], 0, "topic delete")
+    expect(ottla(node, "topic", "produce", "kept", text=values[:1_000_010])[0], 0, "topic produce after the deletion")
+    node.remove()
+
+
+@scenario
 def who_changed_what_is_in_the_log():
     steps = [
         (("topic", "create", "audited", "-p", "2"), 'topic "audited" created with 2 partitions'),

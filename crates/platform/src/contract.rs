@@ -219,3 +219,22 @@ fn a_process_of_this_executable_is_found_and_signaled_or_the_search_fails() {
     assert_eq!(child.wait().unwrap().code(), None);
     assert_eq!(sibling.signal(Signal::KILL), Err(Errno::SRCH));
 }
+
+#[test]
+fn allocation_extends_a_file_with_blocks() {
+    let file = file("allocate", b"");
+    match allocate(&file, 0, 1 << 20) {
+        Ok(()) => {
+            assert!(std::os::unix::fs::MetadataExt::blocks(&file.metadata().unwrap()) >= 2048)
+        }
+        Err(error) => assert!(is_unsupported(error), "{error}"),
+    }
+}
+
+#[test]
+fn a_mount_id_is_stable_and_absent_for_an_unknown_file_system() {
+    let id = mount_id(&std::env::temp_dir());
+    assert!(is_linux() || id.is_none());
+    assert_eq!(mount_id(&std::env::temp_dir().join(".")), id);
+    assert_eq!(mount_id("/proc".as_ref()), None);
+}

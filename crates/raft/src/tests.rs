@@ -741,3 +741,15 @@ fn a_repeated_begin_quorum_epoch_does_not_postpone_the_election() {
     let actions = quorum.step(Input::Tick, at(2000)).unwrap();
     assert!(actions.iter().any(|action| matches!(action, Action::Ask(_))), "{actions:?}");
 }
+
+#[test]
+fn a_slow_write_of_the_quorum_state_does_not_use_up_the_election_timeout() {
+    let mut quorum = quorum(VoterSource::Log(voters(&[1, 2, 3])), 4, 20);
+    quorum.step(Input::Start, at(0)).unwrap();
+    let before = quorum.election_deadline;
+    quorum.state_persisted(Duration::from_secs(1));
+    // One second for the write itself, and three for the other voters' writes.
+    assert_eq!(quorum.election_deadline.since(before), Duration::from_secs(4));
+    quorum.state_persisted(Duration::from_mins(1));
+    assert_eq!(quorum.timeout_extension(), Duration::from_secs(8));
+}

@@ -156,4 +156,16 @@ mod tests {
         let removed = dns.resolve("removed", 9093).await.unwrap_err();
         assert!(is_not_found(&removed.to_string()));
     }
+
+    #[tokio::test]
+    async fn a_peer_has_moved_only_if_its_name_resolves_to_other_addresses() {
+        let resolver = |_| -> LookupFuture {
+            Box::pin(async { Ok(vec![([10, 0, 0, 1], 0).into(), ([10, 0, 0, 2], 0).into()]) })
+        };
+        let dns = Arc::new(DnsCache { resolver, ..DnsCache::default() });
+        let moved = || [1, 2, 3].map(|last| dns.has_moved("node", ([10, 0, 0, last], 9093).into()));
+        assert_eq!(moved(), [false; 3], "nothing is known of the name");
+        dns.resolve("node", 9093).await.unwrap();
+        assert_eq!(moved(), [false, false, true]);
+    }
 }
