@@ -13,6 +13,7 @@ use crate::image::replay::NO_LEADER_CHANGE;
 use crate::image::{ConfigResource, Image, LeaderRecovery, PartitionImage, TopicImage};
 use crate::record::VersionedRecord;
 use crate::recovery;
+use crate::recovery_history::awaits_first_leader;
 
 /// The rule by which a leader is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -210,7 +211,9 @@ impl<'a> PartitionChange<'a> {
             .or_else(|| self.replicas.iter().copied().find(|id| valid(*id)));
         let unclean = || {
             // A partition's only replica is always electable, since no other log can be longer.
-            let is_allowed = self.election == Election::Unclean || self.replicas.len() == 1;
+            let is_allowed = (self.election == Election::Unclean
+                && (self.most_complete.is_some() || !awaits_first_leader(self.image, self.old)))
+                || self.replicas.len() == 1;
             let first = self.most_complete.into_iter().chain(recovery::last_leader(self.old));
             let mut candidates = first.chain(self.replicas.iter().copied());
             candidates.find(|id| is_allowed && self.replicas.contains(id) && self.acceptable(*id))
@@ -286,7 +289,8 @@ impl<'a> PartitionChange<'a> {
 
 /// Returns a topic's min.insync.replicas. The topic's override has priority, then the cluster-wide
 /// default, then `static_value`.
-pub(crate) fn min_isr(image: &Image, topic: &str, static_value: i32) -> usize {
+#[must_use]
+pub fn min_isr(image: &Image, topic: &str, static_value: i32) -> usize {
     const KEY: &str = "min.insync.replicas";
     let value = image
         .config_value(&ConfigResource::topic(topic), KEY)

@@ -35,6 +35,7 @@ pub mod placement;
 mod random;
 mod record;
 mod recovery;
+mod recovery_history;
 #[cfg(test)]
 mod scale_tests;
 pub mod snapshot;
@@ -53,6 +54,8 @@ pub use controller::{Controller, ControllerConfig};
 pub use disk_report::{DiskCondition, DiskReport};
 #[doc(hidden)]
 pub use early_fencing::Veto;
+#[doc(hidden)]
+pub use election::min_isr;
 pub use healing::{HealingStep, PlanningTask};
 pub use image::{
     BrokerRegistration, ConfigMap, ConfigResource, ControllerRegistration, DelegationToken,
@@ -63,6 +66,8 @@ pub use loader::Loader;
 pub use log_report::LogReport;
 pub use random::{Random, SplitMix64};
 pub use record::{VersionedRecord, record_name};
+#[doc(hidden)]
+pub use recovery_history::{PastRecovery, RecoveryHistory};
 pub use storage_report::StorageReport;
 #[doc(hidden)]
 pub use synced_topics::SyncedTopics;

@@ -9,6 +9,7 @@ use ottla_protocol::messages::elect_leaders_request::TopicPartitions;
 use crate::controller::ControllerConfig;
 use crate::election::allows_unclean;
 use crate::image::{Image, Indexed};
+use crate::recovery_history::awaits_first_leader;
 
 /// The maximum number of leader elections per periodic check, so that the check does not hold up
 /// heartbeats and client requests.
@@ -68,6 +69,7 @@ impl ElectionCheck {
             Kind::Unclean => {
                 let electable = image.leaderless_partitions().filter(|one| {
                     allows_unclean(image, &one.topic.name, config.node_id, config.unclean_election)
+                        && !awaits_first_leader(image, one.partition)
                         && one.partition.replicas.iter().any(|id| can_lead(one, *id))
                 });
                 electable.take(ELECTIONS_MAX).collect()

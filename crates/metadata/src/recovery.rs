@@ -15,6 +15,7 @@ use ottla_protocol::messages::BrokerHeartbeatRequest;
 use crate::image::convert::raw_ids;
 use crate::image::{Image, Indexed, LeaderRecovery, PartitionId, PartitionImage};
 use crate::log_report::LogReport;
+use crate::recovery_history::RecoveryHistory;
 
 /// How often the controller checks all leaderless partitions for a replica that it can elect
 /// through unclean recovery (KIP-966).
@@ -277,7 +278,10 @@ impl Scan<'_> {
         // One empty log may be the result of a wiped disk. Accept that the partition is really
         // empty only if a second replica also reports an empty log.
         let looks_intact = best_with_records.is_some() || (last.is_some() && ranked.len() > 1);
-        absent.retain(|broker| Some(*broker) == last || self.image.broker(*broker).is_some());
+        let may_return = |id| {
+            self.image.broker(id).is_some_and(|it| it.incarnation != RecoveryHistory::ABSENT_BROKER)
+        };
+        absent.retain(|broker| Some(*broker) == last || may_return(*broker));
         // Like Kafka, never give up on the last leader, unless its log is known to be lost.
         let is_awaited =
             |id: &BrokerId| Some(*id) == last_leader(partition) || (self.wait.is_starting)(*id);

@@ -37,4 +37,6 @@ private_tags! {
     DISK_REPORT = 20_304 in BrokerHeartbeat;
     /// Carries the topics whose acknowledged records the broker's previous process had all synced.
     SYNCED_TOPICS = 20_305 in BrokerRegistration;
+    /// In a fetch of the metadata log: the 32-bit CRC of the fetcher's last batch.
+    LAST_BATCH = 20_306 in Fetch;
 }

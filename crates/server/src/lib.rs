@@ -50,7 +50,11 @@ pub use format::auto_format::format_for_start;
 pub use format::{FirstVoters, Format, InitialController, format};
 pub use memory::cgroup_memory_limit;
 pub use network::acceptor::BrokerAcceptor;
+#[doc(hidden)]
+pub use ottla_broker::quorum::recovery;
 pub use process::run::{Launch, run, run_loaded, run_with};
+#[doc(hidden)]
+pub use quorum_recovery::stopped_node;
 pub use quorum_recovery::{Standalone, stand_alone};
 pub use random::random_uuid;
 pub use server::{Node, runtime};

@@ -1,10 +1,14 @@
 //! Decodes index files and producer snapshots for inspection tools, as Kafka's `DumpLogSegments`
 //! does.
 
+mod log_summary;
+
 use std::path::Path;
 
 use ottla_protocol::ids::{Offset, Timestamp};
 
+#[doc(hidden)]
+pub use self::log_summary::{LogSummary, OnBatch};
 use crate::error::StorageError;
 use crate::index_file::{Entry, OffsetEntry, TimeEntry};
 use crate::producers::{ProducerState, Producers};

@@ -12,7 +12,7 @@ use clap_complete::Shell;
 use ottla_config::BrokerConfig;
 use ottla_server::{Launch, Options};
 
-use crate::commands::storage::{backup, restore};
+use crate::commands::storage::{backup, recover, restore};
 use crate::commands::{
     Servers, acl, cluster, config, debug, doctor, group, log, migrate, quota, secure, top, topic,
     txn, user,
@@ -183,7 +183,8 @@ To bootstrap a quorum of three controllers, format each one with the same IDs:
 const STANDALONE_EXAMPLES: &str = "\
 Metadata that only the lost controllers had is lost. Never restart them with their old disks: that
 would create a second cluster. If several controllers survive, choose the one with the most recent
-metadata log. See \"Quorum loss\" in docs/DISASTER-RECOVERY.md for the full procedure.
+metadata log. Prefer `ottla storage recover` if you can stop all nodes. See \"Quorum loss\" in
+docs/DISASTER-RECOVERY.md for the full procedure.
 
 Examples:
   ottla storage standalone --config server.properties
@@ -252,6 +253,9 @@ pub(crate) enum StorageCommand {
     Format(FormatArgs),
     /// Show the cluster, node and directory IDs of the log directories
     Info(ConfigArgs),
+    /// Recover a stopped cluster after quorum loss, diverged metadata or a restore from snapshots
+    #[command(after_help = recover::EXAMPLES)]
+    Recover(recover::RecoverArgs),
     /// Make a stopped controller the only voter after permanent quorum loss
     #[command(after_help = STANDALONE_EXAMPLES)]
     Standalone(StandaloneArgs),

@@ -297,8 +297,10 @@ impl State {
             ErrorCode::StaleBrokerEpoch if want_shut_down => return Some(Stage::Gone),
             ErrorCode::StaleBrokerEpoch => {
                 node.runtime.exit(&format!(
-                    "another process registered as node {}; give each node a unique node.id",
-                    node.cache.node_id()
+                    "the controller does not know epoch {} of broker {} (STALE_BROKER_EPOCH). If the \
+                     controllers were recovered, restored or replaced, see `ottla storage recover`. \
+                     Otherwise the broker was unregistered, or another process has its node.id",
+node.cache.epoch(), node.cache.node_id()
                 ));
                 return Some(Stage::Refused(error));
             }

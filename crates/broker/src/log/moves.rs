@@ -22,6 +22,7 @@ mod table;
 use std::sync::Arc;
 
 use ottla_config::keys;
+use ottla_metadata::RecoveryHistory;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Now, Offset};
 use ottla_replication::partition::{Directory, Partition, PartitionError};
@@ -176,9 +177,14 @@ impl Moves {
                 let has_failed_source = topic.is_some()
                     && partition.is_none()
                     && self.ctx.directories.iter().any(|dir| dir.offline().is_some());
+                let is_unknown =
+                    partition.is_none() && RecoveryHistory::read(&image).latest_id().is_some();
+                let keep = has_failed_source
+                    .then_some(SOURCE_FAILED)
+                    .or(is_unknown.then_some("is unknown to the recovered metadata"));
                 match partition.filter(|_| is_resumable) {
                     Some(partition) => self.resume_move(&partition, directory, &found.dir_name),
-                    None => self.set_aside_or_delete(directory, found, has_failed_source),
+                    None => self.set_aside_or_delete(directory, found, keep),
                 }
             }
         }
@@ -188,12 +194,12 @@ impl Moves {
         &self,
         directory: &Directory,
         future: &dirs::FoundLog,
-        has_failed_source: bool,
+        reason_to_keep: Option<&str>,
     ) {
         let dirs::FoundLog { dir_name, topic, partition: index, .. } = future;
-        let renamed = match has_failed_source {
-            true => self.deleter.rename_stray(directory, dir_name, topic, *index, SOURCE_FAILED),
-            false => self.deleter.mark_deleted(directory, dir_name, topic, *index),
+        let renamed = match reason_to_keep {
+            Some(why) => self.deleter.rename_stray(directory, dir_name, topic, *index, why),
+            None => self.deleter.mark_deleted(directory, dir_name, topic, *index),
         };
         if let Err(error) = renamed {
             directory.cleanup_failed("failed to rename a future log", &error);

@@ -2,7 +2,7 @@
 //!
 //! Such a leader lost its disk, was restored from a backup, or belongs to a new quorum with the same cluster id.
 //! Raft would truncate the local log to match, and lose what may be the last copy of the metadata. This node
-//! writes a marker file instead, which makes startup fail until an operator deletes it.
+//! writes a marker file instead, which makes startup fail until an operator acts.
 //!
 //! Raft does not persist the high watermark, so a checkpoint tells a restarted node which records were committed.
 //! It outlives the marker: two histories can share epochs, so a truncation could also splice unrelated logs.
@@ -64,7 +64,7 @@ impl DivergenceGuard {
         end: Offset,
         committed: Offset,
     ) -> Result<(), QuorumError> {
-        let committed = committed.max(self.recovered_end);
+        let committed = self.committed_end(committed);
         if end >= committed {
             return Ok(());
         }
@@ -72,24 +72,35 @@ impl DivergenceGuard {
             "the active controller's metadata log diverges at offset {end}, but this node saw offset \
              {committed} committed"
         );
+        Err(self.record(&text))
+    }
+
+    /// The offset after the last record that this process, with its `committed` end, or an earlier one saw committed.
+    pub(super) fn committed_end(&self, committed: Offset) -> Offset {
+        committed.max(self.recovered_end)
+    }
+
+    /// Writes the marker with the cause `text`, and returns the fatal error.
+    pub(super) fn record(&self, text: &str) -> QuorumError {
         if let Err(error) = files::replace(&*self.disk, &self.dir.join(MARKER), text.as_bytes()) {
             tracing::error!(
                 "failed to write {MARKER}; copy this node's metadata log before a restart: {error}"
             );
         }
-        Err(error(&self.dir, &text))
+        error(&self.dir, text)
     }
 }
 
-/// Fails if an earlier process recorded a divergence.
+/// Fails if an earlier process recorded a divergence, or did not finish a recovery.
 pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
+    super::recovery::check_complete(disk, dir)?;
     files::read_text(disk, &dir.join(MARKER))?.map_or(Ok(()), |text| Err(error(dir, &text)))
 }
 
 fn error(dir: &Path, text: &str) -> QuorumError {
     let what = format!(
-        "{text}. The controller has lost committed metadata. Restore the controllers' metadata and \
-         delete this file, or accept the loss by moving this file's directory away \
+        "{text}. This node may have metadata or records that the cluster lacks. Stop all nodes and \
+         run `ottla storage recover`, or accept the loss by moving this file's directory away \
          (see \"Diverged metadata\" in docs/DISASTER-RECOVERY.md)"
     );
     DirsError::Malformed { path: dir.join(MARKER), what }.into()

@@ -68,13 +68,17 @@ struct Download {
 impl MetadataQuorum {
     /// Sends the next fetch if one is due.
     pub(super) fn maybe_fetch(&self, now: Now) {
-        let (outbound, is_voter) = {
+        let (outbound, last_batch, is_voter) = {
             let mut state = self.state.lock();
-            (state.raft.fetch_due(now), state.raft.may_vote())
+            let Some(outbound) = state.raft.fetch_due(now) else { return };
+            let last_batch = state.last_batch_field(outbound.offset);
+            (outbound, last_batch, state.raft.may_vote())
         };
-        let Some(outbound) = outbound else { return };
         let (number, to) = (outbound.number, outbound.to.clone());
-        let request = fetch_request(self, &outbound);
+        let mut request = fetch_request(self, &outbound);
+        if let Some(field) = last_batch {
+            request.unknown_tagged_fields.push(field);
+        }
         let timeout = Duration::from_millis(u64::from(MAX_WAIT_MS.unsigned_abs())) + TIMEOUT_MARGIN;
         let timeout = timeout.max(self.request_timeout());
         let latest = self.cache.image().metadata_version().request_version::<FetchRequest>();
@@ -159,6 +163,7 @@ impl MetadataQuorum {
         match follow {
             FetchAction::Ignore => Ok(()),
             FetchAction::Append => {
+                state.was_fetch_accepted = true;
                 let valid = valid_prefix(&records, fetched.epoch);
                 if valid.is_empty() && !records.is_empty() {
                     state.raft.fetch_failed(number, FetchFailure::Other, now);
@@ -209,8 +214,9 @@ impl MetadataQuorum {
             return Ok(());
         }
         self.state.lock().writes.leader_is_ahead(now.monotonic);
+        let snapshot = snapshot::decode(bytes, id, &"the leader's snapshot")?;
+        self.check_snapshot(&snapshot.image)?;
         snapshot::store(&*self.disk, &self.dir, id, bytes)?;
-        let snapshot = snapshot::load(&*self.disk, &self.dir, id)?;
         let mut state = self.state.lock();
         let created = snapshot.image.provenance().timestamp;
         let truncated = state.log.truncate_fully_and_start_at(id.end, created);

@@ -6,6 +6,7 @@ use ottla_metadata::batch::decode_batch;
 use ottla_metadata::{Image, Loader};
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::batches;
+use ottla_raft::{VoterSet, decode_control};
 use ottla_storage::dirs::METADATA_LOG;
 use ottla_storage::{Disk, OpenMode};
 
@@ -20,31 +21,51 @@ const READ_BYTES: u64 = 16 << 20;
 /// The files cannot be read or replayed, or the log has diverged from the active controller's.
 pub fn stored_image(disk: &dyn Disk, metadata_dir: &Path) -> Result<Image, QuorumError> {
     let dir = metadata_dir.join(METADATA_LOG);
-    if !disk.exists(&dir).map_err(|error| QuorumError::io("look for", &dir, error))? {
-        return Ok(Image::default());
-    }
     divergence::check(disk, &dir)?;
     state_file::check(disk, &dir)?;
-    let newest = snapshot::list(disk, &dir)?.pop();
-    let newest = newest.map(|id| snapshot::load(disk, &dir, id)).transpose()?;
-    // The records of the bootstrap snapshot count only once a leader has appended them to the log.
-    let newest = newest.filter(|snapshot| snapshot.id.end > Offset::ZERO);
-    let start = newest.as_ref().map_or(Offset::ZERO, |snapshot| snapshot.id.end);
-    let mut loader = Loader::new(newest.map(|snapshot| snapshot.image).unwrap_or_default());
-    let entries = disk.list(&dir).map_err(|error| QuorumError::io("list", &dir, error))?;
-    let base = |name: &str| name.strip_suffix(".log")?.parse().ok().map(Offset);
-    let segments: Vec<_> =
-        entries.iter().filter_map(|entry| Some((base(&entry.name)?, &entry.name))).collect();
-    if let Some((log_start, _)) = segments.first() {
-        snapshot::check_covers(&dir, start, *log_start)?;
-    }
-    let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
-    for (_, name) in segments.iter().skip(first) {
-        if !replay_segment(disk, &dir.join(name), start, &mut loader)? {
-            break;
+    Ok(StoredMetadata::read(disk, &dir)?.loader.image().clone())
+}
+
+/// The content of a metadata log.
+#[derive(Default)]
+pub(super) struct StoredMetadata {
+    pub(super) loader: Loader,
+    /// The latest voters; `None` in a static quorum.
+    pub(super) voters: Option<VoterSet>,
+}
+
+impl StoredMetadata {
+    /// Reads the newest snapshot in `dir` and the log after it.
+    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, QuorumError> {
+        let (mut stored, mut start) = (Self::default(), Offset::ZERO);
+        if !disk.exists(dir).map_err(|error| QuorumError::io("look for", dir, error))? {
+            return Ok(stored);
         }
+        if let Some(id) = snapshot::list(disk, dir)?.pop() {
+            let newest = snapshot::load(disk, dir, id)?;
+            stored.voters = newest.voters;
+            // The records of the bootstrap snapshot count only once a leader has appended them to the log.
+            if id.end > Offset::ZERO {
+                (stored.loader, start) = (Loader::new(newest.image), id.end);
+            }
+        }
+        let entries = disk.list(dir).map_err(|error| QuorumError::io("list", dir, error))?;
+        let base = |name: &str| name.strip_suffix(".log")?.parse().ok().map(Offset);
+        let segments: Vec<_> =
+            entries.iter().filter_map(|entry| Some((base(&entry.name)?, &entry.name))).collect();
+        if let Some((log_start, _)) = segments.first() {
+            snapshot::check_covers(dir, start, *log_start)?;
+        }
+        let first = segments.iter().rposition(|(base, _)| *base <= start).unwrap_or(0);
+        for (base, name) in segments.iter().skip(first) {
+            // A crash may have lost the end of the previous segment.
+            let has_gap = *base > stored.loader.image().provenance().offset.plus(1);
+            if has_gap || !replay_segment(disk, &dir.join(name), start, &mut stored)? {
+                break;
+            }
+        }
+        Ok(stored)
     }
-    Ok(loader.image().clone())
 }
 
 /// Applies a segment's batches from `start` on. Returns false at an invalid batch, where recovery would
@@ -53,7 +74,7 @@ fn replay_segment(
     disk: &dyn Disk,
     path: &Path,
     start: Offset,
-    loader: &mut Loader,
+    StoredMetadata { loader, voters }: &mut StoredMetadata,
 ) -> Result<bool, QuorumError> {
     let failed = |error| QuorumError::io("read", path, error);
     let file = disk.open(path, OpenMode::Read).map_err(failed)?;
@@ -74,7 +95,12 @@ fn replay_segment(
             if offset >= start && is_diverged {
                 return Ok(false);
             }
-            if offset >= start && !batch.header().is_control() {
+            if offset >= start && batch.header().is_control() {
+                let found = decode_control(&batch)
+                    .map_err(|error| QuorumError::Damaged { offset, reason: error.to_string() })?;
+                *voters = snapshot::voters_of(found).or(voters.take());
+            }
+            if offset >= start {
                 let (at, records) = decode_batch(&batch)
                     .map_err(|error| QuorumError::Damaged { offset, reason: error.to_string() })?;
                 loader.apply_batch(at, &records).map_err(QuorumError::replay)?;

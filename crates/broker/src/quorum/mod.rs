@@ -18,9 +18,12 @@ mod divergence;
 mod drive;
 mod follower;
 mod healing;
+mod history;
 mod inspect;
 mod leader;
 mod open;
+#[doc(hidden)]
+pub mod recovery;
 mod requests;
 mod retention;
 mod session_clock;
@@ -407,6 +410,8 @@ struct State {
     backoff_until: Monotonic,
     /// Whether the last write of `quorum-state` failed. The next Raft step then retries the write first.
     quorum_state_dirty: bool,
+    /// Whether the leader found no divergence in the latest fetch.
+    was_fetch_accepted: bool,
     writes: WriteHealth,
     counters: QuorumCounters,
     sessions: SessionClock,

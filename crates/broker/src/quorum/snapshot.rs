@@ -48,15 +48,24 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotKey>, Quor
 pub(super) fn load(disk: &dyn Disk, dir: &Path, id: SnapshotKey) -> Result<Snapshot, QuorumError> {
     let path = dir.join(file_name(id));
     let bytes = read_file(disk, &path).map_err(|error| QuorumError::io("read", &path, error))?;
+    decode(&bytes, id, &path.display())
+}
+
+/// Decodes a snapshot and verifies its checksums. `name` identifies it in errors.
+pub(super) fn decode(
+    bytes: &[u8],
+    id: SnapshotKey,
+    name: &dyn std::fmt::Display,
+) -> Result<Snapshot, QuorumError> {
     let (mut image, mut bootstrap) = (Image::default(), Vec::new());
     let mut voters = None;
     let mut timestamp = Timestamp::NONE;
     let mut has_footer = false;
     let corrupt = |reason: String| QuorumError::Damaged {
         offset: id.end,
-        reason: format!("{}: {reason}", path.display()),
+        reason: format!("{name}: {reason}"),
     };
-    for batch in batches(&bytes) {
+    for batch in batches(bytes) {
         let batch = batch.map_err(|error| corrupt(error.to_string()))?;
         batch.verify_crc().map_err(|error| corrupt(error.to_string()))?;
         timestamp = batch.header().max_timestamp;
@@ -120,6 +129,16 @@ pub(super) fn write(
 ) -> Result<(), QuorumError> {
     let header = snapshot_header(image.provenance().timestamp, kraft_version, voters);
     store(disk, dir, id, &encode(id, image, &header)?)
+}
+
+/// Encodes a snapshot. A static quorum has no `voters`.
+pub(super) fn to_bytes(
+    id: SnapshotKey,
+    image: &Image,
+    voters: Option<&VoterSet>,
+) -> Result<Vec<u8>, QuorumError> {
+    let (kraft_version, voters) = (voters.is_some().into(), voters.cloned().unwrap_or_default());
+    encode(id, image, &snapshot_header(image.provenance().timestamp, kraft_version, &voters))
 }
 
 /// Writes an encoded snapshot atomically: temporary file, fsync, rename, directory fsync.

@@ -48,6 +48,12 @@ pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
     [QUORUM_STATE, BACKUP].into_iter().try_for_each(|name| read(disk, &dir.join(name)).map(drop))
 }
 
+/// The highest epoch in `quorum-state` and its backup.
+pub(super) fn highest_epoch(disk: &dyn Disk, dir: &Path) -> Result<LeaderEpoch, QuorumError> {
+    let epoch = |name| read(disk, &dir.join(name)).map(|state| state.unwrap_or_default().epoch);
+    Ok(epoch(QUORUM_STATE)?.max(epoch(BACKUP)?))
+}
+
 /// Replaces `quorum-state` and its backup durably, with one sync of the directory. A node that shares no
 /// elections with others passes `has_peers = false` and writes no backup.
 pub(super) fn write(

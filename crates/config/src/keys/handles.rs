@@ -321,4 +321,5 @@ handles! {
     OTTLA_SELF_HEALING_BYTES_PER_SECOND: i64 = "ottla.self.healing.bytes.per.second";
     OTTLA_SELF_HEALING_MOVES_MAX: i32 = "ottla.self.healing.moves.max";
     OTTLA_SELF_HEALING_STATE: Option<String> = "ottla.self.healing.state";
+    OTTLA_RECOVERY_HISTORY: Option<String> = "ottla.recovery.history";
 }

@@ -199,4 +199,12 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .low()
     .internal(),
+    KeyDef::string(
+        "ottla.recovery.history",
+        Null,
+        "The record of the offline recoveries that produced the metadata.",
+    )
+    .cluster_wide()
+    .internal()
+    .read(),
 ];

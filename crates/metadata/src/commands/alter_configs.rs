@@ -254,6 +254,7 @@ fn replace(
             // Keep min.insync.replicas even if the request omits it, because ELR requires a
             // cluster-wide value.
             let omitted = omitted.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
+            let omitted = omitted.filter(|name| *name != crate::recovery_history::KEY);
             // Keep `ottla.self.healing.state` even if the request omits it. In this config, the
             // controller records the replication throttles that it has set, so that it can remove
             // them later.

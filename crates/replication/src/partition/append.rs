@@ -126,6 +126,9 @@ impl Partition {
         let outcome = {
             let mut state = self.state.lock();
             state.check_leader(None)?;
+            if state.epoch_ahead().is_some() {
+                return Err(PartitionError::NotLeader);
+            }
             append(&mut state, &mut wakes).map_err(|error| self.append_failed(error))?
         };
         wakes.deliver();

@@ -284,6 +284,10 @@ impl State {
     fn check_following(&self, leader_epoch: LeaderEpoch) -> Result<(), PartitionError> {
         let follows =
             !self.is_leader && self.removed.is_none() && self.leader_epoch == leader_epoch;
-        if follows { Ok(()) } else { Err(PartitionError::NotLeader) }
+        if follows && self.epoch_ahead().is_none() {
+            Ok(())
+        } else {
+            Err(PartitionError::NotLeader)
+        }
     }
 }

@@ -553,6 +553,12 @@ impl State {
         self.check_replica(got, true)
     }
 
+    /// The log's latest epoch, if it is above the metadata's. The metadata has then gone back in time, and the
+    /// log must not change: its epochs could no longer tell which records the replicas share.
+    fn epoch_ahead(&self) -> Option<LeaderEpoch> {
+        self.log.latest_epoch().filter(|latest| *latest > self.leader_epoch)
+    }
+
     /// Checks that this replica may serve a request with the leader epoch `got`.
     fn check_replica(
         &self,

@@ -55,7 +55,14 @@ impl Partition {
                 }
                 state.is_leader = is_leader;
                 state.leader_epoch = leader_epoch;
-                if is_leader && state.log.log_end_offset() > Offset::ZERO {
+                if let Some(latest) = state.epoch_ahead() {
+                    tracing::error!(
+                        partition = %self.name,
+                        "rejecting writes: the log has leader epoch {latest}, but the metadata only \
+                         {leader_epoch}, so the metadata is older than the log; stop all nodes and \
+                         run `ottla storage recover`"
+                    );
+                } else if is_leader && state.log.log_end_offset() > Offset::ZERO {
                     state.log.assign_epoch_start(leader_epoch);
                 }
                 state.take_waiters(wakes);

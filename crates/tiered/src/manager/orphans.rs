@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::TopicConfig;
-use ottla_metadata::{Command, ConfigResource, Image, Response};
+use ottla_metadata::{Command, ConfigResource, Image, RecoveryHistory, Response};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::AllocateProducerIdsRequest;
 use ottla_replication::PartitionKey;
@@ -91,7 +91,9 @@ impl RemoteLogManager {
 
     /// Whether `image` has no use for the partition's remote segments.
     pub(super) fn is_orphaned(&self, image: &Image, key: PartitionKey) -> bool {
-        let Some(topic) = image.topic_by_id(key.topic_id) else { return true };
+        let Some(topic) = image.topic_by_id(key.topic_id) else {
+            return !RecoveryHistory::read(image).kept_topics.contains(&key.topic_id);
+        };
         let overrides = image.config(&ConfigResource::topic(&topic.name));
         overrides.filter(|set| set.get("remote.log.delete.on.disable").is_some()).is_some_and(
             |set| {

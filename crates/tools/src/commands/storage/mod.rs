@@ -1,9 +1,10 @@
-//! `ottla storage`: formats, inspects, backs up and restores log directories.
+//! `ottla storage`: formats, inspects, backs up, restores and recovers log directories.
 
 pub(crate) mod backup;
 mod capture;
 pub(crate) mod files;
 pub(crate) mod manifest;
+pub(crate) mod recover;
 mod replicas;
 pub(crate) mod restore;
 mod segments;
@@ -26,6 +27,7 @@ pub(crate) fn run(args: StorageArgs) -> Outcome {
     let done = match args.command {
         StorageCommand::Format(args) => format(&args, &mut out),
         StorageCommand::Info(args) => info(&args, &mut out),
+        StorageCommand::Recover(args) => recover::recover(&args, &mut out),
         StorageCommand::Standalone(args) => standalone(&args, &mut out),
         StorageCommand::Backup(args) => backup::backup(&args, &mut out),
         StorageCommand::Restore(args) => restore::restore(&args, &mut out),

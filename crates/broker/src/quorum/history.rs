@@ -1,0 +1,117 @@
+//! Tells whether the leader's metadata continues this node's, where offsets and epochs cannot.
+//!
+//! A new quorum with the same cluster id repeats the old one's offsets and epochs, and an offline recovery skips
+//! past them. So the leader compares the checksum of a follower's last batch, and a follower examines a snapshot
+//! before it replaces its log.
+
+use ottla_metadata::{Image, RecoveryHistory};
+use ottla_protocol::codec::UnknownTaggedField;
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::messages::FetchRequest;
+use ottla_protocol::private_tags::LAST_BATCH;
+use ottla_protocol::records::{BatchHeader, batches};
+use ottla_raft::FetchValidation;
+use ottla_storage::Log;
+
+use super::{LogFetch, LogFound, LogRead, MetadataQuorum, QuorumError, State};
+
+impl MetadataQuorum {
+    /// Returns the response to a fetcher whose last batch differs from this leader's of the same offset and
+    /// epoch: the logs diverge from the start.
+    pub(crate) fn check_last_batch(
+        &self,
+        request: &FetchRequest,
+        fetch: &LogFetch,
+    ) -> Option<LogRead> {
+        let field = request
+            .unknown_tagged_fields
+            .as_slice()
+            .iter()
+            .find(|field| field.tag == LAST_BATCH)?;
+        let crc = u32::from_be_bytes(*field.data.first_chunk()?);
+        let state = self.state.lock();
+        state.raft.check_leader(fetch.leader_epoch).ok()?;
+        let own = batch_before(&state.log, fetch.offset)?;
+        (own.partition_leader_epoch == fetch.last_epoch && own.crc != crc).then(|| LogRead {
+            high_watermark: Offset::NONE,
+            log_start: state.log.log_start_offset(),
+            found: Ok(LogFound::Elsewhere(FetchValidation::Diverging(
+                LeaderEpoch(0),
+                Offset::ZERO,
+            ))),
+        })
+    }
+
+    /// Checks that the leader's `snapshot` may replace this node's metadata. Otherwise records a divergence.
+    pub(super) fn check_snapshot(&self, snapshot: &Image) -> Result<(), QuorumError> {
+        let state = self.state.lock();
+        let end = self.divergence.committed_end(state.committed_end());
+        let epoch =
+            state.log.epoch_at(end.plus(-1)).unwrap_or(state.controller.image().provenance().epoch);
+        let own = state.controller.speculative();
+        let cause = missed_recovery(own, (epoch, end), snapshot).or_else(|| {
+            let cause = "the active controller's snapshot has none of this node's topics and lacks its broker \
+                         registration, so it belongs to a new quorum with the same cluster ID";
+            let node = self.cache.node_id();
+            is_unrelated(own, end, snapshot, node).then(|| cause.to_owned())
+        });
+        drop(state);
+        cause.map_or(Ok(()), |cause| Err(self.divergence.record(&cause)))
+    }
+}
+
+impl State {
+    /// Returns the checksum for a fetch at `offset`, unless the leader accepted the previous fetch.
+    pub(super) fn last_batch_field(&mut self, offset: Offset) -> Option<UnknownTaggedField> {
+        if std::mem::take(&mut self.was_fetch_accepted) {
+            return None;
+        }
+        let data = batch_before(&self.log, offset)?.crc.to_be_bytes().into_iter().collect();
+        Some(UnknownTaggedField { tag: LAST_BATCH, data })
+    }
+}
+
+/// Reads the header of the batch that contains the record before `end`.
+fn batch_before(log: &Log, end: Offset) -> Option<BatchHeader> {
+    let bytes = log.read(end.plus(-1), 1, log.log_end_offset(), true).ok()?.read().ok()?;
+    let batch = batches(&bytes).next()?.ok()?;
+    batch.verify_crc().is_ok().then(|| *batch.header())
+}
+
+/// Describes a recovery in `snapshot` that excludes a node whose committed log ends at `epoch` and `end`.
+fn missed_recovery(
+    own: &Image,
+    (epoch, end): (LeaderEpoch, Offset),
+    snapshot: &Image,
+) -> Option<String> {
+    own.features().next()?;
+    let (applied, history) =
+        (RecoveryHistory::read(own).latest_id(), RecoveryHistory::read(snapshot));
+    let latest = history.latest_id()?;
+    if let Some(id) = applied.filter(|id| history.recoveries.iter().all(|it| it.id != *id)) {
+        return Some(format!(
+            "this node applied recovery plan {id:016x}, but the active controller plan {latest:016x}"
+        ));
+    }
+    let mut missed = history.recoveries.iter().rev().take_while(|it| Some(it.id) != applied);
+    missed.find_map(|recovery| match recovery.continues {
+        None => Some(format!("this node did not apply recovery plan {:016x}", recovery.id)),
+        Some((kept_epoch, kept_end)) => (epoch > kept_epoch || end > kept_end).then(|| {
+            format!(
+                "`ottla storage standalone` kept the metadata up to offset {kept_end} in epoch {kept_epoch}, \
+                 but this node saw offset {end} committed in epoch {epoch}"
+            )
+        }),
+    })
+}
+
+/// Whether `snapshot` lacks all topics of `own` and this node's broker registration, or on a controller-only node
+/// all registrations. Only registrations below the committed `end` count.
+fn is_unrelated(own: &Image, end: Offset, snapshot: &Image, node: BrokerId) -> bool {
+    let is_relevant = |id| id == node || own.broker(node).is_none();
+    let mut brokers = own.brokers().filter(|it| it.epoch < end.0 && is_relevant(it.id)).peekable();
+    own.topic_count() > 0
+        && brokers.peek().is_some()
+        && brokers.all(|broker| snapshot.broker(broker.id).is_none())
+        && own.topics().all(|topic| snapshot.topic_by_id(topic.id).is_none())
+}

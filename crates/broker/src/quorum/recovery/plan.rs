@@ -1,0 +1,163 @@
+//! Computes the recovered metadata, as a pure function of the reports.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_metadata::{Image, PartitionImage, PastRecovery, RecoveryHistory, TopicImage};
+use ottla_protocol::ids::{BrokerId, PartitionIndex};
+use ottla_protocol::messages::ProducerIdsRecord;
+use ottla_protocol::{MetadataRecord, Uuid};
+use ottla_raft::VoterSet;
+
+use super::partitions::Survey;
+use super::report::digest;
+use super::{Counters, PartitionPlan, RecoveryError, Report, Risk, voters};
+use crate::quorum::QuorumError;
+
+/// The outcome of a recovery. The same reports yield the same plan, in any order.
+pub struct Plan {
+    /// A checksum of the reports and the release.
+    pub id: u64,
+    /// The reports, ordered by node id.
+    pub reports: Vec<Report>,
+    /// The node whose metadata the cluster continues from.
+    pub source: BrokerId,
+    /// The new epochs, offset and producer id.
+    pub counters: Counters,
+    /// The partitions that have a surviving replica.
+    pub partitions: Vec<PartitionPlan>,
+    /// The partitions, logs, topics or nodes that each risk applies to.
+    pub risks: BTreeMap<Risk, Vec<String>>,
+    pub(super) image: Image,
+    /// The new voters; `None` in a static quorum.
+    pub(super) voters: Option<VoterSet>,
+}
+
+impl Plan {
+    /// Plans the recovery of a stopped cluster.
+    ///
+    /// # Errors
+    /// The reports contradict each other, or have no metadata or no possible quorum.
+    pub fn new(mut reports: Vec<Report>) -> Result<Self, RecoveryError> {
+        reports.sort_by_key(Report::node_id);
+        check_one_cluster(&reports)?;
+        let (id, source) = (plan_id("recover", &reports), newest(&reports)?);
+        let voters = voters::participants(&reports, source)?;
+        let counters = Counters::past(&reports, id)?;
+        let mut survey = Survey::new(&reports);
+        let mut image = advance(&source.image, &counters, |topic, index, state| {
+            survey.prepare_election(&source.image, topic, index, state);
+        })?;
+        survey.finish(source, &reports);
+        for mut broker in source.image.brokers().cloned() {
+            // The new epoch also rejects the heartbeats of a process that is still running.
+            broker.epoch = counters.snapshot.end.0 - 1;
+            (broker.fenced, broker.in_controlled_shutdown) = (true, false);
+            let takes_part = survey.brokers.contains(&broker.id);
+            broker.incarnation =
+                if takes_part { Uuid::ZERO } else { RecoveryHistory::ABSENT_BROKER };
+            replay(&mut image, broker.to_record(source.image.metadata_version()))?;
+        }
+        let recovery = PastRecovery { id, leader_epoch: counters.leader_epoch, continues: None };
+        add_to_history(&mut image, recovery, &reports)?;
+        let (source, Survey { partitions, risks, .. }) = (source.node_id(), survey);
+        Ok(Self { id, reports, source, counters, partitions, risks, image, voters })
+    }
+
+    /// Plans to make one controller the only voter. Registrations, leaders and ISRs stay, so that the brokers
+    /// can keep running.
+    ///
+    /// # Errors
+    /// The node has no metadata, or is not a voter of a dynamic quorum.
+    pub fn standalone(report: &Report) -> Result<Self, RecoveryError> {
+        let (voters, reports) = (Some(voters::alone(report)?), vec![report.clone()]);
+        let (id, source) = (plan_id("standalone", &reports), newest(&reports)?.node_id());
+        let counters = Counters::past(&reports, id)?;
+        let mut image = advance(&report.image, &counters, |_, _, _| {})?;
+        let continues = Some((report.position().epoch, report.position().end));
+        let recovery = PastRecovery { id, leader_epoch: counters.leader_epoch, continues };
+        add_to_history(&mut image, recovery, &reports)?;
+        let (partitions, risks) = <_>::default();
+        Ok(Self { id, reports, source, counters, partitions, risks, image, voters })
+    }
+
+    /// The participating controllers.
+    pub fn controllers(&self) -> impl Iterator<Item = BrokerId> {
+        self.reports.iter().filter(|report| report.node.controller.is_some()).map(Report::node_id)
+    }
+}
+
+/// The id covers the release, because another release may derive other metadata from the same reports.
+fn plan_id(kind: &str, reports: &[Report]) -> u64 {
+    let prefix = [kind, env!("CARGO_PKG_VERSION")].map(str::as_bytes);
+    digest(prefix.into_iter().chain(reports.iter().map(Report::bytes)))
+}
+
+fn check_one_cluster(sorted: &[Report]) -> Result<(), RecoveryError> {
+    let nodes = sorted.iter().map(|report| &report.node);
+    for (one, next) in nodes.clone().zip(nodes.skip(1)) {
+        if one.cluster_id != next.cluster_id {
+            return Err(RecoveryError::Rejected(format!(
+                "node {} belongs to cluster {}, but node {} to cluster {}; include only the nodes of one cluster",
+                one.id, one.cluster_id, next.id, next.cluster_id
+            )));
+        }
+        if one.id == next.id {
+            return Err(RecoveryError::Rejected(format!(
+                "node {} has two reports; keep only the current one",
+                one.id
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Chooses the metadata log by epoch, then offset.
+fn newest(reports: &[Report]) -> Result<&Report, RecoveryError> {
+    let candidates = reports.iter().filter(|report| report.image.features().next().is_some());
+    let newest = candidates
+        .max_by_key(|it| (it.node.metadata_epoch, it.node.metadata_end, Reverse(it.node.id)));
+    newest.ok_or_else(|| {
+        let text = "found no metadata to recover; include a controller or a broker that still has its __cluster_metadata-0";
+        RecoveryError::Rejected(text.to_owned())
+    })
+}
+
+/// Returns `source` with the new counters, and with `change` applied to each partition.
+fn advance<'a>(
+    source: &'a Image,
+    counters: &Counters,
+    mut change: impl FnMut(&'a TopicImage, PartitionIndex, &mut PartitionImage),
+) -> Result<Image, QuorumError> {
+    let (mut image, version) = (source.clone(), source.metadata_version().partition_record());
+    for topic in source.topics() {
+        for (index, state) in topic.partitions() {
+            let mut state = state.clone();
+            state.leader_epoch = counters.leader_epoch;
+            state.partition_epoch = counters.partition_epoch;
+            change(topic, index, &mut state);
+            replay(&mut image, state.to_record(topic.id, index, version))?;
+        }
+    }
+    let next_producer_id = counters.next_producer_id;
+    replay(&mut image, ProducerIdsRecord { broker_id: -1, next_producer_id, ..<_>::default() })?;
+    Ok(image)
+}
+
+fn add_to_history(
+    image: &mut Image,
+    recovery: PastRecovery,
+    reports: &[Report],
+) -> Result<(), QuorumError> {
+    let mut history = RecoveryHistory::read(image);
+    history.recoveries.push(recovery);
+    let logs = reports.iter().flat_map(|report| &report.node.replicas);
+    let mut unknown: BTreeSet<_> = logs.filter_map(|log| log.topic_id.map(Uuid)).collect();
+    unknown.retain(|id| image.topic_by_id(*id).is_none() && !history.kept_topics.contains(id));
+    history.kept_topics.extend(unknown);
+    replay(image, history.to_record().record)
+}
+
+fn replay(image: &mut Image, record: impl Into<MetadataRecord>) -> Result<(), QuorumError> {
+    image.apply(&record.into()).map_err(QuorumError::replay)
+}

@@ -1,0 +1,103 @@
+//! The record that offline recoveries (`ottla storage recover` and `standalone`) leave in the metadata.
+//!
+//! It is a cluster-wide dynamic config, so Kafka nodes and earlier releases preserve it. The value has
+//! space-separated entries of the forms `plan:ID:LEADER_EPOCH:RAFT_EPOCH:END_OFFSET` and `keep:TOPIC_ID`.
+//! Unknown entries are ignored.
+
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::{LeaderEpoch, Offset};
+
+use crate::image::{ConfigResource, Image, PartitionImage};
+use crate::record::VersionedRecord;
+
+pub(crate) const KEY: &str = "ottla.recovery.history";
+/// Together with [`RecoveryHistory::KEPT_TOPICS_MAX`], keeps the value below 32 KiB.
+const RECOVERIES_MAX: usize = 50;
+
+/// The offline recoveries that produced an image.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RecoveryHistory {
+    /// The recoveries, oldest first.
+    pub recoveries: Vec<PastRecovery>,
+    /// The topics that had logs but no metadata. Brokers keep their remote segments.
+    pub kept_topics: Vec<Uuid>,
+}
+
+/// One offline recovery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PastRecovery {
+    /// The id of its plan.
+    pub id: u64,
+    /// The leader epoch that it gave to every partition.
+    pub leader_epoch: LeaderEpoch,
+    /// The Raft epoch and end offset of the old log that it continues. A node that missed the recovery may
+    /// join if it has committed nothing later. `None` if no such node may join.
+    pub continues: Option<(LeaderEpoch, Offset)>,
+}
+
+impl RecoveryHistory {
+    /// The incarnation id of a broker that took no part in a recovery, until it registers again.
+    pub const ABSENT_BROKER: Uuid = Uuid(*b"missed-recovery!");
+    /// The limit on `kept_topics`; the oldest are dropped.
+    pub const KEPT_TOPICS_MAX: usize = 1000;
+
+    /// Reads the history of `image`.
+    #[must_use]
+    pub fn read(image: &Image) -> Self {
+        image
+            .config_value(&ConfigResource::default_broker(), KEY)
+            .map(Self::parse)
+            .unwrap_or_default()
+    }
+
+    /// Parses the config's value.
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
+        let entries = |prefix| text.split(' ').filter_map(move |entry| entry.strip_prefix(prefix));
+        Self {
+            recoveries: entries("plan:").filter_map(PastRecovery::parse).collect(),
+            kept_topics: entries("keep:").filter_map(|id| id.parse().ok()).collect(),
+        }
+    }
+
+    /// The id of the latest recovery.
+    #[must_use]
+    pub fn latest_id(&self) -> Option<u64> {
+        self.recoveries.last().map(|recovery| recovery.id)
+    }
+
+    /// Builds the ConfigRecord that stores this history.
+    #[must_use]
+    pub fn to_record(&self) -> VersionedRecord {
+        let plans = self.recoveries.iter().rev().take(RECOVERIES_MAX).rev().map(|recovery| {
+            let (epoch, end) = recovery.continues.unwrap_or((LeaderEpoch::NONE, Offset::NONE));
+            format!("plan:{:016x}:{}:{epoch}:{end}", recovery.id, recovery.leader_epoch)
+        });
+        let kept = self.kept_topics.iter().rev().take(Self::KEPT_TOPICS_MAX).rev();
+        let entries: Vec<_> = plans.chain(kept.map(|id| format!("keep:{id}"))).collect();
+        ConfigResource::default_broker().to_record(KEY, Some(&entries.join(" ")))
+    }
+}
+
+impl PastRecovery {
+    fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.split(':');
+        let id = u64::from_str_radix(fields.next()?, 16).ok()?;
+        let leader_epoch = LeaderEpoch(fields.next()?.parse().ok()?);
+        let epoch = LeaderEpoch(fields.next()?.parse().ok()?);
+        let end = Offset(fields.next()?.parse().ok()?);
+        Some(Self { id, leader_epoch, continues: (end >= Offset::ZERO).then_some((epoch, end)) })
+    }
+}
+
+/// Whether the partition has had no leader since `ottla storage recover`. The controller then compares its
+/// logs even if the topic allows unclean elections, so that the first broker to start does not win.
+pub(crate) fn awaits_first_leader(image: &Image, partition: &PartitionImage) -> bool {
+    let latest = || {
+        let text = image.config_value(&ConfigResource::default_broker(), KEY)?;
+        text.split(' ').map_while(|entry| PastRecovery::parse(entry.strip_prefix("plan:")?)).last()
+    };
+    crate::recovery::is_needed(partition)
+        && latest()
+            .is_some_and(|it| it.continues.is_none() && it.leader_epoch == partition.leader_epoch)
+}

@@ -1,0 +1,183 @@
+//! `ottla storage recover`: exchanges the nodes' reports through files, and shows and applies their plan.
+
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use ottla_server::recovery::{Plan, Report, StoppedNode};
+use ottla_server::{Options, stopped_node};
+use serde_json::{Value, json};
+
+use crate::failure::{Failure, Outcome, failed};
+use crate::io::output::Out;
+
+pub(crate) const EXAMPLES: &str = "\
+Stop all nodes first, and include every controller and broker that survives. Nothing is deleted, and
+an interrupted run can be repeated. See \"Recover a cluster\" in docs/DISASTER-RECOVERY.md.
+
+Examples:
+  ottla storage recover --config server.properties --collect reports
+  ottla storage recover --config server.properties --from reports
+  ottla storage recover --config server.properties --from reports --execute
+  ottla storage recover --config 1.properties --config 2.properties --config 3.properties";
+
+const EXTENSION: &str = "report";
+/// How many subjects of a risk the text output names.
+const SUBJECTS_MAX: usize = 50;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RecoverArgs {
+    /// Configuration file of a stopped node; repeat it for each node on this machine
+    #[arg(short, long, value_name = "FILE", required = true)]
+    config: Vec<PathBuf>,
+    /// Write the node's report to this directory; reports contain the cluster's secrets
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["from", "execute"])]
+    collect: Option<PathBuf>,
+    /// Directory with the reports of all nodes; without it, only the nodes of --config take part
+    #[arg(long, value_name = "DIR")]
+    from: Option<PathBuf>,
+    /// Apply the plan instead of only showing it
+    #[arg(long)]
+    execute: bool,
+}
+
+pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
+    let nodes = args.config.iter().map(|path| open(path)).collect::<Outcome<Vec<_>>>()?;
+    if let Some(dir) = &args.collect {
+        let paths = nodes.iter().map(|node| write_report(dir, node.report()));
+        let paths = paths.collect::<Outcome<Vec<_>>>()?;
+        return out.report(&json!({"reports": paths}), || {
+            format!(
+                "Wrote {}. Copy the reports of all nodes to each node, and continue with --from.\n",
+                paths.join(", ")
+            )
+        });
+    }
+    let reports = match &args.from {
+        Some(dir) => read_reports(dir)?,
+        None => nodes.iter().map(|node| node.report().clone()).collect(),
+    };
+    let plan = Plan::new(reports).map_err(failed)?;
+    nodes.iter().try_for_each(|node| node.check(&plan)).map_err(failed)?;
+    let mut lines = describe(&plan);
+    for node in nodes.iter().filter(|_| args.execute) {
+        let id = node.report().node_id();
+        let previous = node.apply(&plan).map_err(|error| {
+            Failure::Failed(format!(
+                "failed to recover node {id}: {error}; fix the cause, and run the command again"
+            ))
+        })?;
+        lines.push(format!(
+            "Recovered node {id}; its previous metadata is in {}.",
+            previous.display()
+        ));
+    }
+    lines.push(match args.execute {
+        true => format!("Start the nodes once all of them have applied plan {:016x}.\n", plan.id),
+        false => "Nothing was changed: add --execute to apply this plan.\n".to_owned(),
+    });
+    out.report(&to_json(&plan, args.execute), || lines.join("\n"))
+}
+
+fn open(config: &Path) -> Outcome<StoppedNode> {
+    let options = Options {
+        config: Some(config.to_owned()),
+        overrides: Vec::new(),
+        data_dir: None,
+        format: false,
+    };
+    stopped_node(&options.load().map_err(failed)?.config).map_err(failed)
+}
+
+/// Writes a report without an fsync: its checksum reveals a partial file.
+fn write_report(dir: &Path, report: &Report) -> Outcome<String> {
+    let path = dir.join(format!("node-{}.{EXTENSION}", report.node_id()));
+    fs::create_dir_all(dir)
+        .and_then(|()| {
+            fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)
+        })
+        .and_then(|mut file| file.write_all(report.bytes()))
+        .map_err(|error| Failure::Failed(format!("failed to write {}: {error}", path.display())))?;
+    Ok(path.display().to_string())
+}
+
+fn read_reports(dir: &Path) -> Outcome<Vec<Report>> {
+    let unreadable = |path: &Path, cause: &dyn std::fmt::Display| {
+        Failure::Failed(format!("failed to read {}: {cause}", path.display()))
+    };
+    let mut reports = Vec::new();
+    for entry in fs::read_dir(dir).map_err(|error| unreadable(dir, &error))? {
+        let path = entry.map_err(|error| unreadable(dir, &error))?.path();
+        if path.extension().is_some_and(|extension| extension == EXTENSION) {
+            let bytes = fs::read(&path).map_err(|error| unreadable(&path, &error))?;
+            reports.push(Report::decode(bytes).map_err(|error| unreadable(&path, &error))?);
+        }
+    }
+    if reports.is_empty() {
+        return Err(unreadable(
+            dir,
+            &"it has no .report file; create one on each node with --collect",
+        ));
+    }
+    Ok(reports)
+}
+
+fn describe(plan: &Plan) -> Vec<String> {
+    let mut lines = vec![format!("Recovery plan {:016x}", plan.id)];
+    for report in &plan.reports {
+        let (id, at) = (report.node_id(), report.position());
+        let chosen = if id == plan.source { " (chosen)" } else { "" };
+        let led = plan.partitions.iter().filter(|partition| partition.leader == id).count();
+        lines.push(format!(
+            "  Node {id}: metadata up to epoch {}, offset {}{chosen}; will lead {led} partition(s)",
+            at.epoch, at.end
+        ));
+    }
+    let (voters, new): (Vec<_>, _) =
+        (plan.controllers().map(|id| id.to_string()).collect(), plan.counters);
+    lines.push(format!("  Voters: {}", voters.join(", ")));
+    lines.push(format!(
+        "  Continues at Raft epoch {}, offset {}, leader epoch {}, partition epoch {}, producer ID {}",
+        new.snapshot.epoch, new.snapshot.end, new.leader_epoch, new.partition_epoch, new.next_producer_id
+    ));
+    for (risk, subjects) in &plan.risks {
+        let (shown, rest) = subjects.split_at(subjects.len().min(SUBJECTS_MAX));
+        lines.push(format!("{}:\n  {}", risk.describe().1, shown.join(", ")));
+        if !rest.is_empty() {
+            lines.push(format!("  and {} more; -o json lists all", rest.len()));
+        }
+    }
+    lines
+}
+
+fn to_json(plan: &Plan, executed: bool) -> Value {
+    let nodes = plan.reports.iter().map(|report| {
+        let at = report.position();
+        json!({"node": report.node_id().0, "epoch": at.epoch.0, "log_end": at.end.0})
+    });
+    let partitions = plan.partitions.iter().map(|it| {
+        json!({
+            "topic": it.topic, "partition": it.index.0, "leader": it.leader.0,
+            "epoch": it.last_epoch.0, "log_end": it.end.0,
+        })
+    });
+    let risks = plan
+        .risks
+        .iter()
+        .map(|(risk, subjects)| json!({"risk": risk.describe().0, "subjects": subjects}));
+    json!({
+        "plan": format!("{:016x}", plan.id),
+        "nodes": nodes.collect::<Value>(),
+        "source": plan.source.0,
+        "voters": plan.controllers().map(|id| id.0).collect::<Value>(),
+        "epoch": plan.counters.snapshot.epoch.0,
+        "log_end": plan.counters.snapshot.end.0,
+        "leader_epoch": plan.counters.leader_epoch.0,
+        "partition_epoch": plan.counters.partition_epoch,
+        "next_producer_id": plan.counters.next_producer_id,
+        "partitions": partitions.collect::<Value>(),
+        "risks": risks.collect::<Value>(),
+        "executed": executed,
+    })
+}
