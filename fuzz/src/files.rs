@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use ottla_broker::quorum::recovery::{Plan, Report};
+use ottla_metadata::{Image, RecoveryHistory};
 use ottla_protocol::Uuid;
 use ottla_raft::{QuorumState, VoterSet};
 use ottla_security::kerberos::{Cache, Keytab, Realms};
@@ -9,7 +11,7 @@ use ottla_storage::dirs::{CleanShutdown, MetaProperties, PartitionMetadata, pars
 use ottla_storage::{EpochCache, checkpoint};
 use ottla_testkit::MemDisk;
 
-const KINDS: u8 = 9;
+const KINDS: u8 = 11;
 
 /// `kind, content`.
 pub fn files(data: &[u8]) {
@@ -66,6 +68,8 @@ pub fn files(data: &[u8]) {
         7 => {
             let _ = (Keytab::parse(bytes), Cache::parse(bytes), Realms::parse(&text));
         }
+        9 => recovery_report(bytes),
+        10 => recovery_history(&text),
         _ => {
             if let Ok(id) = text.parse::<Uuid>() {
                 assert_eq!(id.to_string().parse(), Ok(id));
@@ -74,8 +78,20 @@ pub fn files(data: &[u8]) {
     }
 }
 
+fn recovery_report(body: &[u8]) {
+    if let Ok(report) = Report::decode(Report::with_checksum(body)) {
+        let _ = Plan::new(vec![report]);
+    }
+}
+
+fn recovery_history(text: &str) {
+    let (history, mut image) = (RecoveryHistory::parse(text), Image::default());
+    image.apply(&history.to_record().record).expect("a config record always applies");
+    assert_eq!(RecoveryHistory::read(&image).recoveries.last(), history.recoveries.last());
+}
+
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let samples: [(u8, &str); 13] = [
+    let samples: [(u8, &str); 15] = [
         (0, "0\n3\n0 0\n2 10\n5 11\n"),
         (1, "0\n2\ntopic 0 17\nother.topic 12 9000000000\n"),
         (
@@ -101,6 +117,11 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         ),
         (7, "[libdefaults]\ndefault_realm = EXAM\n[realms]\nEXAM = {\nkdc = host:88\n}\n"),
         (8, "BkTIgbM1R8Kca0FJ7O2L0Q"),
+        (
+            9,
+            r#"{"cluster_id":"c","id":1,"is_broker":true,"election_epoch":1,"metadata_epoch":0,"metadata_end":0,"min_isr":1,"replicas":[]}"#,
+        ),
+        (10, "plan:00000000000000ab:100000:-1:-1 plan:cd:200000:3:70 keep:BkTIgbM1R8Kca0FJ7O2L0Q"),
     ];
     samples.iter().map(|(kind, text)| [&[*kind][..], text.as_bytes()].concat()).collect()
 }

@@ -102,8 +102,9 @@ def quorum_recovery_syncs_the_new_voter_set() -> None:
     with running() as node:
         node.stop()
         node.storage("standalone", "--config", node.directory / "ottla.properties", "--execute")
-        segment = node.data / "__cluster_metadata-0" / SEGMENT
-        node.expect_order(call("pwrite", segment), synced(segment))
+        snapshot = max((node.data / "__cluster_metadata-0").glob("*.checkpoint"))
+        part = snapshot.with_suffix(".checkpoint.part")
+        node.expect_order(call("pwrite", part), synced(part), call("rename", snapshot), synced(snapshot.parent))
 
 
 @scenarios("backup-and-restore-sync-before-they-complete-with", list(TREE_SYNCS))
