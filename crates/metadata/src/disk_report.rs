@@ -128,6 +128,11 @@ impl Disks {
         })
     }
 
+    /// Whether the broker may still handle requests.
+    pub(crate) fn may_serve(&self, id: BrokerId) -> bool {
+        self.0.get(&id).is_none_or(|it| it.report.condition != DiskCondition::Blocked)
+    }
+
     /// Whether nothing in the broker's report speaks against its replica as the partition's leader.
     pub(crate) fn can_lead(&self, partition: &PartitionImage, id: BrokerId) -> bool {
         let Some(Reported { report, .. }) = self.0.get(&id) else { return true };

@@ -9,15 +9,15 @@ use ottla_protocol::ids::BrokerId;
 
 use crate::controller::ControllerConfig;
 use crate::disk_report::Disks;
-use crate::election::allows_unclean;
+use crate::election::{allows_unclean, min_isr};
 use crate::image::{BrokerRegistration, Image, PartitionImage};
 
 /// The reason why a broker is not fenced early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Veto {
     /// The fault may lie in the network or the controller.
-    #[error("the controller is not in contact with a majority of the brokers")]
-    NoMajority,
+    #[error("the controller is in contact with fewer than half of the brokers")]
+    TooFewBrokers,
     /// Fencing would only take partitions offline.
     #[error("no healthy replica can take over any of its partitions")]
     NoSuccessor,
@@ -44,11 +44,10 @@ impl Guards<'_> {
         unreachable: usize,
     ) -> Result<(), Veto> {
         let unfenced = || self.image.brokers().filter(|broker| !broker.fenced);
-        let total = unfenced().count() + unreachable;
-        // One of two brokers must suffice, or such a cluster could never fail over early.
-        let needed = if total == 2 { 1 } else { total / 2 + 1 };
+        // Half must suffice, or the loss of one of two brokers or racks could never fail over early.
+        let needed = (unfenced().count() + unreachable).div_ceil(2);
         if unfenced().filter(|broker| is_in_contact(broker.id)).count() < needed {
-            return Err(Veto::NoMajority);
+            return Err(Veto::TooFewBrokers);
         }
         if !self.has_successor(id, is_in_contact) {
             return Err(Veto::NoSuccessor);
@@ -73,6 +72,18 @@ impl Guards<'_> {
             return image.has_active_broker_besides(id);
         }
         hosted.any(|(_, it)| it.isr.iter().chain(&it.elr).any(|other| can_lead(it, *other)))
+    }
+
+    /// Whether all partitions of the broker would still accept `acks=all` on healthy replicas without it.
+    pub(crate) fn is_dispensable(self, id: BrokerId) -> bool {
+        self.image.topics().all(|topic| {
+            let needed = min_isr(self.image, &topic.name, self.config.min_insync_replicas);
+            topic.partitions().filter(|(_, it)| it.replicas.contains(&id)).all(|(_, it)| {
+                let healthy =
+                    it.isr.iter().filter(|other| **other != id && self.disks.can_lead(it, **other));
+                healthy.count() >= needed.min(it.replicas.len())
+            })
+        })
     }
 
     fn risks_unclean_election(self, id: BrokerId) -> bool {

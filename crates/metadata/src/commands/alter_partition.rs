@@ -174,9 +174,13 @@ fn alter(
     let eligible = isr.iter().filter(|(id, epoch)| is_eligible(env, old, *id, *epoch));
     change.isr = eligible.map(|(id, _)| *id).collect();
     if isr.iter().all(|(id, _)| *id != leader) {
-        if change.isr.iter().all(|id| env.image.has_lost(old, *id) || !env.disks.can_lead(old, *id))
-        {
+        let mut healthy = change.isr.clone();
+        healthy.retain(|id| !env.image.has_lost(old, *id) && env.disks.can_lead(old, *id));
+        if healthy.is_empty() {
             return Err(ErrorCode::IneligibleReplica);
+        }
+        if healthy.len() >= change.min_isr {
+            change.isr = healthy;
         }
         change.without = Some(leader);
         return change.build().map(Altered::HandedOver).ok_or(ErrorCode::IneligibleReplica);

@@ -117,6 +117,8 @@ fn is_fenced_for_disks(broker: &BrokerRegistration, env: &Env<'_, '_>) -> bool {
     let guards = Guards { image: env.image, config: env.config, disks: env.disks };
     env.disks.is_blocked(broker.id, broker.fenced, env.ctx.now.monotonic)
         && guards.check(broker.id, is_in_contact, 0).is_ok()
+// A broker that only has stale metadata still serves its partitions.
+&& (!env.disks.may_serve(broker.id) || guards.is_dispensable(broker.id))
 }
 
 /// Builds the records that move a broker to the state `next`, in the same order as Kafka. Partition

@@ -329,7 +329,8 @@ impl Detector {
         let unreachable = fenced.filter(|(_, peer)| peer.holds_session(self.session_timeout, now));
         let is_responsive =
             |other| self.peers.get(&other).is_some_and(|peer| peer.is_responsive(now));
-        guards.check(id, is_responsive, unreachable.count())
+        // Silence needs a strict majority, because a network split silences the other half.
+        guards.check(id, is_responsive, unreachable.count() + 1)
     }
 
     fn responsive<'a>(

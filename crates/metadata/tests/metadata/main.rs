@@ -11,6 +11,7 @@ mod admin;
 mod brokers;
 mod cluster;
 mod configs;
+mod early_fencing;
 mod every_record;
 mod fast_failover;
 mod healing;

@@ -1,0 +1,49 @@
+//! The guards that all evidence against a broker must pass.
+
+use std::collections::BTreeSet;
+
+use ottla_fixtures::controller::Cluster;
+use ottla_metadata::{DiskCondition, DiskReport, Veto};
+use ottla_protocol::ids::BrokerId;
+
+#[test]
+fn a_broker_with_stale_metadata_is_fenced_only_if_no_partition_needs_it() {
+    for (impaired, replicas, is_fenced) in
+        [(&[1][..], &[1, 2][..], true), (&[1, 2], &[1, 2], false), (&[1], &[1], false)]
+    {
+        let mut cluster = Cluster::brokers(&[1, 2, 3]);
+        let stale = [1, 2, 3].map(|id| cluster.heartbeat(id));
+        cluster.create("t", &[&[1, 2, 3]]);
+        cluster.create("other", &[replicas]);
+        for mut request in stale.into_iter().cycle().take(15) {
+            if impaired.contains(&request.broker_id) {
+                DiskReport { condition: DiskCondition::Impaired, stalled: Vec::new() }
+                    .attach(&mut request);
+            }
+            cluster.millis += 300;
+            cluster.run(request);
+        }
+        assert_eq!(!cluster.image().is_alive(BrokerId(1)), is_fenced, "{impaired:?} {replicas:?}");
+    }
+}
+
+#[test]
+fn refused_connections_end_a_session_only_while_half_of_the_brokers_and_a_successor_respond() {
+    for (refusing, want) in [
+        (&[11][..], Ok(())),
+        (&[11, 13], Ok(())),
+        (&[11, 12], Err(Veto::NoSuccessor)),
+        (&[11, 13, 14], Err(Veto::TooFewBrokers)),
+    ] {
+        let mut cluster = Cluster::brokers(&[11, 12, 13, 14]);
+        cluster.create("t", &[&[11, 12]]);
+        let refusing: BTreeSet<_> = refusing.iter().copied().map(BrokerId).collect();
+        let connected = &(11..=14).map(BrokerId).collect::<BTreeSet<_>>() - &refusing;
+        let epoch = cluster.heartbeat(11).broker_epoch;
+        assert_eq!(
+            cluster.controller.end_refused_session(BrokerId(11), epoch, &refusing, &connected),
+            want,
+            "{refusing:?}"
+        );
+    }
+}
