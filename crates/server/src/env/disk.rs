@@ -208,7 +208,13 @@ impl Disk for RealDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let _operation = self.monitor(path).begin();
-        self.create(path, || fs::create_dir_all(path))
+        self.create(path, || match self.reserve(path) {
+            // A log's directory may use as much of the reserve as its records.
+            Some(reserve) => {
+                reserve.spend(reserve.priority(&path.join("0.log")), || fs::create_dir_all(path))
+            }
+            None => fs::create_dir_all(path),
+        })
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {

@@ -1,18 +1,20 @@
 //! Reserves space in a data directory, so that deletion, retention and a restart work on a full disk.
 //!
-//! The reserve is an allocated file without a name: no other program can take its space, backups do not see it,
-//! and it is freed when the process ends. An operation that fails for lack of space shrinks the file and is
+//! The reserve is an allocated file, so no other program can take its space, not even while the node
+//! restarts. An operation that fails for lack of space shrinks the file and is
 //! repeated, as far as its [`Priority`] allows. Records are rejected until the file has its full size again.
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ottla_platform::Errno;
-use ottla_storage::dirs::METADATA_LOG;
+use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG};
 use parking_lot::Mutex;
 
+const FILE_NAME: &str = "ottla-reserved-space";
 /// The reserve grows and shrinks in this many steps.
 const STEPS: u64 = 16;
 /// The default reserve is 1% of the volume within these bounds, but at most a sixteenth of it.
@@ -54,15 +56,28 @@ impl Reserve {
     pub(super) fn new(root: &Path, bytes: Option<u64>) -> Option<Self> {
         let space = ottla_platform::space(root).ok()?;
         let step_bytes = bytes.unwrap_or_else(|| default_bytes(space.total_bytes)) / STEPS;
+        if step_bytes == 0 {
+            // The file exists only if an earlier process had another setting.
+            let _ = fs::remove_file(root.join(FILE_NAME));
+            return None;
+        }
         let (written, is_needed, missing, file) = <_>::default();
-        (step_bytes > 0).then(|| Self {
-            root: root.to_owned(),
-            step_bytes,
-            written,
-            is_needed,
-            missing,
-            file,
-        })
+        let reserve = Self { root: root.to_owned(), step_bytes, written, is_needed, missing, file };
+        // Without a usable file, the reserve is allocated when it is needed.
+        let _ = reserve.adopt_file();
+        Some(reserve)
+    }
+
+    /// Takes over the space that the previous process had reserved. A copy of its file may be sparse.
+    fn adopt_file(&self) -> io::Result<()> {
+        let file = File::options().write(true).open(self.root.join(FILE_NAME))?;
+        let found = file.metadata()?;
+        let held = (found.len().min(found.blocks() * 512) / self.step_bytes).min(STEPS);
+        file.set_len(held * self.step_bytes)?;
+        *self.file.lock() = Some(file);
+        self.is_needed.store(true, Ordering::Release);
+        self.missing.store(STEPS - held, Ordering::Release);
+        Ok(())
     }
 
     /// Classifies the content of a file below the data directory.
@@ -168,9 +183,9 @@ impl Reserve {
     }
 
     fn create_file(&self) -> io::Result<File> {
-        let path = self.root.join(".ottla_reserve");
-        let file = File::create(&path)?;
-        fs::remove_file(&path).map(|()| file)
+        // An unformatted directory must stay empty.
+        fs::metadata(self.root.join(META_PROPERTIES))?;
+        File::create(self.root.join(FILE_NAME))
     }
 }
 
@@ -195,8 +210,8 @@ mod tests {
     #[test]
     fn each_class_of_files_leaves_space_for_the_more_important_ones() {
         let dir = ottla_testkit::scratch("reserve");
+        fs::write(dir.join(FILE_NAME), ottla_testkit::Rng::new(1).bytes(1 << 20)).unwrap();
         let reserve = Reserve::new(&dir, Some(1 << 20)).unwrap();
-        *reserve.file.lock() = Some(reserve.create_file().unwrap());
         for (name, used) in [
             ("__user-0/0.log.cleaned", 0),
             ("__consumer_offsets-7/0.log", 6),
@@ -208,6 +223,7 @@ mod tests {
             assert_eq!(reserve.missing.load(Ordering::Acquire), used, "{name}");
         }
         reserve.admit_records(1).unwrap();
+        assert!(Reserve::new(&dir, Some(0)).is_none());
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
     }
 }
