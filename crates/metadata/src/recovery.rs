@@ -20,6 +20,9 @@ use crate::recovery_history::RecoveryHistory;
 /// How often the controller checks all leaderless partitions for a replica that it can elect
 /// through unclean recovery (KIP-966).
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
+/// The additional wait for a broker that is opening its logs. It may be in a crash loop.
+const STARTUP_WAIT: Duration = Duration::from_mins(10);
+
 const NOTICES_MAX: usize = 1000;
 
 /// The end position of a replica's log. A greater position means a more complete log. The epoch is
@@ -238,7 +241,7 @@ impl Offline {
 pub(crate) struct Wait<'a> {
     /// `ottla.unclean.recovery.timeout.ms`; `None` for no limit.
     pub(crate) timeout: Option<Duration>,
-    /// Whether a broker is running and still opens its logs. The timeout does not apply to it.
+    /// Whether a broker is running and still opens its logs.
     pub(crate) is_starting: &'a dyn Fn(BrokerId) -> bool,
 }
 
@@ -275,18 +278,18 @@ impl Scan<'_> {
         let ranked = offline.most_complete(partition);
         let best = ranked.first().copied();
         let best_with_records = best.filter(|best| offline.has_records(*best));
-        // One empty log may be the result of a wiped disk. Accept that the partition is really
-        // empty only if a second replica also reports an empty log.
-        let looks_intact = best_with_records.is_some() || (last.is_some() && ranked.len() > 1);
+        // Only the last leader can show that the partition is really empty.
+        let of_last = last.and_then(|id| offline.positions.get(&id));
+        let looks_intact = best_with_records.is_some()
+            || of_last.is_some_and(|log| log.log_end != LogReport::EMPTIED);
         let may_return = |id| {
             self.image.broker(id).is_some_and(|it| it.incarnation != RecoveryHistory::ABSENT_BROKER)
         };
         absent.retain(|broker| Some(*broker) == last || may_return(*broker));
         // Like Kafka, never give up on the last leader, unless its log is known to be lost.
-        let is_awaited =
-            |id: &BrokerId| Some(*id) == last_leader(partition) || (self.wait.is_starting)(*id);
-        let may_skip = looks_intact && !absent.iter().any(is_awaited);
-        if !(absent.is_empty() || (may_skip && self.has_timed_out(offline))) {
+        let may_skip =
+            looks_intact && last_leader(partition).is_none_or(|id| !absent.contains(&id));
+        if !(absent.is_empty() || (may_skip && self.has_timed_out(offline, &absent))) {
             return Err(OfflineReason::Absent(raw_ids(&absent)));
         }
         match (unsupported.first(), best_with_records) {
@@ -307,9 +310,11 @@ impl Scan<'_> {
     }
 
     /// Whether the wait for absent replicas is over. The first call starts it.
-    fn has_timed_out(&self, offline: &mut Offline) -> bool {
+    fn has_timed_out(&self, offline: &mut Offline, absent: &[BrokerId]) -> bool {
+        let is_starting = absent.iter().any(|id| (self.wait.is_starting)(*id));
+        let extra = if is_starting { STARTUP_WAIT } else { Duration::ZERO };
         self.wait.timeout.is_some_and(|timeout| {
-            self.now >= *offline.deadline.get_or_insert(self.now.plus(timeout))
+            self.now >= offline.deadline.get_or_insert(self.now.plus(timeout)).plus(extra)
         })
     }
 }

@@ -4,6 +4,7 @@
 //! then need no partition lock.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::Ordering;
 
 use ottla_metadata::{Image, LogReport};
 use ottla_protocol::Uuid;
@@ -11,6 +12,7 @@ use ottla_protocol::ids::LeaderEpoch;
 use ottla_protocol::messages::BrokerHeartbeatRequest;
 use parking_lot::Mutex;
 
+use crate::partition::Partition;
 use crate::partitions::Partitions;
 
 /// The log positions to report, at most one per local replica. The next heartbeat sends those at the front.
@@ -30,16 +32,20 @@ impl Leaderless {
             let leaderless =
                 topic.partitions().filter(|(_, p)| p.leader().is_none() && p.replicas.len() > 1);
             updated.extend(leaderless.filter_map(|(index, state)| {
-                let report =
-                    partitions.get(topic.id, index.0)?.with_replica(|log, offsets| LogReport {
+                let replica = partitions.get(topic.id, index.0)?;
+                let was_emptied = replica.was_emptied.load(Ordering::Acquire);
+                let report = replica.with_replica(|log, offsets| {
+                    let is_emptied = was_emptied && offsets.log_end == offsets.log_start;
+                    let log_end = if is_emptied { LogReport::EMPTIED } else { offsets.log_end };
+                    let last_epoch = log.epoch_at(log_end.plus(-1)).unwrap_or(LeaderEpoch::NONE);
+                    LogReport {
                         topic_id: topic.id,
                         partition: index,
                         leader_epoch: state.leader_epoch,
-                        last_epoch: log
-                            .epoch_at(offsets.log_end.plus(-1))
-                            .unwrap_or(LeaderEpoch::NONE),
-                        log_end: offsets.log_end,
-                    });
+                        last_epoch,
+                        log_end,
+                    }
+                });
                 report.ok()
             }));
         }
@@ -55,5 +61,13 @@ impl Leaderless {
         LogReport::attach(reports.make_contiguous(), request);
         let sent = reports.len().min(LogReport::PER_HEARTBEAT_MAX);
         reports.rotate_left(sent);
+    }
+}
+
+impl Partition {
+    /// Keeps unclean recovery from mistaking this log, which has lost all its records, for an empty partition.
+    #[doc(hidden)]
+    pub fn mark_emptied(&self) {
+        self.was_emptied.store(true, Ordering::Release);
     }
 }

@@ -92,6 +92,12 @@ pub trait Disk: Send + Sync + 'static {
     fn volume_id(&self, _log_dir: &Path) -> Option<VolumeId> {
         None
     }
+
+    /// Whether a tool has moved the directory or reset its modification time since its entries last changed.
+    #[doc(hidden)]
+    fn looks_restored(&self, _dir: &Path) -> bool {
+        false
+    }
 }
 
 /// An open file. It stays readable after it was renamed or removed, until the value is dropped.

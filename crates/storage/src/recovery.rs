@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_protocol::ids::{LeaderEpoch, Offset, Timestamp};
+use ottla_protocol::records::BATCH_HEADER_LEN;
 
 use self::gaps::Gaps;
 use self::invalid_tail::InvalidTail;
@@ -27,7 +28,7 @@ use crate::index_file::OffsetEntry;
 use crate::location::{LogDisk, LogLocation, ext, parse_name};
 use crate::log::{Active, Log, Unsynced};
 use crate::producers::{Producers, TxnEnd};
-use crate::scan::{SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
+use crate::scan::{INCOMPLETE_BATCH, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 use crate::segment::{Indexing, Segment};
 use crate::txn_index;
 
@@ -63,6 +64,16 @@ pub struct Cut {
     /// The `.corrupt` files in which recovery saved the removed bytes. Empty if the removed bytes
     /// contained no valid batch, as after a torn write.
     pub kept: Vec<PathBuf>,
+}
+
+impl Cut {
+    /// Whether only the beginning of one batch was removed, as an interrupted write leaves it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_incomplete_batch(&self) -> bool {
+        let is_short = (1..BATCH_HEADER_LEN as u64).contains(&self.removed_bytes);
+        self.kept.is_empty() && (is_short || self.why.starts_with(INCOMPLETE_BATCH))
+    }
 }
 
 impl Log {

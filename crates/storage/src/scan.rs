@@ -142,6 +142,9 @@ pub(crate) enum Step {
     Invalid(String),
 }
 
+/// The beginning of the reason in [`Step::Invalid`] if the file ends inside a batch.
+pub(crate) const INCOMPLETE_BATCH: &str = "the batch has";
+
 /// A cursor over the entries of a file.
 pub(crate) struct Scanner<'f> {
     file: &'f dyn DiskFile,
@@ -184,7 +187,7 @@ impl<'f> Scanner<'f> {
         let parsed = Entry::parse(self.bytes(self.next, want)?);
         Ok(match parsed {
             Ok(entry) if entry.size > remaining => Step::Invalid(format!(
-                "the batch has {} bytes, but only {remaining} remain",
+                "{INCOMPLETE_BATCH} {} bytes, but only {remaining} remain",
                 entry.size
             )),
             Ok(entry) => {

@@ -46,10 +46,16 @@ impl ReplicaPublisher {
         *applied = image;
     }
 
-    /// Retries the logs that could not be opened, usually because of a full disk.
+    /// Retries the logs that could not be opened, usually because of a full disk, and applies the settings
+    /// that waited for the restart proof.
     pub(super) fn open_postponed(&self) {
         let applied = self.applied.lock();
         self.logs.begin_retry();
+        for topic in
+            self.logs.proof.take_unlisted().into_iter().filter_map(|id| applied.topic_by_id(id))
+        {
+            self.logs.configure_topic(&applied, topic);
+        }
         if self.logs.is_serving() {
             let topics =
                 self.logs.retry_postponed(&applied, |topic| self.apply_topic(&applied, topic));

@@ -22,6 +22,7 @@ mod checkpoints;
 mod claims;
 mod cleaner;
 mod context;
+mod damage;
 mod deletion;
 mod disk_usage;
 mod flusher;
@@ -228,9 +229,7 @@ impl LogManager {
     pub(crate) fn configure_topic(&self, image: &Image, topic: &TopicImage) {
         let config = self.ctx.cache.config();
         let topic_config = Arc::new(topic_config::config(image, &config, &topic.name));
-        if topic_config.flush_messages != 1 {
-            self.proof.unlist(topic.id);
-        }
+        let topic_config = self.proof.constrain(topic.id, &topic_config);
         for (index, _) in topic.partitions() {
             if let Some(partition) = self.ctx.partitions.get(topic.id, index.0) {
                 let jitter = self.ctx.runtime.random();

@@ -17,6 +17,7 @@ use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
 
 use super::claims::CLAIM_TIMEOUT;
+use super::damage::{Inspection, track_emptied};
 use super::recovery::RecoveryState;
 use super::repair::request_repair;
 use super::{LogJob, LogManager, topic_config};
@@ -104,7 +105,7 @@ impl LogManager {
         let Some(_claim) = self.ctx.claims.try_claim(name, timeout) else {
             return self.postpone(topic, index, &OpenError::Claimed);
         };
-        self.open_claimed(topic, config, index, partition);
+        self.open_claimed(topic, &self.proof.constrain(topic.id, config), index, partition);
     }
 
     fn open_claimed(
@@ -136,7 +137,7 @@ impl LogManager {
         }
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
-            Ok(OpenedLog { log, must_sync, high_watermark }) => {
+            Ok(OpenedLog { log, must_sync, high_watermark, is_emptied }) => {
                 let name = PartitionName {
                     topic: ByteString::from(&*topic.name),
                     topic_id: topic.id,
@@ -145,6 +146,9 @@ impl LogManager {
                 let opened = Partition::new(name, Arc::clone(directory), log, Arc::clone(config));
                 if partition.replicas.len() > 1 {
                     opened.restore_high_watermark(high_watermark);
+                }
+                if is_emptied {
+                    opened.mark_emptied();
                 }
                 opened.apply_metadata(partition, &self.ctx.cache, self.ctx.runtime.now());
                 let opened = Arc::new(opened);
@@ -226,14 +230,19 @@ impl LogManager {
         let config = self.ctx.cache.config();
         let log_config = topic_config::log_config(topic_config, &config, self.ctx.runtime.random());
         let disk = self.ctx.log_disk.clone();
+        let is_inspected = replica.state.replicas.len() > 1 && !self.ctx.is_serving();
+        let inspection = is_inspected
+            .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         report_recovery(&topic.name, index, &report);
-        // A corrupt batch before valid ones is no torn write. With `flush.messages=1`, it may still be unacknowledged.
-        let is_corrupt = report.cut.as_ref().is_some_and(|cut| !cut.kept.is_empty())
-            && topic_config.flush_messages != 1;
-        if is_corrupt || log.log_end_offset() < recovery_point.max(high_watermark) {
+        let may_be_unsynced = !clean && !self.proof.is_same_mount();
+        let is_damaged = replica.is_new
+            || inspection.is_some_and(|it| it.is_damaged(&log, &report, may_be_unsynced));
+        if is_damaged {
             self.proof.on_missing_records(&topic.name, replica.state);
         }
+        let is_compared = replica.state.leader().is_none() && replica.state.replicas.len() > 1;
+        let is_emptied = is_compared && track_emptied(self.ctx.disk(), path, &log, is_damaged)?;
         let repairer = self.ctx.state_of(replica.directory).map(|state| &state.repairer);
         if !repairer.is_some_and(|it| it.trusts(&topic.name, index, &log, recovery.is_clean())) {
             log.require_repair();
@@ -247,7 +256,7 @@ impl LogManager {
         }
         // Keep the checkpointed offsets until here: after an error, the retry needs them.
         recovery.forget(&topic.name, index);
-        Ok(OpenedLog { log, must_sync: report.must_sync, high_watermark })
+        Ok(OpenedLog { log, must_sync: report.must_sync, high_watermark, is_emptied })
     }
 
     /// Chooses a partition's log directory. The order of preference is: the directory that has its files, the
@@ -375,6 +384,8 @@ struct OpenedLog {
     must_sync: bool,
     /// The checkpointed high watermark.
     high_watermark: Offset,
+    /// Whether the log has lost all its records.
+    is_emptied: bool,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -7,22 +7,24 @@
 //! Invariants: a topic is listed only after all its acknowledged records are synced, and is durably unlisted
 //! before it acknowledges an unsynced one. An I/O error removes the files.
 //!
-//! Lock order: `writing`, `state`, a partition.
+//! The metadata publisher takes `state`, so it is never held during I/O or while a partition is locked.
 
 mod file;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
+use ottla_config::TopicConfig;
 use ottla_metadata::{Image, LeaderRecovery, PartitionImage, SyncedTopics, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_replication::partition::{Directory, Partition};
 use ottla_storage::VolumeId;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::file::Proof;
+use super::LogJob;
 use super::context::LogContext;
 use super::tasks::Task;
 
@@ -35,8 +37,8 @@ pub(crate) struct RestartProof {
     /// The directories with replicas. Empty if one of them cannot be identified.
     volumes: Vec<(Arc<Directory>, VolumeId)>,
     state: Mutex<State>,
-    /// Held while the files change.
-    writing: Mutex<()>,
+    /// Whether the previous process's unsynced writes have survived.
+    is_same_mount: AtomicBool,
     /// The broker epoch whose registration claimed records that are missing.
     refuted_epoch: AtomicI64,
 }
@@ -47,6 +49,12 @@ struct State {
     listed: BTreeSet<Uuid>,
     /// The topics with `flush.messages=1` that are not listed yet.
     pending: BTreeSet<Uuid>,
+    /// The pending topics whose replicas are being examined.
+    examined: BTreeSet<Uuid>,
+    /// The listed topics that no longer have `flush.messages=1`. Their replicas keep syncing until the files omit them.
+    unlisting: BTreeSet<Uuid>,
+    /// The topics that the files now omit, and whose replicas wait for their real configuration.
+    unlisted: BTreeSet<Uuid>,
     /// Whether the files hold this process's epoch and all of `listed`, or are being written so.
     is_written: bool,
     is_queued: bool,
@@ -65,12 +73,12 @@ impl RestartProof {
             directory
                 .on_failure(move || paths.iter().for_each(|path| drop(disk.remove_file(path))));
         }
-        let (state, writing) = <_>::default();
+        let (state, is_same_mount) = <_>::default();
         Self {
             ctx: Arc::clone(ctx),
             volumes,
             state,
-            writing,
+            is_same_mount,
             refuted_epoch: AtomicI64::new(i64::MIN),
         }
     }
@@ -84,7 +92,12 @@ impl RestartProof {
             all.is_same_mount &= proof.is_same_mount;
             all.synced.ids.retain(|id| proof.synced.ids.contains(id));
         }
+        self.is_same_mount.store(all.is_same_mount, Ordering::Release);
         Some(all).filter(|_| !self.has_failed())
+    }
+
+    pub(super) fn is_same_mount(&self) -> bool {
+        self.is_same_mount.load(Ordering::Acquire)
     }
 
     /// Reports that startup found a replica without its log, or with fewer records than it once had.
@@ -99,7 +112,7 @@ impl RestartProof {
             && !self.is_refuted()
         {
             tracing::warn!(
-                "a log of topic {topic} is missing or too short; registering again as after an unclean shutdown"
+                "a log of topic {topic} is missing, damaged or restored; registering again as after an unclean shutdown"
             );
             self.refuted_epoch.store(self.ctx.cache.epoch(), Ordering::Release);
         }
@@ -125,7 +138,9 @@ impl RestartProof {
             };
             let replica = self.replicas(topic).flatten().next();
             if replica.is_some_and(|it| it.topic_config().flush_messages == 1)
-                && !state.listed.contains(&id)
+                && ![&state.listed, &state.unlisting, &state.unlisted]
+                    .iter()
+                    .any(|ids| ids.contains(&id))
             {
                 state.pending.insert(id);
             }
@@ -133,30 +148,46 @@ impl RestartProof {
         self.schedule(&mut state, 0);
     }
 
-    /// Durably unlists a topic. Call this before its replicas stop syncing each acknowledged record.
-    pub(super) fn unlist(&self, topic: Uuid) {
-        let mut state = self.state.lock();
-        state.pending.remove(&topic);
-        if !state.listed.remove(&topic) {
-            return;
+    /// Returns the configuration for a topic's replicas: `config`, but with `flush.messages=1` for as long as
+    /// the files may list the topic.
+    pub(super) fn constrain(&self, topic: Uuid, config: &Arc<TopicConfig>) -> Arc<TopicConfig> {
+        if config.flush_messages != 1 {
+            let mut state = self.state.lock();
+            state.pending.remove(&topic);
+            state.examined.remove(&topic);
+            if state.listed.remove(&topic) || state.unlisting.contains(&topic) {
+                state.unlisting.insert(topic);
+                self.schedule(&mut state, 0);
+                let mut synced = TopicConfig::clone(config);
+                synced.flush_messages = 1;
+                return Arc::new(synced);
+            }
         }
-        drop(state);
-        // Removing the files works on a full disk too, and is cheap to repeat for many topics.
-        let _writing = self.writing.lock();
-        self.remove();
-        let mut state = self.state.lock();
-        let listed = std::mem::take(&mut state.listed);
-        state.pending.extend(listed);
-        state.is_written = false;
-        self.schedule(&mut state, RETRY_BACKOFF_MS);
+        Arc::clone(config)
     }
 
-    /// Runs [`Task::RestartProof`]: lists the topics that have become provable, and writes the files.
-    pub(super) fn update(&self) {
-        let _writing = self.writing.lock();
-        if self.has_failed() {
+    /// Returns the topics that [`Self::constrain`] no longer affects, and that must be configured again.
+    pub(crate) fn take_unlisted(&self) -> BTreeSet<Uuid> {
+        std::mem::take(&mut self.state.lock().unlisted)
+    }
+
+    /// Durably unlists topics by removing the files, which works on a full disk too.
+    fn unlist(&self) {
+        let topics = self.state.lock().unlisting.clone();
+        if topics.is_empty() {
             return;
         }
+        self.remove();
+        let mut state = self.state.lock();
+        state.unlisting.retain(|id| !topics.contains(id));
+        state.unlisted.extend(topics);
+        state.is_written = false;
+        self.ctx.runtime.submit(LogJob::OpenPartitions);
+    }
+
+    /// Runs [`Task::RestartProof`]: lists and unlists topics, and writes the files.
+    pub(super) fn update(&self) {
+        self.unlist();
         let is_written = self.next_content().is_none_or(|synced| {
             let mut volumes = self.volumes.iter();
             let written = volumes.try_for_each(|(dir, volume)| {
@@ -166,7 +197,7 @@ impl RestartProof {
         });
         // A directory may have failed during the write.
         if self.has_failed() {
-            return self.remove();
+            self.remove();
         }
         let mut state = self.state.lock();
         state.is_written &= is_written;
@@ -185,7 +216,7 @@ impl RestartProof {
     /// Lists the pending topics that are synced. Returns the content to write, if it has changed.
     fn next_content(&self) -> Option<SyncedTopics> {
         let (image, broker_epoch) = (self.ctx.cache.image(), self.ctx.cache.epoch());
-        if self.refuted_epoch.load(Ordering::Acquire) == broker_epoch {
+        if self.refuted_epoch.load(Ordering::Acquire) == broker_epoch || self.has_failed() {
             return None;
         }
         let is_synced = |replica: Option<Arc<Partition>>| {
@@ -201,14 +232,18 @@ impl RestartProof {
             image.topic_by_id(*id).is_some_and(|topic| self.replicas(topic).all(is_synced))
         };
         let mut state = self.state.lock();
-        let added: Vec<_> = state.pending.extract_if(.., is_provable).collect();
+        state.examined = state.pending.clone();
+        let mut added = state.pending.clone();
+        MutexGuard::unlocked(&mut state, || added.retain(is_provable));
+        added.retain(|id| state.examined.contains(id) && state.pending.remove(id));
         let has_changed = !std::mem::replace(&mut state.is_written, true) || !added.is_empty();
         state.listed.extend(added);
         has_changed.then(|| SyncedTopics { broker_epoch, ids: state.listed.clone() })
     }
 
     fn schedule(&self, state: &mut State, wait_ms: i64) {
-        if !(state.is_queued || (state.is_written && state.pending.is_empty())) {
+        let is_current = self.has_failed() || (state.is_written && state.pending.is_empty());
+        if !(state.is_queued || (is_current && state.unlisting.is_empty())) {
             state.is_queued = true;
             self.ctx.submit_step(wait_ms, Task::RestartProof);
         }

@@ -59,7 +59,7 @@ fn send(cluster: &mut Cluster, id: i32, reports: &[LogReport]) -> i32 {
 }
 
 fn report(cluster: &mut Cluster, id: i32, log_end: i64) -> i32 {
-    send(cluster, id, &[log(cluster, if log_end == 0 { -1 } else { 0 }, log_end)])
+    send(cluster, id, &[log(cluster, if log_end <= 0 { -1 } else { 0 }, log_end)])
 }
 
 #[test]
@@ -134,13 +134,16 @@ fn reports_of_an_earlier_process_or_leader_epoch_do_not_count() {
 }
 
 #[test]
-fn an_empty_last_leader_alone_does_not_replace_absent_replicas() {
-    for mut cluster in crashed() {
-        cluster.millis += 10_000;
-        restart(&mut cluster, &[3]);
-        report(&mut cluster, 3, 0);
-        cluster.millis += 300_000;
-        assert_eq!(report(&mut cluster, 3, 0), -1);
+fn an_empty_last_leader_replaces_absent_replicas_unless_it_was_emptied() {
+    for (log_end, want) in [(0, 3), (LogReport::EMPTIED.0, -1)] {
+        for mut cluster in crashed() {
+            cluster.millis += 10_000;
+            restart(&mut cluster, &[2, 3]);
+            report(&mut cluster, 2, 0);
+            report(&mut cluster, 3, log_end);
+            cluster.millis += 300_000;
+            assert_eq!(report(&mut cluster, 3, log_end), want);
+        }
     }
 }
 
@@ -241,7 +244,7 @@ fn an_absent_replica_is_awaited_for_thirty_seconds() {
 }
 
 #[test]
-fn the_last_leader_and_a_broker_that_opens_its_logs_are_awaited_without_a_timeout() {
+fn the_last_leader_and_a_broker_that_opens_its_logs_are_awaited_beyond_the_timeout() {
     for (present, starting) in [(2, None), (3, Some(1))] {
         for mut cluster in crashed() {
             restart(&mut cluster, &[1, 2, 3]);

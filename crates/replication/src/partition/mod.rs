@@ -113,6 +113,8 @@ pub struct Partition {
     config: ArcSwap<TopicConfig>,
     /// Whether a job is loading a range of the log from disk into the page cache.
     is_loading_cold: AtomicBool,
+    /// Whether the log had lost all its records when it was opened.
+    pub(crate) was_emptied: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -193,6 +195,7 @@ impl Partition {
             directory: ArcSwap::new(directory),
             config: ArcSwap::new(config),
             is_loading_cold: AtomicBool::new(false),
+            was_emptied: AtomicBool::new(false),
             state: Mutex::new(state),
         }
     }

@@ -318,6 +318,11 @@ impl Disk for RealDisk {
         Ok(Box::new(lock))
     }
 
+    fn looks_restored(&self, dir: &Path) -> bool {
+        fs::metadata(dir)
+            .is_ok_and(|it| (it.ctime(), it.ctime_nsec()) != (it.mtime(), it.mtime_nsec()))
+    }
+
     fn volume_id(&self, log_dir: &Path) -> Option<VolumeId> {
         // No tool can copy a file's change time.
         let meta = fs::metadata(log_dir.join(META_PROPERTIES)).ok()?;

@@ -123,6 +123,10 @@ impl Disk for FencedDisk {
         self.disk.space(path)
     }
 
+    fn looks_restored(&self, dir: &Path) -> bool {
+        self.disk.looks_restored(dir)
+    }
+
     fn volume_id(&self, log_dir: &Path) -> Option<ottla_storage::VolumeId> {
         self.disk.volume_id(log_dir)
     }

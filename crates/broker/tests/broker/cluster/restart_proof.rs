@@ -77,9 +77,11 @@ fn a_missing_or_shortened_log_refutes_the_proof_and_is_never_elected() {
             cluster.run_for(40_000);
             cluster.disks[1].put("/data/t-0/00000000000000000000.log", b"");
         }
-        assert!(!leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all), "{is_missing}");
-        cluster.run_for(40_000);
-        assert_eq!(cluster.leader("t"), -1, "{is_missing}");
+        for _ in 0..2 {
+            assert!(!leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all), "{is_missing}");
+            cluster.run_for(40_000);
+            assert_eq!(cluster.leader("t"), -1, "{is_missing}");
+        }
     }
 }
 
@@ -90,4 +92,33 @@ fn a_proof_does_not_make_a_lagging_replica_eligible() {
     cluster.start_node(3);
     cluster.run_for(40_000);
     assert_eq!(cluster.leader("t"), -1);
+}
+
+#[test]
+fn only_an_incomplete_last_batch_leaves_the_proof_of_a_kill_intact() {
+    const LOG: &str = "/data/t-0/00000000000000000000.log";
+    for (damage, leads) in
+        [("short header", true), ("short batch", true), ("checksum", false), ("no segment", false)]
+    {
+        let mut cluster = last_replica(&["1000"]);
+        let disk = &cluster.disks[1];
+        let batch = disk.get(LOG).unwrap();
+        let short = &batch[..batch.len() - 1];
+        match damage {
+            "short header" => disk.put(LOG, &[&batch[..], &batch[..20]].concat()),
+            "short batch" => disk.put(LOG, &[&batch[..], short].concat()),
+            "checksum" => disk.put(LOG, &[short, b"x"].concat()),
+            _ => disk.remove_file(Path::new(LOG)).unwrap(),
+        }
+        assert_eq!(leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all), leads, "{damage}");
+    }
+}
+
+#[test]
+fn a_topic_is_durably_unlisted_even_if_the_proof_cannot_be_written_again() {
+    let mut cluster = last_replica(&["1"]);
+    cluster.disks[1].fail(Fault::on(OpKind::Create).path("/data/*.tmp").error(Errno::NoSpace));
+    cluster.configure((2, "t"), &[("flush.messages", "1000")]);
+    assert_eq!(cluster.produce(2, "t", "x"), Some((0, 1)));
+    assert!(!leads_after(&mut cluster, (0, 1), MemDisk::crash_drop_all));
 }

@@ -1,0 +1,69 @@
+//! Finds, at startup, the logs that lack records for another reason than a torn write.
+//!
+//! Such a log refutes the restart proof. If it has no record left, a marker file distinguishes it from the log
+//! of an empty partition, also after further restarts.
+
+use std::path::Path;
+
+use ottla_protocol::ids::Offset;
+use ottla_storage::dirs::{DirsError, files};
+use ottla_storage::{Disk, Log, OpenLog, RecoveryReport};
+
+const EMPTIED_MARKER: &str = "ottla-emptied";
+
+/// The evidence that [`Log::open`] destroys.
+pub(super) struct Inspection {
+    /// The log end offset that the checkpoints promise.
+    known_end: Offset,
+    lacks_segments: bool,
+    is_restored: bool,
+}
+
+impl Inspection {
+    pub(super) fn before_open(
+        disk: &dyn Disk,
+        dir: &Path,
+        options: &OpenLog,
+        high_watermark: Offset,
+    ) -> Self {
+        let known_end = options.recovery_point.max(high_watermark);
+        // After a graceful shutdown, the checkpoints reveal every loss.
+        let lacks_segments = !options.clean
+            && known_end <= options.log_start_offset
+            && !disk.list(dir).is_ok_and(|all| all.iter().any(|entry| entry.name.contains(".log")));
+        Self { known_end, lacks_segments, is_restored: !options.clean && disk.looks_restored(dir) }
+    }
+
+    /// Whether the log may lack acknowledged records. A killed process leaves at most an incomplete last batch,
+    /// but a power failure can corrupt any unsynced one.
+    pub(super) fn is_damaged(
+        &self,
+        log: &Log,
+        report: &RecoveryReport,
+        may_be_unsynced: bool,
+    ) -> bool {
+        let is_corrupt = report.cut.as_ref().is_some_and(|cut| !cut.is_incomplete_batch());
+        self.lacks_segments
+            || self.is_restored
+            || log.log_end_offset() < self.known_end
+            || (is_corrupt && !may_be_unsynced)
+    }
+}
+
+/// Updates the marker of a leaderless partition's log. Returns whether the log has lost all its records.
+pub(super) fn track_emptied(
+    disk: &dyn Disk,
+    dir: &Path,
+    log: &Log,
+    is_damaged: bool,
+) -> Result<bool, DirsError> {
+    let marker = dir.join(EMPTIED_MARKER);
+    let is_marked = files::read(disk, &marker)?.is_some();
+    let is_emptied = (is_damaged || is_marked) && log.log_end_offset() == log.log_start_offset();
+    match (is_marked, is_emptied) {
+        (false, true) => files::replace(disk, &marker, b"")?,
+        (true, false) => drop(files::remove(disk, &marker)?),
+        _ => {}
+    }
+    Ok(is_emptied)
+}
