@@ -52,6 +52,7 @@ fn run_seeds(seeds: Range<u64>, options: &Options) -> (Outcome, BTreeSet<FaultKi
         faults.extend(report.faults.into_keys());
     }
     assert!(have_clients_failed_over(&runs), "{runs:?}");
+    assert!(options.is_3_9 || runs.iter().any(|run| run.recoveries > 0), "{runs:?}");
     assert!(runs.iter().any(|run| run.compacted_fetches > 0), "{runs:?}");
     (all, faults)
 }

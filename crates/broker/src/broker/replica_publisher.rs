@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::coordinator::Coordinators;
 use crate::lifecycle::NodeLifecycle;
 use crate::log::{LogManager, topic_config};
+use crate::observability::health::{HealthIssues, Kind};
 use crate::observability::metrics::Metrics;
 
 /// Keeps the log manager, the replica manager and the coordinators consistent with the metadata.
@@ -102,6 +103,20 @@ impl ReplicaPublisher {
         if self.replicas.on_topics_changed(image, topics) {
             self.lifecycle.heartbeat_soon();
         }
+    }
+
+    /// Raises a health issue for each log that is newer than the metadata.
+    pub(super) fn report_stale_metadata(&self, health: &HealthIssues) {
+        let ahead = self.partitions.all().into_iter().filter(|it| it.is_ahead_of_metadata());
+        let messages = ahead.map(|partition| {
+            let name = partition.name.to_string();
+            let message = format!(
+                "{name} accepts no records: its log has a higher leader epoch than the metadata; \
+                 stop all nodes and run `ottla storage recover`"
+            );
+            (name, message)
+        });
+        health.replace_all(Kind::StaleMetadata, messages.collect(), self.runtime.now());
     }
 
     fn apply_topic(&self, image: &Image, topic: &TopicImage) {

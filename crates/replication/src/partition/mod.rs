@@ -115,6 +115,8 @@ pub struct Partition {
     is_loading_cold: AtomicBool,
     /// Whether the log had lost all its records when it was opened.
     pub(crate) was_emptied: AtomicBool,
+    /// Whether the log's leader epoch was above the metadata's at the last change of role or epoch.
+    is_ahead_of_metadata: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -196,6 +198,7 @@ impl Partition {
             config: ArcSwap::new(config),
             is_loading_cold: AtomicBool::new(false),
             was_emptied: AtomicBool::new(false),
+            is_ahead_of_metadata: AtomicBool::new(false),
             state: Mutex::new(state),
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! Kafka's counterparts are `Partition.makeLeader` and `makeFollower`.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_config::keys;
@@ -55,6 +56,7 @@ impl Partition {
                 }
                 state.is_leader = is_leader;
                 state.leader_epoch = leader_epoch;
+                self.is_ahead_of_metadata.store(state.epoch_ahead().is_some(), Ordering::Relaxed);
                 if let Some(latest) = state.epoch_ahead() {
                     tracing::error!(
                         partition = %self.name,
@@ -75,6 +77,13 @@ impl Partition {
             }
             self.advance_high_watermark(state, wakes);
         });
+    }
+
+    /// Whether the log accepts no records because its leader epoch is above the metadata's. Takes no lock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_ahead_of_metadata(&self) -> bool {
+        self.is_ahead_of_metadata.load(Ordering::Relaxed)
     }
 
     /// Restores a newly opened log's checkpointed high watermark. Records above it may be unreplicated.

@@ -31,6 +31,7 @@ use crate::checkers::invariants::InvariantChecker;
 use crate::checkers::quorum::QuorumChecker;
 use crate::checkers::restart::RestartChecker;
 use crate::checkers::tiered::TieredChecker;
+use crate::faults::disaster::Disaster;
 use crate::faults::schedule::Fault;
 use crate::faults::{Faults, FollowUp};
 use crate::model::Model;
@@ -93,6 +94,7 @@ pub(crate) struct Simulation {
     pub(crate) bucket: Bucket,
     pub(crate) clients: Clients,
     pub(crate) faults: Faults,
+    pub(crate) disaster: Disaster,
     pub(crate) model: Model,
     pub(crate) invariants: InvariantChecker,
     pub(crate) quorum: QuorumChecker,
@@ -161,6 +163,7 @@ impl Simulation {
             bucket: Bucket::default(),
             clients: Clients::default(),
             faults: Faults::default(),
+            disaster: Disaster::of_seed(seed, profile, topology),
             model,
             invariants: InvariantChecker::new(mutation),
             quorum: QuorumChecker::new(topology, mutation),
@@ -255,6 +258,7 @@ impl Simulation {
             self.tiered.impaired_at = Some(self.now);
         }
         self.start_workload();
+        self.advance_disaster()?;
         if self.profile.is_single_node() {
             self.is_done = self.check_single_node()?;
         } else if self.model.stopping {

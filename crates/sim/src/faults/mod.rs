@@ -1,6 +1,7 @@
 //! Injects faults and ends them.
 
 mod correlated;
+pub(crate) mod disaster;
 pub(crate) mod schedule;
 mod tiered;
 

@@ -171,6 +171,8 @@ pub struct Coverage {
     pub compacted_fetches: u64,
     /// Brokers that were fenced while their stale metadata hid an ISR expansion that they had proposed.
     pub frozen_leaders_fenced: u64,
+    /// Offline recoveries after a restore of all nodes or the loss of the quorum.
+    pub recoveries: u64,
 }
 
 impl std::ops::AddAssign for Counts {

@@ -61,6 +61,8 @@ pub(crate) enum Kind {
     Released(Cause),
     /// The cleaner fails to compact a log.
     UncleanableLog,
+    /// A log has a higher leader epoch than the metadata.
+    StaleMetadata,
 }
 
 impl From<Cause> for Kind {
@@ -74,6 +76,7 @@ impl Kind {
         match self {
             Self::Released(cause) => cause.name(),
             Self::UncleanableLog => "uncleanable-log",
+            Self::StaleMetadata => "stale-metadata",
         }
     }
 
@@ -82,6 +85,7 @@ impl Kind {
         match self {
             Self::Released(cause) => cause,
             Self::UncleanableLog => Cause::DiskLow,
+            Self::StaleMetadata => Cause::CorruptBatch,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A node's report, and its file format: a line with the version and the SHA-256 checksum of the rest, a line
+//! A node's report, and its file format: a line with the version and a checksum of the rest, a line
 //! of JSON, and the node's metadata as a snapshot.
 
 use ottla_metadata::Image;

@@ -7,6 +7,7 @@ mod deltas;
 mod disks;
 mod forwarding;
 mod quorum;
+mod recovery;
 mod replication;
 mod restart_proof;
 
