@@ -119,9 +119,12 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         (8, "BkTIgbM1R8Kca0FJ7O2L0Q"),
         (
             9,
-            r#"{"cluster_id":"c","id":1,"is_broker":true,"election_epoch":1,"metadata_epoch":0,"metadata_end":0,"min_isr":1,"replicas":[]}"#,
+            r#"{"cluster_id":"c","id":1,"is_broker":true,"election_epoch":1,"metadata_epoch":0,"metadata_end":0,"min_isr":1,"replicas":[],"removed":[]}"#,
         ),
-        (10, "plan:00000000000000ab:100000:-1:-1 plan:cd:200000:3:70 keep:BkTIgbM1R8Kca0FJ7O2L0Q"),
+        (
+            10,
+            "plan:00000000000000ab:100000:9:8:1:7:false plan:cd:200000:99:88:3:70:true keep:BkTIgbM1R8Kca0FJ7O2L0Q",
+        ),
     ];
     samples.iter().map(|(kind, text)| [&[*kind][..], text.as_bytes()].concat()).collect()
 }

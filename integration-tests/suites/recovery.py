@@ -51,6 +51,7 @@ def running(controllers: int) -> Iterator[Cluster]:
 def a_lagging_survivor_reuses_no_epoch_or_producer_id() -> None:
     with running(controllers=3) as cluster:
         survivor, reports = cluster.controllers[0], cluster.directory / "reports"
+        lost = ",".join(str(node.id) for node in cluster.controllers[1:])
         survivor.stop()
         for broker in cluster.brokers:
             broker.stop()
@@ -62,7 +63,8 @@ def a_lagging_survivor_reuses_no_epoch_or_producer_id() -> None:
         cluster.nodes = [survivor, *cluster.brokers]
         for node in cluster.nodes:
             recover([node], "--collect", reports)
-        [plan] = {recover([node], "--from", reports, "--execute", "-o", "json") for node in cluster.nodes}
+        expect_in(f"--without {lost}", recover([survivor], "--from", reports, "--execute", code=1))
+        [plan] = {recover([node], "--from", reports, "--without", lost, "--execute", "-o", "json") for node in cluster.nodes}
         expect_in(json.loads(plan)["source"], [broker.id for broker in cluster.brokers])
         wait_healthy(cluster.start())
         produce(cluster, "after")

@@ -1,7 +1,8 @@
 //! The record that offline recoveries (`ottla storage recover` and `standalone`) leave in the metadata.
 //!
 //! It is a cluster-wide dynamic config, so Kafka nodes and earlier releases preserve it. The value has
-//! space-separated entries of the forms `plan:ID:LEADER_EPOCH:RAFT_EPOCH:END_OFFSET` and `keep:TOPIC_ID`.
+//! space-separated entries of the forms `keep:TOPIC_ID` and
+//! `plan:ID:LEADER_EPOCH:PRODUCER_ID:START_OFFSET:SOURCE_EPOCH:SOURCE_END:CONTINUES`.
 //! Unknown entries are ignored.
 
 use ottla_protocol::Uuid;
@@ -12,7 +13,7 @@ use crate::record::VersionedRecord;
 
 pub(crate) const KEY: &str = "ottla.recovery.history";
 /// Together with [`RecoveryHistory::KEPT_TOPICS_MAX`], keeps the value below 32 KiB.
-const RECOVERIES_MAX: usize = 50;
+const RECOVERIES_MAX: usize = 32;
 
 /// The offline recoveries that produced an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,9 +31,14 @@ pub struct PastRecovery {
     pub id: u64,
     /// The leader epoch that it gave to every partition.
     pub leader_epoch: LeaderEpoch,
-    /// The Raft epoch and end offset of the old log that it continues. A node that missed the recovery may
-    /// join if it has committed nothing later. `None` if no such node may join.
-    pub continues: Option<(LeaderEpoch, Offset)>,
+    /// The first producer id that was allocated after it.
+    pub first_producer_id: i64,
+    /// The end offset of its snapshot. Lower broker epochs predate it.
+    pub start: Offset,
+    /// The Raft epoch and end offset of the metadata log that it chose.
+    pub source: (LeaderEpoch, Offset),
+    /// Whether a node that missed the recovery may join if it has committed nothing after `source`.
+    pub continues: bool,
 }
 
 impl RecoveryHistory {
@@ -70,8 +76,8 @@ impl RecoveryHistory {
     #[must_use]
     pub fn to_record(&self) -> VersionedRecord {
         let plans = self.recoveries.iter().rev().take(RECOVERIES_MAX).rev().map(|recovery| {
-            let (epoch, end) = recovery.continues.unwrap_or((LeaderEpoch::NONE, Offset::NONE));
-            format!("plan:{:016x}:{}:{epoch}:{end}", recovery.id, recovery.leader_epoch)
+            let PastRecovery { id, leader_epoch, first_producer_id, start, source: (epoch, end), continues } = recovery;
+format!("plan:{id:016x}:{leader_epoch}:{first_producer_id}:{start}:{epoch}:{end}:{continues}")
         });
         let kept = self.kept_topics.iter().rev().take(Self::KEPT_TOPICS_MAX).rev();
         let entries: Vec<_> = plans.chain(kept.map(|id| format!("keep:{id}"))).collect();
@@ -80,24 +86,36 @@ impl RecoveryHistory {
 }
 
 impl PastRecovery {
+    /// Returns the latest recovery of `image`.
+    #[must_use]
+    pub fn latest(image: &Image) -> Option<Self> {
+        let text = image.config_value(&ConfigResource::default_broker(), KEY)?;
+        text.split(' ').map_while(|entry| Self::parse(entry.strip_prefix("plan:")?)).last()
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split(':');
         let id = u64::from_str_radix(fields.next()?, 16).ok()?;
         let leader_epoch = LeaderEpoch(fields.next()?.parse().ok()?);
-        let epoch = LeaderEpoch(fields.next()?.parse().ok()?);
-        let end = Offset(fields.next()?.parse().ok()?);
-        Some(Self { id, leader_epoch, continues: (end >= Offset::ZERO).then_some((epoch, end)) })
+        let first_producer_id = fields.next()?.parse().ok()?;
+        let start = Offset(fields.next()?.parse().ok()?);
+        let source =
+            (LeaderEpoch(fields.next()?.parse().ok()?), Offset(fields.next()?.parse().ok()?));
+        Some(Self {
+            id,
+            leader_epoch,
+            first_producer_id,
+            start,
+            source,
+            continues: fields.next()?.parse().ok()?,
+        })
     }
 }
 
 /// Whether the partition has had no leader since `ottla storage recover`. The controller then compares its
 /// logs even if the topic allows unclean elections, so that the first broker to start does not win.
 pub(crate) fn awaits_first_leader(image: &Image, partition: &PartitionImage) -> bool {
-    let latest = || {
-        let text = image.config_value(&ConfigResource::default_broker(), KEY)?;
-        text.split(' ').map_while(|entry| PastRecovery::parse(entry.strip_prefix("plan:")?)).last()
-    };
     crate::recovery::is_needed(partition)
-        && latest()
-            .is_some_and(|it| it.continues.is_none() && it.leader_epoch == partition.leader_epoch)
+        && PastRecovery::latest(image)
+            .is_some_and(|it| !it.continues && it.leader_epoch == partition.leader_epoch)
 }

@@ -94,7 +94,7 @@ fn missed_recovery(
         ));
     }
     let mut missed = history.recoveries.iter().rev().take_while(|it| Some(it.id) != applied);
-    missed.find_map(|recovery| match recovery.continues {
+    missed.find_map(|recovery| match recovery.continues.then_some(recovery.source) {
         None => Some(format!("this node did not apply recovery plan {:016x}", recovery.id)),
         Some((kept_epoch, kept_end)) => (epoch > kept_epoch || end > kept_end).then(|| {
             format!(

@@ -239,7 +239,7 @@ const OF_CONNECTIONS: &[(&str, &str)] = &[
 ];
 
 /// Settings with a test of their own below.
-const TESTED_ALONE: &[&str] = &["cordoned.log.dirs", "ottla.log.level"];
+const TESTED_ALONE: &[&str] = &["cordoned.log.dirs", "ottla.log.level", "ottla.recovery.history"];
 
 /// Settings of topics that leaders and followers look up; `cluster.rs` tests them.
 const OF_REPLICATION: &[&str] =

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytestring::ByteString;
+use ottla_protocol::ErrorCode;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::ids::Now;
 
@@ -66,7 +67,10 @@ impl TransactionShard {
         let Some(entry) = self.ids.get_mut(&results.transactional_id) else { return };
         let Some(progress) = entry.markers.as_mut().filter(|p| p.id == results.id) else { return };
         for (partition, outcome) in &results.results {
-            progress.record(partition, *outcome);
+            // After a restore, a higher epoch in the partition shows that it has received this marker before.
+            let is_repeated = entry.txn.producer_id.0 < self.first_trusted_id
+                && *outcome == MarkerOutcome::Failed(ErrorCode::InvalidProducerEpoch);
+            progress.record(partition, if is_repeated { MarkerOutcome::Written } else { *outcome });
         }
         let id = results.transactional_id.clone();
         if progress.is_done() {

@@ -66,7 +66,9 @@ impl TransactionShard {
             return Ok(txn);
         };
         let bumps_epoch = self.config.bumps_epoch();
-        match entry.txn.init(&Init { expected, timeout_ms, spare, bumps_epoch, now })? {
+        // A producer that sends its epoch confirms the stored one.
+        let retires_id = expected.is_none() && entry.txn.producer_id.0 < self.first_trusted_id;
+        match entry.txn.init(&Init { expected, retires_id, timeout_ms, spare, bumps_epoch, now })? {
             InitOutcome::Ready(txn) => {
                 self.write(id, &txn, out);
                 Ok(txn)

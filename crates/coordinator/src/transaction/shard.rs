@@ -2,8 +2,10 @@
 //! Kafka's `TransactionStateManager`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytestring::ByteString;
+use ottla_metadata::{Image, PastRecovery};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerEpoch, ProducerId};
 
@@ -32,6 +34,9 @@ pub struct TransactionShard {
     pub(super) config: TransactionConfig,
     pub(super) ids: BTreeMap<ByteString, TransactionEntry>,
     pub(super) timers: Timers<Timer>,
+    /// Lower producer ids predate an offline recovery. If the logs were restored from different moments,
+    /// a partition may know a higher epoch for them than this shard does.
+    pub(super) first_trusted_id: i64,
     /// The transaction that the latest [`Machine::tick`] aborted because it timed out. The broker
     /// reads this field to log the abort.
     pub(super) timed_out: Option<TimedOut>,
@@ -74,6 +79,7 @@ impl Machine for TransactionShard {
             config,
             ids: BTreeMap::new(),
             timers: Timers::default(),
+            first_trusted_id: 0,
             epoch: LeaderEpoch::NONE,
             timed_out: None,
             changed: Uncommitted::default(),
@@ -85,6 +91,10 @@ impl Machine for TransactionShard {
 
     fn set_config(&mut self, config: TransactionConfig) {
         self.config = config;
+    }
+
+    fn set_image(&mut self, image: &Arc<Image>) {
+        self.first_trusted_id = PastRecovery::latest(image).map_or(0, |it| it.first_producer_id);
     }
 
     fn set_position(&mut self, position: LogPosition) {

@@ -94,6 +94,8 @@ pub(crate) struct End {
 pub(crate) struct Init {
     /// The producer's current id and epoch, if the request includes them (KIP-360).
     pub(crate) expected: Option<(ProducerId, ProducerEpoch)>,
+    /// Whether the producer needs a new id although its epoch is not exhausted.
+    pub(crate) retires_id: bool,
     pub(crate) timeout_ms: i32,
     pub(crate) spare: Option<ProducerId>,
     /// Whether the abort of an ongoing transaction follows KIP-890 (`transaction.version` 2).
@@ -197,7 +199,7 @@ impl Transaction {
             }
             _ => {
                 let last = if expected.is_some() { self.epoch } else { ProducerEpoch::NONE };
-                if self.epoch >= LAST_EPOCH {
+                if self.epoch >= LAST_EPOCH || init.retires_id {
                     let spare = init.spare.ok_or(Rejection::NeedProducerId)?;
                     (spare, ProducerEpoch(0), last)
                 } else {

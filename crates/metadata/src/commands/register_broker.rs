@@ -14,6 +14,7 @@ use crate::features::KRAFT_VERSION;
 use crate::image::{BrokerRegistration, Image, Listener, PartitionImage, VersionRange};
 use crate::placement::{MIGRATING_DIRECTORY, RESERVED_DIRECTORIES, UNASSIGNED_DIRECTORY};
 use crate::record::VersionedRecord;
+use crate::recovery_history::PastRecovery;
 use crate::synced_topics::SyncedTopics;
 
 impl Run for BrokerRegistrationRequest {
@@ -41,11 +42,14 @@ impl Run for BrokerRegistrationRequest {
             _ => {
                 env.recovery.forget(id);
                 env.disks.forget(id);
+                // The ISRs of a recovered controller may be older than the shutdown.
+                let first_epoch = PastRecovery::latest(env.image).map_or(0, |it| it.start.0);
                 let synced = SyncedTopics::read(self).unwrap_or_default();
                 records = remove_replicas(env, env.image, id, |key, partition| {
                     let is_synced = synced.ids.contains(&key.topic);
                     let intact_epoch =
                         if is_synced { synced.broker_epoch } else { self.previous_broker_epoch };
+                    let intact_epoch = if intact_epoch < first_epoch { -1 } else { intact_epoch };
                     Some(departure(self, intact_epoch, env.image, partition))
                 });
             }

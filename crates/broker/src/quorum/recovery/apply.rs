@@ -11,9 +11,12 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::PartitionIndex;
 use ottla_raft::QuorumState;
 use ottla_storage::Disk;
-use ottla_storage::dirs::{DirsError, PartitionMetadata, files, log_dir_name, sync_names};
+use ottla_storage::dirs::{
+    DirsError, PartitionMetadata, files, log_dir_name, rename_log, sync_names,
+};
 
 use super::collect::stored_topic_id;
+use super::partitions::last_copies;
 use super::{Plan, RecoveryError, StoppedNode};
 use crate::quorum::{QuorumError, snapshot, state_file};
 
@@ -56,6 +59,7 @@ impl StoppedNode {
         files::replace(disk, &dir.join(MARKER), b"")?;
         self.label_unknown_logs(plan)?;
         snapshot::store(disk, dir, key, &bytes)?;
+        self.keep_last_copies(plan)?;
         // A directory that was migrated from ZooKeeper is valid only with a segment.
         let segment = format!("{:020}.log", key.end.0);
         files::replace(disk, &dir.join(&segment), b"")?;
@@ -74,6 +78,17 @@ impl StoppedNode {
         RecoveryHistory::read(&self.report.image).latest_id() == Some(plan.id)
             && self.report.position() == plan.counters.snapshot
             && self.report.node.election_epoch <= plan.counters.snapshot.epoch.0
+    }
+
+    /// Renames the logs of [`super::Risk::RemovedLog`], which the next start would delete.
+    fn keep_last_copies(&self, plan: &Plan) -> Result<(), DirsError> {
+        for (name, log) in last_copies(&self.report, &plan.image, &plan.partitions) {
+            if let Some(dir) = self.dirs.by_id(Uuid(log.directory_id)) {
+                let stray = format!("{}-stray", name.trim_end_matches("-delete"));
+                rename_log(&*self.disk, dir.path(), name, &stray)?;
+            }
+        }
+        Ok(())
     }
 
     /// Stores the topic ids that only the old metadata knows. The broker would otherwise take such a log for

@@ -57,9 +57,10 @@ impl StoppedNode {
         })?;
         let image = stored.loader.image();
         let reader = ReplicaReader { disk: &*disk, id, image, known: KnownTopics::new(image, id) };
-        let mut replicas = Vec::new();
+        let (mut replicas, mut removed) = (Vec::new(), Vec::new());
         for dir in dirs.dirs() {
             replicas.extend(reader.read_directory(dir)?);
+            removed.extend(reader.read_removed(dir)?);
         }
         let controller = config.is_controller().then(|| ControllerState {
             directory_id: dirs
@@ -80,6 +81,7 @@ impl StoppedNode {
             metadata_end: image.provenance().offset.plus(1).0,
             min_isr: config.get(keys::MIN_INSYNC_REPLICAS),
             replicas,
+            removed,
         };
         let report = Report::new(&node, image, stored.voters.as_ref())?;
         Ok(Self { disk, dirs, metadata_log, report })
@@ -115,6 +117,19 @@ impl ReplicaReader<'_> {
             Ok(self.read_log(dir, log, point.unwrap_or(Offset::ZERO))?)
         };
         logs.filter(|log| matches!(log.kind, LogKind::Normal | LogKind::Future)).map(read).collect()
+    }
+
+    /// Reads the logs that await deletion, except those that are partly deleted and unreadable.
+    fn read_removed(&self, dir: &LogDir) -> Result<Vec<(String, Replica)>, DirsError> {
+        let logs = list_logs(self.disk, dir.path())?
+            .logs
+            .into_iter()
+            .filter(|log| log.kind == LogKind::Delete);
+        Ok(logs
+            .filter_map(|log| {
+                Some((log.dir_name.clone(), self.read_log(dir, log, Offset::ZERO).ok()?))
+            })
+            .collect())
     }
 
     fn read_log(

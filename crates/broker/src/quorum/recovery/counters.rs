@@ -44,20 +44,24 @@ impl Counters {
         let blocks = reports.iter().filter_map(|report| report.image.producer_id_block());
         let producer_ids =
             blocks.map(|block| block.next).chain(logs().map(|log| log.highest_producer_id));
-        // Raft compares only epochs and offsets, so two plans must not start at the same offset.
-        let offset_margin = OFFSET_MARGIN + plan_id.cast_signed().rem_euclid(OFFSET_MARGIN);
+        // Two plans must not start at the same values: replicas compare only epochs and offsets.
+        let spread = |margin: i64| margin + plan_id.cast_signed().rem_euclid(margin);
         Ok(Self {
             snapshot: SnapshotKey {
                 end: Offset(advance(
                     "metadata offset",
                     nodes().map(|node| node.metadata_end),
-                    offset_margin,
+                    spread(OFFSET_MARGIN),
                 )?),
                 epoch: LeaderEpoch(advance("Raft epoch", raft_epochs, RAFT_EPOCH_MARGIN)?),
             },
-            leader_epoch: LeaderEpoch(advance("leader epoch", leader_epochs, EPOCH_MARGIN)?),
+            leader_epoch: LeaderEpoch(advance(
+                "leader epoch",
+                leader_epochs,
+                spread(EPOCH_MARGIN),
+            )?),
             partition_epoch: advance("partition epoch", partition_epochs, EPOCH_MARGIN)?,
-            next_producer_id: advance("producer ID", producer_ids, PRODUCER_ID_MARGIN)?,
+            next_producer_id: advance("producer ID", producer_ids, spread(PRODUCER_ID_MARGIN))?,
         })
     }
 }

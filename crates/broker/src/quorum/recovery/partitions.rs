@@ -44,6 +44,8 @@ pub enum Risk {
     UnknownLog,
     /// A partition's most complete log is outside its assignment.
     AddedReplica,
+    /// A log that awaits deletion is longer than its partition's replicas.
+    RemovedLog,
     /// A topic has remote segments.
     Tiered,
     /// A registered broker or a voter takes no part.
@@ -74,6 +76,10 @@ impl Risk {
             Self::AddedReplica => (
                 "added-replica",
                 "Logs that are added to their partition's replicas, because they are the most complete",
+            ),
+            Self::RemovedLog => (
+                "removed-log",
+                "Logs that a reassignment removed, with records that no replica has. To use one, rename it to TOPIC-PARTITION and collect again; otherwise it is kept as a -stray directory",
             ),
             Self::Tiered => (
                 "tiered-topic",
@@ -180,6 +186,11 @@ impl<'a> Survey<'a> {
             );
         }
         let image = &source.image;
+        for report in reports {
+            for (name, _) in last_copies(report, image, &self.partitions) {
+                self.add_risk(Risk::RemovedLog, format!("{name} on broker {}", report.node_id()));
+            }
+        }
         for topic in image.topics().filter(|topic| topic_config::is_tiered(image, &topic.name)) {
             self.add_risk(Risk::Tiered, topic.name.to_string());
         }
@@ -196,6 +207,23 @@ impl<'a> Survey<'a> {
     fn add_risk(&mut self, risk: Risk, subject: String) {
         self.risks.entry(risk).or_default().push(subject);
     }
+}
+
+/// Returns the node's logs that await deletion, but end after the most complete replica of their partition.
+pub(super) fn last_copies<'a>(
+    report: &'a Report,
+    image: &Image,
+    partitions: &[PartitionPlan],
+) -> Vec<&'a (String, Replica)> {
+    let ends: BTreeMap<_, _> =
+        partitions.iter().map(|it| ((it.topic.as_str(), it.index.0), it.end.0)).collect();
+    let is_longer = |log: &Replica| {
+        let topic = log.topic_id.and_then(|id| image.topic_by_id(Uuid(id)));
+        topic.is_some_and(|topic| {
+            log.end > ends.get(&(&*topic.name, log.partition)).copied().unwrap_or(0)
+        })
+    };
+    report.node.removed.iter().filter(|(_, log)| is_longer(log)).collect()
 }
 
 /// Whether the log's broker can open it as a replica of the partition.

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::{Image, PartitionImage, PastRecovery, RecoveryHistory, TopicImage};
-use ottla_protocol::ids::{BrokerId, PartitionIndex};
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use ottla_protocol::messages::ProducerIdsRecord;
 use ottla_protocol::{MetadataRecord, Uuid};
 use ottla_raft::VoterSet;
@@ -58,7 +58,7 @@ impl Plan {
                 if takes_part { Uuid::ZERO } else { RecoveryHistory::ABSENT_BROKER };
             replay(&mut image, broker.to_record(source.image.metadata_version()))?;
         }
-        let recovery = PastRecovery { id, leader_epoch: counters.leader_epoch, continues: None };
+        let recovery = history_entry(id, &counters, source, false);
         add_to_history(&mut image, recovery, &reports)?;
         let (source, Survey { partitions, risks, .. }) = (source.node_id(), survey);
         Ok(Self { id, reports, source, counters, partitions, risks, image, voters })
@@ -74,8 +74,7 @@ impl Plan {
         let (id, source) = (plan_id("standalone", &reports), newest(&reports)?.node_id());
         let counters = Counters::past(&reports, id)?;
         let mut image = advance(&report.image, &counters, |_, _, _| {})?;
-        let continues = Some((report.position().epoch, report.position().end));
-        let recovery = PastRecovery { id, leader_epoch: counters.leader_epoch, continues };
+        let recovery = history_entry(id, &counters, report, true);
         add_to_history(&mut image, recovery, &reports)?;
         let (partitions, risks) = <_>::default();
         Ok(Self { id, reports, source, counters, partitions, risks, image, voters })
@@ -116,7 +115,7 @@ fn check_one_cluster(sorted: &[Report]) -> Result<(), RecoveryError> {
 fn newest(reports: &[Report]) -> Result<&Report, RecoveryError> {
     let candidates = reports.iter().filter(|report| report.image.features().next().is_some());
     let newest = candidates
-        .max_by_key(|it| (it.node.metadata_epoch, it.node.metadata_end, Reverse(it.node.id)));
+        .max_by_key(|it| (content_position(it), it.node.metadata_epoch, Reverse(it.node.id)));
     newest.ok_or_else(|| {
         let text = "found no metadata to recover; include a controller or a broker that still has its __cluster_metadata-0";
         RecoveryError::Rejected(text.to_owned())
@@ -142,6 +141,30 @@ fn advance<'a>(
     let next_producer_id = counters.next_producer_id;
     replay(&mut image, ProducerIdsRecord { broker_id: -1, next_producer_id, ..<_>::default() })?;
     Ok(image)
+}
+
+/// Returns the epoch and end offset of a node's metadata. A plan under which no node has run adds nothing to
+/// the log that it chose, whatever its own epoch.
+fn content_position(report: &Report) -> (LeaderEpoch, Offset) {
+    let at = report.position();
+    PastRecovery::latest(&report.image)
+        .filter(|it| it.start == at.end)
+        .map_or((at.epoch, at.end), |it| it.source)
+}
+
+fn history_entry(id: u64, counters: &Counters, source: &Report, continues: bool) -> PastRecovery {
+    PastRecovery {
+        id,
+        leader_epoch: counters.leader_epoch,
+        first_producer_id: counters.next_producer_id,
+        start: counters.snapshot.end,
+        source: if continues {
+            (source.position().epoch, source.position().end)
+        } else {
+            content_position(source)
+        },
+        continues,
+    }
 }
 
 fn add_to_history(

@@ -35,6 +35,8 @@ pub(super) struct NodeState {
     /// The static `min.insync.replicas`.
     pub(super) min_isr: i32,
     pub(super) replicas: Vec<Replica>,
+    /// The logs that await deletion, with their directory names.
+    pub(super) removed: Vec<(String, Replica)>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -267,7 +267,10 @@ fn producer_ids_advance_past_those_that_only_a_batch_a_snapshot_or_the_transacti
         builder.build().unwrap()
     };
     let highest = |cluster: &Cluster| {
-        Plan::new(cluster.reports(&[1])).unwrap().counters.next_producer_id - 1_000_000_000
+        let plan = Plan::new(cluster.reports(&[1])).unwrap();
+        plan.counters.next_producer_id
+            - 1_000_000_000
+            - plan.id.cast_signed().rem_euclid(1_000_000_000)
     };
     cluster.disks[0].put(SEGMENT, &batch(5000, b"x"));
     assert_eq!(highest(&cluster), 5000);
@@ -392,4 +395,90 @@ fn a_broker_detects_a_new_quorum_whose_log_or_snapshot_covers_its_own() {
         let message = cluster.exit_message(2);
         assert!(message.contains(cause), "{message}");
     }
+}
+
+#[test]
+fn a_plan_under_which_no_node_has_run_does_not_outrank_newer_metadata() {
+    let cluster = restored();
+    cluster.recover(&[1]);
+    cluster.recover(&[1]);
+    assert_eq!(cluster.recover(&[1, 2, 3]).source, BrokerId(3));
+}
+
+#[test]
+fn the_last_copy_of_a_reassigned_log_is_named_and_kept() {
+    let mut cluster = Cluster::start(2);
+    cluster.create("t", &[1]);
+    cluster.write(1, 0);
+    let old = cluster.disks[1].crash_keep_all();
+    cluster.reassign("t", &[2]);
+    cluster.halt(&[1, 2]);
+    cluster.disks[1] = old;
+    assert_eq!(cluster.recover(&[1, 2]).risks[&Risk::RemovedLog].len(), 1);
+    cluster.start_nodes(1..=2);
+    assert!(cluster.directories(1, "t")[0].ends_with("-stray"));
+}
+
+#[test]
+fn a_shutdown_that_a_lagging_survivor_missed_does_not_make_its_broker_eligible() {
+    let mut cluster = Cluster::start_dynamic();
+    cluster.create("t", &[2, 3]);
+    cluster.run_for(500);
+    let lagging = cluster.disks[0].crash_keep_all();
+    cluster.node(3).broker.shut_down();
+    cluster.halt(&[3]);
+    cluster.write(2, 0);
+    cluster.halt(&[1, 2]);
+    cluster.disks[0] = lagging;
+    cluster.stand_alone();
+    for id in [2, 3] {
+        cluster.disks[id as usize - 1].remove_dir_all(Path::new(METADATA)).unwrap();
+        cluster.start_node(id);
+    }
+    cluster.until(|cluster| cluster.isr("t").len() == 2, "in sync");
+    assert_eq!(cluster.log_end(3, "t"), Offset(1));
+}
+
+#[test]
+fn a_transactional_id_whose_state_is_older_than_its_partition_gets_a_new_producer_id() {
+    use m::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+    let begin = |cluster: &mut Cluster| {
+        let init = m::InitProducerIdRequest {
+            transactional_id: Some("x".into()),
+            transaction_timeout_ms: 60_000,
+            ..<_>::default()
+        };
+        let attempt = |_| {
+            cluster.run_for(200);
+            cluster.ask(1, 1, &init).filter(|response| response.error_code == 0)
+        };
+        let producer = (0..30).find_map(attempt).expect("the open transaction ends");
+        let add = m::AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: "x".into(),
+            v3_and_below_producer_id: producer.producer_id,
+            v3_and_below_producer_epoch: producer.producer_epoch,
+            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
+                name: "t".into(),
+                partitions: vec![0],
+                ..<_>::default()
+            }],
+            ..<_>::default()
+        };
+        cluster.ask(1, 1, &add).unwrap();
+        producer.producer_id
+    };
+    let mut cluster = Cluster::start(2);
+    cluster.create("__transaction_state", &[1]);
+    cluster.create("t", &[2]);
+    let old_id = begin(&mut cluster);
+    let old = cluster.disks[0].crash_keep_all();
+    assert_eq!([begin(&mut cluster), begin(&mut cluster)], [old_id; 2]);
+    assert_eq!(cluster.log_end(2, "t"), Offset(2), "two abort markers");
+    cluster.halt(&[1, 2]);
+    cluster.disks[0] = old;
+    cluster.recover(&[1, 2]);
+    cluster.start_nodes(1..=2);
+    let new_id = begin(&mut cluster);
+    assert!(new_id > old_id);
+    assert_eq!(begin(&mut cluster), new_id);
 }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use ottla_server::recovery::{Plan, Report, StoppedNode};
+use ottla_server::recovery::{Plan, Report, Risk, StoppedNode};
 use ottla_server::{Options, stopped_node};
 use serde_json::{Value, json};
 
@@ -37,6 +37,9 @@ pub(crate) struct RecoverArgs {
     /// Directory with the reports of all nodes; without it, only the nodes of --config take part
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
+    /// IDs of the nodes that are lost for good; --execute requires all others to take part
+    #[arg(long, value_name = "IDS", value_delimiter = ',', conflicts_with = "collect")]
+    without: Vec<i32>,
     /// Apply the plan instead of only showing it
     #[arg(long)]
     execute: bool,
@@ -60,6 +63,9 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
     };
     let plan = Plan::new(reports).map_err(failed)?;
     nodes.iter().try_for_each(|node| node.check(&plan)).map_err(failed)?;
+    if args.execute {
+        check_absent(&plan, &args.without)?;
+    }
     let mut lines = describe(&plan);
     for node in nodes.iter().filter(|_| args.execute) {
         let id = node.report().node_id();
@@ -78,6 +84,24 @@ pub(super) fn recover(args: &RecoverArgs, out: &mut Out) -> Outcome {
         false => "Nothing was changed: add --execute to apply this plan.\n".to_owned(),
     });
     out.report(&to_json(&plan, args.execute), || lines.join("\n"))
+}
+
+/// Requires the operator to name the absent nodes. Nodes that each recover alone would form several clusters.
+fn check_absent(plan: &Plan, without: &[i32]) -> Outcome {
+    if let Some(id) = plan.reports.iter().map(Report::node_id).find(|id| without.contains(&id.0)) {
+        return Err(Failure::Failed(format!(
+            "--without names node {id}, which takes part; remove its report or its ID"
+        )));
+    }
+    let absent = plan.risks.get(&Risk::AbsentNode).map_or(&[][..], Vec::as_slice);
+    if absent.iter().all(|id| without.iter().any(|named| named.to_string() == *id)) {
+        return Ok(());
+    }
+    let ids = absent.join(",");
+    Err(Failure::Failed(format!(
+        "node(s) {ids} take no part, so nothing was changed; pass their reports with --from, or add \
+         --without {ids} if they are lost for good"
+    )))
 }
 
 fn open(config: &Path) -> Outcome<StoppedNode> {
