@@ -16,29 +16,34 @@ use ottla_storage::Log;
 use super::{LogFetch, LogFound, LogRead, MetadataQuorum, QuorumError, State};
 
 impl MetadataQuorum {
-    /// Returns the response to a fetcher whose last batch differs from this leader's of the same offset and
-    /// epoch: the logs diverge from the start.
-    pub(crate) fn check_last_batch(
+    /// Returns the response to a fetcher whose log belongs to another history. If its last batch differs from
+    /// this leader's of the same offset and epoch, the logs diverge from the start.
+    pub(crate) fn check_history(
         &self,
         request: &FetchRequest,
         fetch: &LogFetch,
     ) -> Option<LogRead> {
-        let field = request
-            .unknown_tagged_fields
-            .as_slice()
-            .iter()
-            .find(|field| field.tag == LAST_BATCH)?;
-        let crc = u32::from_be_bytes(*field.data.first_chunk()?);
         let state = self.state.lock();
         state.raft.check_leader(fetch.leader_epoch).ok()?;
-        let own = batch_before(&state.log, fetch.offset)?;
-        (own.partition_leader_epoch == fetch.last_epoch && own.crc != crc).then(|| LogRead {
+        let fields = request.unknown_tagged_fields.as_slice();
+        let (epoch, end) = if let Some(field) = fields.iter().find(|field| field.tag == LAST_BATCH)
+        {
+            let crc = u32::from_be_bytes(*field.data.first_chunk()?);
+            let own = batch_before(&state.log, fetch.offset)?;
+            (own.partition_leader_epoch == fetch.last_epoch && own.crc != crc)
+                .then_some((LeaderEpoch(0), Offset::ZERO))?
+        } else if fetch.offset < state.log.log_start_offset() {
+            // Kafka and earlier releases examine no snapshot, and would delete the topics that it lacks.
+            let history = RecoveryHistory::read(state.controller.speculative());
+            let (epoch, end) = history.recoveries.iter().find(|it| fetch.offset < it.start)?.source;
+            (fetch.last_epoch > epoch || fetch.offset > end).then_some((epoch, end))?
+        } else {
+            return None;
+        };
+        Some(LogRead {
             high_watermark: Offset::NONE,
             log_start: state.log.log_start_offset(),
-            found: Ok(LogFound::Elsewhere(FetchValidation::Diverging(
-                LeaderEpoch(0),
-                Offset::ZERO,
-            ))),
+            found: Ok(LogFound::Elsewhere(FetchValidation::Diverging(epoch, end))),
         })
     }
 

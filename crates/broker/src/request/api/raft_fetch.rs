@@ -53,7 +53,7 @@ pub(super) fn handle(ctx: &Context<'_>, request: &FetchRequest) -> Reply<FetchRe
         last_epoch: LeaderEpoch(partition.last_fetched_epoch),
         bytes_max: u32::try_from(bytes_max).unwrap_or(0),
     };
-    if let Some(diverging) = ctx.quorum.check_last_batch(request, &fetch) {
+    if let Some(diverging) = ctx.quorum.check_history(request, &fetch) {
         return Reply::Now(build_response(ctx, diverging));
     }
     // A high watermark above the one that the follower knows also completes the fetch (KIP-1166).

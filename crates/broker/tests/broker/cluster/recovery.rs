@@ -482,3 +482,31 @@ fn a_transactional_id_whose_state_is_older_than_its_partition_gets_a_new_produce
     assert!(new_id > old_id);
     assert_eq!(begin(&mut cluster), new_id);
 }
+
+#[test]
+fn a_kafka_fetcher_with_more_metadata_than_the_survivor_gets_no_snapshot() {
+    let mut cluster = Cluster::start_dynamic();
+    cluster.halt(&[1]);
+    let kept = cluster.read_stopped(1).report().position();
+    cluster.stand_alone();
+    for (ahead, diverges_at) in [(0, -1), (1, kept.end.0)] {
+        let partitions = vec![FetchPartition {
+            current_leader_epoch: cluster.node(1).broker.quorum.leader("CONTROLLER").epoch.0,
+            fetch_offset: kept.end.0 + ahead,
+            last_fetched_epoch: kept.epoch.0,
+            ..<_>::default()
+        }];
+        let topics = vec![FetchTopic {
+            topic_id: ottla_protocol::Uuid::from_u128(1),
+            partitions,
+            ..<_>::default()
+        }];
+        let request = FetchRequest { topics, replica_id: 9, ..<_>::default() };
+        let response = cluster.node(1).connect_controller().call(cluster.node(1), 13, &request);
+        let partition = &response.responses[0].partitions[0];
+        assert_eq!(
+            (partition.diverging_epoch.end_offset, partition.snapshot_id.end_offset > 0),
+            (diverges_at, ahead == 0)
+        );
+    }
+}
