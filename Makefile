@@ -118,6 +118,10 @@ bench-tiered:   ## remote reads with store latency and beside Apache Kafka; unti
 bench-fixtures: ## the time until a Python test has a broker, and a cluster of three
 	benchmarks/fixtures $(ARGS)
 
+.PHONY: failure-schedules
+failure-schedules: ## downtime, lost records and operator steps after failures, beside Apache Kafka; needs root
+	benchmarks/failure-schedules $(ARGS)
+
 kill-loop:      ## repeats SIGKILL under load, and verifies every record and transaction
 	integration-tests/kill-loop --rounds 100
 	integration-tests/kill-loop-transactions --rounds 50
