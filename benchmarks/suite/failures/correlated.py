@@ -6,12 +6,12 @@ from contextlib import ExitStack
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
-from harness import faults
+from harness import accounted, faults
 from harness.cluster import START_SECONDS, Node
 from suite.failures import concurrently, remedies, verify
 from suite.failures.disks import SlowFsync, Volume
 from suite.failures.proxy import add_proxies
-from suite.failures.trial import Trial
+from suite.failures.trial import Trial, log
 
 
 def kill_all(trial: Trial) -> None:
@@ -118,21 +118,25 @@ def power_loss_one_dead(trial: Trial) -> None:
 
 
 def restore_snapshots(trial: Trial) -> None:
-    """Volume snapshots taken 2 s apart are restored
+    """Volume snapshots taken a few seconds apart are restored
 
-    Only the last snapshot has a new topic, and its node starts last. The producer restarts with the cluster.
+    Only the last snapshot has a new topic and the ids of some short-lived producers, and its node starts last. The steady
+    producer restarts with the cluster, and new short-lived ones follow the recovery.
     """
     nodes = trial.create().nodes
     volumes = [Volume(node, trial.cleanup) for node in nodes]
     trial.start()
-    first_snapshot_ns = time.monotonic_ns()
+    trial.create_topic(NewTopic("jobs", 1, 3))
+    trial.hold(1)
     concurrently(Volume.take_snapshot, volumes[:2])
     trial.create_topic(NewTopic("newer", 1, 3))
+    before = _run_jobs(trial, "before")
     trial.hold(2)
+    last_snapshot_ns = time.monotonic_ns()
     volumes[2].take_snapshot()
     trial.kill(*nodes)
     trial.workload.stop()
-    trial.workload.rolled_back_ns = range(first_snapshot_ns, time.monotonic_ns())
+    trial.workload.rolled_back_ns = range(last_snapshot_ns, time.monotonic_ns())
     concurrently(Volume.restore_snapshot, volumes)
     verify([(node.data / "newer-0").exists() for node in nodes] == [False, False, True], "the snapshots differ")
     trial.launch(*nodes[:2])
@@ -141,6 +145,25 @@ def restore_snapshots(trial: Trial) -> None:
         node.wait_ready(START_SECONDS)
     trial.launch(nodes[2])
     trial.remedies = [*remedies.recover_metadata(trial), remedies.unclean_election(trial)]
+
+    def count_lost_jobs() -> int:
+        keys = before | _run_jobs(trial, "after")
+        lost = keys - {key for _, key, *_ in accounted.read_all(trial.bootstrap(), "jobs", 1)[0]}
+        log(f"lost records of short-lived producers: {sorted(lost)}")
+        return len(lost)
+
+    trial.count_other_losses = count_lost_jobs
+
+
+def _run_jobs(trial: Trial, name: str) -> set[bytes]:
+    """Twelve idempotent producers write one record each. Returns the keys, which are all acknowledged."""
+    keys = {f"{name}-{number}".encode() for number in range(12)}
+    errors: list[object] = []
+    producers = [Producer({"bootstrap.servers": trial.bootstrap(), "enable.idempotence": True, "log_level": 0}) for _ in keys]
+    for producer, key in zip(producers, keys, strict=True):
+        producer.produce("jobs", b"0:0:", key, on_delivery=lambda error, _: errors.append(error))
+    verify(not any(producer.flush(60) for producer in producers) and not any(errors), "the short-lived producers succeed")
+    return keys
 
 
 def quorum_loss(trial: Trial) -> None:

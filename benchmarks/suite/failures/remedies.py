@@ -29,7 +29,8 @@ def recover_metadata(trial: Trial) -> list[Remedy]:
         nodes = [node for node in trial.cluster.nodes if node in trial.enabled]
         concurrently(Node.stop, nodes)
         configs = [word for node in nodes for word in ("--config", str(node.directory / "ottla.properties"))]
-        output = cli("storage", "recover", *configs, "--execute", seconds=60)
+        lost = [f"--without={node.id}" for node in trial.cluster.nodes if node not in nodes]
+        output = cli("storage", "recover", *configs, *lost, "--execute", seconds=60)
         verify(output is not None, "`storage recover` succeeds")
         log(str(output))
         trial.launch(*nodes)

@@ -40,6 +40,8 @@ class Trial:
         self.system, self.logs, self.cleanup = system, logs, cleanup
         self.network = Network()
         self.remedies: list[Remedy] = []
+        # Counts the lost records of other producers than the steady one, after the recovery.
+        self.count_other_losses: Callable[[], int] = lambda: 0
         # The nodes that should run, and when the service manager restarts those that have exited.
         self.enabled: set[Node] = set()
         self.restart_at: dict[Node, float] = {}
@@ -85,7 +87,8 @@ class Trial:
         is_writable = self._await_writes(5)
         gap_seconds = self.workload.longest_gap_seconds(self.started_ns)
         self.workload.stop()
-        return Result(gap_seconds, len(self.workload.acks), self.workload.count_lost() if is_writable else None, steps, problem)
+        lost = self.workload.count_lost() + self.count_other_losses() if is_writable else None
+        return Result(gap_seconds, len(self.workload.acks), lost, steps, problem)
 
     def launch(self, *nodes: Node) -> None:
         log(f"starting nodes {[node.id for node in nodes]}")
