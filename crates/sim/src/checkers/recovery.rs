@@ -269,7 +269,17 @@ impl Simulation {
         let start_max =
             self.model.ledger.partitions.get(&partition_id).map_or(0, |it| it.start_max());
         if self.model.cleanup(partition_id).compacts() {
-            return compare_compacted(&entries(log)?, &entries(copy)?, start_max);
+            let (mut log, mut copy) = (entries(log)?, entries(copy)?);
+            if self.invariants.lossy.contains(&partition_id) {
+                // As in Kafka, a replica may have compacted a record in favor of one that it later truncated.
+                let offsets = |entries: &[(i64, Entry)]| {
+                    entries.iter().map(|(offset, _)| *offset).collect::<BTreeSet<_>>()
+                };
+                let common = &offsets(&log) & &offsets(&copy);
+                log.retain(|(offset, _)| common.contains(offset));
+                copy.retain(|(offset, _)| common.contains(offset));
+            }
+            return compare_compacted(&log, &copy, start_max);
         }
         // After DeleteRecords, retention or the pruning of share state, replicas may start at different offsets.
         let share_states = self.invariants.image.topic(SHARE_STATES);
