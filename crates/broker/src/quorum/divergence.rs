@@ -14,7 +14,7 @@ use std::sync::Arc;
 use ottla_metadata::Provenance;
 use ottla_protocol::ids::{LeaderEpoch, Offset};
 use ottla_protocol::records::crc32c;
-use ottla_storage::dirs::{DirsError, files};
+use ottla_storage::dirs::files;
 use ottla_storage::{Disk, OpenMode};
 
 use super::QuorumError;
@@ -98,12 +98,12 @@ pub(super) fn check(disk: &dyn Disk, dir: &Path) -> Result<(), QuorumError> {
 }
 
 fn error(dir: &Path, text: &str) -> QuorumError {
-    let what = format!(
+    let reason = format!(
         "{text}. This node may have metadata or records that the cluster lacks. Stop all nodes and \
          run `ottla storage recover`, or accept the loss by moving this file's directory away \
          (see \"Diverged metadata\" in docs/DISASTER-RECOVERY.md)"
     );
-    DirsError::Malformed { path: dir.join(MARKER), what }.into()
+    QuorumError::QuorumState { path: dir.join(MARKER), reason }
 }
 
 /// The checkpoint's content, which always has the same length.

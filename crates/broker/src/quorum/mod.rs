@@ -121,12 +121,12 @@ pub enum QuorumError {
     /// The batches of a failed append could not be truncated.
     #[error("failed to truncate a failed change from the metadata log: {0}")]
     NotTakenBack(#[source] StorageError),
-    /// `quorum-state` is unreadable.
+    /// `quorum-state` is unreadable, or another state file keeps the node out of the quorum.
     #[error("{path}: {reason}")]
     QuorumState {
-        /// The path of `quorum-state`.
+        /// The path of the file.
         path: PathBuf,
-        /// The parse error.
+        /// The cause.
         reason: String,
     },
 }

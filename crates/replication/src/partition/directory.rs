@@ -357,7 +357,7 @@ impl NodeDirs {
             return;
         };
         self.runtime.exit(&format!(
-            "{what}: {reason}; exiting. Repair the disk and restart the node to recover the logs"
+            "{what}: {reason}; exiting. Fix that cause and restart the node to recover the logs"
         ));
     }
 }
