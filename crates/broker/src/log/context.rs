@@ -61,12 +61,13 @@ impl Postponed {
 }
 
 impl LogContext {
-    /// Whether an operation in the directory has hung for a tenth of `log.dir.failure.timeout.ms`. The
-    /// metadata publisher then starts no other one there.
+    /// Whether an operation in the directory has hung for a tenth of `log.dir.failure.timeout.ms`, and at
+    /// least a second. The metadata publisher then starts no other one there.
     pub(super) fn is_unresponsive(&self, dir: &Path) -> bool {
         let timeout_ms = self.cache.config().get(keys::LOG_DIR_FAILURE_TIMEOUT_MS);
         self.is_serving()
-            && self.runtime.disk_stall(dir) > Duration::from_millis(timeout_ms.unsigned_abs()) / 10
+            && self.runtime.disk_stall(dir)
+                > Duration::from_millis((timeout_ms.unsigned_abs() / 10).max(1000))
     }
 
     pub(super) fn disk(&self) -> &dyn Disk {

@@ -294,7 +294,7 @@ fn start_doctor_and_migrate_check_agree() {
     node.configure(1, "broker,controller", &quorum);
     fs::write(node.path("data/__cluster_metadata-0/controller-diverged"), "x").unwrap();
     for result in [node.doctor(), node.start()] {
-        assert!(result.unwrap_err().contains("lost committed metadata"));
+        assert!(result.unwrap_err().contains("ottla storage recover"));
     }
 }
 

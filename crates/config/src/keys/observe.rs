@@ -2,7 +2,7 @@
 
 use crate::def::Default::{Is, Null};
 use crate::def::KeyDef;
-use crate::def::Valid::{AtLeast, LogLevels, OneOf};
+use crate::def::Valid::{AtLeast, Between, LogLevels, OneOf};
 
 pub(super) const KEYS: &[KeyDef] = &[
     KeyDef::list(
@@ -102,9 +102,8 @@ pub(super) const KEYS: &[KeyDef] = &[
         "ottla.log.dir.reserved.bytes",
         Is("-1"),
         "Disk space in each directory that only the metadata log, checkpoints, indexes and internal \
-         topics may use. -1 reserves 1% of the volume, from 4 to 128 MiB, but at most a sixteenth; 0 nothing.",
-    )
-    .valid(AtLeast(-1))
+         topics may use. -1 reserves 1% of the volume, from 4 to 128 MiB, but at most a sixteenth; 0 nothing. No \
+         value reserves more than half of the volume.",).valid(Between(-1, 1 << 30))
     .read(),
     KeyDef::long(
         "ottla.log.background.flush.ms",

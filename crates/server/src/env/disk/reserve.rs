@@ -55,7 +55,9 @@ impl Reserve {
     /// Creates a reserve of `bytes`, or of the default size. Returns `None` if that size is zero or unknown.
     pub(super) fn new(root: &Path, bytes: Option<u64>) -> Option<Self> {
         let space = ottla_platform::space(root).ok()?;
-        let step_bytes = bytes.unwrap_or_else(|| default_bytes(space.total_bytes)) / STEPS;
+        let step_bytes =
+            bytes.unwrap_or_else(|| default_bytes(space.total_bytes)).min(space.total_bytes / 2)
+                / STEPS;
         if step_bytes == 0 {
             // The file exists only if an earlier process had another setting.
             let _ = fs::remove_file(root.join(FILE_NAME));
