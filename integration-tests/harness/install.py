@@ -110,6 +110,7 @@ NEEDS = {
     "tiered-kafka": ["venv", "java", "aiven"],
     "cluster": ["venv", "kafka", "tools", "java", "go"],
     "failover": ["venv", "java", "go", "node"],
+    "recovery": ["venv"],
     "soak-cluster": ["venv", "java", "tools"],
     "soak-overload": ["venv"],
     "upgrade-test": ["venv", "java", "streams", "tools"],
