@@ -22,6 +22,8 @@ SECONDS = 60
 CLUSTER = Cluster(["ottla"] * 4, ["ottla"] * 3, {
     "broker.heartbeat.interval.ms": 500,
     "broker.session.timeout.ms": 4000,
+    # Lets a full disk block the metadata log.
+    "ottla.log.dir.reserved.bytes": 0,
     "min.insync.replicas": 2,
     "transaction.state.log.replication.factor": 1,
     "transaction.state.log.min.isr": 1,
