@@ -31,9 +31,9 @@ pub struct LogReport {
 }
 
 impl LogReport {
-    /// The `log_end` of a log that has lost all its records.
+    /// The `last_epoch` of a log that has lost all its records.
     #[doc(hidden)]
-    pub const EMPTIED: Offset = Offset(-1);
+    pub const EMPTIED: LeaderEpoch = LeaderEpoch(-2);
 
     /// The maximum number of replicas whose log end positions one heartbeat carries. The controller
     /// combines the positions from successive heartbeats, so a broker can send the rest later.

@@ -218,11 +218,13 @@ impl Offline {
         // unless the last leader has records: the offsets may then predate an unclean election.
         let last = last_leader(partition);
         let of_last = last.and_then(|id| self.positions.get(&id));
-        let last_has_records = of_last.is_some_and(|log| log.last_epoch != LeaderEpoch::NONE);
+        let last_has_records = of_last.is_some_and(|log| log.last_epoch > LeaderEpoch::NONE);
         let all = || self.positions.values();
         let newest = all().map(|position| position.last_epoch).max().unwrap_or(LeaderEpoch::NONE);
         let rank = |position: &Position| match position.last_epoch {
-            LeaderEpoch::NONE if !last_has_records => Position { last_epoch: newest, ..*position },
+            LeaderEpoch::NONE | LogReport::EMPTIED if !last_has_records => {
+                Position { last_epoch: newest, ..*position }
+            }
             _ => *position,
         };
         let is_empty = |id: &BrokerId| !self.has_records(*id);
@@ -279,9 +281,9 @@ impl Scan<'_> {
         let best = ranked.first().copied();
         let best_with_records = best.filter(|best| offline.has_records(*best));
         // Only the last leader can show that the partition is really empty.
-        let of_last = last.and_then(|id| offline.positions.get(&id));
-        let looks_intact = best_with_records.is_some()
-            || of_last.is_some_and(|log| log.log_end != LogReport::EMPTIED);
+        let position = best.and_then(|best| offline.positions.get(&best)).copied();
+        let looks_intact = (best_with_records.is_some() || best == last)
+            && position.is_some_and(|log| log.last_epoch != LogReport::EMPTIED);
         let may_return = |id| {
             self.image.broker(id).is_some_and(|it| it.incarnation != RecoveryHistory::ABSENT_BROKER)
         };
@@ -302,9 +304,9 @@ impl Scan<'_> {
             (Some(unknown), None) => return Ok(*unknown),
             _ => {}
         }
-        let position = best.and_then(|best| offline.positions.get(&best));
+
         let mut winners = ranked;
-        winners.retain(|broker| offline.positions.get(broker) == position);
+        winners.retain(|broker| offline.positions.get(broker) == position.as_ref());
         let winner = winners.iter().copied().find(is_active);
         winner.ok_or_else(|| OfflineReason::Absent(raw_ids(&winners)))
     }

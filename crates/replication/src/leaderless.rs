@@ -36,8 +36,11 @@ impl Leaderless {
                 let was_emptied = replica.was_emptied.load(Ordering::Acquire);
                 let report = replica.with_replica(|log, offsets| {
                     let is_emptied = was_emptied && offsets.log_end == offsets.log_start;
-                    let log_end = if is_emptied { LogReport::EMPTIED } else { offsets.log_end };
-                    let last_epoch = log.epoch_at(log_end.plus(-1)).unwrap_or(LeaderEpoch::NONE);
+                    let log_end = offsets.log_end;
+                    let last_epoch = match is_emptied {
+                        true => LogReport::EMPTIED,
+                        false => log.epoch_at(log_end.plus(-1)).unwrap_or(LeaderEpoch::NONE),
+                    };
                     LogReport {
                         topic_id: topic.id,
                         partition: index,

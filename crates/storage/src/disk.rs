@@ -93,7 +93,7 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
 
-    /// Whether a tool has moved the directory or reset its modification time since its entries last changed.
+    /// Whether a tool has moved a log's directory or active segment, or set its attributes, since its last write.
     #[doc(hidden)]
     fn looks_restored(&self, _dir: &Path) -> bool {
         false

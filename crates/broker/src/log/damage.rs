@@ -58,11 +58,13 @@ pub(super) fn track_emptied(
     is_damaged: bool,
 ) -> Result<bool, DirsError> {
     let marker = dir.join(EMPTIED_MARKER);
-    let is_marked = files::read(disk, &marker)?.is_some();
+    let (found, end) = (files::read(disk, &marker)?, log.log_end_offset().to_string().into_bytes());
+    // The marker holds the log end offset, so it lapses when the replica catches up.
+    let is_marked = found.as_ref() == Some(&end);
     let is_emptied = (is_damaged || is_marked) && log.log_end_offset() == log.log_start_offset();
-    match (is_marked, is_emptied) {
-        (false, true) => files::replace(disk, &marker, b"")?,
-        (true, false) => drop(files::remove(disk, &marker)?),
+    match is_emptied {
+        true if !is_marked => files::replace(disk, &marker, &end)?,
+        false if found.is_some() => drop(files::remove(disk, &marker)?),
         _ => {}
     }
     Ok(is_emptied)

@@ -59,7 +59,7 @@ fn send(cluster: &mut Cluster, id: i32, reports: &[LogReport]) -> i32 {
 }
 
 fn report(cluster: &mut Cluster, id: i32, log_end: i64) -> i32 {
-    send(cluster, id, &[log(cluster, if log_end <= 0 { -1 } else { 0 }, log_end)])
+    send(cluster, id, &[log(cluster, if log_end == 0 { -1 } else { 0 }, log_end)])
 }
 
 #[test]
@@ -71,6 +71,11 @@ fn the_most_complete_replica_is_elected_once_all_have_reported() {
         ("emptied by retention", [(0, 90), (0, 95), (-1, 100)], 3),
         ("emptied, last leader wiped", [(0, 90), (-1, 100), (-1, 0)], 2),
         ("emptied before an unclean election", [(0, 90), (-1, 150), (2, 120)], 3),
+        (
+            "damaged, after its records were deleted",
+            [(0, 10), (0, 10), (LogReport::EMPTIED.0, 110)],
+            3,
+        ),
         ("lost page cache", [(0, 90), (0, 100), (0, 95)], 2),
         ("restored, with a divergent tail", [(1, 100), (1, 99), (0, 500)], 1),
     ] {
@@ -135,14 +140,17 @@ fn reports_of_an_earlier_process_or_leader_epoch_do_not_count() {
 
 #[test]
 fn an_empty_last_leader_replaces_absent_replicas_unless_it_was_emptied() {
-    for (log_end, want) in [(0, 3), (LogReport::EMPTIED.0, -1)] {
+    for (epoch, end, want) in
+        [(-1, 0, 3), (LogReport::EMPTIED.0, 0, -1), (LogReport::EMPTIED.0, 100, -1)]
+    {
         for mut cluster in crashed() {
             cluster.millis += 10_000;
             restart(&mut cluster, &[2, 3]);
             report(&mut cluster, 2, 0);
-            report(&mut cluster, 3, log_end);
+            let logs = [log(&cluster, epoch, end)];
+            send(&mut cluster, 3, &logs);
             cluster.millis += 300_000;
-            assert_eq!(report(&mut cluster, 3, log_end), want);
+            assert_eq!(send(&mut cluster, 3, &logs), want);
         }
     }
 }

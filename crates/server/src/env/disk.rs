@@ -319,8 +319,10 @@ impl Disk for RealDisk {
     }
 
     fn looks_restored(&self, dir: &Path) -> bool {
-        fs::metadata(dir)
-            .is_ok_and(|it| (it.ctime(), it.ctime_nsec()) != (it.mtime(), it.mtime_nsec()))
+        let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+        let active = files.filter(|path| path.extension().is_some_and(|it| it == "log")).max();
+        let mut found = active.as_deref().into_iter().chain([dir]).flat_map(fs::metadata);
+        found.any(|it| (it.ctime(), it.ctime_nsec()) != (it.mtime(), it.mtime_nsec()))
     }
 
     fn volume_id(&self, log_dir: &Path) -> Option<VolumeId> {
@@ -622,5 +624,16 @@ mod tests {
         let known = known.map(|(from, to)| file.is_fetched(from..to));
         assert_eq!(known, [true, true, true, false, false]);
         fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_log_whose_modification_times_were_set_looks_restored() {
+        for (case, name) in [".", "1.log"].into_iter().enumerate() {
+            let dir = ottla_testkit::scratch(&format!("restored-{case}"));
+            fs::write(dir.join("1.log"), "x").unwrap();
+            assert!(!RealDisk::default().looks_restored(&dir));
+            fs::File::open(dir.join(name)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+            assert!(RealDisk::default().looks_restored(&dir), "{name}");
+        }
     }
 }
