@@ -53,6 +53,14 @@ impl InvariantChecker {
         self.leaders.len() - partitions.len()
     }
 
+    /// Continues with recovered metadata. A partition that it lacks may be created anew, in epoch 0.
+    pub(crate) fn on_recovered(&mut self, image: Image) {
+        self.leaders.retain(|((topic, index), _), _| {
+            image.partition(*topic, PartitionIndex(*index)).is_some()
+        });
+        self.image = Arc::new(image);
+    }
+
     /// Whether the replica still acts as leader although a later leader epoch already has a leader.
     fn is_deposed(&self, replica: &Partition) -> bool {
         let partition_id = (replica.name.topic_id, replica.name.index.0);
@@ -169,7 +177,12 @@ impl Simulation {
                     self.invariants.unclean_elections += 1;
                     self.model.archive.counts.unclean_elections += u64::from(tiering.is_some());
                     self.invariants.lossy.insert((topic.id, index.0));
-                    self.model.ledger.of((topic.id, index.0)).had_unclean_election = true;
+                    // A partition that the clients do not know yet has no records.
+                    if let Some(history) =
+                        self.model.ledger.partitions.get_mut(&(topic.id, index.0))
+                    {
+                        history.had_unclean_election = true;
+                    }
                     continue;
                 }
                 // A replica is no longer eligible if its broker registered again or lost its log directory.

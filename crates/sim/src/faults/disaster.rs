@@ -175,7 +175,7 @@ impl Simulation {
             self.model.ledger.of((topic.id, 0)).had_unclean_election = true;
             self.invariants.lossy.insert((topic.id, 0));
         }
-        self.invariants.image = Arc::new(image);
+        self.invariants.on_recovered(image);
         self.model.coverage.recoveries += 1;
         self.add_producer();
         Ok(())
