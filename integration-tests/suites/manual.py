@@ -211,13 +211,26 @@ def quorum_loss(site):
         site.kill(node)
     until("quorum loss is reported", lambda: "o active controller" in site.run("ottla cluster health", status=1), 60)
     site.run("systemctl stop ottla", on=11)
-    site.run(site.block("DISASTER-RECOVERY", "Quorum loss", file=(" server.properties", " /etc/ottla/server.properties"),
+    site.run(site.block("DISASTER-RECOVERY", "Continue with one controller",
+                        file=(" server.properties", " /etc/ottla/server.properties"),
                         repeat=("^ottla cluster health", "ottla cluster health --wait")), on=11)
     expect(site.voters(), [11])
     # The partition has a leader, so the election must change nothing.
     election = site.block("FAILOVER", "Offline partitions and unclean recovery", address=("--bootstrap-server HOST:9092", "$KAFKA"),
                           partition=("T --partition N", "orders --partition 1"))
     expect_in("already elected", site.run(election))
+
+
+def recover(site):
+    """The producers keep running while all nodes are down."""
+    nodes = [node for node in (11, *RACKS) if site.pid(node)]
+    for node in nodes:
+        site.kill(node)
+    options = [f"--config {site.home(node)}/etc/server.properties" for node in nodes]
+    options += [f"--without {node}" for node in RACKS if node not in nodes]
+    site.run(site.block("DISASTER-RECOVERY", "Recover a cluster", nodes=(r"--config .*\.properties", " ".join(options))))
+    for node in nodes:
+        site.run("systemctl start ottla", on=node)
 
 
 @scenarios("every-procedure-works-or-refuses-and-loses-nothing-with", ["all-nodes-up", "a-dead-broker", "a-dead-controller"])
@@ -238,7 +251,7 @@ def procedures(condition):
             loads = {topic: [accounted.Load(number, address, topic, PARTITIONS, pause=1.0, security=security)
                              for number in range(PARTITIONS)] for topic in TOPICS}
             for step in (restarts, backups, reassignments, lambda site: replace_disk(site, 2), decommission, change_controllers,
-                         self_healing, quorum_loss):
+                         self_healing, quorum_loss, recover):
                 step(site)
             verify(loads, address, security)
         except BaseException:
