@@ -128,6 +128,11 @@ impl Disks {
         })
     }
 
+    /// Whether a broker that reports a problem lacks some metadata.
+    pub(crate) fn lags(&self, id: BrokerId) -> bool {
+        self.0.get(&id).is_some_and(|it| it.lag.is_some())
+    }
+
     /// Whether the broker may still handle requests.
     pub(crate) fn may_serve(&self, id: BrokerId) -> bool {
         self.0.get(&id).is_none_or(|it| it.report.condition != DiskCondition::Blocked)

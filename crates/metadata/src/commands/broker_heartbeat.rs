@@ -110,15 +110,19 @@ fn next_state(
 }
 
 /// Whether a broker's disks block it, and the guards allow its fencing. Such a broker returns as soon as
-/// either no longer holds.
+/// either no longer holds, unless its metadata is stale: it would never learn of its leaderships.
 fn is_fenced_for_disks(broker: &BrokerRegistration, env: &Env<'_, '_>) -> bool {
     // A new controller changes nothing until it knows the state of the other brokers' disks.
     let is_in_contact = |id| broker.fenced || env.heartbeats.has_contacted(id);
     let guards = Guards { image: env.image, config: env.config, disks: env.disks };
-    env.disks.is_blocked(broker.id, broker.fenced, env.ctx.now.monotonic)
-        && guards.check(broker.id, is_in_contact, 0).is_ok()
-// A broker that only has stale metadata still serves its partitions.
-&& (!env.disks.may_serve(broker.id) || guards.is_dispensable(broker.id))
+    let (id, now) = (broker.id, env.ctx.now.monotonic);
+    // A broker that only has stale metadata still serves its partitions.
+    let is_replaceable = || {
+        guards.check(id, is_in_contact, 0).is_ok()
+            && (!env.disks.may_serve(id) || guards.is_dispensable(id))
+    };
+    env.disks.is_blocked(id, broker.fenced, now)
+        && ((broker.fenced && env.disks.lags(id)) || is_replaceable())
 }
 
 /// Builds the records that move a broker to the state `next`, in the same order as Kafka. Partition

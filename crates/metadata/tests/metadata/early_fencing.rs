@@ -47,3 +47,22 @@ fn refused_connections_end_a_session_only_while_half_of_the_brokers_and_a_succes
         );
     }
 }
+
+#[test]
+fn a_fenced_broker_without_a_successor_returns_only_with_current_metadata() {
+    let mut cluster = Cluster::brokers(&[1, 2]);
+    cluster.create("t", &[&[1, 2]]);
+    cluster.send_heartbeat(2, false, false);
+    let stale = cluster.heartbeat(1);
+    let is_fenced_after = |cluster: &mut Cluster, mut request| {
+        DiskReport { condition: DiskCondition::Blocked, stalled: Vec::new() }.attach(&mut request);
+        cluster.run(request);
+        cluster.millis += 2000;
+        !cluster.image().is_alive(BrokerId(1))
+    };
+    assert!((0..2).all(|_| is_fenced_after(&mut cluster, stale.clone())));
+    cluster.send_heartbeat(2, true, false);
+    assert!(is_fenced_after(&mut cluster, stale));
+    let current = cluster.heartbeat(1);
+    assert!(!is_fenced_after(&mut cluster, current));
+}
