@@ -51,6 +51,7 @@ const IDENTITY: &[&str] = &["node.id", "broker.id"];
 
 /// Settings that, at this value, keep clients from what is tried here: the node only starts and stops.
 const FORBIDS: &[(&str, &str)] = &[
+    ("broker.session.timeout.ms", "1"),
     ("group.initial.rebalance.delay.ms", "2147483647"),
     ("log.message.timestamp.before.max.ms", "0"),
     ("log.message.timestamp.before.max.ms", "1"),
