@@ -20,7 +20,7 @@ use ottla_config::TopicConfig;
 use ottla_metadata::{Image, LeaderRecovery, PartitionImage, SyncedTopics, TopicImage};
 use ottla_protocol::Uuid;
 use ottla_replication::partition::{Directory, Partition};
-use ottla_storage::VolumeId;
+use ottla_storage::{VolumeId, is_temporary};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::file::Proof;
@@ -174,10 +174,9 @@ impl RestartProof {
     /// Durably unlists topics by removing the files, which works on a full disk too.
     fn unlist(&self) {
         let topics = self.state.lock().unlisting.clone();
-        if topics.is_empty() {
+        if topics.is_empty() || !self.remove() {
             return;
         }
-        self.remove();
         let mut state = self.state.lock();
         state.unlisting.retain(|id| !topics.contains(id));
         state.unlisted.extend(topics);
@@ -249,18 +248,24 @@ impl RestartProof {
         }
     }
 
-    /// Durably removes the files. A directory that keeps its file goes offline.
-    fn remove(&self) {
+    /// Durably removes the files. Returns false after a temporary error; any other takes its directory offline.
+    fn remove(&self) -> bool {
+        let mut is_done = true;
         let disk = self.ctx.disk();
         for (directory, _) in &self.volumes {
             let removed = match disk.remove_file(&directory.path.join(file::NAME)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
                 _ => disk.sync_dir(&directory.path),
             };
-            if let Err(error) = removed {
-                directory.take_offline(&format!("failed to remove {}: {error}", file::NAME));
+            match removed {
+                Ok(()) => {}
+                Err(error) if is_temporary(&error) => is_done = false,
+                Err(error) => {
+                    directory.take_offline(&format!("failed to remove {}: {error}", file::NAME))
+                }
             }
         }
+        is_done
     }
 
     fn has_failed(&self) -> bool {

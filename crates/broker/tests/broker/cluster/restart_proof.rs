@@ -122,3 +122,15 @@ fn a_topic_is_durably_unlisted_even_if_the_proof_cannot_be_written_again() {
     assert_eq!(cluster.produce(2, "t", "x"), Some((0, 1)));
     assert!(!leads_after(&mut cluster, (0, 1), MemDisk::crash_drop_all));
 }
+
+#[test]
+fn a_temporary_error_only_delays_the_end_of_synced_acknowledgements() {
+    let mut cluster = last_replica(&["1"]);
+    let flush_messages = |cluster: &Cluster| cluster.replica(2, "t").topic_config().flush_messages;
+    cluster.disks[1]
+        .fail(Fault::on(OpKind::RemoveFile).path("*_restart_proof").error(Errno::NoSpace));
+    cluster.configure((2, "t"), &[("flush.messages", "1000")]);
+    assert_eq!((cluster.node(2).world.gave_up(), flush_messages(&cluster)), (None, 1));
+    cluster.disks[1].clear_faults();
+    cluster.until(|cluster| flush_messages(cluster) == 1000, "reconfigured");
+}
