@@ -30,7 +30,7 @@ pub(crate) enum Correlated {
     CrashWithOneDown,
 }
 
-/// What must hold when a correlated fault ends that no other fault overlaps.
+/// The condition to check at the end of a correlated fault that no other fault overlaps.
 pub(crate) enum Expectation {
     /// Some broker is unfenced.
     UnfencedBroker,

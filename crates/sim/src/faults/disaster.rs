@@ -46,7 +46,7 @@ pub(crate) enum Disaster {
     },
 }
 
-/// What a node's disks hold after the disaster.
+/// The state of a node's disks after the disaster.
 pub(crate) enum Fate {
     Intact,
     Wiped,

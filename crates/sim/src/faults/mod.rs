@@ -33,7 +33,7 @@ pub(crate) struct Faults {
     pub(crate) full_until: u64,
     /// Until this time, a correlated fault excuses every node from the availability checks.
     pub(crate) degraded_until: u64,
-    /// What a correlated fault must leave intact, and when to check it.
+    /// The time and condition of the check for the current correlated fault.
     expectation: Option<(u64, Expectation)>,
     pub(crate) injected: BTreeMap<FaultKind, u64>,
     pub(crate) triggered: u64,

@@ -12,7 +12,7 @@ use ottla_storage::{Disk, VolumeId};
 pub(super) const NAME: &str = ".ottla_restart_proof";
 const VERSION: &str = "0";
 
-/// What one log directory proves about the previous process.
+/// The restart proof that the previous process left in one log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Proof {
     /// Whether the page cache has survived, so that no topic has lost a record.
