@@ -19,6 +19,7 @@ mod commands;
 mod compat;
 mod configs;
 mod controller;
+mod damaged_replicas;
 mod disk_report;
 mod early_fencing;
 mod election;
@@ -50,6 +51,7 @@ pub use command::{
 pub use commands::{credential_record, fence_duplicates};
 pub use configs::effective_broker;
 pub use controller::{Controller, ControllerConfig};
+pub use damaged_replicas::DamagedReplicas;
 #[doc(hidden)]
 pub use disk_report::{DiskCondition, DiskReport};
 #[doc(hidden)]

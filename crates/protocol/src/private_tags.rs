@@ -39,4 +39,6 @@ private_tags! {
     SYNCED_TOPICS = 20_305 in BrokerRegistration;
     /// In a fetch of the metadata log: the 32-bit CRC of the fetcher's last batch.
     LAST_BATCH = 20_306 in Fetch;
+    /// Carries the replicas for which the broker withdraws the claim of its previous registration.
+    DAMAGED_REPLICAS = 20_307 in BrokerRegistration;
 }

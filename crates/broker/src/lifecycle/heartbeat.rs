@@ -380,10 +380,12 @@ impl NodeLifecycle {
     pub(crate) fn join(&self) {
         if let Some(broker) = &self.broker {
             if self.logs.proof.is_refuted() {
+                let damaged = self.logs.proof.damaged_replicas();
                 let registration = &mut broker.state.lock().registration;
                 registration.incarnation_id = self.runtime.random_uuid();
                 registration.previous_broker_epoch = -1;
                 registration.unknown_tagged_fields = <_>::default();
+                damaged.attach(registration);
             }
             broker.transition_to(self, Stage::Joining, Monotonic::NEVER);
         }

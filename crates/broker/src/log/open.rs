@@ -133,7 +133,7 @@ impl LogManager {
             return;
         }
         if is_new {
-            self.proof.on_missing_records(&topic.name, partition);
+            self.proof.on_missing_records(topic, index, partition);
         }
         let replica = Replica { topic, index, state: partition, directory, recovery, path, is_new };
         match self.open_replica_log(&replica, config) {
@@ -239,7 +239,7 @@ impl LogManager {
         let is_damaged = replica.is_new
             || inspection.is_some_and(|it| it.is_damaged(&log, &report, may_be_unsynced));
         if is_damaged {
-            self.proof.on_missing_records(&topic.name, replica.state);
+            self.proof.on_missing_records(topic, index, replica.state);
         }
         let is_compared = replica.state.leader().is_none() && replica.state.replicas.len() > 1;
         let is_emptied = is_compared && track_emptied(self.ctx.disk(), path, &log, is_damaged)?;

@@ -17,8 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use ottla_config::TopicConfig;
-use ottla_metadata::{Image, LeaderRecovery, PartitionImage, SyncedTopics, TopicImage};
+use ottla_metadata::{
+    DamagedReplicas, Image, LeaderRecovery, PartitionImage, SyncedTopics, TopicImage,
+};
 use ottla_protocol::Uuid;
+use ottla_protocol::ids::PartitionIndex;
 use ottla_replication::partition::{Directory, Partition};
 use ottla_storage::{VolumeId, is_temporary};
 use parking_lot::{Mutex, MutexGuard};
@@ -41,6 +44,8 @@ pub(crate) struct RestartProof {
     is_same_mount: AtomicBool,
     /// The broker epoch whose registration claimed records that are missing.
     refuted_epoch: AtomicI64,
+    /// The replicas that startup found without all their records.
+    damaged: Mutex<BTreeSet<(Uuid, PartitionIndex)>>,
 }
 
 #[derive(Default)]
@@ -80,6 +85,7 @@ impl RestartProof {
             state,
             is_same_mount,
             refuted_epoch: AtomicI64::new(i64::MIN),
+            damaged: Mutex::default(),
         }
     }
 
@@ -101,27 +107,48 @@ impl RestartProof {
     }
 
     /// Reports that startup found a replica without its log, or with fewer records than it once had.
-    pub(super) fn on_missing_records(&self, topic: &str, partition: &PartitionImage) {
+    pub(super) fn on_missing_records(
+        &self,
+        topic: &TopicImage,
+        index: PartitionIndex,
+        partition: &PartitionImage,
+    ) {
+        if partition.replicas.len() < 2 || self.ctx.is_serving() {
+            return;
+        }
+        self.damaged.lock().insert((topic.id, index));
         let node = self.ctx.cache.node_id();
         let is_trusted = partition.leader_recovery != LeaderRecovery::Recovering;
         let is_eligible =
             partition.elr.contains(&node) || (is_trusted && partition.isr.contains(&node));
-        if is_eligible
-            && partition.replicas.len() > 1
-            && !self.ctx.is_serving()
-            && !self.is_refuted()
-        {
+        if is_eligible && !self.is_refuted() {
             tracing::warn!(
-                "a log of topic {topic} is missing, damaged or restored; registering again as after an unclean shutdown"
+                "the log of {}-{index} is missing, damaged or restored; registering again so that the controller distrusts such replicas",
+                topic.name
             );
             self.refuted_epoch.store(self.ctx.cache.epoch(), Ordering::Release);
         }
     }
 
     /// Whether the controller trusts a replica that lacks records. The broker must then register again,
-    /// without a proof, before it is unfenced.
+    /// with [`Self::damaged_replicas`], before it is unfenced.
     pub(crate) fn is_refuted(&self) -> bool {
         self.refuted_epoch.load(Ordering::Acquire) == self.ctx.cache.epoch()
+    }
+
+    /// Returns the replicas that lack records, and those whose logs could not be examined.
+    pub(crate) fn damaged_replicas(&self) -> DamagedReplicas {
+        let mut partitions = self.damaged.lock().clone();
+        for topic in self.ctx.cache.image().topics() {
+            for (index, state) in topic.partitions() {
+                if state.replicas.contains(&self.ctx.cache.node_id())
+                    && self.ctx.partitions.get(topic.id, index.0).is_none()
+                {
+                    partitions.insert((topic.id, index));
+                }
+            }
+        }
+        DamagedReplicas { broker_epoch: self.ctx.cache.epoch(), partitions }
     }
 
     /// Schedules an update of the files if the changes of these topics require one.

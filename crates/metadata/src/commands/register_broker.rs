@@ -9,6 +9,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::isr_updates::remove_replicas;
 use super::{Env, Run};
+use crate::damaged_replicas::DamagedReplicas;
 use crate::election::Departure;
 use crate::features::KRAFT_VERSION;
 use crate::image::{BrokerRegistration, Image, Listener, PartitionImage, VersionRange};
@@ -45,10 +46,14 @@ impl Run for BrokerRegistrationRequest {
                 // The ISRs of a recovered controller may be older than the shutdown.
                 let first_epoch = PastRecovery::latest(env.image).map_or(0, |it| it.start.0);
                 let synced = SyncedTopics::read(self).unwrap_or_default();
+                let damaged = DamagedReplicas::read(self);
                 records = remove_replicas(env, env.image, id, |key, partition| {
-                    let is_synced = synced.ids.contains(&key.topic);
-                    let intact_epoch =
-                        if is_synced { synced.broker_epoch } else { self.previous_broker_epoch };
+                    let intact_epoch = match &damaged {
+                        Some(damaged) if damaged.partitions.contains(&(key.topic, key.index)) => -1,
+                        Some(damaged) => damaged.broker_epoch,
+                        None if synced.ids.contains(&key.topic) => synced.broker_epoch,
+                        None => self.previous_broker_epoch,
+                    };
                     let intact_epoch = if intact_epoch < first_epoch { -1 } else { intact_epoch };
                     Some(departure(self, intact_epoch, env.image, partition))
                 });

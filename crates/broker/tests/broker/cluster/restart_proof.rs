@@ -134,3 +134,18 @@ fn a_temporary_error_only_delays_the_end_of_synced_acknowledgements() {
     cluster.disks[1].clear_faults();
     cluster.until(|cluster| flush_messages(cluster) == 1000, "reconfigured");
 }
+
+#[test]
+fn a_missing_log_refutes_the_proof_only_for_its_partition() {
+    let mut cluster = Cluster::stopped(3, 1);
+    cluster.disks.iter().for_each(|disk| disk.set_volume_id(0, 0));
+    (1..=3).for_each(|id| cluster.start_node(id));
+    cluster.create("t", &[2, 3]);
+    cluster.create("missing", &[2, 3]);
+    cluster.run_for(500);
+    cluster.kill(3);
+    cluster.until(|cluster| cluster.is_fenced(3), "without broker 3");
+    cluster.disks[1].remove_dir_all(Path::new("/data/missing-0")).unwrap();
+    assert!(leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all));
+    assert_eq!(cluster.leader("missing"), -1);
+}
