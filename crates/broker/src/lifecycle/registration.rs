@@ -42,9 +42,7 @@ impl NodeLifecycle {
             previous_broker_epoch: -1,
             ..BrokerRegistrationRequest::default()
         };
-        if !self.logs.lacks_log() {
-            self.claim_intact_logs(&mut request, previous_epoch);
-        }
+        self.claim_intact_logs(&mut request, previous_epoch);
         request
     }
 

@@ -89,6 +89,10 @@ impl LogManager {
         index: PartitionIndex,
         partition: &PartitionImage,
     ) {
+        // Another directory may hold an older copy of a missing log.
+        if self.ctx.recovery.iter().any(|recovery| recovery.lacks_log(&topic.name, index)) {
+            self.proof.on_missing_records(topic, index, partition);
+        }
         // Wait for a task that still works on a deleted log of this name: it would touch the new log's files.
         // Wait only once, because that task may be stuck and this thread publishes the metadata.
         let is_retry = self.ctx.postponed.partitions.lock().contains(&(topic.id, index));

@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 pub(super) struct RecoveryState {
     /// Whether the logs may skip recovery: `.kafka_cleanshutdown` existed, and nothing has overridden it.
     clean: AtomicBool,
-    /// Whether a log with records was removed while the broker was down. The broker then registers as if its
-    /// shutdown had been unclean; otherwise the controller might elect the empty replica.
-    pub(super) lacks_log: bool,
+    /// The logs that have a recovery point but no directory: they were deleted or moved just before a crash, or
+    /// removed while the broker was down.
+    missing_logs: checkpoint::Offsets,
     recovery_points: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
     high_watermarks: Mutex<checkpoint::Offsets>,
@@ -56,6 +56,10 @@ impl RecoveryState {
     pub(super) fn offsets(&self, topic: &str, index: PartitionIndex) -> (Offset, Offset) {
         let find = |name| self.entry(name, topic, index).unwrap_or(Offset::ZERO);
         (find(checkpoint::RECOVERY_POINT), find(checkpoint::LOG_START))
+    }
+
+    pub(super) fn lacks_log(&self, topic: &str, index: PartitionIndex) -> bool {
+        self.missing_logs.contains_key(&(topic.to_owned(), index))
     }
 
     pub(super) fn has(&self, topic: &str, index: PartitionIndex) -> bool {
@@ -131,12 +135,13 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         Ok(found.offsets)
     };
     let recovery_points = read(checkpoint::RECOVERY_POINT)?;
-    let lacks_log = recovery_points.iter().any(|((topic, index), offset)| {
+    let mut missing_logs = recovery_points.clone();
+    missing_logs.retain(|(topic, index), offset| {
         let path = directory.path.join(log_dir_name(topic, *index));
         *offset > Offset::ZERO && !disk.exists(&path).unwrap_or(false)
     });
     Ok(RecoveryState {
-        lacks_log,
+        missing_logs,
         recovery_points: Mutex::new(recovery_points),
         log_starts: Mutex::new(read(checkpoint::LOG_START)?),
         high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?),

@@ -107,11 +107,6 @@ impl LogManager {
         }
     }
 
-    /// Whether a log with records disappeared while the broker was down.
-    pub(crate) fn lacks_log(&self) -> bool {
-        self.ctx.recovery.iter().any(|recovery| recovery.lacks_log)
-    }
-
     /// Removes the clean shutdown markers. Call it as late as possible before any log changes: if startup is
     /// interrupted before this call, the last shutdown still counts as clean, so the broker stays an eligible
     /// leader replica (KIP-966).

@@ -146,6 +146,8 @@ fn a_missing_log_refutes_the_proof_only_for_its_partition() {
     cluster.kill(3);
     cluster.until(|cluster| cluster.is_fenced(3), "without broker 3");
     cluster.disks[1].remove_dir_all(Path::new("/data/missing-0")).unwrap();
+    let with_deleted_topic = b"0\n2\nmissing 0 1\ndeleted 0 5\n";
+    cluster.disks[1].put("/data/recovery-point-offset-checkpoint", with_deleted_topic);
     assert!(leads_after(&mut cluster, (0, 0), MemDisk::crash_keep_all));
     assert_eq!(cluster.leader("missing"), -1);
 }
