@@ -41,6 +41,45 @@ pub struct TieringSettings {
     pub(crate) local_retention_bytes: i64,
     pub(crate) copy_lag_ms: i64,
     pub(crate) copy_lag_bytes: i64,
+    pub(crate) restore: Option<RestoreState>,
+}
+
+/// The state of a topic that was created from remote storage. In either state, the topic accepts no records,
+/// copies no segments and has no retention.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreState {
+    /// This cluster has taken ownership, but the restore has not finished.
+    Pending,
+    /// The remote segments belong to another topic.
+    ReadOnly,
+}
+
+impl RestoreState {
+    /// The topic setting that holds the state.
+    pub const KEY: &str = "ottla.remote.restore";
+
+    /// Returns the value of the setting.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::ReadOnly => "read-only",
+        }
+    }
+
+    /// Reads the state from a topic's overrides.
+    pub fn read(overrides: &Settings) -> Option<Self> {
+        Self::parse(overrides.get(Self::KEY)?)
+    }
+
+    pub(crate) fn of(value: &Value) -> Option<Self> {
+        let Value::Text(text) = value else { return None };
+        Self::parse(text)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        [Self::Pending, Self::ReadOnly].into_iter().find(|state| state.name() == trim(text))
+    }
 }
 
 impl TopicConfig {
@@ -67,6 +106,12 @@ impl TopicConfig {
             copy_lag_ms,
             copy_lag_bytes,
         })
+    }
+
+    /// `ottla.remote.restore`.
+    #[doc(hidden)]
+    pub const fn restore_state(&self) -> Option<RestoreState> {
+        self.remote.restore
     }
 
     /// Makes [`Self::tiering`] return `None`.
@@ -145,6 +190,7 @@ pub(crate) fn validate(overrides: &Settings, broker: &BrokerConfig) -> Result<()
 
 /// Rejects a change that disables tiered storage without consent to delete the remote segments.
 pub(crate) fn validate_change(before: &Settings, after: &Settings) -> Result<(), ConfigError> {
+    validate_restore_change(before, after)?;
     let deletes =
         after.get(DELETE_ON_DISABLE).is_some_and(|t| trim(t).eq_ignore_ascii_case("true"));
     if enables_tiering(before) && !enables_tiering(after) && !deletes {
@@ -155,6 +201,20 @@ pub(crate) fn validate_change(before: &Settings, after: &Settings) -> Result<(),
         )));
     }
     Ok(())
+}
+
+/// Allows a restored topic only one change of state: the end of a pending restore.
+fn validate_restore_change(before: &Settings, after: &Settings) -> Result<(), ConfigError> {
+    match (RestoreState::read(before), RestoreState::read(after)) {
+        (None, None) => Ok(()),
+        (Some(RestoreState::Pending), None) if enables_tiering(after) => Ok(()),
+        (old, new) if old == new && enables_tiering(after) => Ok(()),
+        _ => Err(ConfigError::conflict(format!(
+            "only `ottla remote restore` changes {}, and such a topic must stay tiered; to append \
+             to a restored topic, run that command with --take-ownership",
+            RestoreState::KEY
+        ))),
+    }
 }
 
 /// Checks the defaults of a node with tiered storage.
@@ -308,6 +368,26 @@ mod tests {
                 "{text}"
             );
             assert!(load(&format!("{text} remote.log.storage.system.enable=false")).is_ok());
+        }
+    }
+
+    #[test]
+    fn a_restored_topic_has_no_retention_and_only_a_pending_restore_can_end() {
+        let config = topic("", &format!("{ON} ottla.remote.restore=read-only retention.ms=1"));
+        assert!(config.retention_ms == -1 && config.tiering().unwrap().copy_disabled);
+        let state = |name| settings(&format!("{ON} ottla.remote.restore={name}"));
+        for (before, after, is_valid) in [
+            ("pending", "none", true),
+            ("read-only", "read-only", true),
+            ("read-only", "none", false),
+            ("read-only", "pending", false),
+            ("none", "pending", false),
+        ] {
+            assert_eq!(
+                validate_change(&state(before), &state(after)).is_ok(),
+                is_valid,
+                "{before} {after}"
+            );
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::def::KeyDef;
 use crate::error::{ConfigError, Warning};
 use crate::key::KeyType;
 use crate::keys::Kind;
-use crate::tiering::{self, TieringSettings};
+use crate::tiering::{self, RestoreState, TieringSettings};
 use crate::value::Value;
 
 /// Codec of stored batches.
@@ -158,6 +158,10 @@ impl TopicConfig {
                     .to_owned(),
             ));
         }
+        if config.remote.restore.is_some() {
+            (config.retention_ms, config.retention_bytes) = (-1, -1);
+            config.remote.is_copy_disabled = true;
+        }
         // The internal key wins over the public one, whatever the order of names.
         if let Some(text) = overrides.get("internal.segment.bytes") {
             config.segment_bytes = text.trim().parse().unwrap_or(config.segment_bytes);
@@ -236,6 +240,7 @@ impl TopicConfig {
             "local.retention.ms" => set(&mut self.remote.local_retention_ms, value),
             "remote.copy.lag.bytes" => set(&mut self.remote.copy_lag_bytes, value),
             "remote.copy.lag.ms" => set(&mut self.remote.copy_lag_ms, value),
+            RestoreState::KEY => self.remote.restore = RestoreState::of(value),
             "remote.log.copy.disable" => set(&mut self.remote.is_copy_disabled, value),
             "remote.log.delete.on.disable" => set(&mut self.remote.deletes_on_disable, value),
             "remote.storage.enable" => set(&mut self.remote.is_enabled, value),

@@ -37,6 +37,8 @@ mod random;
 mod record;
 mod recovery;
 mod recovery_history;
+mod remote_tombstones;
+mod restored_topic;
 #[cfg(test)]
 mod scale_tests;
 pub mod snapshot;
@@ -70,6 +72,8 @@ pub use random::{Random, SplitMix64};
 pub use record::{VersionedRecord, record_name};
 #[doc(hidden)]
 pub use recovery_history::{PastRecovery, RecoveryHistory};
+pub use remote_tombstones::RemoteTombstone;
+pub use restored_topic::RestoredTopic;
 pub use storage_report::StorageReport;
 #[doc(hidden)]
 pub use synced_topics::SyncedTopics;

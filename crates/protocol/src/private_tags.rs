@@ -41,4 +41,6 @@ private_tags! {
     LAST_BATCH = 20_306 in Fetch;
     /// Carries the replicas for which the broker withdraws the claim of its previous registration.
     DAMAGED_REPLICAS = 20_307 in BrokerRegistration;
+    /// In a topic's entry: the topic id, leader epoch and producer id of a restore from remote storage.
+    RESTORED_TOPIC = 20_308 in CreateTopics;
 }

@@ -595,6 +595,18 @@ impl Producers {
         bytes
     }
 
+    /// Drops all state except the first offsets of the open transactions.
+    pub(crate) fn keep_only_open_transactions(&mut self) {
+        self.states.retain(|_, state| state.txn_first_offset.is_some());
+        for state in self.states.values_mut() {
+            **state = ProducerState {
+                txn_first_offset: state.txn_first_offset,
+                last_timestamp: state.last_timestamp,
+                ..ProducerState::new(state.producer_id, ProducerEpoch(0))
+            };
+        }
+    }
+
     /// Parses a `.snapshot` file.
     pub(crate) fn from_snapshot(bytes: &[u8]) -> Result<Self, String> {
         let short = || {

@@ -62,6 +62,26 @@ pub(crate) struct Tier {
 }
 
 impl RemoteState {
+    /// Validates this state as [`Log::install_remote_state`] does, and returns its producers.
+    ///
+    /// # Errors
+    /// The leader epochs or the producer snapshot are invalid.
+    #[doc(hidden)]
+    pub fn producers(&self) -> Result<Vec<ProducerState>, String> {
+        Ok(self.parse()?.1.iter().cloned().collect())
+    }
+
+    /// Drops the sequence numbers and epochs of another cluster's producers. A local producer with the same id
+    /// would be fenced, or have its batches dropped as duplicates. Open transactions remain, to be aborted.
+    #[doc(hidden)]
+    pub fn reset_producers(&mut self) {
+        // An invalid snapshot remains, and fails the installation.
+        if let Ok(mut producers) = Producers::from_snapshot(&self.producer_snapshot) {
+            producers.keep_only_open_transactions();
+            self.producer_snapshot = producers.to_snapshot().into();
+        }
+    }
+
     /// Validates this state, and returns its leader epochs and decoded producer snapshot. The
     /// epochs are trimmed to the offsets `log_start..next_offset`.
     fn parse(&self) -> Result<(EpochCache, Producers), String> {

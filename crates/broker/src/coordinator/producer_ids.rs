@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::Response;
+use ottla_metadata::{Image, Response, RestoredTopic};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::ProducerId;
 use ottla_rpc::CommandResult;
@@ -31,10 +31,16 @@ impl ProducerIds {
     /// the block arrives. `request_block` sends AllocateProducerIds to the controller.
     pub(crate) fn next(
         &self,
+        image: &Image,
         waiter: &Arc<Waiter>,
         request_block: impl FnOnce() -> Arc<Promise<CommandResult>>,
     ) -> Result<Option<ProducerId>, ErrorCode> {
         update_and_wake(&self.state, |state, wakes| {
+            // After a restore, the rest of the block may belong to producers of the lost cluster.
+            let allocated = image.producer_id_block().map_or(0, |block| block.next);
+            if allocated.saturating_sub(state.end) >= RestoredTopic::PRODUCER_ID_MARGIN {
+                state.next = state.end;
+            }
             if state.next == state.end && state.in_flight.is_none() {
                 state.in_flight = Some(request_block());
             }

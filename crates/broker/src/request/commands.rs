@@ -47,7 +47,7 @@ impl Context<'_> {
 
     /// Returns the next producer id, or `None` while this broker waits for a block of them.
     pub(super) fn next_producer_id(&self) -> Result<Option<ProducerId>, ErrorCode> {
-        self.coordinators.producer_ids().next(self.waiter, || {
+        self.coordinators.producer_ids().next(&self.image, self.waiter, || {
             let request = AllocateProducerIdsRequest {
                 broker_id: self.cache.node_id().0,
                 broker_epoch: self.cache.epoch(),

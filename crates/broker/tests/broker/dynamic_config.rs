@@ -238,8 +238,14 @@ const OF_CONNECTIONS: &[(&str, &str)] = &[
     ("max.connection.creation.rate", "54"),
 ];
 
-/// Settings with a test of their own below.
-const TESTED_ALONE: &[&str] = &["cordoned.log.dirs", "ottla.log.level", "ottla.recovery.history"];
+/// Settings with a test of their own.
+const TESTED_ALONE: &[&str] = &[
+    "cordoned.log.dirs",
+    "ottla.log.level",
+    "ottla.recovery.history",
+    "ottla.remote.storage.id",
+    "ottla.remote.storage.tombstones",
+];
 
 /// Settings of topics that leaders and followers look up; `cluster.rs` tests them.
 const OF_REPLICATION: &[&str] =

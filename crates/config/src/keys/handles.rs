@@ -322,4 +322,6 @@ handles! {
     OTTLA_SELF_HEALING_MOVES_MAX: i32 = "ottla.self.healing.moves.max";
     OTTLA_SELF_HEALING_STATE: Option<String> = "ottla.self.healing.state";
     OTTLA_RECOVERY_HISTORY: Option<String> = "ottla.recovery.history";
+    OTTLA_REMOTE_STORAGE_ID: Option<String> = "ottla.remote.storage.id";
+    OTTLA_REMOTE_STORAGE_TOMBSTONES: Option<String> = "ottla.remote.storage.tombstones";
 }

@@ -214,6 +214,14 @@ pub(super) const KEYS: &[KeyDef] = &per_resource([
     .valid(AtLeast(1))
     .synonyms(&["min.insync.replicas"])
     .read(),
+    KeyDef::string(
+        "ottla.remote.restore",
+        Is("none"),
+        "The state of a topic that `ottla remote restore` has created.",
+    )
+    .valid(OneOf(&["none", "pending", "read-only"]))
+    .internal()
+    .read(),
     KeyDef::boolean(
         "preallocate",
         Is("false"),

@@ -19,8 +19,12 @@ use crate::configs::{check_may_be_tiered, effective_broker, values};
 use crate::healing::LEDGER_KEY;
 use crate::image::{ConfigResource, TopicImage};
 use crate::record::VersionedRecord;
+use crate::{recovery_history, remote_tombstones};
 
 const MIN_ISR: &str = "min.insync.replicas";
+const STORE_ID: &str = "ottla.remote.storage.id";
+/// The cluster-wide configs in which Ottla keeps its own state. AlterConfigs keeps them if a request omits them.
+const STATE_KEYS: [&str; 4] = [LEDGER_KEY, recovery_history::KEY, remote_tombstones::KEY, STORE_ID];
 
 /// Config changes: each key with its new value, or `None` to delete it.
 type Delta = Vec<(String, Option<String>)>;
@@ -54,6 +58,7 @@ impl Run for IncrementalAlterConfigsRequest {
                 ..Default::default()
             });
         }
+        remote_tombstones::append(env.image, &mut records, env.ctx.now.wall);
         if self.validate_only {
             records.clear();
         }
@@ -82,6 +87,7 @@ impl Run for AlterConfigsRequest {
                 ..Default::default()
             });
         }
+        remote_tombstones::append(env.image, &mut records, env.ctx.now.wall);
         if self.validate_only {
             records.clear();
         }
@@ -166,6 +172,7 @@ fn alter(
                 false => ottla_config::apply_other_broker(changes, &broker)?,
             };
             check_login_modules(&delta)?;
+            check_store_id(env, &resource, &delta)?;
             check_default_policy(env, &resource, &delta)?;
             records(env, &resource, &delta)
         }
@@ -178,6 +185,23 @@ fn check_internal_topic(resource: &ConfigResource, delta: &Delta) -> Result<(), 
         check_may_be_tiered(&resource.name)?;
     }
     Ok(())
+}
+
+/// Rejects a second identity for the object store, so that only one of several brokers can establish it.
+fn check_store_id(
+    env: &Env<'_, '_>,
+    resource: &ConfigResource,
+    delta: &Delta,
+) -> Result<(), ApiError> {
+    let new = delta.iter().find(|(key, _)| key == STORE_ID).and_then(|(_, value)| value.as_deref());
+    match env.image.config_value(resource, STORE_ID).zip(new) {
+        Some((old, new)) if old != new => {
+            let message =
+                format!("{STORE_ID} is already {old}; delete it to use another object store");
+            Err(ApiError::new(ErrorCode::InvalidConfig, message))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Rejects a change of the brokers' default cleanup policy that would compact a tiered topic.
@@ -254,12 +278,8 @@ fn replace(
             // Keep min.insync.replicas even if the request omits it, because ELR requires a
             // cluster-wide value.
             let omitted = omitted.filter(|name| !(env.image.elr_enabled() && *name == MIN_ISR));
-            let omitted = omitted.filter(|name| *name != crate::recovery_history::KEY);
-            // Keep `ottla.self.healing.state` even if the request omits it. In this config, the
-            // controller records the replication throttles that it has set, so that it can remove
-            // them later.
             let omitted: Vec<String> =
-                omitted.filter(|name| *name != LEDGER_KEY).cloned().collect();
+                omitted.filter(|name| !STATE_KEYS.contains(&name.as_str())).cloned().collect();
             let mut changes: Vec<Change<'_>> = Vec::new();
             for name in &omitted {
                 changes.push(Change { name, operation: Operation::Delete, value: None });

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::BrokerConfig;
+use ottla_config::{BrokerConfig, RestoreState};
 use ottla_protocol::ids::{BrokerId, LeaderEpoch, PartitionIndex};
 use ottla_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use ottla_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult,
 };
-use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, ProducerIdsRecord};
 use ottla_protocol::{ErrorCode, Uuid};
 
 use super::{
@@ -22,6 +22,8 @@ use crate::image::{ConfigMap, ConfigResource, LeaderRecovery, PartitionImage};
 use crate::names::{METADATA_TOPIC, validate_topic_name};
 use crate::placement::{default_directory, place};
 use crate::record::VersionedRecord;
+use crate::remote_tombstones::RemoteTombstone;
+use crate::restored_topic::RestoredTopic;
 use crate::snapshot::topic_record;
 
 struct Created {
@@ -72,6 +74,11 @@ impl Run for CreateTopicsRequest {
 fn request_error(request: &CreateTopicsRequest, env: &Env<'_, '_>) -> Option<ApiError> {
     if request.timeout_ms <= 0 {
         return Some(ApiError::code(ErrorCode::RequestTimedOut));
+    }
+    if request.topics.len() > 1
+        && request.topics.iter().any(|topic| RestoredTopic::read(topic).is_some())
+    {
+        return Some(invalid("a request that restores a topic must not create other topics"));
     }
     let total = request.topics.iter().fold(0usize, |total, topic| {
         let wanted = match (topic.assignments.len(), topic.num_partitions) {
@@ -131,14 +138,28 @@ fn create(
         manual_assignment(env, topic)?
     };
     let factor = assignments.first().map_or(0, Vec::len);
-    let id = new_topic_id(env);
+    let restored = check_restore(env, topic, &configs)?;
+    let id = restored.map_or_else(|| new_topic_id(env), |restored| restored.id);
     let mut records = vec![topic_record(&topic.name, id)];
+    let allocated = env.image.producer_id_block().map_or(0, |block| block.next);
+    if let Some(next_producer_id) =
+        restored.map(|it| it.next_producer_id).filter(|next| *next > allocated)
+    {
+        let record = ProducerIdsRecord {
+            broker_id: -1,
+            broker_epoch: -1,
+            next_producer_id,
+            ..Default::default()
+        };
+        records.push(VersionedRecord::v0(record));
+    }
     let resource = ConfigResource::topic(&topic.name);
     records.extend(configs.iter().map(|(key, value)| resource.to_record(key, Some(value))));
     let count = assignments.len();
     let version = env.image.metadata_version().partition_record();
     for (index, replicas) in assignments.into_iter().enumerate() {
-        let partition = new_partition(env, index, replicas)?;
+        let mut partition = new_partition(env, index, replicas)?;
+        partition.leader_epoch = restored.map_or(partition.leader_epoch, |it| it.leader_epoch);
         let index = PartitionIndex(i32::try_from(index).unwrap_or(i32::MAX));
         records.push(VersionedRecord::new(partition.to_record(id, index, version), version));
     }
@@ -162,6 +183,36 @@ fn create(
         ..Default::default()
     };
     Ok(Created { records, result })
+}
+
+/// Validates a restore from remote storage. Returns `None` for an ordinary topic.
+fn check_restore(
+    env: &Env<'_, '_>,
+    topic: &CreatableTopic,
+    configs: &ConfigMap,
+) -> Result<Option<RestoredTopic>, ApiError> {
+    let restored = match (RestoredTopic::read(topic), RestoreState::read(configs)) {
+        (None, None) => return Ok(None),
+        (Some(restored), Some(_)) if ottla_config::enables_tiering(configs) => restored,
+        _ => {
+            let message =
+                format!("only `ottla remote restore` sets {}; remove it", RestoreState::KEY);
+            return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+        }
+    };
+    let RestoredTopic { id, leader_epoch, next_producer_id } = restored;
+    if !is_free(env, id) || RemoteTombstone::all(env.image).contains_key(&id) {
+        return Err(invalid(format!(
+            "topic ID {id} is reserved, in use, or was deleted in this cluster"
+        )));
+    }
+    // Half of each range remains for the cluster's future.
+    if !(0..i32::MAX / 2).contains(&leader_epoch.0) || next_producer_id > i64::MAX / 2 {
+        return Err(invalid(format!(
+            "leader epoch {leader_epoch} or producer ID {next_producer_id} is out of range"
+        )));
+    }
+    Ok(Some(restored))
 }
 
 fn failure(topic: &CreatableTopic, error: &ApiError) -> CreatableTopicResult {
@@ -279,9 +330,13 @@ pub(super) fn new_partition(
 fn new_topic_id(env: &mut Env<'_, '_>) -> Uuid {
     loop {
         let id = env.ctx.random.uuid();
-        let reserved = u128::from_be_bytes(id.0) < crate::placement::RESERVED_DIRECTORIES;
-        if !reserved && env.image.topic_by_id(id).is_none() {
+        if is_free(env, id) {
             return id;
         }
     }
+}
+
+fn is_free(env: &Env<'_, '_>, id: Uuid) -> bool {
+    u128::from_be_bytes(id.0) >= crate::placement::RESERVED_DIRECTORIES
+        && env.image.topic_by_id(id).is_none()
 }

@@ -64,6 +64,7 @@ impl Run for DeleteTopicsRequest {
                 Err(error) => responses.push(failure(state, &error)),
             }
         }
+        crate::remote_tombstones::append(env.image, &mut records, env.ctx.now.wall);
         let throttle_time_ms = env.throttle_time_ms();
         (records, DeleteTopicsResponse { responses, throttle_time_ms, ..Default::default() })
     }

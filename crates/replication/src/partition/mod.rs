@@ -27,7 +27,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytestring::ByteString;
-use ottla_config::{CompressionType, TimestampType as TopicTimestampType, TopicConfig};
+use ottla_config::{
+    CompressionType, RestoreState, TimestampType as TopicTimestampType, TopicConfig,
+};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex};
 use ottla_protocol::records::{Compression, TimestampType};
@@ -262,6 +264,13 @@ impl Partition {
     #[must_use]
     pub fn topic_config(&self) -> Arc<TopicConfig> {
         self.config.load_full()
+    }
+
+    /// Returns the topic's `ottla.remote.restore`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restore_state(&self) -> Option<RestoreState> {
+        self.config.load().restore_state()
     }
 
     /// Returns the current leader epoch.

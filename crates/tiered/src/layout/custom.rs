@@ -2,9 +2,49 @@
 
 use bytes::Bytes;
 
+use crate::RemoteSegment;
+
 const REMOTE_SIZE_TAG: u64 = 0;
 const PREFIX_TAG: u64 = 1;
 const PATH_TAG: u64 = 2;
+/// Ottla's own field, which the plug-in skips.
+const FLAGS_TAG: u64 = 20_300;
+
+/// Ottla's additions to a segment's custom metadata.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SegmentFlags {
+    /// The objects belong to another topic. Deleting the segment removes only its metadata.
+    pub is_borrowed: bool,
+    /// The producer snapshot holds the producer ids of another cluster.
+    pub has_foreign_producers: bool,
+    /// The leader's local segment is corrupt, so a follower must copy these offsets.
+    pub needs_follower: bool,
+}
+
+impl SegmentFlags {
+    /// Reads a segment's flags.
+    #[must_use]
+    pub fn of(segment: &RemoteSegment) -> Self {
+        let decoded =
+            segment.custom_metadata.as_deref().and_then(CustomMetadata::decode_with_flags);
+        decoded.map(|(_, flags)| flags).unwrap_or_default()
+    }
+
+    const fn from_bits(bits: u8) -> Self {
+        Self {
+            is_borrowed: bits & 1 != 0,
+            has_foreign_producers: bits & 2 != 0,
+            needs_follower: bits & 4 != 0,
+        }
+    }
+
+    fn bits(self) -> u8 {
+        u8::from(self.is_borrowed)
+            | u8::from(self.has_foreign_producers) << 1
+            | u8::from(self.needs_follower) << 2
+    }
+}
 
 /// The fields that `custom.metadata.fields.include` can add to a segment's metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,6 +61,13 @@ impl CustomMetadata {
     /// Encodes the fields; `None` if none is set.
     #[must_use]
     pub fn encode(&self) -> Option<Bytes> {
+        self.encode_with_flags(SegmentFlags::default())
+    }
+
+    /// Like [`CustomMetadata::encode`], with Ottla's flags.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encode_with_flags(&self, flags: SegmentFlags) -> Option<Bytes> {
         let mut fields = Vec::new();
         if let Some(size) = self.remote_size {
             let mut value = Vec::new();
@@ -35,6 +82,7 @@ impl CustomMetadata {
                 fields.push((tag, value));
             }
         }
+        fields.extend((flags.bits() != 0).then(|| (FLAGS_TAG, vec![flags.bits()])));
         let mut out = Vec::new();
         put_varint(&mut out, fields.len() as u64);
         for (tag, value) in &fields {
@@ -47,8 +95,12 @@ impl CustomMetadata {
 
     /// Decodes the fields and skips unknown tags. Returns `None` if `bytes` have another format.
     #[must_use]
-    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mut fields = Self::default();
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        Self::decode_with_flags(bytes).map(|(fields, _)| fields)
+    }
+
+    fn decode_with_flags(mut bytes: &[u8]) -> Option<(Self, SegmentFlags)> {
+        let (mut fields, mut flags) = <(Self, SegmentFlags)>::default();
         let count = if bytes.is_empty() { 0 } else { take_varint(&mut bytes)? };
         for _ in 0..count {
             let tag = take_varint(&mut bytes)?;
@@ -63,10 +115,11 @@ impl CustomMetadata {
                 }
                 PREFIX_TAG => fields.prefix = Some(compact_string(value)?),
                 PATH_TAG => fields.path = Some(compact_string(value)?),
+                FLAGS_TAG => flags = SegmentFlags::from_bits(*value.first()?),
                 _ => {}
             }
         }
-        bytes.is_empty().then_some(fields)
+        bytes.is_empty().then_some((fields, flags))
     }
 }
 

@@ -7,6 +7,8 @@
 //! - `.rsm-manifest`: the [`Manifest`], which describes the other two.
 
 mod chunks;
+#[doc(hidden)]
+pub mod cluster;
 mod custom;
 mod manifest;
 #[cfg(test)]
@@ -17,7 +19,7 @@ mod verify;
 use ottla_config::{CustomMetadataFields, RemoteStorageConfig};
 
 pub use chunks::ChunkIndex;
-pub use custom::CustomMetadata;
+pub use custom::{CustomMetadata, SegmentFlags};
 pub(crate) use manifest::{IndexKind, MANIFEST_BYTES_MAX};
 pub use manifest::{Manifest, ManifestError};
 #[cfg(test)]

@@ -245,7 +245,7 @@ fn corrupt(cause: &str) -> io::Error {
 /// The body of an object that is in memory.
 struct Pieces(Mutex<std::vec::IntoIter<Bytes>>);
 
-fn pieces_body(pieces: Vec<Bytes>) -> Arc<dyn ObjectBody> {
+pub(super) fn pieces_body(pieces: Vec<Bytes>) -> Arc<dyn ObjectBody> {
     Arc::new(Pieces(Mutex::new(pieces.into_iter())))
 }
 

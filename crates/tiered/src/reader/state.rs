@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::downloads::Downloads;
 use super::error::Stop;
 use super::part::Content;
-use crate::layout::IndexKind;
+use crate::layout::{IndexKind, SegmentFlags};
 use crate::{RemoteJob, RemoteSegment};
 
 /// How long failed downloads are retried before the follower gets the error.
@@ -90,12 +90,16 @@ impl StateDownload {
         let Content::Bytes(producer_snapshot) = index(IndexKind::ProducerSnapshot)? else {
             unreachable!("the index has this kind")
         };
-        Ok(RemoteState {
+        let mut state = RemoteState {
             log_start: Offset::NONE,
             next_offset: self.segment.end.plus(1),
             epochs: EpochCache::clone(&epochs),
             producer_snapshot,
-        })
+        };
+        if SegmentFlags::of(&self.segment).has_foreign_producers {
+            state.reset_producers();
+        }
+        Ok(state)
     }
 }
 

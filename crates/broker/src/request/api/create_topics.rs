@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytestring::ByteString;
+use ottla_metadata::RestoredTopic;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -32,6 +33,13 @@ impl Handler for CreateTopics {
                 checked.is_ok()
             });
         }
+        // A restore chooses the topic id, which grants access to remote segments, and advances the producer ids.
+        request.topics.retain(|topic| {
+            let error = RestoredTopic::read(topic)
+                .and_then(|_| ctx.check(Operation::Alter, Resource::Cluster).err());
+            denied.extend(error.map(|error| failed(topic.name.clone(), error)));
+            error.is_none()
+        });
         let response = |mut topics: Vec<_>, denied| {
             topics.extend(denied);
             CreateTopicsResponse { topics, ..CreateTopicsResponse::default() }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use ottla_config::RestoreState;
 use ottla_metadata::names::is_internal_topic;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -412,7 +413,12 @@ pub(super) fn find(
     if is_internal_topic(&found.name) && *ctx.request.client_id != *ADMIN_CLIENT {
         return Err(ErrorCode::InvalidTopicException);
     }
-    ctx.partitions.find(found, index)
+    let partition = ctx.partitions.find(found, index)?;
+    match partition.restore_state() {
+        None => Ok(partition),
+        Some(RestoreState::Pending) => Err(ErrorCode::LeaderNotAvailable),
+        Some(RestoreState::ReadOnly) => Err(ErrorCode::PolicyViolation),
+    }
 }
 
 fn appended(index: i32, outcome: &AppendOutcome) -> PartitionProduceResponse {
