@@ -10,6 +10,7 @@ use ottla_protocol::ids::BrokerId;
 use super::tiered::{parse_key, view_of};
 use crate::clients::remote_consumer::RemoteConsumer;
 use crate::driver::Simulation;
+use crate::driver::object_store::is_segment_key;
 use crate::model::PartitionId;
 use crate::tiering::{self, COPY_DISABLE, STORAGE_ENABLE};
 use crate::topology::NodeId;
@@ -139,15 +140,19 @@ impl Simulation {
     /// Describes an object of a topic that was deleted or has tiered storage disabled. An object may remain if it
     /// arrived after its own deletion and its writer crashed or was told that the write had failed.
     fn unused_object(&self) -> Option<String> {
-        self.bucket.objects.iter().find_map(|(key, object)| {
-            let ((topic_id, _), _) = parse_key(key);
-            let topic = self.invariants.image.topic_by_id(topic_id);
-            let is_used = topic.is_some_and(|topic| self.is_set(&topic.name, STORAGE_ENABLE));
-            let is_excused = object.late_writer.is_some_and(|writer| {
-                writer.has_failed || self.machines[writer.node].incarnation != writer.incarnation
-            });
-            (!is_used && !is_excused)
-                .then(|| format!("{key} remains although its topic is deleted or no longer tiered"))
-        })
+        self.bucket.objects.iter().filter(|(key, _)| is_segment_key(key)).find_map(
+            |(key, object)| {
+                let ((topic_id, _), _) = parse_key(key);
+                let topic = self.invariants.image.topic_by_id(topic_id);
+                let is_used = topic.is_some_and(|topic| self.is_set(&topic.name, STORAGE_ENABLE));
+                let is_excused = object.late_writer.is_some_and(|writer| {
+                    writer.has_failed
+                        || self.machines[writer.node].incarnation != writer.incarnation
+                });
+                (!is_used && !is_excused).then(|| {
+                    format!("{key} remains although its topic is deleted or no longer tiered")
+                })
+            },
+        )
     }
 }

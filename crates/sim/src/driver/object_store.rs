@@ -241,12 +241,14 @@ impl Simulation {
             Operation::Put(key, bytes) => {
                 let late_writer = self.bucket.deleted.contains(&key).then_some(caller);
                 self.bucket.objects.insert(key.clone(), Object { bytes, late_writer });
-                self.check_put(&key)?;
+                if is_segment_key(&key) {
+                    self.check_put(&key)?;
+                }
             }
             Operation::Get(key, range) => result = self.bucket.get(&key, range),
             Operation::Delete(keys) => {
                 for key in keys {
-                    if self.bucket.objects.remove(&key).is_some() {
+                    if self.bucket.objects.remove(&key).is_some() && is_segment_key(&key) {
                         self.check_delete(&key, caller.node)?;
                     }
                     self.bucket.deleted.insert(key);
@@ -260,6 +262,11 @@ impl Simulation {
         }
         Ok(())
     }
+}
+
+/// Whether a key belongs to a segment, and not to the store's identity or the catalog.
+pub(crate) fn is_segment_key(key: &str) -> bool {
+    !key.starts_with("ottla-clusters/")
 }
 
 fn without_bytes(then: OnDone<()>) -> OnDone<Bytes> {
