@@ -52,7 +52,7 @@ pub use share::{
     ShareGroupState, ShareKey, ShareLimits, SharePartition, ShareState, ShareStateAction,
     ShareStateAsk, ShareStateCommand, ShareStateConfig, ShareStateShard, StateBatch,
 };
-pub use summary::{CommittedAt, GroupSummary};
+pub use summary::{CommittedAt, GroupSummary, ReplicatedOffset};
 pub use transaction::{
     AddPartitions, MarkerOutcome, MarkerResults, Markers, MarkersId, TimedOut, TopicPartition,
     TransactionConfig, TransactionFilter, TransactionShard, TransactionState, TxnAction,

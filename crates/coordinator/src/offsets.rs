@@ -146,6 +146,15 @@ impl Offsets {
         self.groups.get(group)
     }
 
+    /// Iterates over the ids of the groups that follow `after`, in order.
+    pub(crate) fn group_ids(
+        &self,
+        after: Option<&ByteString>,
+    ) -> impl Iterator<Item = &ByteString> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.groups.range::<ByteString, _>((start, Bound::Unbounded)).map(|(id, _)| id)
+    }
+
     pub(crate) fn set_position(&mut self, position: LogPosition) {
         self.replaced.advance(position);
     }

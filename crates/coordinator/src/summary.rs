@@ -1,8 +1,9 @@
-//! Summaries of groups and their offsets, for metrics and the console.
+//! Summaries of groups and their offsets, for metrics, the console and tiered storage.
 
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::Timestamp;
 
 use crate::membership::Membership;
@@ -36,7 +37,50 @@ pub struct CommittedAt {
     pub at: Timestamp,
 }
 
+/// A committed offset whose record is below the high watermark.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReplicatedOffset {
+    /// The id of the topic at the time of the commit.
+    pub topic_id: Uuid,
+    /// The partition index.
+    pub partition: i32,
+    /// The next offset to read.
+    pub offset: i64,
+}
+
 impl GroupShard {
+    /// Returns the groups that follow `after`, each with its offsets ordered by topic id. Stops after the group
+    /// with which it reaches `limit` offsets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replicated_offsets(
+        &self,
+        after: Option<&ByteString>,
+        limit: usize,
+    ) -> Vec<(ByteString, Vec<ReplicatedOffset>)> {
+        let (mut groups, mut count) = (Vec::new(), 0);
+        for id in self.offsets.group_ids(after) {
+            let replicated = self.offsets.replicated(id);
+            // A negative offset means that the group has none.
+            let valid = replicated.committed.values().flatten().filter(|(_, it)| it.offset >= 0);
+            let mut offsets: Vec<_> = valid
+                .map(|(&partition, it)| ReplicatedOffset {
+                    topic_id: it.topic_id,
+                    partition,
+                    offset: it.offset,
+                })
+                .collect();
+            offsets.sort_by_key(|offset| offset.topic_id);
+            count += offsets.len().max(1);
+            groups.push((id.clone(), offsets));
+            if count >= limit {
+                break;
+            }
+        }
+        groups
+    }
+
     /// Summarizes all groups of the shard, ordered by type and id.
     pub fn summaries(&self) -> impl Iterator<Item = GroupSummary> {
         let of = |id: &ByteString, kind, state, (members, epoch)| GroupSummary {

@@ -5,8 +5,11 @@
 //! - [`layout`]: the objects of a segment, in the format of Aiven's plug-in.
 //! - [`reader`]: serves Fetch and ListOffsets requests from a bounded cache of downloads.
 //! - [`RemoteLogManager`]: copies segments, applies remote retention and deletes the segments of deleted topics.
+//! - `catalog`: stores topic definitions and offsets beside the segments, for a restore.
 //! - [`ObjectStore`]: the interface that the server and the simulation implement.
 
+#[doc(hidden)]
+pub mod catalog;
 #[cfg(test)]
 mod fixtures;
 mod job;
@@ -22,6 +25,8 @@ mod retention;
 mod segment;
 mod stats;
 mod store;
+#[cfg(test)]
+mod test_host;
 #[cfg(test)]
 mod test_store;
 

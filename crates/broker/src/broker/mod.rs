@@ -194,7 +194,7 @@ impl Broker {
     /// Fails pending requests, resigns the leaderships, closes the logs and marks the shutdown as clean.
     pub fn shut_down(&self) {
         let now = self.env().now();
-        self.tiered.manager.iter().for_each(|manager| manager.close());
+        self.tiered.close();
         self.coordinators.unload_all(now);
         self.lifecycle.shut_down_locally(&|| self.commit_and_publish());
         for due in self.runtime.timers.drain() {

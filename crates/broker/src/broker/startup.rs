@@ -163,6 +163,7 @@ impl Broker {
             quorum: quorum.clone(),
             partitions: partitions.clone(),
             logs: logs.clone(),
+            groups: coordinators.groups().clone(),
             disk,
         })
         .map_err(StartError::TieredStorage)?;
@@ -302,7 +303,7 @@ impl Broker {
             self.runtime.timers.add(now.monotonic.plus_millis(after_ms), due);
         }
         self.logs.checkpoint_recovered();
-        self.tiered.manager.iter().for_each(|manager| manager.start());
+        self.tiered.start();
         self.env().schedule(self.runtime.timers.next());
         Ok(())
     }

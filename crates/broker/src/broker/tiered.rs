@@ -10,10 +10,12 @@ use ottla_replication::{Partitions, RemoteLogs};
 use ottla_rpc::PeerClient;
 use ottla_runtime::MetadataCache;
 use ottla_storage::Disk;
+use ottla_tiered::catalog::{CatalogDeps, CatalogSource, CatalogWriter};
 use ottla_tiered::metadata::{MetadataDeps, RemoteLogMetadata};
 use ottla_tiered::{LocalCleanup, ProblemKind, Problems, RemoteDeps, RemoteLogManager};
 
 use crate::broker::adapter::EnvAdapter;
+use crate::coordinator::group::Groups;
 use crate::log::{LogManager, Retention};
 use crate::observability::health::{Cause, HealthIssues};
 use crate::quorum::MetadataQuorum;
@@ -24,6 +26,7 @@ pub(super) struct TieredStorage {
     pub(super) metadata: Arc<RemoteLogMetadata>,
     /// `None` unless this node is a broker with tiered storage.
     pub(super) manager: Option<Arc<RemoteLogManager>>,
+    catalog: Option<Arc<CatalogWriter>>,
 }
 
 pub(super) struct TieredDeps {
@@ -33,13 +36,14 @@ pub(super) struct TieredDeps {
     pub(super) quorum: Arc<MetadataQuorum>,
     pub(super) partitions: Arc<Partitions>,
     pub(super) logs: Arc<LogManager>,
+    pub(super) groups: Arc<Groups>,
     pub(super) disk: Arc<dyn Disk>,
 }
 
 impl TieredStorage {
     /// Creates the components, or returns why the configuration cannot be used.
     pub(super) fn new(deps: TieredDeps) -> Result<Self, String> {
-        let TieredDeps { runtime, cache, peers, quorum, partitions, logs, disk } = deps;
+        let TieredDeps { runtime, cache, peers, quorum, partitions, logs, groups, disk } = deps;
         let broker_config = cache.static_config();
         let config = match broker_config.is_broker() {
             true => RemoteStorageConfig::from_broker(broker_config).map_err(|e| e.to_string())?,
@@ -59,20 +63,42 @@ impl TieredStorage {
             is_only_voter: quorum.is_alone(),
             problems: problems.clone(),
         });
-        let Some(config) = config else { return Ok(Self { metadata, manager: None }) };
+        let Some(config) = config else {
+            return Ok(Self { metadata, manager: None, catalog: None });
+        };
         let store = runtime.env.object_store().ok_or("the host provides no object store")?;
+        let catalog_deps = CatalogDeps {
+            runtime: runtime.clone(),
+            store: store.clone(),
+            prefix: config.key_prefix.clone(),
+            broker: cache.node_id(),
+            problems: problems.clone(),
+        };
         let manager = RemoteLogManager::new(RemoteDeps {
             runtime,
-            cache,
+            cache: cache.clone(),
             controller: quorum,
-            partitions,
+            partitions: partitions.clone(),
             logs: logs.retention.clone(),
             metadata: metadata.clone(),
             store,
             config,
             problems,
         });
-        Ok(Self { metadata, manager: Some(manager) })
+        let source = CatalogSource { cache, partitions, manager: manager.clone(), groups };
+        let catalog = CatalogWriter::new(catalog_deps, source);
+        Ok(Self { metadata, manager: Some(manager), catalog: Some(catalog) })
+    }
+
+    /// Starts the periodic work. Call it once the local logs are open.
+    pub(super) fn start(&self) {
+        self.manager.iter().for_each(|manager| manager.start());
+        self.catalog.iter().for_each(CatalogWriter::start);
+    }
+
+    pub(super) fn close(&self) {
+        self.catalog.iter().for_each(|catalog| catalog.close());
+        self.manager.iter().for_each(|manager| manager.close());
     }
 
     /// Returns the source from which followers rebuild their state.

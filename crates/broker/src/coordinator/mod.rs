@@ -4,6 +4,7 @@
 //! these are released. The producer id lock is held while a block is requested from the controller. All other
 //! locks are leaves.
 
+mod catalog;
 pub mod group;
 pub(crate) mod internal_topics;
 pub mod lag;

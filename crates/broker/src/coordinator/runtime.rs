@@ -15,7 +15,7 @@ use ottla_config::BrokerConfig;
 use ottla_coordinator::{CommandContext, LogPosition, Machine, Output, Ticket};
 use ottla_metadata::Image;
 use ottla_protocol::ErrorCode;
-use ottla_protocol::ids::{Monotonic, Now, Offset, ProducerId};
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Now, Offset, ProducerId};
 use ottla_protocol::records::BatchOptions;
 use ottla_replication::partition::{AppendOutcome, Partition, PartitionError};
 use ottla_runtime::wait::{Promise, Waiter, Wake};
@@ -348,6 +348,20 @@ impl<M: Coordinator> Shards<M> {
             State::Loading | State::Unloaded(_) => None,
         });
         results.collect()
+    }
+
+    /// Calls `inspect` on a shard whose loaded records are all committed. Also returns its leader epoch.
+    pub(super) fn read_committed<T>(
+        &self,
+        index: i32,
+        inspect: impl FnOnce(&M) -> T,
+    ) -> Option<(LeaderEpoch, T)> {
+        let shard = self.shard(index)?;
+        let mut state = shard.state.lock();
+        let State::Active(active) = &mut *state else { return None };
+        let position = active.update_position(&shard.partition)?;
+        (position.high_watermark >= active.loaded_end)
+            .then(|| (position.leader_epoch, inspect(&active.machine)))
     }
 
     /// Submits a command to the shard with this partition index. Returns the promise of its response.

@@ -106,5 +106,10 @@ pub fn body(object: &impl Serialize) -> Arc<dyn ObjectBody> {
     let Ok(json) = serde_json::to_vec(object) else {
         unreachable!("all map keys are strings or integers")
     };
-    pieces_body(vec![json.into()])
+    json_body(json.into())
+}
+
+/// Wraps a serialized object for an upload.
+pub(crate) fn json_body(json: bytes::Bytes) -> Arc<dyn ObjectBody> {
+    pieces_body(vec![json])
 }

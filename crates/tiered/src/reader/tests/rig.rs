@@ -1,20 +1,17 @@
 //! A reader over an in-memory store, with a manual clock.
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::RemoteStorageConfig;
-use ottla_protocol::ids::{Monotonic, Now, Offset, ProducerId, Timestamp};
+use ottla_protocol::ids::{Offset, ProducerId, Timestamp};
 use ottla_protocol::records::{BatchBuilder, BatchOptions, batches};
 use ottla_replication::partition::{Isolation, Read};
-use ottla_runtime::wait::{Waiter, Wake};
-use ottla_runtime::{MemoryPlan, Runtime, Scheduler};
+use ottla_runtime::wait::Waiter;
 use ottla_storage::{AbortedTxn, SegmentIndexes};
-use parking_lot::Mutex;
 
 use crate::layout::{Layout, Source};
 use crate::reader::cache::Limits;
@@ -23,8 +20,9 @@ use crate::reader::error::Stop;
 use crate::reader::fetch::{Fetch, Fetched, Streams};
 use crate::reader::view::View;
 use crate::reader::{Poll, RemoteReadError, RemoteRecords, poll};
+use crate::test_host::Host;
 use crate::test_store::TestStore;
-use crate::{Lineage, ObjectStore, Problems, RemoteJob, RemoteLog, RemoteSegment, fixtures};
+use crate::{Lineage, ObjectStore, Problems, RemoteLog, RemoteSegment, fixtures};
 
 pub(super) const LIMITS: Limits = Limits {
     running_max: 10,
@@ -34,54 +32,6 @@ pub(super) const LIMITS: Limits = Limits {
     read_ahead_bytes: 1 << 20,
     batch_bytes_max: 1 << 20,
 };
-
-#[derive(Default)]
-struct Host {
-    now: Mutex<Monotonic>,
-    jobs: Mutex<Vec<(Monotonic, RemoteJob)>>,
-}
-
-impl Runtime for Host {
-    fn now(&self) -> Now {
-        Now { monotonic: self.monotonic(), wall: Timestamp(0) }
-    }
-    fn monotonic(&self) -> Monotonic {
-        *self.now.lock()
-    }
-    fn random(&self) -> u64 {
-        0
-    }
-    fn schedule(&self, _: Monotonic) {}
-    fn schedule_control(&self, _: Monotonic) {}
-    fn memory(&self) -> MemoryPlan {
-        MemoryPlan::new(1 << 30)
-    }
-    fn run_blocking(&self, work: &mut dyn FnMut()) {
-        work();
-    }
-    fn disk_stall(&self, _: &Path) -> Duration {
-        Duration::ZERO
-    }
-    fn disk_stall_blocks(&self, _: &Path) -> bool {
-        false
-    }
-    fn exit(&self, reason: &str) {
-        panic!("{reason}");
-    }
-}
-
-impl Scheduler<RemoteJob> for Host {
-    fn submit(&self, job: RemoteJob) {
-        self.submit_at(Monotonic(0), job);
-    }
-    fn submit_at(&self, at: Monotonic, job: RemoteJob) {
-        self.jobs.lock().push((at, job));
-    }
-}
-
-impl Wake for Host {
-    fn wake(&self) {}
-}
 
 /// The files of a segment with one transactional record per batch.
 pub(super) struct Files {
@@ -228,13 +178,9 @@ impl Rig {
 
     /// Lets one round trip of 50 ms pass.
     pub(super) fn tick(&self) {
-        let now = self.host.monotonic().plus_millis(50);
-        *self.host.now.lock() = now;
+        self.host.advance(50);
         self.store.run_queued();
-        let due: Vec<_> = self.host.jobs.lock().extract_if(.., |(at, _)| *at <= now).collect();
-        for (_, job) in due {
-            job.run();
-        }
+        self.host.run_due();
     }
 
     pub(super) fn poll<T>(

@@ -1,0 +1,265 @@
+//! Writes this broker's part of the catalog: the topics and offsets that a restore cannot learn from segments.
+//!
+//! - `source`: describes the broker's current state.
+//! - `contents`: merges that description into what the broker wrote before.
+//!
+//! A round is a chain of store operations that owns all state, so at most one operation is in flight. The
+//! store's identity is read before every upload.
+
+mod contents;
+mod source;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::{BrokerId, Monotonic, PartitionIndex};
+use ottla_replication::PartitionKey;
+use ottla_runtime::Scheduler;
+use serde::de::DeserializeOwned;
+
+use self::contents::{Contents, Object};
+use self::source::Source;
+pub use self::source::{CatalogSource, CommittedOffsets};
+use crate::layout::cluster::{self, IDENTITY};
+use crate::{ObjectStore, OnDone, ProblemKind, Problems, RemoteJob, StoreError, StoreErrorKind};
+
+/// The largest object that is written. The stores read no larger one without a range.
+const OBJECT_BYTES_MAX: usize = 64 << 20;
+const INTERVAL_MS_MIN: i64 = 1000;
+/// How long the rounds fail before that is a problem.
+const GRACE: Duration = Duration::from_secs(15);
+/// How long after a failed upload the objects are written once more. That upload may still replace a later one.
+const REWRITE_DELAY: Duration = Duration::from_secs(300);
+/// The subject of the problem.
+const SUBJECT: &str = "catalog";
+/// Gives the jobs their own sequence: they take partition locks, and must not delay the remote log metadata.
+const SEQUENCE: PartitionKey = PartitionKey { topic_id: Uuid::ZERO, index: PartitionIndex(0) };
+
+/// The dependencies of a [`CatalogWriter`].
+pub struct CatalogDeps {
+    /// Runs the jobs.
+    pub runtime: Arc<dyn Scheduler<RemoteJob>>,
+    /// The object store.
+    pub store: Arc<dyn ObjectStore>,
+    /// The prefix of all keys.
+    pub prefix: String,
+    /// This broker's id.
+    pub broker: BrokerId,
+    /// Receives a lasting failure.
+    pub problems: Arc<Problems>,
+}
+
+/// Periodically uploads this broker's [`cluster::Topics`] and [`cluster::Offsets`] if they have changed.
+pub struct CatalogWriter {
+    deps: CatalogDeps,
+    source: Arc<dyn Source>,
+    is_closed: AtomicBool,
+}
+
+/// The state that each step passes to the next.
+#[derive(Default)]
+struct State {
+    store_id: Uuid,
+    /// Whether `contents` includes the objects of the previous process.
+    is_loaded: bool,
+    contents: Contents,
+    failing_since: Option<Monotonic>,
+    rewrite_at: Option<Monotonic>,
+}
+
+impl CatalogWriter {
+    /// Creates a writer that does nothing until [`CatalogWriter::start`].
+    #[must_use]
+    pub fn new(deps: CatalogDeps, source: CatalogSource) -> Arc<Self> {
+        Arc::new(Self { deps, source: Arc::new(source), is_closed: AtomicBool::new(false) })
+    }
+
+    /// Starts the rounds. Call it once, when the local logs are open.
+    pub fn start(self: &Arc<Self>) {
+        self.deps.runtime.submit(self.job(|this| this.begin_round(State::default())));
+    }
+
+    /// Stops the rounds.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+    }
+
+    fn begin_round(self: &Arc<Self>, state: State) {
+        match self.source.writable_store() {
+            None => self.succeed(state),
+            Some(store_id) if store_id == state.store_id && state.is_loaded => self.update(state),
+            Some(store_id) => {
+                self.check_identity(State { store_id, is_loaded: false, ..state }, Self::load);
+            }
+        }
+    }
+
+    /// Reads this broker's objects. Their absence counts only in a store that has the identity.
+    fn load(self: &Arc<Self>, state: State) {
+        self.read_own(state, Object::Topics, |this, state, topics| {
+            this.read_own(state, Object::Offsets, |this, state, offsets| {
+                this.check_identity(state, |this, state| {
+                    let contents = Contents::stored(topics, offsets);
+                    this.update(State { contents, is_loaded: true, ..state });
+                });
+            });
+        });
+    }
+
+    /// Merges the current state, and drops what one of the new leaders has described since.
+    fn update(self: &Arc<Self>, mut state: State) {
+        if self.source.writable_store() != Some(state.store_id) {
+            return self.succeed(state);
+        }
+        state.contents.merge(self.source.describe());
+        if state.rewrite_at.take_if(|at| *at <= self.deps.runtime.monotonic()).is_some() {
+            state.contents.mark_changed();
+        }
+        let Some(successor) = state.contents.next_successor(&*self.source, self.deps.broker) else {
+            return self.upload_next(state);
+        };
+        let key = self.key(&state, &Object::Offsets.name(successor));
+        let then = self.resume(|this, result: Result<Bytes, _>| {
+            if let Some(theirs) = result.ok().and_then(|json| serde_json::from_slice(&json).ok()) {
+                state.contents.drop_superseded(&theirs);
+            }
+            this.upload_next(state);
+        });
+        self.deps.store.get(key, None, then);
+    }
+
+    fn upload_next(self: &Arc<Self>, mut state: State) {
+        let Some((object, json)) = state.contents.next_upload(self.deps.runtime.now().wall) else {
+            return self.succeed(state);
+        };
+        if json.len() > OBJECT_BYTES_MAX {
+            let cause = format!(
+                "{} would have {} bytes, and the limit is {OBJECT_BYTES_MAX}; delete unused groups \
+                 or topics",
+                object.name(self.deps.broker),
+                json.len()
+            );
+            return self.fail(state, &cause);
+        }
+        self.check_identity(state, move |this, state| this.upload(state, object, json));
+    }
+
+    fn upload(self: &Arc<Self>, mut state: State, object: Object, json: Bytes) {
+        if self.source.writable_store() != Some(state.store_id) {
+            return self.succeed(state);
+        }
+        let key = self.key(&state, &object.name(self.deps.broker));
+        let then = self.resume(move |this, result| match result {
+            Ok(()) => {
+                state.contents.on_uploaded(object);
+                this.upload_next(state);
+            }
+            Err(error) => {
+                state.rewrite_at = Some(this.deps.runtime.monotonic().plus(REWRITE_DELAY));
+                this.fail(state, &with_remedy(&error));
+            }
+        });
+        self.deps.store.put(key, cluster::json_body(json), then);
+    }
+
+    /// Continues with `next` if the store has the cluster's identity, and otherwise ends the round.
+    fn check_identity(
+        self: &Arc<Self>,
+        mut state: State,
+        next: impl FnOnce(&Arc<Self>, State) + Send + 'static,
+    ) {
+        let key = self.key(&state, IDENTITY);
+        let then = self.resume(|this, result| match result {
+            Ok(_) => next(this, state),
+            Err(error) if error.kind == StoreErrorKind::NotFound => {
+                // The catalog may have been deleted with the identity.
+                state.contents.mark_changed();
+                let remedy = "mount the cluster's store, or correct ottla.remote.storage.url";
+                this.fail(state, &format!("{error}; {remedy}"));
+            }
+            Err(error) => this.fail(state, &with_remedy(&error)),
+        });
+        self.deps.store.get(key, None, then);
+    }
+
+    /// Reads one of this broker's objects. `next` gets `None` if it is missing or corrupt.
+    fn read_own<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        state: State,
+        object: Object,
+        next: impl FnOnce(&Arc<Self>, State, Option<T>) + Send + 'static,
+    ) {
+        let name = object.name(self.deps.broker);
+        let key = self.key(&state, &name);
+        let then = self.resume(move |this, result: Result<Bytes, _>| match result {
+            Ok(json) => {
+                let parsed = serde_json::from_slice(&json).inspect_err(|error| {
+                    tracing::warn!("replacing the corrupt {name} in remote storage: {error}");
+                });
+                next(this, state, parsed.ok());
+            }
+            Err(error) if error.kind == StoreErrorKind::NotFound => next(this, state, None),
+            Err(error) => this.fail(state, &with_remedy(&error)),
+        });
+        self.deps.store.get(key, None, then);
+    }
+
+    fn succeed(self: &Arc<Self>, state: State) {
+        self.deps.problems.resolve(ProblemKind::Store, SUBJECT);
+        self.schedule_round(State { failing_since: None, ..state });
+    }
+
+    fn fail(self: &Arc<Self>, mut state: State, cause: &str) {
+        let now = self.deps.runtime.monotonic();
+        if now.since(*state.failing_since.get_or_insert(now)) >= GRACE {
+            self.deps.problems.report(ProblemKind::Store, SUBJECT, || {
+                format!(
+                    "failed to write the catalog to remote storage {}: {cause}. A restore would \
+                     use outdated topic settings and offsets",
+                    self.deps.store.location()
+                )
+            });
+        }
+        self.schedule_round(state);
+    }
+
+    fn schedule_round(self: &Arc<Self>, state: State) {
+        let interval_ms = self.source.interval_ms().max(INTERVAL_MS_MIN);
+        self.deps.runtime.submit_after(interval_ms, self.job(|this| this.begin_round(state)));
+    }
+
+    fn key(&self, state: &State, name: &str) -> String {
+        cluster::key(&self.deps.prefix, state.store_id, name)
+    }
+
+    /// Returns a callback for the store that runs `step` in a job.
+    fn resume<T: Send + 'static>(
+        self: &Arc<Self>,
+        step: impl FnOnce(&Arc<Self>, Result<T, StoreError>) + Send + 'static,
+    ) -> OnDone<T> {
+        let this = Arc::downgrade(self);
+        Box::new(move |result| {
+            if let Some(this) = this.upgrade() {
+                this.deps.runtime.submit(this.job(|this| step(this, result)));
+            }
+        })
+    }
+
+    fn job(self: &Arc<Self>, step: impl FnOnce(&Arc<Self>) + Send + 'static) -> RemoteJob {
+        let this = Arc::downgrade(self);
+        RemoteJob::new("write the catalog", Some(SEQUENCE), move || {
+            if let Some(this) = this.upgrade().filter(|it| !it.is_closed.load(Ordering::Acquire)) {
+                step(&this);
+            }
+        })
+    }
+}
+
+fn with_remedy(error: &StoreError) -> String {
+    format!("{error}; {}", error.remedy())
+}

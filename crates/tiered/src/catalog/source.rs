@@ -1,0 +1,177 @@
+//! Describes the topics in a broker's metadata, the tiered partitions that it leads, and its groups' offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_config::keys::{self, Kind};
+use ottla_config::{
+    BrokerConfig, RestoreState, Settings, describe_topic, enables_tiering, may_be_tiered,
+};
+use ottla_metadata::{ConfigResource, Image, RemoteTombstone, TopicImage};
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::{BrokerId, PartitionIndex};
+use ottla_replication::Partitions;
+use ottla_runtime::MetadataCache;
+
+use crate::layout::cluster::{Coordinator, Offsets, PartitionOffsets, Topic, Topics};
+use crate::{PartitionStatus, RemoteLogManager};
+
+const STORE_ID: &str = "ottla.remote.storage.id";
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// The settings whose defaults decide which records a topic retains.
+const INHERITED: [&str; 5] = [
+    "cleanup.policy",
+    "retention.ms",
+    "retention.bytes",
+    "local.retention.ms",
+    "local.retention.bytes",
+];
+
+/// Supplies the offsets of the groups that this broker coordinates.
+pub trait CommittedOffsets: Send + Sync {
+    /// Returns the offsets for `topics` as of the high watermark, by loaded partition of `__consumer_offsets`.
+    /// `topics` maps each id to its key in the result.
+    fn committed(&self, topics: &BTreeMap<Uuid, String>) -> BTreeMap<i32, Coordinator>;
+}
+
+/// The components whose state the catalog describes.
+pub struct CatalogSource {
+    /// The cluster metadata and the configuration.
+    pub cache: Arc<MetadataCache>,
+    /// The local replicas.
+    pub partitions: Arc<Partitions>,
+    /// Knows how far each partition is copied.
+    pub manager: Arc<RemoteLogManager>,
+    /// The group coordinator.
+    pub groups: Arc<dyn CommittedOffsets>,
+}
+
+/// What a broker knows at the moment.
+#[derive(Clone, Default)]
+pub(super) struct Description {
+    pub(super) topics: Topics,
+    pub(super) offsets: Offsets,
+}
+
+/// The writer's view of the broker.
+pub(super) trait Source: Send + Sync {
+    fn interval_ms(&self) -> i64;
+    /// Returns the store's id; `None` if there is none, or if the broker's metadata may be outdated.
+    fn writable_store(&self) -> Option<Uuid>;
+    fn describe(&self) -> Description;
+    /// Returns the current leaders of the partitions and coordinators in `offsets`.
+    fn leaders(&self, offsets: &Offsets) -> BTreeSet<BrokerId>;
+}
+
+impl Source for CatalogSource {
+    fn interval_ms(&self) -> i64 {
+        self.cache.config().get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS)
+    }
+
+    fn writable_store(&self) -> Option<Uuid> {
+        let image = self.cache.image();
+        let id = image.config_value(&ConfigResource::default_broker(), STORE_ID)?.parse().ok()?;
+        let is_current = image.is_alive(self.cache.node_id())
+            && !self.partitions.all().iter().any(|partition| partition.is_ahead_of_metadata());
+        is_current.then_some(id)
+    }
+
+    fn describe(&self) -> Description {
+        let topics = topics_of(&self.cache.image(), &self.cache.config());
+        let tiered = topics.topics.iter().filter(|(_, topic)| enables_tiering(&topic.settings));
+        let tiered: BTreeMap<Uuid, String> =
+            tiered.filter_map(|(id, _)| Some((id.parse().ok()?, id.clone()))).collect();
+        let mut offsets = Offsets::default();
+        if !tiered.is_empty() {
+            offsets.coordinators = self.groups.committed(&tiered);
+        }
+        for status in self.manager.statuses() {
+            if let Some(id) = tiered.get(&status.name.topic_id)
+                && let Some(led) = self.leader_offsets(&status)
+            {
+                offsets.partitions.entry(id.clone()).or_default().insert(status.name.index.0, led);
+            }
+        }
+        Description { topics, offsets }
+    }
+
+    fn leaders(&self, offsets: &Offsets) -> BTreeSet<BrokerId> {
+        let image = self.cache.image();
+        let leader = |topic: Option<&TopicImage>, index: &i32| {
+            topic?.partition(PartitionIndex(*index))?.leader()
+        };
+        let shards = offsets.coordinators.keys();
+        let mut leaders: BTreeSet<_> =
+            shards.filter_map(|index| leader(image.topic(OFFSETS_TOPIC), index)).collect();
+        for (id, partitions) in &offsets.partitions {
+            let topic = id.parse().ok().and_then(|id| image.topic_by_id(id));
+            leaders.extend(partitions.keys().filter_map(|index| leader(topic, index)));
+        }
+        leaders
+    }
+}
+
+impl CatalogSource {
+    /// Returns `None` while a new leader's high watermark may be behind the previous leader's (KIP-207).
+    fn leader_offsets(&self, status: &PartitionStatus) -> Option<PartitionOffsets> {
+        let partition = self.partitions.get(status.name.topic_id, status.name.index.0)?;
+        let leader_epoch = partition.leader_epoch();
+        let offsets = partition.offsets(Some(leader_epoch)).ok().filter(|it| !it.is_young)?;
+        Some(PartitionOffsets {
+            leader_epoch: leader_epoch.0,
+            log_start: offsets.log_start.0,
+            copied_end: status.highest_remote.plus(1).max(offsets.log_start).0,
+            high_watermark: offsets.high_watermark.0,
+        })
+    }
+}
+
+pub(super) fn topics_of(image: &Image, config: &BrokerConfig) -> Topics {
+    let none = Settings::new();
+    let defaults: Settings = describe_topic(&none, config)
+        .into_iter()
+        .filter(|entry| INHERITED.contains(&entry.name.as_str()))
+        .filter_map(|entry| Some((entry.name, entry.value?)))
+        .collect();
+    let topics = image.topics().filter(|topic| may_be_tiered(&topic.name)).filter_map(|topic| {
+        let overrides = image.config(&ConfigResource::topic(&topic.name)).unwrap_or(&none);
+        let is_own = RestoreState::read(overrides).is_none();
+        is_own.then(|| (topic.id.to_string(), definition(topic, overrides, &defaults)))
+    });
+    // A restore may have created a deleted topic again.
+    let deleted = RemoteTombstone::all(image).into_iter().filter(|(id, tombstone)| {
+        *tombstone == RemoteTombstone::Deleted && image.topic_by_id(*id).is_none()
+    });
+    Topics {
+        time_ms: 0,
+        metadata_offset: image.provenance().offset.0,
+        next_producer_id: image.producer_id_block().map_or(0, |block| block.next),
+        topics: topics.collect(),
+        deleted_topics: deleted.map(|(id, _)| id.to_string()).collect(),
+    }
+}
+
+fn definition(topic: &TopicImage, overrides: &Settings, defaults: &Settings) -> Topic {
+    let (mut settings, mut inherited) = (overrides.clone(), defaults.clone());
+    settings.retain(|name, _| is_portable(name));
+    inherited.retain(|name, _| !overrides.contains_key(name));
+    // During a reassignment, `replicas` has both the old and the new ones.
+    let first = topic.partition(PartitionIndex(0));
+    let replicas = first.map_or(1, |it| it.replicas.len().saturating_sub(it.removing.len()));
+    Topic {
+        name: topic.name.to_string(),
+        partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
+        replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
+        leader_epoch: topic.partitions().map(|(_, it)| it.leader_epoch.0).max().unwrap_or(0),
+        settings,
+        inherited,
+    }
+}
+
+/// Whether a setting is certainly no secret, and means the same in another cluster.
+fn is_portable(name: &str) -> bool {
+    Kind::Topic.find(name).is_some_and(|key| !key.sensitive())
+        && name != RestoreState::KEY
+        && !name.ends_with(".throttled.replicas")
+}
