@@ -9,6 +9,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -23,7 +24,19 @@ BUCKET, PREFIX, REGION = "tiered", "logs", "us-east-1"
 ACCESS_KEY, SECRET_KEY = "test-access-key", "test-secret-5f1c0a77"
 
 
-class Minio:
+class Store(ABC):
+    """What a scenario can see of any back end."""
+
+    @abstractmethod
+    def all_objects(self) -> dict[str, int]:
+        """The sizes of the objects, by key."""
+
+    def objects(self) -> dict[str, int]:
+        """The objects without those that describe a cluster, which change periodically and outlive its topics."""
+        return {key: size for key, size in self.all_objects().items() if "ottla-clusters/" not in key}
+
+
+class Minio(Store):
     """An S3 server with one bucket and static keys. As a context manager it runs for the block."""
 
     def __init__(self) -> None:
@@ -121,8 +134,7 @@ class Minio:
         assert response.status < 300, f"{method} {target}: {response.status} {content[:300]!r}"
         return content
 
-    def objects(self) -> dict[str, int]:
-        """The sizes of the objects, by key."""
+    def all_objects(self) -> dict[str, int]:
         found: dict[str, int] = {}
         while True:
             page = ElementTree.fromstring(self.call("GET", query={"list-type": "2", "start-after": max(found, default="")}))
@@ -135,7 +147,7 @@ class Minio:
         return len(list((self.directory / "data" / ".minio.sys" / "multipart").glob("*/*/xl.meta")))
 
 
-class Directory:
+class Directory(Store):
     """The root of a file system back end."""
 
     def __init__(self, root: Path) -> None:
@@ -154,7 +166,7 @@ class Directory:
             "rsm.config.chunk.size": chunk_bytes,
         }
 
-    def objects(self) -> dict[str, int]:
+    def all_objects(self) -> dict[str, int]:
         """The sizes of the files, by relative path."""
         while True:
             paths = [Path(parent, name) for parent, _, names in os.walk(self.root) for name in names]
