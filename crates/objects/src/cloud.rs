@@ -4,8 +4,11 @@ pub(crate) mod azure;
 mod classify;
 mod credentials;
 pub(crate) mod gcs;
+mod list;
+mod rewrite;
 pub(crate) mod s3;
 mod transport;
+mod xml;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,6 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
+use object_store::list::PaginatedListStore;
 use object_store::path::Path;
 use object_store::{
     Attribute, AttributeValue, Attributes, BackoffConfig, GetOptions, GetRange, MultipartUpload,
@@ -38,7 +42,12 @@ const DELETE_BATCH: usize = 10;
 /// The retries of one request. The remote log manager and the clients retry for longer.
 const RETRIES_MAX: usize = 4;
 
-type Client = Arc<dyn object_store::ObjectStore>;
+type Client = Arc<dyn Api>;
+
+/// The traits that the clients of all three stores implement.
+pub(crate) trait Api: object_store::ObjectStore + PaginatedListStore {}
+
+impl<T: object_store::ObjectStore + PaginatedListStore> Api for T {}
 
 /// The environment variables that are not empty.
 #[derive(Default)]

@@ -3,6 +3,9 @@
 //! This does not use `object_store`'s `LocalFileSystem`, which recreates a missing root and reports the objects
 //! below one as missing. An unmounted volume would then look like an empty bucket.
 
+mod staging;
+mod walk;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -16,16 +19,15 @@ use ottla_config::RemoteStorageConfig;
 use ottla_tiered::StoreErrorKind;
 use rustix::fs::Access;
 
+use self::staging::{Staged, staging_paths};
+use self::walk::Walk;
 use crate::blocking::Blocking;
 use crate::failure::{Failure, buffer_size};
+use crate::listing::Page;
 use crate::source::Source;
 
 /// The most file operations that run at once.
 pub(crate) const THREADS_MAX: usize = 32;
-
-/// The number of staging names per key, `KEY#0` and up. Each upload takes a free one, so that a stalled upload
-/// cannot publish another's file, and a deletion finds them all without listing the directory.
-const STAGING_NAMES: usize = 8;
 
 /// How often an upload recreates directories that concurrent deletions have removed.
 const CREATE_ATTEMPTS: usize = 8;
@@ -33,12 +35,6 @@ const CREATE_ATTEMPTS: usize = 8;
 pub(crate) struct Directory {
     root: Arc<Path>,
     disk: Blocking,
-}
-
-/// The file of an unfinished upload.
-struct Staged {
-    file: File,
-    path: PathBuf,
 }
 
 impl Directory {
@@ -102,6 +98,15 @@ impl Directory {
         self.run(check).await
     }
 
+    /// Returns the next page of `walk`, or the first one.
+    pub(crate) async fn list(
+        &self,
+        prefix: String,
+        walk: Option<Walk>,
+    ) -> Result<Page<Walk>, Failure> {
+        self.run(|root| walk.map_or_else(|| Walk::start(root, prefix), Ok)?.next_page(root)).await
+    }
+
     async fn write(&self, staged: &Arc<Staged>, source: &Source<'_>) -> Result<(), Failure> {
         while let Some(piece) = source.next_piece().await? {
             let staged = Arc::clone(staged);
@@ -161,14 +166,6 @@ fn require_directory(path: &Path) -> io::Result<()> {
     if fs::metadata(path)?.is_dir() { Ok(()) } else { Err(ErrorKind::NotADirectory.into()) }
 }
 
-fn staging_paths(path: &Path) -> impl Iterator<Item = PathBuf> {
-    (0..STAGING_NAMES).map(move |number| {
-        let mut name = path.as_os_str().to_owned();
-        name.push(format!("#{number}"));
-        PathBuf::from(name)
-    })
-}
-
 /// Returns the directories between `path` and `root`, innermost first and without the root.
 fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
     path.ancestors().skip(1).take_while(|parent| *parent != root).collect()
@@ -189,13 +186,7 @@ fn try_stage(root: &Path, path: &Path) -> io::Result<Staged> {
     for parent in parents(root, path).into_iter().rev() {
         ignore(ErrorKind::AlreadyExists, fs::create_dir(parent))?;
     }
-    for path in staging_paths(path) {
-        match File::create_new(&path) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-            created => return created.map(|file| Staged { file, path }),
-        }
-    }
-    Err(io::Error::other(format!("{STAGING_NAMES} uploads of this object are unfinished")))
+    Staged::create(path)
 }
 
 /// Renames the staging file to `path`, or else removes it. The caller must not remove it after a timeout:

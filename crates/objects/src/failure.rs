@@ -8,7 +8,7 @@ use ottla_tiered::{StoreError, StoreErrorKind};
 const WHOLE_OBJECT_BYTES_MAX: u64 = 64 << 20;
 
 /// A classified cause. It contains no credentials.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Failure {
     pub(crate) kind: StoreErrorKind,
     pub(crate) cause: String,

@@ -12,6 +12,7 @@ mod blocking;
 mod cloud;
 mod directory;
 mod failure;
+mod listing;
 mod source;
 mod store;
 #[cfg(test)]
@@ -21,9 +22,11 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ottla_config::{Backend, RemoteStorageConfig};
-use ottla_tiered::ObjectStore;
+use ottla_tiered::{ObjectStore, StoreError};
 
 use crate::cloud::Environment;
+#[doc(hidden)]
+pub use crate::listing::ListedObject;
 use crate::store::Store;
 
 /// The settings or credentials of an object store cannot be used.
@@ -57,6 +60,22 @@ impl StoreHandle {
     #[must_use]
     pub fn store(&self) -> Arc<dyn ObjectStore> {
         Arc::clone(&self.0) as _
+    }
+
+    /// Visits every object whose key starts with the string `prefix`, in any order. The configured key prefix is
+    /// not added. A directory's staging files count as objects.
+    ///
+    /// This blocks, with a deadline for each page. It needs nothing of the caller's runtime, if there is one.
+    ///
+    /// # Errors
+    /// The bucket is missing, or a page cannot be read. The objects visited until then are not all.
+    #[doc(hidden)]
+    pub fn list(
+        &self,
+        prefix: &str,
+        visit: &mut dyn FnMut(ListedObject),
+    ) -> Result<(), StoreError> {
+        self.0.list(prefix, visit)
     }
 
     /// Cancels the operations without calling their callbacks, and ignores later ones. A directory does not

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::blocking::Blocking;
 use crate::failure::Failure;
 
-/// The most uploads that run at once.
+/// The most uploads from disk that run at once, and the most from memory.
 pub(crate) const UPLOADS_MAX: usize = 16;
 
 /// The memory of all uploads, unless a single one needs more.
@@ -22,6 +22,8 @@ const UPLOAD_BYTES_MAX: usize = 256 << 20;
 /// The limits that all uploads share.
 pub(crate) struct Uploads {
     slots: Semaphore,
+    /// For bodies in memory, which must not wait for the upload of a segment.
+    memory_slots: Semaphore,
     reads: Blocking,
     bytes_per_second: Option<u64>,
     /// When the rate limit admits the next piece.
@@ -41,6 +43,7 @@ impl Uploads {
         let slots = (UPLOAD_BYTES_MAX / buffered_bytes.max(1)).clamp(1, UPLOADS_MAX);
         Self {
             slots: Semaphore::new(slots),
+            memory_slots: Semaphore::new(UPLOADS_MAX),
             reads: Blocking::new(UPLOADS_MAX, config.operation_timeout),
             bytes_per_second: config.upload_bytes_per_second,
             next_piece_at: Mutex::new(Instant::now()),
@@ -49,8 +52,9 @@ impl Uploads {
 
     /// Waits for a free slot. The wait ends, because every step of the running uploads has a deadline.
     pub(crate) async fn start(&self, body: Arc<dyn ObjectBody>) -> Source<'_> {
+        let slots = if body.is_in_memory() { &self.memory_slots } else { &self.slots };
         // The semaphore is never closed.
-        Source { uploads: self, body, _slot: self.slots.acquire().await.ok() }
+        Source { uploads: self, body, _slot: slots.acquire().await.ok() }
     }
 
     /// Counts `bytes` against the rate limit and returns when they may be sent; `None` without a limit.
@@ -69,11 +73,16 @@ impl Source<'_> {
         let body = Arc::clone(&self.body);
         let read =
             move || body.next_piece().map_err(|error| Failure::unavailable(error.to_string()));
-        let piece = self.uploads.reads.run(read).await.map_err(|failure| {
+        let is_in_memory = self.body.is_in_memory();
+        let piece = if is_in_memory { read() } else { self.uploads.reads.run(read).await };
+        let piece = piece.map_err(|failure| {
             let cause = format!("failed to read the local segment: {}", failure.cause);
             Failure::new(StoreErrorKind::Body, cause)
         })?;
-        if let Some(start) = piece.as_ref().and_then(|piece| self.uploads.reserve(piece.len())) {
+        // A body in memory counts against the rate limit, but only segments wait for it.
+        if let Some(start) = piece.as_ref().and_then(|piece| self.uploads.reserve(piece.len()))
+            && !is_in_memory
+        {
             tokio::time::sleep_until(start).await;
         }
         Ok(piece)

@@ -2,12 +2,12 @@
 
 use std::num::NonZero;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::{Backend, RemoteStorageConfig};
-use ottla_tiered::{ObjectBody, ObjectStore, OnDone};
+use ottla_tiered::{ObjectBody, ObjectStore, OnDone, StoreError};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tracing::Dispatch;
@@ -16,6 +16,7 @@ use tracing::instrument::WithSubscriber;
 use crate::cloud::{self, Bucket, Environment};
 use crate::directory::{self, Directory};
 use crate::failure::Failure;
+use crate::listing::{ListedObject, Page};
 use crate::source::{UPLOADS_MAX, Uploads};
 
 /// The blocking threads for callbacks and DNS lookups, which no hung disk can occupy.
@@ -30,13 +31,14 @@ pub(crate) struct Store {
     /// Drops the tasks that it receives after the store is closed.
     handle: Handle,
     location: String,
-    target: Arc<Target>,
+    target: Target,
     uploads: Arc<Uploads>,
 }
 
+#[derive(Clone)]
 enum Target {
-    Bucket(Bucket),
-    Directory(Directory),
+    Bucket(Arc<Bucket>),
+    Directory(Arc<Directory>),
 }
 
 impl Store {
@@ -44,9 +46,9 @@ impl Store {
         config: &RemoteStorageConfig,
         environment: &Environment,
     ) -> Result<Self, String> {
-        let bucket = |client| Bucket::new(client, config).map(Target::Bucket);
+        let bucket = |client| Bucket::new(client, config).map(Arc::new).map(Target::Bucket);
         let target = match &config.backend {
-            Backend::Directory(root) => Target::Directory(Directory::new(root, config)?),
+            Backend::Directory(root) => Target::Directory(Arc::new(Directory::new(root, config)?)),
             Backend::S3(s3) => bucket(cloud::s3::client(s3, config, environment)?)?,
             Backend::Gcs(gcs) => bucket(cloud::gcs::client(gcs, config, environment)?)?,
             Backend::Azure(azure) => bucket(cloud::azure::client(azure, config, environment)?)?,
@@ -70,7 +72,7 @@ impl Store {
             handle: runtime.handle().clone(),
             runtime: Mutex::new(Some(runtime)),
             location: config.backend.to_string(),
-            target: Arc::new(target),
+            target,
             uploads: Arc::new(Uploads::new(config, buffered_bytes)),
         })
     }
@@ -78,9 +80,52 @@ impl Store {
     /// Cancels the operations and waits for the threads; for a directory, until its last write has returned.
     pub(crate) fn close(&self) {
         let Some(runtime) = self.runtime.lock().take() else { return };
-        match &*self.target {
+        match &self.target {
             Target::Bucket(_) => runtime.shutdown_timeout(CLOSE_TIMEOUT),
             Target::Directory(_) => drop(runtime),
+        }
+    }
+
+    pub(crate) fn list(
+        &self,
+        prefix: &str,
+        visit: &mut dyn FnMut(ListedObject),
+    ) -> Result<(), StoreError> {
+        let action = format!("list {prefix}* in {}", self.location);
+        match &self.target {
+            Target::Bucket(bucket) => self.visit_pages(&action, visit, |token| {
+                let (bucket, prefix) = (Arc::clone(bucket), prefix.to_owned());
+                async move { bucket.list(&prefix, token).await }
+            }),
+            Target::Directory(directory) => self.visit_pages(&action, visit, |walk| {
+                let (directory, prefix) = (Arc::clone(directory), prefix.to_owned());
+                async move { directory.list(prefix, walk).await }
+            }),
+        }
+    }
+
+    /// Reads one page at a time on the store's runtime, and visits it on the calling thread.
+    fn visit_pages<Cursor: Send + 'static, Read>(
+        &self,
+        action: &str,
+        visit: &mut dyn FnMut(ListedObject),
+        read: impl Fn(Option<Cursor>) -> Read,
+    ) -> Result<(), StoreError>
+    where
+        Read: Future<Output = Result<Page<Cursor>, Failure>> + Send + 'static,
+    {
+        let closed = |_| Failure::unavailable("the store is closed").into_error(action);
+        let mut cursor = None;
+        loop {
+            let (sender, receiver) = mpsc::channel();
+            let then = Box::new(move |page| drop(sender.send(page)));
+            self.submit(action.to_owned(), then, read(cursor));
+            let page = receiver.recv().map_err(closed)??;
+            page.objects.into_iter().for_each(&mut *visit);
+            cursor = page.next;
+            if cursor.is_none() {
+                return Ok(());
+            }
         }
     }
 
@@ -111,10 +156,10 @@ impl Store {
 
 impl ObjectStore for Store {
     fn put(&self, key: String, body: Arc<dyn ObjectBody>, then: OnDone<()>) {
-        let (target, uploads) = (Arc::clone(&self.target), Arc::clone(&self.uploads));
+        let (target, uploads) = (self.target.clone(), Arc::clone(&self.uploads));
         self.submit(format!("upload {key} to {}", self.location), then, async move {
             let source = uploads.start(body).await;
-            match &*target {
+            match target {
                 Target::Bucket(bucket) => bucket.put(&key, &source).await,
                 Target::Directory(directory) => directory.put(&key, &source).await,
             }
@@ -122,9 +167,9 @@ impl ObjectStore for Store {
     }
 
     fn get(&self, key: String, range: Option<Range<u64>>, then: OnDone<Bytes>) {
-        let target = Arc::clone(&self.target);
+        let target = self.target.clone();
         self.submit(format!("read {key} from {}", self.location), then, async move {
-            match &*target {
+            match target {
                 Target::Bucket(bucket) => bucket.get(&key, range).await,
                 Target::Directory(directory) => directory.get(&key, range).await,
             }
@@ -132,14 +177,14 @@ impl ObjectStore for Store {
     }
 
     fn delete(&self, keys: Vec<String>, then: OnDone<()>) {
-        let target = Arc::clone(&self.target);
+        let target = self.target.clone();
         let objects = match keys.as_slice() {
             [] => "no objects".to_owned(),
             [key] => key.clone(),
             [first, rest @ ..] => format!("{first} and {} more", rest.len()),
         };
         self.submit(format!("delete {objects} from {}", self.location), then, async move {
-            match &*target {
+            match target {
                 Target::Bucket(bucket) => bucket.delete(&keys).await,
                 Target::Directory(directory) => directory.delete(&keys).await,
             }
@@ -147,9 +192,9 @@ impl ObjectStore for Store {
     }
 
     fn check(&self, then: OnDone<()>) {
-        let target = Arc::clone(&self.target);
+        let target = self.target.clone();
         self.submit(format!("check {}", self.location), then, async move {
-            match &*target {
+            match target {
                 Target::Bucket(bucket) => bucket.check().await,
                 Target::Directory(directory) => directory.check().await,
             }

@@ -32,6 +32,13 @@ pub trait ObjectBody: Send + Sync + 'static {
     /// # Errors
     /// The content is no longer available. The store must then abort the upload.
     fn next_piece(&self) -> std::io::Result<Option<Bytes>>;
+
+    /// Returns whether the content is in memory, so that [`Self::next_piece`] never blocks. Such an upload
+    /// waits neither for those of segments nor for the rate limit.
+    #[doc(hidden)]
+    fn is_in_memory(&self) -> bool {
+        false
+    }
 }
 
 /// The class of a [`StoreError`], which determines the remedy.

@@ -9,13 +9,11 @@ use object_store::client::{HttpError, HttpErrorKind};
 use ottla_tiered::StoreErrorKind;
 
 use crate::cloud::credentials::NoCredentials;
+use crate::cloud::rewrite::FailureInBody;
 use crate::failure::Failure;
 
 /// Precedes the status and the body of a failed request.
 const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
-
-/// Precedes the body of a response that has the status 200 and contains an error.
-const BODY_PREFIX: &str = "Server returned error response: ";
 
 /// The most characters that are reported of a cause or an error code.
 const TEXT_CHARS_MAX: usize = 200;
@@ -26,14 +24,14 @@ pub(super) fn classify(error: &object_store::Error) -> Failure {
     if let Some(missing) = chain.iter().find_map(|error| error.downcast_ref::<NoCredentials>()) {
         return Failure::new(StoreErrorKind::Denied, missing.to_string());
     }
+    if let Some(FailureInBody(failure)) = chain.iter().find_map(|error| error.downcast_ref()) {
+        return failure.clone();
+    }
     let is_not_found = matches!(error, object_store::Error::NotFound { .. });
     let innermost = chain.last().map(ToString::to_string).unwrap_or_default();
     if let Some(response) = innermost.strip_prefix(STATUS_PREFIX) {
         let status = response.get(..3).and_then(|digits| digits.parse().ok());
         return from_response(status.unwrap_or(0), response, is_not_found);
-    }
-    if let Some(body) = innermost.strip_prefix(BODY_PREFIX) {
-        return from_response(200, body, false);
     }
     let cause: String = innermost.chars().take(TEXT_CHARS_MAX).collect();
     let transport = chain.iter().find_map(|error| error.downcast_ref::<HttpError>());
@@ -51,7 +49,7 @@ pub(super) fn classify(error: &object_store::Error) -> Failure {
 }
 
 /// `is_not_found` says that the request was for an object, and not for a batch of them.
-fn from_response(status: u16, body: &str, is_not_found: bool) -> Failure {
+pub(super) fn from_response(status: u16, body: &str, is_not_found: bool) -> Failure {
     let code = element(body, "Code");
     let kind = match (status, code.unwrap_or_default()) {
         (_, "NoSuchBucket" | "InvalidBucketName" | "ContainerNotFound") => StoreErrorKind::NoBucket,

@@ -16,6 +16,8 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
+use crate::cloud::rewrite::Rewrite;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Outside a cloud, the metadata address does not respond, and missing credentials should be reported soon.
@@ -84,7 +86,12 @@ impl HttpService for Transport {
         #[cfg(test)]
         assert_eq!(host, "127.0.0.1", "tests may contact only their own servers");
         let client = if is_local(host) { &self.local } else { &self.remote };
-        HttpService::call(client, request).await
+        let rewrite = Rewrite::of(&request);
+        let response = HttpService::call(client, request).await?;
+        match rewrite {
+            Some(rewrite) if response.status().is_success() => rewrite.apply(response).await,
+            _ => Ok(response),
+        }
     }
 }
 

@@ -253,4 +253,8 @@ impl ObjectBody for Pieces {
     fn next_piece(&self) -> io::Result<Option<Bytes>> {
         Ok(self.0.lock().find(|piece| !piece.is_empty()))
     }
+
+    fn is_in_memory(&self) -> bool {
+        true
+    }
 }
