@@ -20,7 +20,7 @@ const RECOVERIES_MAX: usize = 32;
 pub struct RecoveryHistory {
     /// The recoveries, oldest first.
     pub recoveries: Vec<PastRecovery>,
-    /// The topics that had logs but no metadata. Brokers keep their remote segments.
+    /// The topics that had logs but no metadata. Brokers of earlier releases need it to keep their remote segments.
     pub kept_topics: Vec<Uuid>,
 }
 

@@ -286,6 +286,9 @@ fn is_not_controller(response: &Response) -> bool {
         Response::CreateTopics(response) => {
             response.topics.first().map_or(0, |topic| topic.error_code)
         }
+        Response::IncrementalAlterConfigs(response) => {
+            response.responses.first().map_or(0, |resource| resource.error_code)
+        }
         _ => return false,
     };
     code == ErrorCode::NotController.code()

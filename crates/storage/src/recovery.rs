@@ -30,6 +30,7 @@ use crate::log::{Active, Log, Unsynced};
 use crate::producers::{Producers, TxnEnd};
 use crate::scan::{INCOMPLETE_BATCH, SCAN_CHUNK, SEEK_CHUNK, Scanner, Step};
 use crate::segment::{Indexing, Segment};
+use crate::tiered::REMOTE_START_FILE;
 use crate::txn_index;
 
 /// A summary of the recovery work that [`Log::open`] did.
@@ -103,7 +104,10 @@ impl Log {
             log.unsynced.dir_entries.change();
         }
         let mut report = RecoveryReport::default();
-        log.load_epochs(&files)?;
+        log.load_epochs(&files, options)?;
+        if files.has_remote_start {
+            log.load_remote_start()?;
+        }
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
@@ -129,6 +133,7 @@ impl Log {
         }
         log.trim_epochs();
         log.extend_lineage()?;
+        log.correct_local_epochs(rebuilt_from.unwrap_or(log.next_offset))?;
         log.load_producers(rebuilt_from.map(|from| from.max(options.recovery_point)))?;
         log.expire_producers(options.now.wall);
         // The log needs a flush only if it was truncated or has records above the recovery point.
@@ -200,15 +205,13 @@ impl Log {
         Ok(())
     }
 
-    fn load_epochs(&mut self, files: &Files) -> Result<(), StorageError> {
-        if !files.has_epochs {
-            return Ok(());
-        }
+    fn load_epochs(&mut self, files: &Files, options: OpenLog) -> Result<(), StorageError> {
         let path = epoch_path(&self.loc);
-        let bytes = self.loc.read(&path)?;
+        let bytes = if files.has_epochs { self.loc.read(&path)? } else { Vec::new() };
         let text = String::from_utf8_lossy(&bytes);
         self.epochs =
             EpochCache::parse(&text).map_err(|what| StorageError::Corrupt { path, what })?;
+        self.assume_lost_epochs(options, bytes.is_empty());
         Ok(())
     }
 
@@ -763,6 +766,7 @@ struct Files {
     segments: BTreeMap<Offset, FileSizes>,
     snapshots: Vec<Offset>,
     has_epochs: bool,
+    has_remote_start: bool,
 }
 
 impl Files {
@@ -786,6 +790,7 @@ impl Files {
         let mut orphans = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.is_dir) {
             files.has_epochs |= entry.name == "leader-epoch-checkpoint";
+            files.has_remote_start |= entry.name == REMOTE_START_FILE;
             match parse_name(&entry.name) {
                 Some((base, ext::LOG)) => files.segments.entry(base).or_default().log = entry.len,
                 Some((offset, ext::SNAPSHOT)) => files.snapshots.push(offset),

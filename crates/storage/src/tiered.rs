@@ -9,12 +9,14 @@
 //! They are made durable before that segment is, and are deleted after it.
 
 mod copy;
+mod repair;
 mod retention;
 
 use bytes::Bytes;
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 
 pub use self::copy::{SegmentCopy, SegmentIndexes};
+pub(crate) use self::repair::REMOTE_START_FILE;
 pub use self::retention::RetentionWait;
 use crate::epochs::EpochCache;
 use crate::error::{Context, StorageError};
@@ -59,6 +61,8 @@ pub(crate) struct Tier {
     /// The `leader-epoch-checkpoint` on disk is known to have no epoch that starts below this
     /// offset. This offset never exceeds the log start offset.
     pub(crate) synced_start: Offset,
+    /// The content of [`REMOTE_START_FILE`].
+    pub(crate) remembered_start: Option<Offset>,
 }
 
 impl RemoteState {

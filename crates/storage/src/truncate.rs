@@ -228,7 +228,7 @@ impl Log {
 
     pub(crate) fn begin_truncation(&mut self, end: Offset) -> Result<(), StorageError> {
         self.discard_pending_abort()?;
-        self.tier = Tier::default();
+        self.tier = Tier { remembered_start: self.tier.remembered_start, ..Tier::default() };
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.discard_pending_snapshot()?;
         self.active = Active::default();

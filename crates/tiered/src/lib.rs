@@ -10,11 +10,14 @@
 
 #[doc(hidden)]
 pub mod catalog;
+mod evidence;
 #[cfg(test)]
 mod fixtures;
+mod identity;
 mod job;
 pub mod layout;
 mod lineage;
+mod lineage_repair;
 mod manager;
 pub mod metadata;
 mod problems;

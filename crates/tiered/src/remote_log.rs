@@ -65,6 +65,12 @@ impl RemoteLog {
         self.segments.insert((segment.end, segment.id), Arc::new(segment));
     }
 
+    pub(crate) fn remove(&mut self, id: Uuid) {
+        if let Some(end) = self.ends.remove(&id) {
+            self.segments.remove(&(end, id));
+        }
+    }
+
     fn update(&mut self, update: SegmentUpdate) {
         let known = self.get(update.id).filter(|known| known.state.may_become(update.state));
         let Some(known) = known.cloned() else { return };
@@ -72,9 +78,7 @@ impl RemoteLog {
             self.deleted_through = self.deleted_through.max(known.end);
         }
         if update.state == SegmentState::DeleteFinished {
-            self.segments.remove(&(known.end, known.id));
-            self.ends.remove(&known.id);
-            return;
+            return self.remove(known.id);
         }
         self.insert(RemoteSegment {
             broker: update.broker,
@@ -96,10 +100,17 @@ impl RemoteLog {
         self.segments.values()
     }
 
+    /// Returns the segments in every state that end at or above `offset`, by end offset.
+    pub(crate) fn segments_from(
+        &self,
+        offset: Offset,
+    ) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        self.segments.range((offset, Uuid::ZERO)..).map(|(_, segment)| segment)
+    }
+
     /// Returns the readable segments that end at or above `offset`, by end offset.
     pub fn finished_from(&self, offset: Offset) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-        let segments = self.segments.range((offset, Uuid::ZERO)..).map(|(_, segment)| segment);
-        segments.filter(|segment| segment.state == SegmentState::CopyFinished)
+        self.segments_from(offset).filter(|segment| segment.state == SegmentState::CopyFinished)
     }
 
     /// Returns the number of segments in every state.
@@ -136,15 +147,26 @@ impl RemoteLog {
     /// snapshot at the end of one. Unlike Kafka's highest remote offset, the result never skips a gap.
     #[must_use]
     pub fn first_uncopied(&self, lineage: &Lineage) -> Offset {
+        self.first_uncopied_among(lineage, |_| true)
+    }
+
+    /// Like [`RemoteLog::first_uncopied`], but only with the segments for which `counts` holds.
+    pub(crate) fn first_uncopied_among(
+        &self,
+        lineage: &Lineage,
+        counts: impl Fn(&RemoteSegment) -> bool,
+    ) -> Offset {
         let mut next = lineage.local_start;
-        while let Some(segment) = self.holding(next).find(|segment| lineage.contains(segment)) {
+        while let Some(segment) =
+            self.holding(next).find(|segment| counts(segment) && lineage.contains(segment))
+        {
             next = segment.end.plus(1);
         }
         next
     }
 
     /// Returns the readable segments whose range includes `offset`, in any lineage.
-    fn holding(&self, offset: Offset) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+    pub(crate) fn holding(&self, offset: Offset) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         let last_end = offset.0.saturating_add(self.span_max);
         let near = self.finished_from(offset).take_while(move |segment| segment.end.0 <= last_end);
         near.filter(move |segment| segment.start <= offset)

@@ -121,6 +121,11 @@ fn chain(remote: &RemoteLog, lineage: &Lineage) -> Vec<Link> {
     }
 }
 
+/// Whether some retained offsets of a replica are in neither tier.
+pub(crate) fn has_gap(remote: &RemoteLog, lineage: &Lineage) -> bool {
+    first_gap(&chain(remote, lineage), lineage.log_start, lineage.local_start).is_some()
+}
+
 fn first_gap(chain: &[Link], log_start: Offset, local_start: Offset) -> Option<(Offset, Offset)> {
     let mut next = log_start;
     for link in chain.iter().filter(|link| link.next() > log_start) {

@@ -17,7 +17,7 @@ use ottla_tiered::{LocalCleanup, ProblemKind, Problems, RemoteDeps, RemoteLogMan
 use crate::broker::adapter::EnvAdapter;
 use crate::coordinator::group::Groups;
 use crate::log::{LogManager, Retention};
-use crate::observability::health::{Cause, HealthIssues};
+use crate::observability::health::{Cause, HealthIssues, Kind};
 use crate::quorum::MetadataQuorum;
 
 /// The components of tiered storage.
@@ -117,6 +117,7 @@ impl TieredStorage {
         ] {
             health.replace_all(cause, manager.problems().of(kind), now);
         }
+        health.replace_all(Kind::RemoteStray, manager.strays(), now);
     }
 }
 

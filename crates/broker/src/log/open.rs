@@ -14,10 +14,10 @@ use ottla_protocol::Uuid;
 use ottla_protocol::ids::{Offset, PartitionIndex};
 use ottla_replication::partition::{Directory, Partition, PartitionName, is_directory_id};
 use ottla_storage::dirs::{self, PartitionMetadata};
-use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError};
+use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError, checkpoint};
 
 use super::claims::CLAIM_TIMEOUT;
-use super::damage::{Inspection, track_emptied};
+use super::damage::{Inspection, remember_remote_start, track_emptied};
 use super::recovery::RecoveryState;
 use super::repair::request_repair;
 use super::{LogJob, LogManager, topic_config};
@@ -154,6 +154,9 @@ impl LogManager {
                 if is_emptied {
                     opened.mark_emptied();
                 }
+                // An earlier leader may have copied records that this log has lost.
+                opened
+                    .hold_first_append(config.tiering().is_some() && partition.leader_epoch.0 > 0);
                 opened.apply_metadata(partition, &self.ctx.cache, self.ctx.runtime.now());
                 let opened = Arc::new(opened);
                 if must_sync {
@@ -239,6 +242,12 @@ impl LogManager {
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         report_recovery(&topic.name, index, &report);
+        if config.has_tiered_storage() && !topic_config.deletes_remote_on_disable() {
+            remember_remote_start(
+                &mut log,
+                recovery.entry(checkpoint::LOG_START, &topic.name, index),
+            )?;
+        }
         let may_be_unsynced = !clean && !self.proof.is_same_mount();
         let is_damaged = replica.is_new
             || inspection.is_some_and(|it| it.is_damaged(&log, &report, may_be_unsynced));

@@ -126,7 +126,9 @@ impl Partition {
         let outcome = {
             let mut state = self.state.lock();
             state.check_leader(None)?;
-            if state.epoch_ahead().is_some() {
+            if state.epoch_ahead().is_some()
+                || (state.holds_first_append && state.is_tiered_and_empty())
+            {
                 return Err(PartitionError::NotLeader);
             }
             append(&mut state, &mut wakes).map_err(|error| self.append_failed(error))?

@@ -12,6 +12,7 @@ mod flush;
 mod follower;
 mod leader;
 mod read;
+mod resume;
 mod role;
 
 pub use append::AppendOutcome;
@@ -148,6 +149,8 @@ struct State {
     leader_log_start: Option<(LeaderEpoch, Offset)>,
     /// The log end offset after a pending truncation. It limits the offsets that checkpoints record.
     truncating_to: Option<Offset>,
+    /// See [`Partition::hold_first_append`].
+    holds_first_append: bool,
     flush: Flush,
     append_waiters: WaitList,
     /// Waiters that are woken only on every [`APPENDS_PER_WAKE`]th append.
@@ -186,6 +189,7 @@ impl Partition {
             high_watermark,
             leader_log_start: None,
             truncating_to: None,
+            holds_first_append: false,
             flush: Flush::Idle,
             append_waiters: WaitList::default(),
             batch_waiters: WaitList::default(),

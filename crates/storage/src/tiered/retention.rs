@@ -79,6 +79,24 @@ impl Log {
         self.offline_if_fatal(written)
     }
 
+    /// Returns the log start offset that `retention.*` demands on the evidence of the sealed local segments alone,
+    /// whether or not they were uploaded.
+    ///
+    /// # Errors
+    /// A segment cannot be read.
+    #[doc(hidden)]
+    pub fn retained_start(&self, high_watermark: Offset, now: Now) -> Result<Offset, StorageError> {
+        let mut limits = Limits::total(&self.config);
+        if self.local_log_start_offset() > self.log_start {
+            // The remote records may have later timestamps than the local ones.
+            limits.ms = -1;
+        }
+        let expired =
+            self.deletable(limits, high_watermark, now)?.min(self.segments.len().saturating_sub(1));
+        let first = self.segments.get(expired).filter(|_| expired > 0);
+        Ok(first.map_or(self.log_start, |first| first.base.max(self.log_start)))
+    }
+
     /// Returns how many of the oldest local segments retention can delete now. Also rolls an
     /// expired active segment, so that it can be uploaded to remote storage.
     pub(crate) fn begin_local_retention(

@@ -29,6 +29,14 @@ pub struct Identity {
     pub transferred_topics: BTreeSet<String>,
 }
 
+impl Identity {
+    /// Whether the cluster may change the objects of its topic.
+    #[must_use]
+    pub fn owns(&self, topic: Uuid) -> bool {
+        !self.transferred_topics.contains(&topic.to_string())
+    }
+}
+
 /// The topics in one broker's metadata.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topics {

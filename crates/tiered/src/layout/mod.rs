@@ -22,6 +22,7 @@ pub use chunks::ChunkIndex;
 pub use custom::{CustomMetadata, SegmentFlags};
 pub(crate) use manifest::{IndexKind, MANIFEST_BYTES_MAX};
 pub use manifest::{Manifest, ManifestError};
+pub(crate) use upload::Corruption;
 #[cfg(test)]
 pub(crate) use upload::Source;
 pub use upload::Upload;

@@ -1,7 +1,7 @@
 //! Uploads the three objects of a segment.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use ottla_protocol::records::{MAGIC_END, magic_of};
@@ -41,6 +41,33 @@ pub(crate) struct Source {
     pub(crate) is_cancelled: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
+/// How an upload treats a corrupt batch, and whether it found one.
+#[derive(Default)]
+pub(crate) struct Corruption {
+    /// Whether the segment is uploaded nevertheless.
+    pub(crate) is_tolerated: bool,
+    pub(crate) found: OnceLock<String>,
+}
+
+impl Corruption {
+    /// Runs one step of the verification, unless an earlier one has failed.
+    fn check(&self, step: impl FnOnce() -> Result<(), String>) -> io::Result<()> {
+        if self.found.get().is_none()
+            && let Err(cause) = step()
+        {
+            self.found.get_or_init(|| cause);
+        }
+        self.found.get().filter(|_| !self.is_tolerated).map_or(Ok(()), |cause| Err(corrupt(cause)))
+    }
+}
+
+impl From<Upload> for Source {
+    fn from(Upload { segment, local, indexes, is_cancelled }: Upload) -> Self {
+        let read_at: ReadAt = Box::new(move |position, len| local.read_at(position, len));
+        Self { segment, read_at, indexes, is_cancelled }
+    }
+}
+
 /// Reads a range of the segment file, given as position and length.
 type ReadAt = Box<dyn Fn(u32, u32) -> io::Result<Vec<u8>> + Send + Sync>;
 
@@ -55,15 +82,23 @@ impl Layout {
         upload: Upload,
         then: OnDone<Option<Bytes>>,
     ) {
-        let Upload { segment, local, indexes, is_cancelled } = upload;
-        let read_at: ReadAt = Box::new(move |position, len| local.read_at(position, len));
-        self.upload_from(store, Source { segment, read_at, indexes, is_cancelled }, then);
+        self.upload_from(store, upload.into(), then);
     }
 
     pub(crate) fn upload_from(
         &self,
         store: &Arc<dyn ObjectStore>,
         source: Source,
+        then: OnDone<Option<Bytes>>,
+    ) {
+        self.upload_checked(store, source, Arc::default(), then);
+    }
+
+    pub(crate) fn upload_checked(
+        &self,
+        store: &Arc<dyn ObjectStore>,
+        source: Source,
+        corruption: Arc<Corruption>,
         then: OnDone<Option<Bytes>>,
     ) {
         let progress = Progress {
@@ -76,6 +111,7 @@ impl Layout {
             layout: self.clone(),
             store: Arc::clone(store),
             source,
+            corruption,
             progress: Mutex::new(progress),
         });
         let body: Arc<dyn ObjectBody> = Arc::<Transfer>::clone(&transfer);
@@ -88,6 +124,7 @@ struct Transfer {
     layout: Layout,
     store: Arc<dyn ObjectStore>,
     source: Source,
+    corruption: Arc<Corruption>,
     progress: Mutex<Progress>,
 }
 
@@ -212,7 +249,7 @@ impl ObjectBody for Transfer {
         let mut guard = self.progress.lock();
         let progress = &mut *guard;
         if progress.position == self.source.segment.size_bytes {
-            progress.verifier.finish().map_err(|cause| corrupt(&cause))?;
+            self.corruption.check(|| progress.verifier.finish())?;
             return Ok(None);
         }
         if progress.position == 0 && self.should_compress()? {
@@ -220,7 +257,7 @@ impl ObjectBody for Transfer {
         }
         let unit = if progress.frame_sizes.is_some() { self.frame_chunk_bytes() } else { 1 };
         let mut piece = self.read(progress.position, (PIECE_BYTES / unit).max(1) * unit)?;
-        progress.verifier.feed(&piece).map_err(|cause| corrupt(&cause))?;
+        self.corruption.check(|| progress.verifier.feed(&piece))?;
         progress.position += piece.len() as u32;
         if let Some(sizes) = &mut progress.frame_sizes {
             // One-shot compression records the content size in the frame, which the plug-in requires.

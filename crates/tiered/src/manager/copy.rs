@@ -2,6 +2,9 @@
 //!
 //! A copy writes COPY_SEGMENT_STARTED, uploads the objects, and writes COPY_SEGMENT_FINISHED. After a failure
 //! the same leader resumes at the failed step with the same segment id, so an outage adds no metadata.
+//!
+//! A leader whose segment is corrupt writes a COPY_SEGMENT_STARTED with `needs_follower`. The followers then copy
+//! those offsets from their own logs. The only replica copies the segment as it is.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +22,8 @@ use ottla_storage::{EpochEntry, Log, SegmentCopy, SegmentIndexes, StorageError};
 
 use super::RemoteLogManager;
 use super::slots::Slots;
-use crate::layout::Upload;
+use crate::layout::cluster::Identity;
+use crate::layout::{Corruption, CustomMetadata, SegmentFlags, Upload};
 use crate::quota::QuotaLimit;
 use crate::{
     Lineage, MetadataEvent, ProblemKind, RemoteLog, RemoteSegment, SegmentState, StoreError,
@@ -55,6 +59,8 @@ struct Attempt {
     indexes_crc: Option<u32>,
     /// Whether all objects are stored. They may be in use from then on, even if the confirmation timed out.
     is_uploaded: bool,
+    /// The corrupt batch that an upload has found.
+    corruption: Option<String>,
 }
 
 /// The next segment that a leader may copy.
@@ -106,10 +112,12 @@ impl RemoteLogManager {
 
     /// Runs with a slot, which every path releases through [`Self::end_copy`].
     fn copy_next(&self, key: PartitionKey) {
-        let (Some(partition), Some(remote)) = (self.partition(key), self.loaded_log(key)) else {
+        let (Some(partition), Some(remote)) = (self.partition(key), self.stored_log(key)) else {
             return self.end_copy(key, None);
         };
-        self.update_highest_remote(&partition, &remote);
+        if let Some(all) = self.loaded_log(key) {
+            self.update_highest_remote(&partition, &all);
+        }
         let leader_epoch = partition.leader_epoch();
         let found = match self.candidate(&partition, leader_epoch, &remote) {
             Ok(found) => found,
@@ -131,16 +139,16 @@ impl RemoteLogManager {
         if attempt.is_uploaded {
             return self.confirm(attempt);
         }
+        if let Some(cause) = attempt.corruption.clone().filter(|_| self.has_other_replicas(key)) {
+            return self.request_follower(attempt, &cause, &remote);
+        }
         self.copy_quota.record(candidate.local.size_bytes.into(), self.copy_limit(), now);
         if remote.get(attempt.segment.id).is_some() {
-            return self.upload(attempt, candidate.local);
+            return self.begin_upload(attempt, candidate.local);
         }
         let event = MetadataEvent::Add(RemoteSegment::clone(&attempt.segment));
         let then = self.callback(move |this, result: Result<(), String>| match result {
-            Ok(()) => {
-                let upload = move |this: &Self| this.upload(attempt, candidate.local);
-                this.deps.runtime.submit(this.replica_job("upload a segment", key, upload));
-            }
+            Ok(()) => this.begin_upload(attempt, candidate.local),
             Err(cause) => this.attempt_failed(attempt, &cause),
         });
         self.deps.metadata.write(vec![event], then);
@@ -156,7 +164,13 @@ impl RemoteLogManager {
         let tiering = partition.topic_config().tiering().filter(|tiering| !tiering.copy_disabled);
         let Some(tiering) = tiering else { return Ok(None) };
         let select = |log: &Log, offsets| next_segment(log, offsets, remote);
-        let Ok(found) = partition.with_log(Some(leader_epoch), select) else { return Ok(None) };
+        let as_follower = |log: &Log, offsets| {
+            if is_copy_requested(log, remote) { select(log, offsets) } else { Ok(None) }
+        };
+        let found = partition
+            .with_log(Some(leader_epoch), select)
+            .or_else(|_| partition.with_replica(as_follower));
+        let Ok(found) = found else { return Ok(None) };
         let found = found.map_err(|error| format!("{error}; check the log directory"))?;
         let now = self.deps.runtime.now().wall;
         let is_due = |candidate: &Candidate| {
@@ -215,7 +229,60 @@ impl RemoteLogManager {
             state: SegmentState::CopyStarted,
         };
         let segment = Arc::new(segment);
-        Attempt { name: name.clone(), leader_epoch, segment, indexes_crc: None, is_uploaded: false }
+        Attempt {
+            name: name.clone(),
+            leader_epoch,
+            segment,
+            indexes_crc: None,
+            is_uploaded: false,
+            corruption: None,
+        }
+    }
+
+    fn has_other_replicas(&self, key: PartitionKey) -> bool {
+        self.deps
+            .cache
+            .image()
+            .partition(key.topic_id, key.index)
+            .is_none_or(|state| state.replicas.len() > 1)
+    }
+
+    /// Asks the followers to copy the offsets of a corrupt segment, unless a broker has already done so.
+    fn request_follower(&self, attempt: Attempt, corruption: &str, remote: &RemoteLog) {
+        let cause = format!(
+            "the local segment is corrupt: {corruption}; waiting for another replica to copy it"
+        );
+        let segment = &attempt.segment;
+        let is_requested = remote
+            .segments_from(segment.end)
+            .any(|other| other.end == segment.end && needs_follower(other));
+        let flags = SegmentFlags { needs_follower: true, ..SegmentFlags::default() };
+        let request = (!is_requested).then(|| {
+            MetadataEvent::Add(RemoteSegment {
+                id: self.deps.runtime.random_uuid(),
+                custom_metadata: CustomMetadata::default().encode_with_flags(flags),
+                ..RemoteSegment::clone(segment)
+            })
+        });
+        let then = self.callback(move |this, _| this.attempt_failed(attempt, &cause));
+        self.deps.metadata.write(request.into_iter().collect(), then);
+    }
+
+    /// Continues with `next` if the store is this cluster's, and the cluster still owns the topic.
+    fn in_own_store(&self, attempt: Attempt, next: impl FnOnce(&Self, Attempt) + Send + 'static) {
+        self.identity.verify(self.callback(move |this, found: Result<Identity, String>| match found {
+Ok(identity) if identity.owns(attempt.name.topic_id) => next(this, attempt),
+Ok(_) => this.attempt_failed(attempt, "another cluster has taken ownership of the topic; delete it here, which keeps its objects"),
+Err(cause) => this.attempt_failed(attempt, &cause),
+}));
+    }
+
+    fn begin_upload(&self, attempt: Attempt, local: Arc<SegmentCopy>) {
+        self.in_own_store(attempt, move |this, attempt| {
+            let key = attempt.segment.partition;
+            let upload = move |this: &Self| this.upload(attempt, local);
+            this.deps.runtime.submit(this.replica_job("upload a segment", key, upload));
+        });
     }
 
     fn upload(&self, mut attempt: Attempt, local: Arc<SegmentCopy>) {
@@ -243,8 +310,18 @@ impl RemoteLogManager {
             flag.load(Ordering::Acquire) || this.upgrade().is_none_or(|this| !this.is_running())
         });
         let upload = Upload { segment: Arc::clone(&attempt.segment), local, indexes, is_cancelled };
-        let then = self.callback(move |this, result| this.on_uploaded(attempt, result));
-        self.layout.upload(&self.deps.store, upload, then);
+        let corruption = Arc::new(Corruption {
+            is_tolerated: !self.has_other_replicas(key),
+            ..Corruption::default()
+        });
+        let outcome = Arc::clone(&corruption);
+        let then = self.callback(move |this, result| {
+            this.on_uploaded(
+                Attempt { corruption: outcome.found.get().cloned(), ..attempt },
+                result,
+            )
+        });
+        self.layout.upload_checked(&self.deps.store, upload.into(), corruption, then);
     }
 
     fn on_uploaded(&self, attempt: Attempt, result: Result<Option<Bytes>, StoreError>) {
@@ -266,8 +343,10 @@ impl RemoteLogManager {
         }
         let segment =
             Arc::new(RemoteSegment { custom_metadata, ..RemoteSegment::clone(&attempt.segment) });
-        self.verify_own_uploads();
-        self.confirm(Attempt { segment, is_uploaded: true, ..attempt });
+        // The store may have been unmounted during the upload.
+        self.in_own_store(attempt, move |this, attempt| {
+            this.confirm(Attempt { segment, is_uploaded: true, ..attempt })
+        });
     }
 
     /// Writes COPY_SEGMENT_FINISHED. A former leader may do so too: it copied only committed records.
@@ -287,6 +366,11 @@ impl RemoteLogManager {
             self.delete_objects(segment);
         }
         tracing::debug!("copied {segment} to remote storage");
+        if let Some(cause) = &attempt.corruption {
+            self.deps.problems.report(ProblemKind::Object, &segment.id.to_string(), || format!(
+"remote {segment} is corrupt, as it was on the only replica: {cause}. Consumers stop \
+                     there; seek past it, or run `ottla topic trim-prefix`"));
+        }
         self.stats.topic(&name.topic).copy_bytes.add(segment.size_bytes.into());
         self.deps.problems.resolve(ProblemKind::Store, &name.to_string());
         if let Some(progress) = self.copies.lock().progress.get_mut(&key) {
@@ -364,7 +448,9 @@ impl RemoteLogManager {
     /// Whether a broker has begun to delete a segment. If it did so during the upload, it may have missed objects.
     fn is_deleted(&self, segment: &RemoteSegment) -> bool {
         self.loaded_log(segment.partition).is_some_and(|log| {
-            log.get(segment.id).is_none_or(|found| found.state == SegmentState::DeleteStarted)
+            let is_complete = !self.deps.metadata.lost.has_occurred();
+            log.get(segment.id)
+                .map_or(is_complete, |found| found.state == SegmentState::DeleteStarted)
         })
     }
 
@@ -389,6 +475,21 @@ impl RemoteLogManager {
             window_seconds: config.get(keys::REMOTE_LOG_MANAGER_COPY_QUOTA_WINDOW_SIZE_SECONDS),
         }
     }
+}
+
+/// Whether the leader has asked the followers to copy this log's first uncopied offset.
+pub(super) fn is_copy_requested(log: &Log, remote: &RemoteLog) -> bool {
+    let mut requests =
+        remote.segments_from(log.local_log_start_offset()).filter(|it| needs_follower(it));
+    requests.any(|request| {
+        let lineage = Lineage::of(log);
+        lineage.contains(request)
+            && (request.start..=request.end).contains(&remote.first_uncopied(&lineage))
+    })
+}
+
+fn needs_follower(segment: &RemoteSegment) -> bool {
+    segment.state == SegmentState::CopyStarted && SegmentFlags::of(segment).needs_follower
 }
 
 /// Returns the sealed segment with the first offset that is not copied, if all its transactions have ended.

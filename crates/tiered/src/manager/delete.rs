@@ -12,6 +12,9 @@ use ottla_replication::PartitionKey;
 
 use super::RemoteLogManager;
 use super::slots::Slots;
+use crate::evidence::Standing;
+use crate::layout::SegmentFlags;
+use crate::layout::cluster::Identity;
 use crate::{ProblemKind, RemoteSegment, SegmentState, StoreError};
 
 /// The most segments that are deleted in one step.
@@ -33,8 +36,24 @@ const FAILURE_TIMEOUT_MS: i64 = 120_000;
 pub(super) enum Reason {
     /// The leader no longer needs the segments.
     Retention,
-    /// The topic was deleted, or its tiering was disabled.
-    Orphaned,
+    TopicDeleted,
+    /// The topic's tiering is disabled. The confirmation of that lapses at this time.
+    Disabled(Monotonic),
+    /// A broker or `ottla remote strays` has written DELETE_SEGMENT_STARTED.
+    Begun,
+}
+
+impl Reason {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::Retention => {
+                "retention or DeleteRecords has passed them, or their copy was abandoned"
+            }
+            Self::TopicDeleted => "the topic was deleted",
+            Self::Disabled(_) => "tiering was disabled with remote.log.delete.on.disable",
+            Self::Begun => "their deletion had already begun",
+        }
+    }
 }
 
 type Segments = Vec<Arc<RemoteSegment>>;
@@ -105,14 +124,17 @@ impl RemoteLogManager {
         let step = self.deletions.lock().pending.get_mut(&key).map(|(reason, segments)| {
             let count = segments.len().min(SEGMENTS_PER_STEP);
             let step: Segments = segments.drain(..count).collect();
-            let ahead = if *reason == Reason::Orphaned { ORPHANS_MARKED_AHEAD } else { 0 };
+            let ahead = if *reason == Reason::Retention { 0 } else { ORPHANS_MARKED_AHEAD };
             (*reason, step, segments.iter().take(ahead).cloned().collect::<Segments>())
         });
         let (Some((reason, segments, ahead)), Some(log)) = (step, self.loaded_log(key)) else {
             return self.end_deletion(key, false);
         };
-        if reason == Reason::Orphaned && !self.is_orphaned(&self.deps.cache.image(), key) {
-            // Tiering was enabled again, so the leader may rely on the remaining segments.
+        if let Reason::Disabled(until) = reason
+            && (self.deps.runtime.monotonic() >= until
+                || self.evidence.lock().standing(key.topic_id) == Standing::InUse)
+        {
+            // Tiering may be enabled again, so the leader may rely on the remaining segments.
             return self.end_deletion(key, false);
         }
         // A copy that has finished since it was selected may be in use, so the next round decides again.
@@ -126,26 +148,53 @@ impl RemoteLogManager {
         let events: Vec<_> =
             unmarked.map(|segment| self.event(segment, SegmentState::DeleteStarted)).collect();
         if events.is_empty() {
-            return self.delete_marked(key, segments);
+            return self.delete_marked(key, segments, reason);
         }
         let then = self.callback(move |this, result: Result<(), String>| match result {
-            Ok(()) => this.delete_marked(key, segments),
+            Ok(()) => this.delete_marked(key, segments, reason),
             Err(cause) => this.deletion_failed(key, &segments, &cause),
         });
         self.deps.metadata.write(events, then);
     }
 
-    fn delete_marked(&self, key: PartitionKey, segments: Segments) {
+    fn delete_marked(&self, key: PartitionKey, segments: Segments, reason: Reason) {
         let Some(first) = segments.first() else { return self.end_deletion(key, true) };
         self.stats.topic(&first.topic).delete_requests.add(segments.len() as u64);
-        let keys = segments.iter().flat_map(|segment| self.layout.keys(segment)).collect();
-        let then = self.callback(move |this, result: Result<(), StoreError>| match result {
+        self.delete_from_store(segments.clone(), reason.text(), move |this, result| match result {
             Ok(()) => this.finish_deletion(key, segments),
-            Err(error) => {
-                this.deletion_failed(key, &segments, &format!("{error}; {}", error.remedy()));
-            }
+            Err(cause) => this.deletion_failed(key, &segments, &cause),
         });
-        self.deps.store.delete(keys, then);
+    }
+
+    /// Deletes those objects of `segments` that this cluster owns. No other function deletes a segment's objects.
+    pub(super) fn delete_from_store(
+        &self,
+        mut segments: Segments,
+        reason: &'static str,
+        then: impl FnOnce(&Self, Result<(), String>) + Send + 'static,
+    ) {
+        segments.retain(|segment| !SegmentFlags::of(segment).is_borrowed);
+        if segments.is_empty() {
+            return then(self, Ok(()));
+        }
+        self.identity.verify(self.callback(move |this, found: Result<Identity, String>| {
+            match found {
+                Ok(identity) => {
+                    segments.retain(|segment| identity.owns(segment.partition.topic_id))
+                }
+                Err(cause) => return then(this, Err(cause)),
+            }
+            let keys = segments.iter().flat_map(|segment| this.layout.keys(segment)).collect();
+            this.deps.store.delete(
+                keys,
+                this.callback(move |this, result: Result<(), StoreError>| {
+                    for segment in segments.iter().filter(|_| result.is_ok()) {
+                        tracing::info!("deleted the objects of remote {segment}: {reason}");
+                    }
+                    then(this, result.map_err(|error| format!("{error}; {}", error.remedy())));
+                }),
+            );
+        }));
     }
 
     fn finish_deletion(&self, key: PartitionKey, segments: Segments) {
@@ -154,7 +203,9 @@ impl RemoteLogManager {
         let events = segments.iter().map(finish).collect();
         let then = self.callback(move |this, result: Result<(), String>| match result {
             Ok(()) => {
-                segments.iter().for_each(|segment| tracing::debug!("deleted remote {segment}"));
+                for segment in &segments {
+                    this.deps.problems.resolve(ProblemKind::Object, &segment.id.to_string());
+                }
                 this.deletions.lock().failed_at = None;
                 this.deps.problems.resolve(ProblemKind::Store, SUBJECT);
                 this.end_deletion(key, true);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use ottla_protocol::ids::Monotonic;
 
 use super::RemoteLogManager;
-use crate::{RemoteSegment, StoreError};
+use crate::RemoteSegment;
 
 /// The most segments that are remembered.
 const LEFTOVERS_MAX: usize = 10_000;
@@ -66,13 +66,13 @@ impl Leftovers {
     }
 
     /// Handles the outcome of the request that began at `started`.
-    fn finish(&mut self, started: Monotonic, error: Option<&StoreError>) {
+    fn finish(&mut self, started: Monotonic, error: Option<&String>) {
         for leftover in std::mem::take(&mut self.running) {
             let age = started.since(leftover.abandoned_at);
             match error {
                 None if age >= SETTLE_TIME => {}
                 Some(error) if age >= RETRY_TIME => {
-                    warn_of_objects(&leftover.segment, &error.message);
+                    warn_of_objects(&leftover.segment, error);
                 }
                 _ => {
                     let due_at = started.plus(age.clamp(DELAY_MIN, SETTLE_TIME));
@@ -97,15 +97,13 @@ impl RemoteLogManager {
         if segments.is_empty() {
             return;
         }
-        let keys = segments.iter().flat_map(|segment| self.layout.keys(segment)).collect();
-        let then = self.callback(move |this, result: Result<(), StoreError>| {
+        self.delete_from_store(segments, "their copy was abandoned", move |this, result| {
             this.leftovers.lock().finish(started, result.as_ref().err());
             match result {
                 Ok(()) => this.delete_leftovers(),
                 Err(error) => tracing::debug!("failed to delete unfinished copies: {error}"),
             }
         });
-        self.deps.store.delete(keys, then);
     }
 }
 
@@ -119,7 +117,7 @@ fn warn_of_objects(segment: &RemoteSegment, cause: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::StoreErrorKind;
+
     use crate::fixtures::segment;
 
     fn at(seconds: i64) -> Monotonic {
@@ -136,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_deletion_is_repeated_until_one_succeeds_after_the_upload_has_settled() {
-        let error = StoreError { kind: StoreErrorKind::Unavailable, message: "down".to_owned() };
+        let error = "down".to_owned();
         let mut leftovers = with_segments(1);
         for (seconds, outcome, count) in [
             (0, None, 1),
@@ -154,7 +152,7 @@ mod tests {
 
     #[test]
     fn leftovers_are_bounded_in_number_and_in_time() {
-        let error = StoreError { kind: StoreErrorKind::Denied, message: "denied".to_owned() };
+        let error = "denied".to_owned();
         let mut leftovers = with_segments(LEFTOVERS_MAX + 1);
         let late = at(0).plus(RETRY_TIME);
         assert_eq!(leftovers.start(late).len(), SEGMENTS_PER_STEP);

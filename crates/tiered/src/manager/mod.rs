@@ -5,8 +5,10 @@
 //! - `delete`: deletes remote segments.
 //! - `leftovers`: deletes the objects of abandoned copies.
 //! - `log_start`: lowers a follower's log start offset to its leader's.
-//! - `orphans`: finds the segments of deleted topics.
-//! - `store_check`: checks that the store works and holds the segments.
+//! - `orphans`: finds the segments of deleted topics, and reports stray ones.
+//! - `presence`: checks that the store has a segment before local retention relies on it.
+//! - `repair`: restores lost leader epochs, logs and metadata.
+//! - `store_check`: reports an unusable or foreign store.
 //!
 //! Only the lock of [`Problems`] is taken under a lock here. The remote log metadata is the only record of what is in the store: nothing is
 //! concluded from this broker's own writes until it has read them back.
@@ -16,6 +18,8 @@ mod delete;
 mod leftovers;
 mod log_start;
 mod orphans;
+mod presence;
+mod repair;
 mod replicas;
 mod slots;
 mod store_check;
@@ -26,7 +30,7 @@ use std::sync::{Arc, Weak};
 
 use ottla_config::{RemoteStorageConfig, keys};
 use ottla_protocol::Uuid;
-use ottla_protocol::ids::Offset;
+use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_replication::partition::Partition;
 use ottla_replication::{PartitionKey, Partitions, RemoteBoundary, RemoteLogs};
 use ottla_rpc::ControllerClient;
@@ -38,15 +42,17 @@ use self::copy::Copies;
 use self::delete::Deletions;
 use self::leftovers::Leftovers;
 use self::orphans::Orphans;
+use self::presence::Presence;
 use self::replicas::Replica;
-use self::store_check::StoreCheck;
+use crate::evidence::Evidence;
+use crate::identity::StoreIdentity;
 use crate::layout::Layout;
 use crate::metadata::RemoteLogMetadata;
 use crate::quota::ByteQuota;
 use crate::reader::{ReaderDeps, RemoteReader};
 use crate::{
-    MetadataEvent, ObjectStore, PartitionStatus, Problems, RemoteJob, RemoteLog, RemoteSegment,
-    RemoteStats, SegmentState,
+    MetadataEvent, ObjectStore, PartitionStatus, ProblemKind, Problems, RemoteJob, RemoteLog,
+    RemoteSegment, RemoteStats, SegmentState,
 };
 
 /// How long metadata changes are collected before the replicas are listed again.
@@ -98,7 +104,13 @@ pub struct RemoteLogManager {
     deletions: Mutex<Deletions>,
     leftovers: Mutex<Leftovers>,
     orphans: Mutex<Orphans>,
-    store_check: Mutex<StoreCheck>,
+    evidence: Mutex<Evidence>,
+    presence: Mutex<Presence>,
+    identity: Arc<StoreIdentity>,
+    /// The segments that no leader's log includes, as problems of the kind [`ProblemKind::Object`].
+    discarded: Problems,
+    /// When the store is checked next; never while a check runs.
+    store_check_at: Mutex<Monotonic>,
     is_refresh_queued: AtomicBool,
     is_running: AtomicBool,
 }
@@ -117,10 +129,11 @@ impl RemoteLogManager {
             stats: stats.clone(),
             problems: deps.problems.clone(),
         });
-        let store_check = StoreCheck::new(deps.cache.node_id(), deps.runtime.now().wall);
+
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             layout: Layout::new(&deps.config),
+            identity: StoreIdentity::new(&deps),
             deps,
             reader,
             stats,
@@ -131,7 +144,10 @@ impl RemoteLogManager {
             deletions: Mutex::default(),
             leftovers: Mutex::default(),
             orphans: Mutex::default(),
-            store_check: Mutex::new(store_check),
+            evidence: Mutex::default(),
+            presence: Mutex::default(),
+            discarded: Problems::default(),
+            store_check_at: Mutex::default(),
             is_refresh_queued: AtomicBool::new(false),
             is_running: AtomicBool::new(false),
         })
@@ -185,6 +201,15 @@ impl RemoteLogManager {
         &self.deps.problems
     }
 
+    /// Describes the segments that no partition uses and that nobody has deleted, by subject.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn strays(&self) -> BTreeMap<String, String> {
+        let mut all = self.discarded.of(ProblemKind::Object);
+        all.extend(self.orphans.lock().strays.clone());
+        all
+    }
+
     /// Returns the remote segments that this broker knows of.
     #[must_use]
     pub fn remote_log(&self, partition: PartitionKey) -> RemoteLog {
@@ -216,7 +241,7 @@ impl RemoteLogManager {
         self.find_orphans();
         self.delete_leftovers();
         self.check_store();
-        self.expire_probes();
+        self.expire_presence();
         self.expire_deletion_failure();
         self.reader.expire(self.deps.runtime.monotonic());
         let image = self.deps.cache.image();
@@ -284,6 +309,12 @@ impl RemoteLogManager {
         let metadata = &self.deps.metadata;
         let log = metadata.is_intact(key).then(|| metadata.log(key))?;
         metadata.is_intact(key).then_some(log)
+    }
+
+    /// Like [`Self::loaded_log`], but without the segments that this broker has found missing in the store.
+    fn stored_log(&self, key: PartitionKey) -> Option<RemoteLog> {
+        let log = self.loaded_log(key)?;
+        Some(self.presence.lock().without_missing(key, log))
     }
 }
 

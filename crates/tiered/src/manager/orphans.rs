@@ -3,14 +3,15 @@
 //! The partition's last leader deletes them at once. If it fails or dies, the leader of the metadata partition
 //! takes over, so the deletion needs no state beyond `__remote_log_metadata`.
 //!
-//! A topic that is missing from this broker's image may also be newer than the image. The broker therefore
+//! Segments that [`crate::evidence`] does not release are only reported.
+//!
+//! Tiering may have been enabled again since this broker's image. For a disabled topic, the broker therefore
 //! lists the segments first, then has the controller commit a record, and decides only on an image that
 //! includes that record. AllocateProducerIds serves as that record, because Kafka's controllers accept it too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_config::TopicConfig;
-use ottla_metadata::{Command, ConfigResource, Image, RecoveryHistory, Response};
+use ottla_metadata::{Command, Response};
 use ottla_protocol::ids::Monotonic;
 use ottla_protocol::messages::AllocateProducerIdsRequest;
 use ottla_replication::PartitionKey;
@@ -18,11 +19,17 @@ use ottla_rpc::CommandResult;
 
 use super::RemoteLogManager;
 use super::delete::Reason;
-use crate::RemoteLog;
+use crate::evidence::Standing;
+use crate::{RemoteLog, RemoteSegment, SegmentState};
 
-/// How often and for how long the image is checked for the record.
+/// How often the image is checked for the record.
 const IMAGE_CHECK_INTERVAL_MS: i64 = 50;
-const IMAGE_TIMEOUT_MS: i64 = 30_000;
+/// How long after the request for that record segments may still be marked for deletion.
+const CONFIRMATION_MS: i64 = 25_000;
+/// How long after the takeover segments count as stray. Their topic may be newer than the image.
+const STRAY_DELAY_MS: i64 = 5000;
+/// The most topics whose stray segments are reported.
+const STRAYS_MAX: usize = 1000;
 
 type Listed = Vec<(PartitionKey, RemoteLog)>;
 
@@ -34,6 +41,8 @@ pub(super) struct Orphans {
     /// When this broker takes over, for the partitions whose metadata partition it leads.
     takeover_at: BTreeMap<PartitionKey, Monotonic>,
     is_confirming: bool,
+    /// The reports of stray segments, by topic id.
+    pub(super) strays: BTreeMap<String, String>,
 }
 
 impl Orphans {
@@ -49,83 +58,115 @@ impl Orphans {
 impl RemoteLogManager {
     /// Starts deleting the orphaned segments that this broker is responsible for.
     pub(super) fn find_orphans(&self) {
-        let (image, metadata) = (self.deps.cache.image(), &self.deps.metadata);
-        let now = self.deps.runtime.now();
+        let (metadata, now) = (&self.deps.metadata, self.deps.runtime.monotonic());
+        let standing_of = |key: PartitionKey| self.evidence.lock().standing(key.topic_id);
         let mut adopted = std::mem::take(&mut self.orphans.lock().adopted);
         let copying: BTreeSet<_> = self.copies.lock().partitions().collect();
         adopted.retain(|key| {
             let is_done = || self.loaded_log(*key).is_some_and(|log| log.is_empty());
-            self.is_orphaned(&image, *key) && (copying.contains(key) || !is_done())
+            standing_of(*key) != Standing::InUse && (copying.contains(key) || !is_done())
         });
         let previous = std::mem::take(&mut self.orphans.lock().takeover_at);
-        let (mut takeover_at, mut listed) = (BTreeMap::new(), Listed::new());
+        let (mut takeover_at, mut strays, mut disabled) =
+            (BTreeMap::new(), BTreeMap::new(), Listed::new());
         for key in metadata.loaded_partitions() {
-            let is_adopted = adopted.contains(&key);
-            let is_responsible = is_adopted || metadata.leads(key);
-            if !is_responsible || !self.is_orphaned(&image, key) || !metadata.is_intact(key) {
+            let (is_adopted, standing) = (adopted.contains(&key), standing_of(key));
+            if standing == Standing::InUse || !(is_adopted || metadata.leads(key)) {
                 continue;
             }
-            let later = now.monotonic.plus_millis(self.task_interval_ms());
+            let Some(log) = self.loaded_log(key) else { continue };
+            let later = now.plus_millis(self.task_interval_ms());
             let at = *takeover_at.entry(key).or_insert(previous.get(&key).map_or(later, |at| *at));
+            if now >= at.plus_millis(STRAY_DELAY_MS)
+                && strays.len() < STRAYS_MAX
+                && let Some(stray) = log.segments().find(|it| !standing.releases(it))
+            {
+                strays.insert(key.topic_id.to_string(), describe_stray(stray));
+            }
             let is_busy = copying.contains(&key) || self.deletions.lock().includes(key);
-            if (is_adopted || at <= now.monotonic) && !is_busy {
-                listed.push((key, metadata.log(key)));
+            let is_unmarked = |it: &RemoteSegment| {
+                standing.releases(it) && it.state != SegmentState::DeleteStarted
+            };
+            match standing {
+                _ if is_busy || (!is_adopted && now < at) => {}
+                Standing::Deleted => {
+                    self.delete_released(key, &log, standing, Reason::TopicDeleted)
+                }
+                _ if log.segments().any(|it| is_unmarked(it)) => disabled.push((key, log)),
+                _ => self.delete_released(key, &log, standing, Reason::Begun),
             }
         }
         let mut orphans = self.orphans.lock();
         orphans.adopted.append(&mut adopted);
-        orphans.takeover_at = takeover_at;
-        if listed.is_empty() || std::mem::replace(&mut orphans.is_confirming, true) {
-            return;
+        (orphans.takeover_at, orphans.strays) = (takeover_at, strays);
+        if !disabled.is_empty() && !std::mem::replace(&mut orphans.is_confirming, true) {
+            drop(orphans);
+            self.confirm_disabled(disabled);
         }
-        drop(orphans);
+    }
+
+    fn delete_released(
+        &self,
+        key: PartitionKey,
+        log: &RemoteLog,
+        standing: Standing,
+        reason: Reason,
+    ) {
+        self.request_deletion(
+            key,
+            log.segments().filter(|it| standing.releases(it)).cloned().collect(),
+            reason,
+        );
+    }
+
+    fn confirm_disabled(&self, listed: Listed) {
+        let now = self.deps.runtime.now();
+        let deadline = now.monotonic.plus_millis(CONFIRMATION_MS);
         let request = AllocateProducerIdsRequest {
             broker_id: self.deps.cache.node_id().0,
             broker_epoch: self.deps.cache.epoch(),
             ..AllocateProducerIdsRequest::default()
         };
-        let then = self.callback(move |this, next_id| this.queue_image_check(listed, next_id));
+        let then =
+            self.callback(move |this, next_id| this.queue_image_check(listed, next_id, deadline));
         let promise = self.deps.controller.send_command(now, Command::AllocateProducerIds(request));
         promise.on_complete(move |result| then(next_producer_id(result)));
     }
 
-    /// Whether `image` has no use for the partition's remote segments.
-    pub(super) fn is_orphaned(&self, image: &Image, key: PartitionKey) -> bool {
-        let Some(topic) = image.topic_by_id(key.topic_id) else {
-            return !RecoveryHistory::read(image).kept_topics.contains(&key.topic_id);
-        };
-        let overrides = image.config(&ConfigResource::topic(&topic.name));
-        overrides.filter(|set| set.get("remote.log.delete.on.disable").is_some()).is_some_and(
-            |set| {
-                let (config, _) = TopicConfig::defaults(&self.deps.cache.config()).with(set);
-                config.tiering().is_none() && config.deletes_remote_on_disable()
-            },
-        )
-    }
-
-    fn queue_image_check(&self, listed: Listed, next_id: Option<i64>) {
-        let deadline = self.deps.runtime.monotonic().plus_millis(IMAGE_TIMEOUT_MS);
+    fn queue_image_check(&self, listed: Listed, next_id: Option<i64>, deadline: Monotonic) {
         let check = move |this: &Self| this.check_image(listed, next_id, deadline);
-        self.deps.runtime.submit(self.job("confirm deleted topics", None, check));
+        self.deps.runtime.submit_after(
+            IMAGE_CHECK_INTERVAL_MS,
+            self.job("confirm disabled tiering", None, check),
+        );
     }
 
     /// Deletes the listed segments once the image includes the producer id block that ends at `next_id`.
     fn check_image(&self, listed: Listed, next_id: Option<i64>, deadline: Monotonic) {
-        let image = self.deps.cache.image();
+        let (image, now) = (self.deps.cache.image(), self.deps.runtime.monotonic());
         let block = image.producer_id_block();
         let is_current = next_id.zip(block).is_some_and(|(next_id, block)| block.next >= next_id);
-        if !is_current && next_id.is_some() && self.deps.runtime.monotonic() < deadline {
-            let check = move |this: &Self| this.check_image(listed, next_id, deadline);
-            let job = self.job("confirm deleted topics", None, check);
-            return self.deps.runtime.submit_after(IMAGE_CHECK_INTERVAL_MS, job);
+        if !is_current && next_id.is_some() && now < deadline {
+            return self.queue_image_check(listed, next_id, deadline);
         }
         self.orphans.lock().is_confirming = false;
+        self.evidence.lock().observe(&image, now);
         for (key, log) in listed {
-            if is_current && self.is_orphaned(&image, key) {
-                self.request_deletion(key, log.segments().cloned().collect(), Reason::Orphaned);
+            let standing = self.evidence.lock().standing(key.topic_id);
+            if is_current && standing != Standing::InUse {
+                self.delete_released(key, &log, standing, Reason::Disabled(deadline));
             }
         }
     }
+}
+
+fn describe_stray(RemoteSegment { topic, partition, .. }: &RemoteSegment) -> String {
+    format!(
+        "remote storage holds segments of topic {topic} with id {}, which is missing or untiered \
+         although no deletion is on record; the cluster metadata may be outdated. The segments stay: \
+         run `ottla remote restore` to use them, or `ottla remote strays` to delete them",
+        partition.topic_id
+    )
 }
 
 /// Returns the first producer id after an allocated block; `None` if the command failed.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::{REMOTE_LOG_METADATA_TOPIC, TopicConfig};
+use ottla_metadata::RemoteTombstone;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset};
 use ottla_replication::PartitionKey;
@@ -11,7 +12,9 @@ use ottla_replication::partition::{Offsets, Partition, PartitionName};
 use ottla_storage::Log;
 
 use super::RemoteLogManager;
+use super::copy::is_copy_requested;
 use super::delete::Reason;
+use super::repair::Repairs;
 use crate::retention::{self, LeaderLog, Retention, RetentionPlan};
 use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment, SegmentState};
 
@@ -19,7 +22,8 @@ use crate::{Lineage, PartitionStatus, ProblemKind, RemoteLog, RemoteSegment, Seg
 const LOADING_RETRY_MS: i64 = 500;
 
 /// How long local retention waits after tiering was disabled and enabled again, while segments from before
-/// remain. A deletion that began in between may still mark them, until its metadata write times out.
+/// remain. A deletion that began in between may still mark them, until its confirmation lapses and its
+/// metadata write times out.
 const REENABLED_HOLD_MS: i64 = 60_000;
 
 /// A local replica of a tiered topic.
@@ -33,6 +37,9 @@ pub(super) struct Replica {
     is_queued: bool,
     /// Until when local retention must not rely on remote segments; see [`REENABLED_HOLD_MS`].
     held_until: Option<Monotonic>,
+    /// The topic's tombstone, which reveals a disabling that this broker has not seen.
+    tombstone: Option<RemoteTombstone>,
+    pub(super) repairs: Repairs,
     /// Whether the leader epochs below a follower's log start offset are being downloaded.
     pub(super) is_lowering: bool,
     pub(super) status: Option<PartitionStatus>,
@@ -45,6 +52,8 @@ impl RemoteLogManager {
         let (image, all) = (self.deps.cache.image(), self.deps.partitions.all());
         let tiered = all.iter().filter(|partition| partition.topic_config().tiering().is_some());
         let metadata_topic = image.topic(REMOTE_LOG_METADATA_TOPIC).map(|topic| topic.id);
+        self.evidence.lock().observe(&image, self.deps.runtime.monotonic());
+        let tombstones = RemoteTombstone::all(&image);
         let hold_end = self.deps.runtime.monotonic().plus_millis(REENABLED_HOLD_MS);
         let mut disabled = std::mem::take(&mut *self.disabled.lock());
         let mut replicas = self.replicas.lock();
@@ -59,9 +68,18 @@ impl RemoteLogManager {
                 metadata_topic,
                 is_queued: false,
                 held_until: disabled.remove(&key).then_some(hold_end),
+                tombstone: None,
+                repairs: Repairs::default(),
                 is_lowering: false,
                 status: None,
             });
+            let tombstone = tombstones.get(&key.topic_id).copied();
+            if tombstone.is_some()
+                && std::mem::replace(&mut replica.tombstone, tombstone) != tombstone
+            {
+                replica.held_until = Some(hold_end);
+                changed.push(key);
+            }
             if replica.leader_epoch != state.leader_epoch
                 || replica.metadata_topic != metadata_topic
             {
@@ -81,6 +99,7 @@ impl RemoteLogManager {
         *self.disabled.lock() = disabled;
         for (key, replica) in removed {
             self.stop_leading(key, &replica.name);
+            self.resolve_repair(key);
             if replica.is_leader {
                 self.orphans.lock().adopt(key);
             }
@@ -114,14 +133,30 @@ impl RemoteLogManager {
             replica.is_queued = false;
         }
         let Some(partition) = self.partition(key) else { return };
+        if partition.is_ahead_of_metadata() {
+            // The topic's retention may be outdated too.
+            return self.stop_leading(key, &partition.name);
+        }
+        self.expire_local_records(&partition);
         let Some(remote) = self.loaded_log(key) else {
-            self.retain_local_segments(key, &partition);
+            self.expire_append_hold(key, &partition);
+            retain_local_segments(&partition);
             self.stop_leading(key, &partition.name);
             return self.queue_check(key, LOADING_RETRY_MS.min(self.task_interval_ms()));
         };
+        if !self.repair(key, &partition, &remote) {
+            return self.stop_leading(key, &partition.name);
+        }
         self.update_highest_remote(&partition, &remote);
         match leader_log(&partition) {
             Some(leader) => self.lead(key, &partition, &leader),
+            None if partition
+                .with_replica(|log, _| is_copy_requested(log, &remote))
+                .unwrap_or(false) =>
+            {
+                self.stop_retention(key, &partition.name);
+                self.request_copy(key);
+            }
             None => {
                 self.stop_leading(key, &partition.name);
                 self.follow_log_start(key, &partition, &remote);
@@ -129,42 +164,33 @@ impl RemoteLogManager {
         }
     }
 
-    /// Stops local retention from relying on metadata that may be lost.
-    fn retain_local_segments(&self, key: PartitionKey, partition: &Arc<Partition>) {
-        let has_copies = partition.with_replica(|log, _| {
-            log.highest_remote_offset() >= Some(log.local_log_start_offset())
+    /// Applies the total retention to a leader's local segments, so that a failing copy does not fill the disks.
+    fn expire_local_records(&self, partition: &Arc<Partition>) {
+        let (epoch, now) = (partition.leader_epoch(), self.deps.runtime.now());
+        let found = partition.with_log(Some(epoch), |log, offsets| {
+            let start = log.retained_start(offsets.high_watermark, now).ok()?;
+            (start > offsets.log_start).then(|| (Lineage::of(log), start))
         });
-        if has_copies.unwrap_or(false) {
-            self.rely_on(key, partition, &RemoteLog::default());
+        if let Ok(Some((lineage, start))) = found {
+            self.advance_log_start(partition, &lineage, start);
         }
     }
 
     /// Tells the log which of its segments local retention may delete.
     pub(super) fn update_highest_remote(&self, partition: &Arc<Partition>, remote: &RemoteLog) {
         let key = PartitionKey { topic_id: partition.name.topic_id, index: partition.name.index };
-        match self.is_held(key, remote) {
-            true => self.rely_on(key, partition, &RemoteLog::default()),
-            false => self.rely_on(key, partition, remote),
-        }
-    }
-
-    /// Sets the highest remote offset from those segments of `remote` that are in this broker's store.
-    fn rely_on(&self, key: PartitionKey, partition: &Arc<Partition>, remote: &RemoteLog) {
-        let writers = self.writers();
+        let remote = if self.is_held(key, remote) { &RemoteLog::default() } else { remote };
+        let found = self.presence.lock().found(key);
         let updated = partition.update_log(|log, _| {
-            if !log.is_tiered() {
-                return Ok(None);
-            }
             let before = log.highest_remote_offset().unwrap_or(Offset::NONE);
             let lineage = Lineage::of(log);
-            let (end, unverified) =
-                writers.limit(remote, &lineage, remote.first_uncopied(&lineage));
+            let end = remote.first_uncopied_among(&lineage, |segment| found.contains(&segment.id));
             let highest = last_below(end, &lineage);
             log.set_highest_remote_offset(highest);
-            Ok(Some((highest > before, unverified)))
+            Ok(log.is_tiered().then_some((highest > before, lineage, end)))
         });
-        let (has_advanced, unverified) = updated.ok().flatten().unwrap_or_default();
-        self.verify_writers(key, unverified);
+        let Ok(Some((has_advanced, lineage, end))) = updated else { return };
+        self.check_presence(key, remote, &lineage, end);
         if has_advanced {
             self.deps.logs.request_retention(partition);
         }
@@ -192,7 +218,7 @@ impl RemoteLogManager {
     /// Applies remote retention, updates the status and starts copying.
     fn lead(&self, key: PartitionKey, partition: &Arc<Partition>, leader: &LeaderLog) {
         // Read the metadata after the log, so that it has every segment that local retention has relied on.
-        let Some(remote) = self.loaded_log(key) else { return };
+        let Some(remote) = self.stored_log(key) else { return };
         let now = self.deps.runtime.now();
         let plan = retention::plan(&remote, leader, limits(&partition.topic_config()), now.wall);
         let status = self.status_of(&partition.name, &remote, leader, &plan, now.monotonic);
@@ -203,27 +229,24 @@ impl RemoteLogManager {
         }
         if let Some(replica) = self.replicas.lock().get_mut(&key) {
             replica.status = Some(status);
+            replica.repairs.is_lineage_whole &= plan.gap.is_none();
         }
         self.report_gap(&partition.name, plan.gap);
-        if self.advance_log_start(partition, leader, plan.log_start) {
+        self.report_discarded(&partition.name, &remote, leader);
+        if self.advance_log_start(partition, &leader.lineage, plan.log_start) {
             self.request_deletion(key, plan.obsolete, Reason::Retention);
         }
     }
 
-    /// Returns false if the log has followed another leader since the snapshot `leader` was taken.
-    fn advance_log_start(
-        &self,
-        partition: &Arc<Partition>,
-        leader: &LeaderLog,
-        to: Offset,
-    ) -> bool {
-        if to <= leader.lineage.log_start {
+    /// Returns false if the log has followed another leader since the snapshot `lineage` was taken.
+    fn advance_log_start(&self, partition: &Arc<Partition>, lineage: &Lineage, to: Offset) -> bool {
+        if to <= lineage.log_start {
             return true;
         }
         let advanced = partition.update_log(|log, _| {
             let is_same = log.is_tiered()
-                && log.latest_epoch() == leader.lineage.epochs.last().map(|entry| entry.epoch)
-                && log.log_end_offset() >= leader.lineage.log_end;
+                && log.latest_epoch() == lineage.epochs.last().map(|entry| entry.epoch)
+                && log.log_end_offset() >= lineage.log_end;
             if is_same {
                 log.increase_log_start_offset(to);
             }
@@ -231,7 +254,7 @@ impl RemoteLogManager {
         });
         let has_advanced = advanced.unwrap_or(false);
         if has_advanced {
-            tracing::debug!(partition = %partition.name, "remote retention moved the log start offset to {to}");
+            tracing::info!(partition = %partition.name, "retention moved the log start offset to {to}");
             self.deps.logs.request_retention(partition);
         }
         has_advanced
@@ -245,19 +268,38 @@ impl RemoteLogManager {
         problems.report(ProblemKind::Metadata, &subject, || {
             format!(
                 "consumers cannot read offsets {first} to {last} of {name}: they are not on the local disk, \
-                 and __remote_log_metadata names no segment for them. Restore that topic, or give the records \
-                 up by deleting those below offset {}",
-                last.plus(1)
-            )
+                 and __remote_log_metadata names no segment for them. Run `ottla remote restore {}`, or \
+                 give the records up by deleting those below offset {}",
+                name.topic, last.plus(1))
         });
     }
 
+    /// Reports the segments with committed records that the leader has replaced or lacks.
+    fn report_discarded(&self, name: &PartitionName, remote: &RemoteLog, leader: &LeaderLog) {
+        let lineage = &leader.lineage;
+        let mut retained = remote.finished_from(lineage.log_start);
+        let discarded = retained
+            .find(|it| it.last_epoch() < leader.leader_epoch && lineage.shared_end(it).is_none());
+        let Some(segment) = discarded else {
+            return self.discarded.resolve(ProblemKind::Object, &name.to_string());
+        };
+        self.discarded.report(ProblemKind::Object, &name.to_string(), || format!(
+"remote {segment} holds records that the leader lacks, after an unclean election or the \
+                 loss of local files. Such segments stay until retention passes them; see \
+                 `ottla remote strays`"));
+    }
+
     fn stop_leading(&self, key: PartitionKey, name: &PartitionName) {
+        self.stop_retention(key, name);
+        self.cancel_copy(key, name);
+    }
+
+    fn stop_retention(&self, key: PartitionKey, name: &PartitionName) {
         if let Some(replica) = self.replicas.lock().get_mut(&key) {
             replica.status = None;
         }
-        self.cancel_copy(key, name);
         self.cancel_retention(key);
+        self.discarded.resolve(ProblemKind::Object, &name.to_string());
         self.report_gap(name, None);
     }
 
@@ -287,6 +329,22 @@ impl RemoteLogManager {
             total_bytes: plan.total_bytes,
             computed_in: self.deps.runtime.monotonic().since(started),
         }
+    }
+}
+
+/// Stops local retention from relying on metadata that may be lost.
+fn retain_local_segments(partition: &Partition) {
+    let has_copies = partition
+        .with_replica(|log, _| log.highest_remote_offset() >= Some(log.local_log_start_offset()));
+    if has_copies.unwrap_or(false) {
+        // An offline or removed replica deletes nothing.
+        let _ = partition.update_log(|log, _| {
+            log.set_highest_remote_offset(last_below(
+                log.local_log_start_offset(),
+                &Lineage::of(log),
+            ));
+            Ok(())
+        });
     }
 }
 

@@ -41,6 +41,8 @@ pub(super) struct Consumer {
     /// The request or job whose result it waits for. Other results are stale.
     pub(super) request: Option<RequestId>,
     pub(super) retry: Retry,
+    /// The state that the replay has discarded, until the driver takes it.
+    pub(super) discarded: Vec<Snapshot>,
     state: Snapshot,
     phase: Phase,
     /// The end offset that the current leader first reported.
@@ -77,6 +79,7 @@ impl Consumer {
         let name = format!("{REMOTE_LOG_METADATA_TOPIC}-{}", empty.index);
         Self {
             request: None,
+            discarded: Vec::new(),
             loss: Problem::new(problems, format!("{name} retention")),
             retry: Retry::new(problems, name),
             state: empty,
@@ -94,6 +97,10 @@ impl Consumer {
 
     pub(super) const fn logs(&self) -> &Logs {
         &self.state.logs
+    }
+
+    pub(super) const fn state(&self) -> &Snapshot {
+        &self.state
     }
 
     pub(super) const fn is_loaded(&self) -> bool {
@@ -333,7 +340,7 @@ impl Consumer {
             "{REMOTE_LOG_METADATA_TOPIC}-{index} lost records below offset {next}: {reason}; \
              replaying it from the start"
         );
-        self.state = Snapshot::empty(topic, index);
+        self.discarded.push(std::mem::replace(&mut self.state, Snapshot::empty(topic, index)));
         (self.phase, self.is_loaded) = (Phase::NeedsStart, false);
         (self.unsaved_records, self.saved_entries) = (0, 0);
     }
@@ -421,6 +428,7 @@ mod tests {
     fn a_shorter_or_different_log_is_replayed_from_the_start() {
         let (mut shorter, _) = consumer(snapshot_of_two(), false);
         list(&mut shorter, 0..1);
+        assert_eq!(shorter.discarded, [snapshot_of_two()]);
         assert_eq!((segments(&shorter), shorter.need(NOW)), (0, Some(Need::Records(Offset(0)))));
 
         let (mut different, _) = consumer(snapshot_of_two(), false);

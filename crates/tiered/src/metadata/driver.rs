@@ -20,7 +20,7 @@ use super::retry::Retry;
 use super::snapshot::Snapshot;
 use super::topic::{COMMAND_TIMEOUT_MS, Topic, TopicSetup};
 use super::{Inbox, RemoteLogMetadata, Replayed, RequestId, View, local};
-use crate::Problems;
+use crate::{Problems, RemoteLog};
 
 /// The largest batch to write, unless `max.message.bytes` is lower.
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -59,6 +59,7 @@ pub(super) struct Run<'a> {
 /// The state behind [`RemoteLogMetadata`].
 pub(super) struct Driver {
     subscription: BTreeSet<PartitionKey>,
+    loads_fully: bool,
     topic: Option<Topic>,
     setup: TopicSetup,
     partitions: Subscribed,
@@ -77,6 +78,7 @@ impl Driver {
     pub(super) fn new(problems: &Arc<Problems>) -> Self {
         Self {
             subscription: BTreeSet::new(),
+            loads_fully: false,
             topic: None,
             setup: TopicSetup::new(problems),
             partitions: Subscribed::new(),
@@ -102,7 +104,9 @@ impl Driver {
             self.on_message(message, now.monotonic, &mut finished);
         }
         self.unrouted.extend(inbox.writes);
-        let is_resubscribed = inbox.subscription.is_some();
+        let loads_fully = inbox.loads_fully.unwrap_or(self.loads_fully);
+        let is_resubscribed = std::mem::replace(&mut self.loads_fully, loads_fully) != loads_fully
+            || inbox.subscription.is_some();
         if let Some(subscription) = inbox.subscription {
             self.subscription = subscription;
         }
@@ -205,11 +209,12 @@ impl Driver {
             if self.topic.is_some() {
                 tracing::warn!(
                     "{REMOTE_LOG_METADATA_TOPIC} was deleted or its partition count changed; \
-                     discarding the replayed remote log metadata"
+                     replaying it from the start"
                 );
             }
             for mut partition in std::mem::take(&mut self.partitions).into_values() {
                 partition.producer.fail_all("the topic was deleted or changed", finished);
+                set_aside(metadata, partition.consumer.state().clone());
             }
             self.topic = topic;
         }
@@ -226,7 +231,9 @@ impl Driver {
     ) {
         let node = metadata.deps.cache.node_id();
         let all = image.topic_by_id(topic.id).into_iter().flat_map(|topic| topic.partitions());
-        let led = all.filter(|(_, partition)| partition.leader == node).map(|(index, _)| index.0);
+        let led = all
+            .filter(|(_, partition)| self.loads_fully || partition.leader == node)
+            .map(|(index, _)| index.0);
         let mapped = self.subscription.iter().map(|partition| topic.index_for(*partition));
         let wanted: BTreeSet<i32> = mapped.chain(led).collect();
         self.partitions.retain(|index, partition| {
@@ -250,7 +257,13 @@ impl Driver {
             let (empty, request) = (Snapshot::empty(topic, index), metadata.next_request());
             let job = metadata.handle.job("LoadRemoteMetadata", Some(empty.key()), move |this| {
                 let (disk, directory) = (&*this.deps.disk, &this.deps.snapshot_directory);
-                let snapshot = Snapshot::load(disk, directory, topic, index);
+                let mut snapshot = Snapshot::load(disk, directory, topic, index);
+                if (snapshot.topic, snapshot.index) != (topic, index) {
+                    set_aside(
+                        this,
+                        std::mem::replace(&mut snapshot, Snapshot::empty(topic, index)),
+                    );
+                }
                 this.post(Message::Restored(request, snapshot));
             });
             deps.runtime.submit(job);
@@ -290,6 +303,7 @@ impl Driver {
             } else if partition.leader == BrokerId::NONE && partition.consumer.need(now).is_some() {
                 partition.consumer.fail("the partition has no leader; start its replicas", now);
             }
+            partition.consumer.discarded.drain(..).for_each(|lost| set_aside(metadata, lost));
             if let Some(snapshot) = partition.consumer.take_due_snapshot() {
                 save(metadata, snapshot);
             }
@@ -360,6 +374,19 @@ fn save(metadata: &RemoteLogMetadata, snapshot: Snapshot) {
         if !this.is_closed() {
             snapshot.save(&*this.deps.disk, &this.deps.snapshot_directory);
         }
+    });
+    metadata.deps.runtime.submit(job);
+}
+
+/// Keeps state that the topic has lost: it may be the last index of the store.
+fn set_aside(metadata: &RemoteLogMetadata, lost: Snapshot) {
+    if lost.logs.values().all(RemoteLog::is_empty) {
+        return;
+    }
+    metadata.lost.add(&lost.logs);
+    let job = metadata.handle.job("SaveLostRemoteMetadata", Some(lost.key()), move |this| {
+        let _saving = this.saving.lock();
+        lost.save_as_lost(&*this.deps.disk, &this.deps.snapshot_directory);
     });
     metadata.deps.runtime.submit(job);
 }

@@ -7,6 +7,7 @@
 //! - `consumer`, `producer`: the state machines of one metadata partition.
 //! - `local`, `remote`: their I/O, when this broker or another leads that partition.
 //! - `snapshot`: the replayed state on disk, so that startup does not grow with history.
+//! - `lost`: replayed state that the topic no longer has.
 //! - `topic`: creates and checks the topic.
 //!
 //! Lock order: the driver, then any other lock. The other locks are leaves.
@@ -17,6 +18,7 @@ mod driver;
 #[cfg(test)]
 mod fixtures;
 mod local;
+mod lost;
 mod partitioner;
 mod producer;
 mod remote;
@@ -42,6 +44,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub use self::codec::{CodecError, decode, encode};
 use self::driver::{Driver, Message};
+use self::lost::LostLogs;
 pub use self::partitioner::partition_for;
 use self::producer::{Finished, OnWritten, Write};
 pub use self::snapshot::reencode_snapshot;
@@ -92,6 +95,7 @@ pub struct RemoteLogMetadata {
     driver: Mutex<Driver>,
     /// Held while a snapshot is written, so that a job and `close` never share a temporary file.
     saving: Mutex<()>,
+    pub(crate) lost: LostLogs,
     queued_events: AtomicUsize,
     last_request: AtomicU64,
     /// Whether a job is queued that has not drained the inbox yet.
@@ -117,6 +121,7 @@ struct Replayed {
 #[derive(Default)]
 struct Inbox {
     subscription: Option<BTreeSet<PartitionKey>>,
+    loads_fully: Option<bool>,
     writes: Vec<Write>,
     messages: Vec<Message>,
 }
@@ -138,6 +143,7 @@ impl RemoteLogMetadata {
             inbox: Mutex::default(),
             driver: Mutex::new(Driver::new(&deps.problems)),
             saving: Mutex::new(()),
+            lost: LostLogs::default(),
             queued_events: AtomicUsize::new(0),
             last_request: AtomicU64::new(0),
             is_scheduled: AtomicBool::new(false),
@@ -152,6 +158,19 @@ impl RemoteLogMetadata {
     pub fn subscribe(&self, partitions: BTreeSet<PartitionKey>) {
         self.inbox.lock().subscription = Some(partitions);
         self.wake();
+    }
+
+    /// Sets whether all metadata partitions are replayed, whatever the subscription.
+    pub(crate) fn load_fully(&self, loads_fully: bool) {
+        self.inbox.lock().loads_fully = Some(loads_fully);
+        self.wake();
+    }
+
+    /// Whether all metadata partitions are loaded.
+    pub(crate) fn is_fully_loaded(&self) -> bool {
+        let view = self.view.read();
+        let loaded = view.partitions.values().filter(|replayed| replayed.is_loaded).count();
+        view.topic.is_some_and(|topic| usize::try_from(topic.partitions) == Ok(loaded))
     }
 
     /// Returns what has been replayed for a partition. While it is subscribed, the result goes back in time
@@ -258,7 +277,7 @@ impl RemoteLogMetadata {
         }
     }
 
-    fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::SeqCst)
     }
 

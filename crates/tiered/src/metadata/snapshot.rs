@@ -1,4 +1,4 @@
-//! The replayed state of a metadata partition, and its file. The file is only a cache: the topic can rebuild it.
+//! The replayed state of a metadata partition, and its file. The topic can rebuild the file, and vice versa.
 //!
 //! ```text
 //! file: version i16, topic id, partition count i32, index i32, next offset i64,
@@ -63,7 +63,8 @@ impl Snapshot {
         self.logs.values().map(|log| log.len() + 1).sum()
     }
 
-    /// Reads a metadata partition's file. Returns an empty snapshot if there is no usable one. Blocks.
+    /// Reads a metadata partition's file, which may belong to an earlier topic. Returns an empty snapshot if
+    /// there is no usable one. Blocks.
     pub(super) fn load(disk: &dyn Disk, directory: &Path, topic: Topic, index: i32) -> Self {
         let path = path(directory, index);
         let decoded: Result<Self, Box<dyn Error>> = match read(disk, &path) {
@@ -73,22 +74,25 @@ impl Snapshot {
             }
             Err(error) => Err(error.into()),
         };
-        let reason = match decoded {
-            Ok(found) if (found.topic, found.index) == (topic, index) => return found,
-            Ok(found) => format!(
-                "it belongs to partition {} of {} of the topic with id {}",
-                found.index, found.topic.partitions, found.topic.id
-            ),
-            Err(error) => error.to_string(),
-        };
-        tracing::warn!("ignoring {}: {reason}; replaying the partition instead", path.display());
-        Self::empty(topic, index)
+        decoded.unwrap_or_else(|error| {
+            tracing::warn!("ignoring {}: {error}; replaying the partition instead", path.display());
+            Self::empty(topic, index)
+        })
     }
 
     /// Replaces the file atomically. A failure only makes the next startup replay more. Blocks.
     pub(super) fn save(&self, disk: &dyn Disk, directory: &Path) {
-        let path = path(directory, self.index);
-        let temporary = path.with_extension("snapshot.tmp");
+        self.write(disk, directory, "snapshot");
+    }
+
+    /// Writes the file under a name that [`Self::save`] does not replace. Blocks.
+    pub(super) fn save_as_lost(&self, disk: &dyn Disk, directory: &Path) {
+        self.write(disk, directory, "snapshot.lost");
+    }
+
+    fn write(&self, disk: &dyn Disk, directory: &Path, extension: &str) {
+        let named = |extension| path(directory, self.index).with_extension(extension);
+        let (path, temporary) = (named(extension), named("snapshot.tmp"));
         let write = || -> Result<(), Box<dyn Error>> {
             let bytes = self.encode()?;
             let file = disk.open(&temporary, OpenMode::Create)?;
@@ -236,11 +240,8 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_or_corrupt_snapshot_is_ignored() {
+    fn a_corrupt_snapshot_is_ignored() {
         let disk = saved();
-        for other in [Topic { id: Uuid::ONE, ..TOPIC }, Topic { partitions: 2, ..TOPIC }] {
-            assert_eq!(load(&disk, other), Snapshot::empty(other, 0));
-        }
         let mut file = disk.get(FILE).unwrap();
         file[33] ^= 1;
         disk.put(FILE, &file);

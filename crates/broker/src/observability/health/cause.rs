@@ -63,6 +63,8 @@ pub(crate) enum Kind {
     UncleanableLog,
     /// A log has a higher leader epoch than the metadata.
     StaleMetadata,
+    /// Remote storage holds segments that no partition uses, and that nobody has deleted.
+    RemoteStray,
 }
 
 impl From<Cause> for Kind {
@@ -77,6 +79,7 @@ impl Kind {
             Self::Released(cause) => cause.name(),
             Self::UncleanableLog => "uncleanable-log",
             Self::StaleMetadata => "stale-metadata",
+            Self::RemoteStray => "remote-stray",
         }
     }
 
@@ -84,7 +87,7 @@ impl Kind {
     pub(super) const fn category(self) -> Cause {
         match self {
             Self::Released(cause) => cause,
-            Self::UncleanableLog => Cause::DiskLow,
+            Self::UncleanableLog | Self::RemoteStray => Cause::DiskLow,
             Self::StaleMetadata => Cause::CorruptBatch,
         }
     }

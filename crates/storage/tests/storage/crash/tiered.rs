@@ -423,3 +423,44 @@ fn a_corrupt_later_segment_does_not_prevent_rebuilding_the_first_leader_epoch() 
     let (log, _) = open(&disk, &tiered(), clean()).unwrap();
     assert_eq!(lineage(&log), [(EPOCH.0, 0)]);
 }
+
+#[test]
+fn a_lost_or_outdated_epoch_checkpoint_keeps_the_log_start_and_the_local_epochs() {
+    let path = format!("{DIR}/leader-epoch-checkpoint");
+    for content in [None, Some(""), Some("0\n0\n"), Some("0\n1\n0 0\n")] {
+        for options in [clean(), unclean(Offset(0)), unclean(END)] {
+            let (disk, mut log) = partly_remote();
+            flush(&mut log);
+            let local_start = log.local_log_start_offset();
+            drop(log);
+            match content {
+                None => disk.remove_file(Path::new(&path)).unwrap(),
+                Some(text) => disk.put(&path, text.as_bytes()),
+            }
+            for _ in 0..2 {
+                let (mut log, _) = open(&disk, &tiered(), options).unwrap();
+                assert_eq!(starts(&log), (Offset(0), local_start), "{content:?} {options:?}");
+                assert_eq!(
+                    lineage(&log),
+                    [(0, 0), (EPOCH.0, local_start.0)],
+                    "{content:?} {options:?}"
+                );
+                flush(&mut log);
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_total_retention_expires_uncopied_segments() {
+    let retained_start = |log: &mut Log, retention_ms, retention_bytes| {
+        log.update_config(LogConfig { retention_ms, retention_bytes, ..tiered() });
+        log.retained_start(END, at(LATE_MS)).unwrap()
+    };
+    let ((_, mut local), (_, mut remote)) = (filled(&tiered()), partly_remote());
+    let active = local.segment_bases().last().unwrap();
+    assert_eq!(retained_start(&mut local, -1, -1), Offset(0));
+    assert_eq!(retained_start(&mut local, 1000, -1), active);
+    assert_eq!(retained_start(&mut remote, 1000, -1), Offset(0));
+    assert_eq!(retained_start(&mut remote, -1, 1), active);
+}

@@ -1,0 +1,123 @@
+//! Keeps lost or outdated local files from raising a tiered log's start offset, below which the leader deletes
+//! remote segments.
+//!
+//! The log cannot recover the leader epochs of remote records by itself. It assumes too low ones, which match no
+//! remote segment of a later epoch, until [`Log::replace_lineage`] corrects them.
+
+use ottla_protocol::ids::{LeaderEpoch, Offset};
+
+use crate::config::OpenLog;
+use crate::epochs::EpochCache;
+use crate::error::{Context, StorageError};
+use crate::flush::replace;
+use crate::log::Log;
+
+/// The file with the log start offset of a tiered log that was opened as untiered without an explanation.
+pub(crate) const REMOTE_START_FILE: &str = "ottla-remote-start";
+
+impl Log {
+    /// Returns the offset that [`Log::remember_remote_start`] has stored.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn remembered_remote_start(&self) -> Option<Offset> {
+        self.tier.remembered_start
+    }
+
+    /// Durably records that remote storage may hold retained records from `start` on, below the log start offset.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    #[doc(hidden)]
+    pub fn remember_remote_start(&mut self, start: Offset) -> Result<(), StorageError> {
+        if self.tier.remembered_start.is_none() {
+            self.tier.remembered_start = Some(start);
+            let path = self.loc.dir.join(REMOTE_START_FILE);
+            replace(self.loc.disk.as_ref(), &path, start.to_string().as_bytes())
+                .context("write", &path)?;
+            self.loc.sync_dir()?;
+        }
+        Ok(())
+    }
+
+    /// Removes the offset that [`Log::remember_remote_start`] has stored.
+    ///
+    /// # Errors
+    /// The file cannot be removed.
+    #[doc(hidden)]
+    pub fn clear_remote_start(&mut self) -> Result<(), StorageError> {
+        self.loc.remove(&self.loc.dir.join(REMOTE_START_FILE))?;
+        self.tier.remembered_start = None;
+        self.loc.sync_dir()
+    }
+
+    /// Durably replaces the leader epochs, and lowers the log start offset to the first of them.
+    ///
+    /// # Errors
+    /// The checkpoint cannot be written. The next flush tries again.
+    #[doc(hidden)]
+    pub fn replace_lineage(&mut self, epochs: EpochCache) -> Result<(), StorageError> {
+        self.begin_change()?;
+        let start = epochs.entries().first().map_or(self.log_start, |first| first.start_offset);
+        (self.epochs, self.log_start) = (epochs, self.log_start.min(start));
+        self.tier.synced_start = self.tier.synced_start.min(start);
+        self.unsynced.epochs.change();
+        let written = self.write_epochs();
+        self.offline_if_fatal(written)
+    }
+
+    pub(crate) fn load_remote_start(&mut self) -> Result<(), StorageError> {
+        let bytes = self.loc.read(&self.loc.dir.join(REMOTE_START_FILE))?;
+        let start = String::from_utf8_lossy(&bytes).trim().parse::<i64>().unwrap_or(0);
+        self.tier.remembered_start = Some(Offset(start.max(0)));
+        Ok(())
+    }
+
+    /// Extends a lost lineage down to the checkpointed log start offset. `is_blank` means that the checkpoint
+    /// file is missing or has no bytes.
+    pub(crate) fn assume_lost_epochs(&mut self, options: OpenLog, is_blank: bool) {
+        // A log that was restarted at its first segment has no producer snapshot there.
+        let continues = self.segments.first().is_some_and(|first| {
+            first.base > options.log_start_offset
+                && self.has_snapshot(first.base)
+                && (is_blank || first.size > 0)
+        });
+        if self.is_tiered() && self.epochs.entries().is_empty() && continues {
+            self.epochs.assign(LeaderEpoch(0), options.log_start_offset);
+            self.unsynced.epochs.change();
+        }
+    }
+
+    /// Rebuilds the leader epochs of the local records if the checkpoint was older than they are. `scanned_from` is
+    /// the offset from which recovery has already done so.
+    pub(crate) fn correct_local_epochs(
+        &mut self,
+        scanned_from: Offset,
+    ) -> Result<(), StorageError> {
+        let last = scanned_from.min(self.next_offset).plus(-1);
+        let segment = self.segments.get(self.segment_at(last));
+        let Some(segment) =
+            segment.filter(|_| self.is_tiered() && last >= self.local_log_start_offset())
+        else {
+            return Ok(());
+        };
+        let found = match segment.find(&self.loc, last) {
+            // The scrub reports a corrupt batch.
+            Err(StorageError::Corrupt { .. }) => None,
+            found => found?,
+        };
+        if found.is_some_and(|(_, batch)| {
+            Some(batch.leader_epoch) > self.epochs.epoch_at(batch.last_offset)
+        }) && let Some(local) = self.read_epochs_below(self.next_offset)?
+        {
+            self.epochs.truncate_from_end(self.local_log_start_offset());
+            for entry in local.entries() {
+                // Assigning an epoch below the latest would remove the epochs of remote records.
+                if Some(entry.epoch) > self.epochs.latest() {
+                    self.epochs.assign(entry.epoch, entry.start_offset);
+                }
+            }
+            self.unsynced.epochs.change();
+        }
+        Ok(())
+    }
+}

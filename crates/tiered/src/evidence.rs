@@ -1,0 +1,89 @@
+//! Decides whether a topic has given up its remote segments.
+//!
+//! A topic that is missing or untiered in the image proves nothing, because the metadata may be older than the
+//! segments. The evidence is a tombstone or, since Kafka's controllers write none, a change that this process saw.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_config::enables_tiering;
+use ottla_metadata::{ConfigResource, Image, PastRecovery, RemoteTombstone, TopicImage};
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::{Monotonic, Timestamp};
+
+use crate::{RemoteSegment, SegmentState};
+
+/// How long a change without a tombstone is remembered.
+const MEMORY: Duration = Duration::from_secs(24 * 3600);
+
+/// What the images so far say about tiered topics.
+#[derive(Default)]
+pub(crate) struct Evidence {
+    image: Option<Arc<Image>>,
+    tombstones: BTreeMap<Uuid, RemoteTombstone>,
+    /// When each topic was last seen tiered.
+    tiered_at: BTreeMap<Uuid, Monotonic>,
+}
+
+/// The standing of a topic's remote segments.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Standing {
+    InUse,
+    Deleted,
+    /// Tiering is disabled. The evidence covers the segments up to this time.
+    Disabled(Timestamp),
+    /// The topic is missing or untiered without an explanation.
+    Stray,
+}
+
+impl Evidence {
+    /// Takes the next image.
+    pub(crate) fn observe(&mut self, image: &Arc<Image>, now: Monotonic) {
+        let previous = self.image.replace(Arc::clone(image));
+        // An offline recovery drops topics without deleting them.
+        if previous.is_some_and(|old| PastRecovery::latest(&old) != PastRecovery::latest(image)) {
+            self.tiered_at.clear();
+        }
+        self.tombstones = RemoteTombstone::all(image);
+        self.tiered_at.extend(
+            image.topics().filter(|topic| is_tiered(image, topic)).map(|topic| (topic.id, now)),
+        );
+        self.tiered_at.retain(|_, at| now.since(*at) < MEMORY);
+    }
+
+    pub(crate) fn tombstone(&self, topic: Uuid) -> Option<RemoteTombstone> {
+        self.tombstones.get(&topic).copied()
+    }
+
+    pub(crate) fn standing(&self, id: Uuid) -> Standing {
+        let Some(image) = &self.image else { return Standing::InUse };
+        let was_tiered = self.tiered_at.contains_key(&id);
+        match (image.topic_by_id(id), self.tombstone(id)) {
+            (Some(topic), _) if is_tiered(image, topic) => Standing::InUse,
+            (Some(_), _) if was_tiered => Standing::Disabled(Timestamp(i64::MAX)),
+            (Some(_), Some(RemoteTombstone::Disabled(at))) => Standing::Disabled(at),
+            (None, tombstone) if was_tiered || tombstone == Some(RemoteTombstone::Deleted) => {
+                Standing::Deleted
+            }
+            _ => Standing::Stray,
+        }
+    }
+}
+
+impl Standing {
+    /// Whether the segment may be deleted without a leader's decision.
+    pub(crate) fn releases(self, segment: &RemoteSegment) -> bool {
+        let has_begun = segment.state == SegmentState::DeleteStarted;
+        match self {
+            Self::InUse => false,
+            Self::Deleted => true,
+            Self::Disabled(at) => has_begun || segment.event_time <= at,
+            Self::Stray => has_begun,
+        }
+    }
+}
+
+fn is_tiered(image: &Image, topic: &TopicImage) -> bool {
+    image.config(&ConfigResource::topic(&topic.name)).is_some_and(enables_tiering)
+}

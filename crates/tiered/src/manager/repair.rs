@@ -1,0 +1,262 @@
+//! Repairs a replica that contradicts the remote log metadata, before it copies or deletes anything.
+//!
+//! - Segments that `__remote_log_metadata` has lost are written again from this broker's earlier state.
+//! - Lost leader epochs, and a log start offset that rose without a reason, are restored from the segments.
+//! - An empty leader continues after the last remote segment.
+
+use std::sync::Arc;
+
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
+use ottla_metadata::RemoteTombstone;
+use ottla_protocol::ids::{LeaderEpoch, Monotonic, Offset, Timestamp};
+use ottla_replication::PartitionKey;
+use ottla_replication::partition::Partition;
+use ottla_storage::RemoteState;
+
+use super::RemoteLogManager;
+use crate::{
+    Lineage, MetadataEvent, ProblemKind, RemoteLog, RemoteSegment, SegmentState, lineage_repair,
+    retention,
+};
+
+/// The most segments whose metadata one partition writes at once.
+const SEGMENTS_PER_STEP: usize = 1000;
+/// How long an empty leader rejects records because the remote log metadata is not loaded.
+const APPEND_HOLD_MS: i64 = 30_000;
+
+/// The state of one replica's repairs.
+#[derive(Default)]
+pub(super) struct Repairs {
+    /// Whether a write or a download is in flight.
+    is_running: bool,
+    /// Whether the lineage had no gap when it was last checked. The check takes time linear in the segments.
+    pub(super) is_lineage_whole: bool,
+    unloaded_since: Option<Monotonic>,
+}
+
+impl RemoteLogManager {
+    /// Starts the next repair. Returns whether the replica needs none that its other work must wait for.
+    pub(super) fn repair(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        remote: &RemoteLog,
+    ) -> bool {
+        let Some((false, is_whole)) =
+            self.with_repairs(key, |it| (it.is_running, it.is_lineage_whole))
+        else {
+            return false;
+        };
+        let Ok((lineage, remembered)) =
+            partition.with_replica(|log, _| (Lineage::of(log), log.remembered_remote_start()))
+        else {
+            return true;
+        };
+        if self.rewrite_lost_metadata(
+            key,
+            remote,
+            lineage.log_start.min(remembered.unwrap_or(lineage.log_start)),
+        ) {
+            return false;
+        }
+        if remembered.is_some() || !is_whole {
+            let has_gap = retention::has_gap(remote, &lineage);
+            self.with_repairs(key, |it| it.is_lineage_whole = !has_gap);
+            if (remembered.is_some() || has_gap)
+                && repair_lineage(partition, remote, &lineage, remembered)
+            {
+                return false;
+            }
+        }
+        !self.resume_empty_leader(key, partition, remote)
+    }
+
+    /// Lets an empty leader accept records if the remote log metadata stays unavailable.
+    pub(super) fn expire_append_hold(&self, key: PartitionKey, partition: &Partition) {
+        if !partition.is_leader() {
+            return;
+        }
+        let now = self.deps.runtime.monotonic();
+        let since = self.with_repairs(key, |it| *it.unloaded_since.get_or_insert(now));
+        let has_metadata = self.deps.cache.image().topic(REMOTE_LOG_METADATA_TOPIC).is_some();
+        if !has_metadata || since.is_some_and(|since| now >= since.plus_millis(APPEND_HOLD_MS)) {
+            partition.hold_first_append(false);
+        }
+    }
+
+    pub(super) fn with_repairs<T>(
+        &self,
+        key: PartitionKey,
+        use_them: impl FnOnce(&mut Repairs) -> T,
+    ) -> Option<T> {
+        self.replicas.lock().get_mut(&key).map(|replica| use_them(&mut replica.repairs))
+    }
+
+    /// Returns whether it has started a write.
+    fn rewrite_lost_metadata(
+        &self,
+        key: PartitionKey,
+        remote: &RemoteLog,
+        log_start: Offset,
+    ) -> bool {
+        let Some(lost) = self.deps.metadata.lost.get(key) else { return false };
+        let disabled_at = match self.evidence.lock().tombstone(key.topic_id) {
+            Some(RemoteTombstone::Disabled(at)) => at,
+            _ => Timestamp(i64::MIN),
+        };
+        let is_lost = |segment: &&Arc<RemoteSegment>| {
+            segment.event_time > disabled_at
+                && remote
+                    .get(segment.id)
+                    .is_none_or(|known| known.state == SegmentState::CopyStarted)
+        };
+        let retained = lost.finished_from(log_start.max(remote.deleted_through().plus(1)));
+        let segments: Vec<_> = retained.filter(is_lost).take(SEGMENTS_PER_STEP).collect();
+        let Some(first) = segments.first() else {
+            self.deps.metadata.lost.remove(key, &lost);
+            return false;
+        };
+        tracing::warn!(
+            "{REMOTE_LOG_METADATA_TOPIC} has lost {first} and {} more; writing them again",
+            segments.len() - 1
+        );
+        let events = segments.iter().flat_map(|segment| {
+            [
+                MetadataEvent::Add(RemoteSegment {
+                    state: SegmentState::CopyStarted,
+                    ..RemoteSegment::clone(segment)
+                }),
+                MetadataEvent::Update(segment.update(
+                    SegmentState::CopyFinished,
+                    segment.broker,
+                    segment.event_time,
+                )),
+            ]
+        });
+        self.with_repairs(key, |it| it.is_running = true);
+        self.deps.metadata.write(
+            events.collect(),
+            self.callback(move |this, result| this.end_repair(key, result)),
+        );
+        true
+    }
+
+    /// Returns whether it has started a download.
+    fn resume_empty_leader(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        remote: &RemoteLog,
+    ) -> bool {
+        let epoch = partition.leader_epoch();
+        let offsets = partition.offsets(Some(epoch)).ok();
+        let head = offsets
+            .filter(|it| it.log_start == it.log_end)
+            .and_then(|it| head(remote, it.log_end, epoch));
+        let Some(head) = head else {
+            self.resolve_repair(key);
+            if offsets.is_some() {
+                partition.hold_first_append(false);
+            }
+            // A crash or an election may have come between an installation and its markers.
+            if offsets.is_some()
+                && partition.restore_state().is_some()
+                && let Err(error) = partition.abort_open_transactions(self.deps.runtime.now())
+            {
+                tracing::warn!(partition = %partition.name, "failed to abort the open transactions: {error}; retrying");
+            }
+            return false;
+        };
+        partition.hold_first_append(true);
+        self.with_repairs(key, |it| it.is_running = true);
+        let name = partition.name.clone();
+        let then = self.callback(move |this, state: Result<RemoteState, String>| {
+let install = move |this: &Self| {
+let result = state.and_then(|state| this.install(key, epoch, state));
+this.end_repair(key, result.map_err(|cause| format!("{name} has no local records, and accepts none until it continues after its remote segments: {cause}")));
+};
+this.deps.runtime.submit(this.replica_job("continue after the remote segments", key, install));
+});
+        self.reader.download_state(Arc::clone(head), then);
+        true
+    }
+
+    fn install(
+        &self,
+        key: PartitionKey,
+        epoch: LeaderEpoch,
+        state: RemoteState,
+    ) -> Result<(), String> {
+        let Some(partition) = self.partition(key).filter(|it| it.leader_epoch() == epoch) else {
+            return Ok(());
+        };
+        let next = state.next_offset;
+        let log_start =
+            state.epochs.entries().first().map_or(Offset::ZERO, |first| first.start_offset);
+        let resumed = partition.resume_from_remote(
+            RemoteState { log_start, ..state },
+            epoch,
+            self.deps.runtime.now(),
+        );
+        if resumed.map_err(|error| error.to_string())? {
+            tracing::warn!(partition = %partition.name, "the log was empty and now continues at offset {next}, after its remote segments; any later records are lost");
+        }
+        Ok(())
+    }
+
+    /// After a failure, the next round tries again.
+    fn end_repair(&self, key: PartitionKey, result: Result<(), String>) {
+        let is_listed = self.with_repairs(key, |it| *it = Repairs::default()).is_some();
+        match result {
+            Err(cause) if is_listed => {
+                self.deps.problems.report(ProblemKind::Metadata, &subject(key), || cause)
+            }
+            _ => self.queue_check(key, 0),
+        }
+    }
+
+    pub(super) fn resolve_repair(&self, key: PartitionKey) {
+        self.deps.problems.resolve(ProblemKind::Metadata, &subject(key));
+    }
+}
+
+/// Returns whether the log needed a change. The next round checks it again, and only then clears the remembered
+/// start offset, so that a checkpoint has the new one.
+fn repair_lineage(
+    partition: &Partition,
+    remote: &RemoteLog,
+    lineage: &Lineage,
+    remembered: Option<Offset>,
+) -> bool {
+    let start = remembered.map_or(lineage.log_start, |start| start.min(lineage.log_start));
+    let rebuilt = lineage_repair::rebuild(lineage, remote, start);
+    let is_needed = rebuilt.is_some();
+    let updated = partition.update_log(|log, _| match rebuilt {
+Some(epochs) if log.is_tiered() && log.epochs() == lineage.epochs && log.log_end_offset() >= lineage.log_end => {
+tracing::warn!(partition = %partition.name, "the local files lacked the leader epochs of remote records; restoring them");
+log.replace_lineage(epochs)
+}
+None if remembered.is_some() => log.clear_remote_start(),
+_ => Ok(()),
+});
+    if let Err(error) = updated {
+        tracing::warn!(partition = %partition.name, "failed to store the leader epochs: {error}; retrying");
+    }
+    is_needed
+}
+
+/// Returns the last segment of the latest branch, if it holds `log_end` or later offsets of an earlier leader.
+fn head(
+    remote: &RemoteLog,
+    log_end: Offset,
+    leader_epoch: LeaderEpoch,
+) -> Option<&Arc<RemoteSegment>> {
+    let head = remote
+        .finished_from(Offset::ZERO)
+        .max_by_key(|segment| (segment.last_epoch(), segment.end))?;
+    (head.end >= log_end && head.last_epoch() < leader_epoch).then_some(head)
+}
+
+fn subject(key: PartitionKey) -> String {
+    format!("repair of {}-{}", key.topic_id, key.index)
+}
