@@ -24,6 +24,8 @@ mod problems;
 mod quota;
 pub mod reader;
 mod remote_log;
+#[doc(hidden)]
+pub mod restore;
 mod retention;
 mod segment;
 mod stats;

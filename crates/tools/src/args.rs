@@ -14,8 +14,8 @@ use ottla_server::{Launch, Options};
 
 use crate::commands::storage::{backup, recover, restore};
 use crate::commands::{
-    Servers, acl, cluster, config, debug, doctor, group, log, migrate, quota, secure, top, topic,
-    txn, user,
+    Servers, acl, cluster, config, debug, doctor, group, log, migrate, quota, remote, secure, top,
+    topic, txn, user,
 };
 use crate::container;
 use crate::failure::{Outcome, failed};
@@ -49,6 +49,7 @@ Manage an Ottla or Kafka cluster:
   migrate      Migrate from Apache Kafka to Ottla, or back, one node at a time
 
 Other commands:
+  remote       List and restore the topics in remote storage, and find stray objects
   debug        Collect state, configuration, metrics and logs for troubleshooting
   log          Inspect the files in a log directory
   completions  Print a shell completion script
@@ -127,6 +128,8 @@ pub(crate) enum Command {
     Cluster(cluster::ClusterArgs),
     /// Migrate from Apache Kafka to Ottla, or back, one node at a time
     Migrate(migrate::MigrateArgs),
+    /// List and restore the topics in remote storage, and find stray objects
+    Remote(remote::RemoteArgs),
     /// Collect state, configuration, metrics and logs for troubleshooting
     Debug(debug::DebugArgs),
     /// Inspect the files in a log directory

@@ -75,6 +75,7 @@ fn run(command: Command, started: Instant) -> Outcome {
         Command::Txn(args) => commands::txn::run(args),
         Command::Cluster(args) => commands::cluster::run(args),
         Command::Migrate(args) => commands::migrate::run(&args),
+        Command::Remote(args) => commands::remote::run(&args),
         Command::Debug(args) => commands::debug::run(&args),
         Command::Log(args) => commands::log::run(args),
         Command::Interfaces => interfaces::print(),

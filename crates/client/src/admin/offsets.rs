@@ -1,14 +1,19 @@
-//! ListOffsets: the start and end offsets of partitions, and offsets by timestamp.
+//! The start and end offsets of partitions, and offsets by timestamp or leader epoch.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ottla_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use ottla_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use ottla_protocol::messages::{
+    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
+};
 
-use crate::failure::{Outcome, check};
+use crate::failure::{Outcome, check, failed};
 use crate::partition::topic_entries;
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code, retry_until};
 
 /// Kafka's "debugging consumer" replica id, which may query followers and sees the log end offset.
 const DEBUGGING_REPLICA_ID: i32 = -2;
@@ -115,6 +120,38 @@ impl Cluster {
         let wanted: Vec<_> = partitions.iter().map(|p| (p.clone(), at)).collect();
         let found = self.list_offsets(&wanted, IsolationLevel::default()).await?;
         Ok(found.into_iter().filter_map(|(p, offset)| Some((p, offset?))).collect())
+    }
+
+    /// Returns the offset at which a leader epoch ends in the leader's log; `None` if the log skips that epoch.
+    #[doc(hidden)]
+    pub async fn end_of_epoch(
+        &mut self,
+        partition: &TopicPartition,
+        epoch: i32,
+    ) -> Outcome<Option<i64>> {
+        let entry = |partition, leader_epoch| OffsetForLeaderPartition {
+            partition,
+            leader_epoch,
+            ..Default::default()
+        };
+        let topic =
+            |topic, partitions| OffsetForLeaderTopic { topic, partitions, ..Default::default() };
+        let topics = topic_entries([(partition, epoch)], entry, topic);
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
+        let what = format!("failed to find the end of leader epoch {epoch} of {partition}");
+        retry_until(self.deadline(), async || {
+            let leaders = self.leaders(std::slice::from_ref(partition)).await?;
+            let Some(leader) = leaders.into_keys().find(|id| *id >= 0) else {
+                return check(&what, NO_LEADER, None).map(|()| None);
+            };
+            let response = self.call_broker(leader, &request, i16::MAX).await?;
+            let found = response.topics.first().and_then(|topic| topic.partitions.first());
+            let found =
+                found.ok_or_else(|| failed(format_args!("{what}: the response is empty")))?;
+            check(&what, found.error_code, None)?;
+            Ok((found.leader_epoch == epoch).then_some(found.end_offset))
+        })
+        .await
     }
 
     /// Returns the log end offsets of replicas on one broker, whether leaders or followers. Omits partitions

@@ -309,6 +309,6 @@ pub(super) const KEYS: &[KeyDef] = &[
     )
     .cluster_wide()
     .read(),
-    KeyDef::string("ottla.remote.storage.id", Null, "The identity of the cluster's object store. The first broker that uses the store sets it.").cluster_wide().internal().read(),
+    KeyDef::string("ottla.remote.storage.id", Null, "The identity of the cluster's object store. The first broker that uses the store sets it.").cluster_wide().read(),
     KeyDef::string("ottla.remote.storage.tombstones", Null, "The tiered topics that were most recently deleted or had their tiering disabled.").cluster_wide().internal().read(),
 ];

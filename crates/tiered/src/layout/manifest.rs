@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, Timestamp};
+use ottla_replication::PartitionKey;
+use ottla_storage::EpochEntry;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use super::chunks::{ChunkIndex, decode_sizes, encode_sizes};
-use crate::RemoteSegment;
+use crate::{RemoteSegment, SegmentState};
 
 /// The largest manifest that is downloaded. It fits the plug-in's largest chunk index.
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 16 << 20;
@@ -86,6 +90,15 @@ impl Manifest {
         document.into_manifest().map_err(ManifestError::Invalid)
     }
 
+    /// Parses a manifest and the metadata of its segment, which has the state [`SegmentState::CopyStarted`].
+    pub(crate) fn parse_with_segment(bytes: &[u8]) -> Result<(Self, RemoteSegment), String> {
+        let manifest = Self::parse(bytes).map_err(|error| error.to_string())?;
+        let described: Described =
+            serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        let segment = described.remote_log_segment_metadata.into_segment(&manifest)?;
+        Ok((manifest, segment))
+    }
+
     /// Serializes the manifest of `segment`.
     ///
     /// # Errors
@@ -141,7 +154,7 @@ struct Document {
     chunk_index: ChunkDocument,
     segment_indexes: IndexRanges,
     compression: bool,
-    /// Informational: the plug-in does not read it either.
+    /// A read does not need it, so only [`Described`] parses it.
     #[serde(skip_deserializing)]
     remote_log_segment_metadata: Option<SegmentDocument>,
 }
@@ -194,7 +207,14 @@ impl Document {
     }
 }
 
-#[derive(Serialize)]
+/// The member from which a restore rebuilds a segment's metadata.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Described {
+    remote_log_segment_metadata: SegmentDocument,
+}
+
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SegmentDocument {
     remote_log_segment_id: SegmentIdDocument,
@@ -204,30 +224,56 @@ struct SegmentDocument {
     broker_id: i32,
     event_timestamp_ms: i64,
     segment_leader_epochs: BTreeMap<i32, i64>,
+    /// Kafka has this field since 4.0.
+    #[serde(default)]
     txn_idx_empty: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SegmentIdDocument {
     topic_id_partition: TopicIdDocument,
     id: String,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct TopicIdDocument {
     topic_id: String,
     topic_partition: PartitionDocument,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 struct PartitionDocument {
     topic: String,
     partition: i32,
 }
 
 impl SegmentDocument {
+    fn into_segment(self, manifest: &Manifest) -> Result<RemoteSegment, String> {
+        let uuid = |text: &str| text.parse::<Uuid>().map_err(|error| error.to_string());
+        let SegmentIdDocument { topic_id_partition, id } = self.remote_log_segment_id;
+        let TopicIdDocument { topic_id, topic_partition } = topic_id_partition;
+        let index = PartitionIndex(topic_partition.partition);
+        let entry =
+            |(epoch, start)| EpochEntry { epoch: LeaderEpoch(epoch), start_offset: Offset(start) };
+        Ok(RemoteSegment {
+            topic: topic_partition.topic.into(),
+            partition: PartitionKey { topic_id: uuid(&topic_id)?, index },
+            id: uuid(&id)?,
+            start: Offset(self.start_offset),
+            end: Offset(self.end_offset),
+            max_timestamp: Timestamp(self.max_timestamp_ms),
+            broker: BrokerId(self.broker_id),
+            event_time: Timestamp(self.event_timestamp_ms),
+            epochs: self.segment_leader_epochs.into_iter().map(entry).collect(),
+            size_bytes: manifest.chunks.file_bytes(),
+            custom_metadata: None,
+            is_txn_index_empty: manifest.index_range(IndexKind::Transactions).is_empty(),
+            state: SegmentState::CopyStarted,
+        })
+    }
+
     fn of(segment: &RemoteSegment) -> Self {
         let epochs = segment.epochs.iter().map(|entry| (entry.epoch.0, entry.start_offset.0));
         let topic_id_partition = TopicIdDocument {

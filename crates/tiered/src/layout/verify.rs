@@ -1,14 +1,28 @@
 //! Verifies a segment file that arrives in pieces, without buffering its batches.
 
+use std::ops::Range;
+
+use bytes::Bytes;
 use ottla_protocol::ids::Offset;
 use ottla_protocol::records::{
     BATCH_OVERHEAD, CRC_START, MAGIC_END, crc32_append, crc32c_append, entry_bounds,
 };
 
+use super::{ChunkIndex, Manifest};
 use crate::RemoteSegment;
 
 /// The bytes that include the CRC field in every format. Even the smallest message is longer.
 const HEAD_LEN: usize = CRC_START;
+/// The size of one download of a log, before it is rounded up to whole chunks.
+const PIECE_BYTES: u32 = 4 << 20;
+
+/// Verifies the batches of a `.log` object, one range at a time.
+#[doc(hidden)]
+pub struct LogCheck<'a> {
+    chunks: &'a ChunkIndex,
+    verifier: Verifier,
+    position: u32,
+}
 
 /// Checks the framing, CRC and base offset of each batch. It also accepts the message formats 0 and 1.
 pub(super) struct Verifier {
@@ -29,6 +43,36 @@ struct OpenBatch {
     stored_crc: u32,
     crc: u32,
     append: fn(u32, &[u8]) -> u32,
+}
+
+impl Manifest {
+    /// Starts to verify the `.log` object of `segment`.
+    #[doc(hidden)]
+    pub fn log_check(&self, segment: &RemoteSegment) -> LogCheck<'_> {
+        LogCheck { chunks: &self.chunks, verifier: Verifier::new(segment), position: 0 }
+    }
+}
+
+impl LogCheck<'_> {
+    /// Returns the range of the object to download next; `None` at the end.
+    pub fn next_range(&self) -> Option<Range<u64>> {
+        (self.position < self.chunks.file_bytes()).then(|| self.chunks.stored_range(&self.extent()))
+    }
+
+    /// Checks the bytes of [`LogCheck::next_range`].
+    ///
+    /// # Errors
+    /// A chunk or a batch is corrupt.
+    pub fn feed(&mut self, stored: Bytes) -> Result<(), String> {
+        let extent = self.extent();
+        self.verifier.feed(&self.chunks.restore(&extent, stored)?)?;
+        self.position = extent.end;
+        if self.next_range().is_some() { Ok(()) } else { self.verifier.finish() }
+    }
+
+    fn extent(&self) -> Range<u32> {
+        self.chunks.extent(self.position..self.position.saturating_add(PIECE_BYTES))
+    }
 }
 
 impl Verifier {

@@ -80,6 +80,13 @@ impl Part {
     }
 }
 
+impl IndexKind {
+    /// Checks that a reader could use an index of this kind.
+    pub(crate) fn check(self, bytes: Bytes, segment: &RemoteSegment) -> Result<(), String> {
+        decode_index(self, bytes, segment).map(drop)
+    }
+}
+
 impl Content {
     /// Returns the memory that the content needs in the cache.
     pub(super) fn cost(&self) -> u64 {

@@ -13,6 +13,7 @@ pub(crate) mod manual;
 pub(crate) mod migrate;
 mod min_isr;
 pub(crate) mod quota;
+pub(crate) mod remote;
 pub(crate) mod secure;
 pub(crate) mod storage;
 pub(crate) mod top;
@@ -21,7 +22,7 @@ pub(crate) mod txn;
 pub(crate) mod user;
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
@@ -125,6 +126,22 @@ pub(crate) fn first_failure(failures: Vec<Failure>) -> Outcome {
     let Some(first) = failures.next() else { return Ok(()) };
     failures.for_each(|failure| crate::failure::print_error(format_args!("ottla: {failure}")));
     Err(first)
+}
+
+/// Repeats a request about a new topic until the broker knows the topic, or the timeout passes.
+async fn until_known<T>(
+    cluster: &mut Cluster,
+    mut request: impl AsyncFnMut(&mut Cluster) -> Outcome<T>,
+) -> Outcome<T> {
+    let deadline = cluster.deadline();
+    loop {
+        match request(cluster).await {
+            Err(failure) if failure.is_not_found() && Instant::now() < deadline => {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            done => return done,
+        }
+    }
 }
 
 /// Checks, before a listing, that it will include every group or transaction. Only warns if the user may not

@@ -31,6 +31,11 @@ impl Progress {
         Self::new(total, "{wide_bar} {human_pos}/{human_len} replicas in sync")
     }
 
+    /// A bar that counts remote segments, for commands that print nothing meanwhile.
+    pub(crate) fn of_segments(total: u64) -> Self {
+        Self::new(total, "{wide_bar} {human_pos}/{human_len} segments {eta}")
+    }
+
     fn new(total: u64, form: &str) -> Self {
         if !std::io::stderr().is_terminal() {
             return Self::none();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_config::REMOTE_LOG_METADATA_TOPIC;
+use ottla_config::{REMOTE_LOG_METADATA_TOPIC, RestoreState};
 use ottla_metadata::names::{METADATA_TOPIC, is_internal_topic};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::{ErrorCode, Uuid};
@@ -107,7 +107,9 @@ async fn describe_topic(
     let policy = entries.iter().find(|entry| entry.name == "cleanup.policy");
     let is_compacted =
         policy.and_then(|entry| entry.value.as_deref()).is_some_and(|is| is.contains("compact"));
-    let set = entries.into_iter().filter(|entry| entry.is_set(ConfigType::Topic));
+    let set = entries
+        .into_iter()
+        .filter(|entry| entry.is_set(ConfigType::Topic) && entry.name != RestoreState::KEY);
     let replicas = metadata.partitions.iter().map(|part| part.replica_nodes.len()).max();
     let topic = Topic {
         topic: name.to_owned(),

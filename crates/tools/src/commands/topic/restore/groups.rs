@@ -7,11 +7,11 @@ use ottla_protocol::{ByteString, ErrorCode};
 
 use super::super::backup::groups::settings;
 use super::super::backup::manifest::{Group, GroupOffset, Manifest};
-use super::target::until_known;
 use super::verify::Backup;
 use crate::client::Cluster;
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource, ConfigType};
 use crate::client::admin::groups::CommittedOffset;
+use crate::commands::until_known;
 use crate::failure::{Outcome, failed};
 
 /// The offsets in one request. With 4 KiB of metadata each, they fit into one batch of the offsets topic.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
+use ottla_config::RestoreState;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
 use ottla_protocol::records::{BatchView, Compression, Record, records};
@@ -17,6 +17,7 @@ use crate::client::admin::topics::NewTopic;
 use crate::client::consume::LIMITS;
 use crate::client::produce::{Producer, ProducerConfig};
 use crate::client::{Cluster, TopicPartition};
+use crate::commands::until_known;
 use crate::failure::{Failure, Outcome, check};
 use crate::io::progress::Progress;
 use crate::logdump::segment::Entries;
@@ -55,7 +56,7 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub(super) fn new(source: &'a Topic, args: &'a Args) -> Self {
-        let kept = source.settings.iter();
+        let kept = source.settings.iter().filter(|(key, _)| *key != RestoreState::KEY);
         let kept = kept.filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
         Self {
             source,
@@ -263,22 +264,6 @@ impl<'a> Target<'a> {
             cluster.incremental_alter_configs(&topic, &changes).await
         })
         .await
-    }
-}
-
-/// Repeats a request about a new topic until the broker knows the topic, or the timeout passes.
-pub(super) async fn until_known<T>(
-    cluster: &mut Cluster,
-    mut request: impl AsyncFnMut(&mut Cluster) -> Outcome<T>,
-) -> Outcome<T> {
-    let deadline = cluster.deadline();
-    loop {
-        match request(cluster).await {
-            Err(failure) if failure.is_not_found() && Instant::now() < deadline => {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-            done => return done,
-        }
     }
 }
 

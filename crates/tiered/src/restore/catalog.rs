@@ -1,0 +1,232 @@
+//! Merges the catalogs of all brokers and clusters into one description of each topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_config::enables_tiering;
+use ottla_protocol::Uuid;
+
+use super::inventory::{ClusterObject, Inventory, Kind, StoredTopic};
+use crate::layout::cluster::{Coordinator, Identity, Offsets, PartitionOffsets, Topic, Topics};
+
+/// The newest statements of each cluster that has used the store.
+#[derive(Debug, Default)]
+pub struct Catalog {
+    clusters: BTreeMap<Uuid, ClusterCatalog>,
+}
+
+/// What the catalog says about a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TopicStatus {
+    /// The topic exists and is tiered.
+    Tiered,
+    /// The topic exists without tiering.
+    Untiered,
+    /// The topic was deleted.
+    Deleted,
+    /// No catalog mentions the topic.
+    Unknown,
+}
+
+/// All that the store holds about one topic id.
+#[derive(Debug, Clone, Copy)]
+pub struct TopicRecord<'a> {
+    /// The topic's id.
+    pub id: Uuid,
+    /// The topic's name.
+    pub name: &'a str,
+    /// The topic's state in the cluster that owned it last.
+    pub status: TopicStatus,
+    /// That cluster's definition of the topic.
+    pub definition: Option<&'a Topic>,
+    /// The topic's objects.
+    pub stored: Option<&'a StoredTopic>,
+    owner: Option<&'a ClusterCatalog>,
+}
+
+#[derive(Debug, Default)]
+struct ClusterCatalog {
+    identity: Option<Identity>,
+    topics: Topics,
+    partitions: BTreeMap<String, BTreeMap<i32, Dated<PartitionOffsets>>>,
+    coordinators: BTreeMap<i32, Dated<Coordinator>>,
+}
+
+#[derive(Debug)]
+struct Dated<T> {
+    leader_epoch: i32,
+    time_ms: i64,
+    value: T,
+}
+
+impl Catalog {
+    /// Merges one object. The order of the objects does not matter.
+    ///
+    /// # Errors
+    /// The object is corrupt.
+    pub fn add(&mut self, object: &ClusterObject, json: &[u8]) -> Result<(), String> {
+        let corrupt = |error| format!("{} is corrupt: {error}", object.key);
+        let cluster = self.clusters.entry(object.store_id).or_default();
+        match object.kind {
+            Kind::Identity => {
+                cluster.identity = Some(serde_json::from_slice(json).map_err(corrupt)?)
+            }
+            Kind::Offsets => cluster.add_offsets(serde_json::from_slice(json).map_err(corrupt)?),
+            Kind::Topics => {
+                let topics: Topics = serde_json::from_slice(json).map_err(corrupt)?;
+                let age = |topics: &Topics| (topics.metadata_offset, topics.time_ms);
+                if age(&topics) >= age(&cluster.topics) {
+                    cluster.topics = topics;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the readable identities with their store ids.
+    pub fn identities(&self) -> impl Iterator<Item = (Uuid, &Identity)> {
+        self.clusters.iter().filter_map(|(id, cluster)| Some((*id, cluster.identity.as_ref()?)))
+    }
+
+    /// Returns the store ids of the clusters that list a topic as existing, even if they have transferred it.
+    pub fn claimants(&self, topic_id: Uuid) -> impl Iterator<Item = Uuid> {
+        let id = topic_id.to_string();
+        let listing = self
+            .clusters
+            .iter()
+            .filter(move |(_, cluster)| cluster.topics.topics.contains_key(&id));
+        listing.map(|(store_id, _)| *store_id)
+    }
+
+    /// Whether another cluster has taken a topic over from the one with `store_id`.
+    pub fn has_transferred(&self, store_id: Uuid, topic_id: Uuid) -> bool {
+        self.clusters
+            .get(&store_id)
+            .is_some_and(|cluster| cluster.has_transferred(&topic_id.to_string()))
+    }
+
+    /// Returns the topics that have objects or a definition, by name.
+    pub fn topics<'a>(&'a self, inventory: &'a Inventory) -> Vec<TopicRecord<'a>> {
+        let defined = self.clusters.values().flat_map(|cluster| cluster.topics.topics.keys());
+        let defined = defined.filter_map(|id| id.parse().ok());
+        let ids: BTreeSet<Uuid> = defined.chain(inventory.topics.keys().copied()).collect();
+        let mut topics: Vec<_> =
+            ids.into_iter().filter_map(|id| self.topic(id, inventory)).collect();
+        topics.sort_by_key(|topic| topic.name);
+        topics
+    }
+
+    fn topic<'a>(&'a self, id: Uuid, inventory: &'a Inventory) -> Option<TopicRecord<'a>> {
+        let text = id.to_string();
+        let mentioning = self.clusters.values().filter(|cluster| cluster.mentions(&text));
+        let owner = mentioning.max_by_key(|cluster| {
+            let epoch = cluster.topics.topics.get(&text).map(|topic| topic.leader_epoch);
+            (!cluster.has_transferred(&text), epoch, cluster.topics.time_ms)
+        });
+        let definition = owner.and_then(|cluster| cluster.topics.topics.get(&text));
+        let status = match definition {
+            Some(topic) if enables_tiering(&topic.settings) => TopicStatus::Tiered,
+            Some(_) => TopicStatus::Untiered,
+            None if owner.is_some_and(|it| it.topics.deleted_topics.contains(&text)) => {
+                TopicStatus::Deleted
+            }
+            None => TopicStatus::Unknown,
+        };
+        let stored = inventory.topics.get(&id);
+        let name = stored.map(|topic| &topic.name).or(definition.map(|topic| &topic.name))?;
+        Some(TopicRecord { id, name, status, definition, stored, owner })
+    }
+}
+
+impl<'a> TopicRecord<'a> {
+    /// Returns those of the topics of one name that may be its latest tiered incarnation.
+    pub fn current(namesakes: &[Self]) -> Vec<Self> {
+        let defined = namesakes.iter().filter(|topic| topic.status == TopicStatus::Tiered);
+        let described_ms = defined.filter_map(Self::described_ms).max();
+        let is_current = |topic: &&Self| match topic.status {
+            TopicStatus::Tiered => true,
+            TopicStatus::Untiered | TopicStatus::Deleted => false,
+            // The topic may have been created again after the catalog was written.
+            TopicStatus::Unknown => topic.stored.and_then(StoredTopic::modified_ms) > described_ms,
+        };
+        namesakes.iter().filter(is_current).copied().collect()
+    }
+
+    /// Returns the partition count. Without a definition, it is only a lower bound.
+    pub fn partition_count(&self) -> i32 {
+        let highest = self.stored.and_then(|topic| topic.partitions.keys().next_back());
+        highest
+            .map_or(1, |index| index + 1)
+            .max(self.definition.map_or(0, |topic| topic.partitions))
+    }
+
+    /// Returns the value that a setting had, whether overridden or inherited.
+    pub fn setting(&self, key: &str) -> Option<&'a str> {
+        let topic = self.definition?;
+        topic.settings.get(key).or_else(|| topic.inherited.get(key)).map(|value| value.trim())
+    }
+
+    /// Returns the time of the owner's latest description of the topic.
+    pub fn described_ms(&self) -> Option<i64> {
+        let partitions = self.partitions().into_iter().flat_map(BTreeMap::values);
+        partitions.map(|dated| dated.time_ms).chain([self.owner?.topics.time_ms]).max()
+    }
+
+    /// Returns the first producer id that the owner had not allocated, or 0.
+    pub fn next_producer_id(&self) -> i64 {
+        self.owner.map_or(0, |cluster| cluster.topics.next_producer_id)
+    }
+
+    /// Returns the offsets that a partition's latest leader reported.
+    pub fn offsets(&self, index: i32) -> Option<PartitionOffsets> {
+        self.partitions()?.get(&index).map(|dated| dated.value)
+    }
+
+    /// Returns the committed offsets by group id and partition index.
+    pub fn groups(&self) -> BTreeMap<&'a str, &'a BTreeMap<i32, i64>> {
+        let id = self.id.to_string();
+        let coordinators = self.owner.into_iter().flat_map(|cluster| cluster.coordinators.values());
+        let groups = coordinators.flat_map(|dated| &dated.value.groups);
+        groups.filter_map(|(group, topics)| Some((group.as_str(), topics.get(&id)?))).collect()
+    }
+
+    fn partitions(&self) -> Option<&'a BTreeMap<i32, Dated<PartitionOffsets>>> {
+        self.owner?.partitions.get(&self.id.to_string())
+    }
+}
+
+impl ClusterCatalog {
+    fn add_offsets(&mut self, offsets: Offsets) {
+        let time_ms = offsets.time_ms;
+        for (topic_id, partitions) in offsets.partitions {
+            let known = self.partitions.entry(topic_id).or_default();
+            for (index, value) in partitions {
+                Dated { leader_epoch: value.leader_epoch, time_ms, value }.merge_into(known, index);
+            }
+        }
+        for (index, value) in offsets.coordinators {
+            Dated { leader_epoch: value.leader_epoch, time_ms, value }
+                .merge_into(&mut self.coordinators, index);
+        }
+    }
+
+    fn mentions(&self, topic_id: &str) -> bool {
+        self.topics.topics.contains_key(topic_id)
+            || self.topics.deleted_topics.contains(topic_id)
+            || self.partitions.contains_key(topic_id)
+    }
+
+    fn has_transferred(&self, topic_id: &str) -> bool {
+        self.identity
+            .as_ref()
+            .is_some_and(|identity| identity.transferred_topics.contains(topic_id))
+    }
+}
+
+impl<T> Dated<T> {
+    fn merge_into(self, known: &mut BTreeMap<i32, Self>, index: i32) {
+        let age = |dated: &Self| (dated.leader_epoch, dated.time_ms);
+        if known.get(&index).is_none_or(|old| age(old) < age(&self)) {
+            known.insert(index, self);
+        }
+    }
+}

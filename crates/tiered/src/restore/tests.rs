@@ -1,0 +1,351 @@
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use ottla_config::RemoteStorageConfig;
+use ottla_protocol::Uuid;
+use ottla_protocol::ids::Offset;
+use ottla_testkit::Rng;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::fixtures::{finished, lineage, segment};
+use crate::layout::cluster::{self, PartitionOffsets};
+use crate::layout::{Layout, Manifest, SegmentFlags};
+use crate::{Lineage, MetadataEvent, RemoteSegment, SegmentState};
+
+const TOPIC_ID: Uuid = Uuid([7; 16]);
+const OWNER: Attachment<'_> = Attachment { name: "t", topic_id: TOPIC_ID, prefix: None };
+
+/// A store with the segments of one partition.
+#[derive(Default)]
+struct Store {
+    inventory: Inventory,
+    manifests: BTreeMap<Uuid, Vec<u8>>,
+}
+
+fn keys(segment: &RemoteSegment) -> Vec<String> {
+    Layout::new(&RemoteStorageConfig::directory("/".into())).keys(segment)
+}
+
+impl Store {
+    /// Stores segments of ten offsets in epoch 0, one for each word of `objects`.
+    fn of(objects: &str) -> Self {
+        let mut store = Self::default();
+        for (word, start) in objects.split(' ').zip((0..).step_by(10)) {
+            store.add(&segment(start, start + 9, &[(0, start)]), word);
+        }
+        store
+    }
+
+    /// `objects` has the initials of those that exist; a capital is a truncated one.
+    fn add(&mut self, segment: &RemoteSegment, objects: &str) {
+        let (size, range) = (segment.size_bytes, json!({"position": 0, "size": 8}));
+        let bare = json!({
+            "version": "1",
+            "compression": false,
+            "chunkIndex": {"type": "fixed", "originalChunkSize": size, "originalFileSize": size,
+                "transformedChunkSize": size, "finalTransformedChunkSize": size},
+            "segmentIndexes": {"offset": range, "timestamp": range, "producerSnapshot": range,
+                "leaderEpoch": range, "transaction": null},
+        });
+        let mut json =
+            Manifest::parse(bare.to_string().as_bytes()).unwrap().to_json(segment).unwrap();
+        json.truncate(json.len() - usize::from(objects.contains('M')));
+        for (key, (initial, bytes)) in keys(segment).iter().zip([('l', size), ('i', 8), ('m', 1)]) {
+            if objects.to_lowercase().contains(initial) {
+                self.inventory.add(
+                    "",
+                    key,
+                    u64::from(bytes) - u64::from(!objects.contains(initial)),
+                    0,
+                );
+            }
+        }
+        self.manifests.extend(objects.contains(['m', 'M']).then_some((segment.id, json)));
+    }
+
+    fn examined(&self) -> Vec<Examined<'_>> {
+        let stored = self.inventory.segments(TOPIC_ID, 0);
+        stored
+            .map(|it| Examined::new(it, self.manifests.get(&it.id).map(Vec::as_slice)).0)
+            .collect()
+    }
+
+    fn plan(&self, epochs: &[(i32, i64)], expected: Expected) -> Chain<'_> {
+        let mut examined = self.examined();
+        let head = head_candidates(&mut examined).first().map(|best| {
+            let segment = best.segment.clone().unwrap();
+            let lineage = lineage(epochs, [0, segment.end.0 + 1, segment.end.0 + 1]);
+            Head { segment, lineage, producer_id_max: 0, open_transactions: BTreeMap::new() }
+        });
+        Chain::plan(examined, head, expected)
+    }
+}
+
+fn copied(offsets: Range<i64>) -> Expected {
+    let Range { start: log_start, end } = offsets;
+    let offsets =
+        PartitionOffsets { leader_epoch: 99, log_start, copied_end: end, high_watermark: end + 5 };
+    Expected { offsets: Some(offsets), keeps_everything: true }
+}
+
+#[test]
+fn only_keys_in_the_spelling_of_the_layout_are_segments() {
+    let id = "a-b-c-d-e-f-g-h-i-j--A";
+    let key = format!("p/my-topic.v1-{id}/12/00000000000000000034-{id}.log");
+    let parse = |key: &str| {
+        let mut inventory = Inventory::default();
+        inventory.add("p/", key, 1, 0);
+        inventory
+    };
+    let (inventory, id) = (parse(&key), id.parse().unwrap());
+    let stored = inventory.segments(id, 12).next().unwrap();
+    assert_eq!((&*inventory.topics[&id].name, stored.start, stored.id), ("my-topic.v1", 34, id));
+    assert_eq!(stored.key(Part::Log), key);
+    for (from, to) in [
+        ("p/", "q/"),
+        ("p/", "p/x/"),
+        ("/12/", "/012/"),
+        ("/12/", "/-1/"),
+        ("/12/", "/2147483647/"),
+        ("/000", "/"),
+        (".log", ".log.tmp"),
+        ("--A", "--B"),
+        ("-a-", "é-"),
+        ("my-topic.v1", "__consumer_offsets"),
+    ] {
+        assert!(parse(&key.replace(from, to)).topics.is_empty(), "{to}");
+    }
+}
+
+#[test]
+fn a_manifest_yields_the_metadata_of_its_own_segment_only() {
+    let store = Store::of("lim lim");
+    let examined = store.examined();
+    assert_eq!(examined[0].intact(), Some(&segment(0, 9, &[(0, 0)])));
+    let (misplaced, _) =
+        Examined::new(examined[0].stored, Some(&store.manifests[&examined[1].stored.id]));
+    assert!(misplaced.segment.is_none() && misplaced.defects[0].contains("another key"));
+    let contents =
+        Examined::new(examined[0].stored, Some(&store.manifests[&examined[0].stored.id]))
+            .1
+            .unwrap();
+    assert!(contents.head(&Bytes::new()).is_err());
+    assert!(contents.manifest.log_check(&contents.segment).feed(vec![0; 100].into()).is_err());
+}
+
+#[test]
+fn leftovers_are_notes_and_lost_objects_are_damage() {
+    let (unknown, expiring) =
+        (Expected::default(), Expected { keeps_everything: false, ..copied(0..20) });
+    for (objects, expected, offsets, attached, damage) in [
+        ("lim lim", copied(0..20), 0..20, 2, ""),
+        ("lim lim", copied(15..20), 15..20, 1, ""),
+        ("lim lim", copied(25..25), 20..20, 1, ""),
+        ("m lim", copied(10..20), 10..20, 1, ""),
+        ("- lim", expiring, 10..20, 1, ""),
+        ("l lim", expiring, 10..20, 1, ""),
+        ("lim li", copied(0..10), 0..10, 1, ""),
+        ("lim l", unknown, 0..10, 1, ""),
+        ("-", copied(0..0), 0..0, 0, ""),
+        ("-", copied(0..10), 0..0, 0, "0 to 9"),
+        ("- lim", copied(0..20), 10..20, 1, "0 to 9"),
+        ("im lim", expiring, 10..20, 1, ".log is missing"),
+        ("lim li", unknown, 0..10, 1, ".rsm-manifest is missing"),
+        ("lim li", copied(0..20), 0..10, 1, ".rsm-manifest is missing"),
+        ("lim -", copied(0..20), 0..10, 1, "10 to 19"),
+        ("lim lIm", unknown, 0..10, 1, ".indexes is corrupt"),
+        ("lim liM", copied(0..10), 0..10, 1, ".rsm-manifest is unreadable"),
+        ("lim - lim", unknown, 0..30, 2, "seek to offset 20"),
+        ("lim Lim lim", unknown, 0..30, 3, ".log is corrupt"),
+    ] {
+        let store = Store::of(objects);
+        let chain = store.plan(&[(0, 0)], expected);
+        let found = chain.findings.damage.join("\n");
+        assert!(
+            found.contains(damage) && found.is_empty() == damage.is_empty(),
+            "{objects}: {found}"
+        );
+        assert_eq!(
+            (chain.offsets, chain.segments.len()),
+            (offsets, attached),
+            "{objects} {expected:?}"
+        );
+    }
+}
+
+/// Lets several leaders copy overlapping segments, with unclean elections and lost objects. Returns the epochs
+/// of the last leader, whose last segment is intact.
+fn random_history(rng: &mut Rng, store: &mut Store) -> Vec<(i32, i64)> {
+    let (mut epochs, mut end) = (Vec::new(), 0);
+    for epoch in 0..rng.between(1, 6) as i32 {
+        end -= rng.below(end as u64 / 2 + 1) as i64;
+        epochs.retain(|(_, start)| *start < end);
+        epochs.push((epoch, end));
+        let mut start = (end - rng.below(8) as i64).max(0);
+        for left in (0..rng.between(1, 5)).rev() {
+            end += rng.between(1, 9) as i64;
+            let mut copy = segment(start, end - 1, &[(epoch, start)]);
+            copy.epochs = lineage(&epochs, [0, 0, end]).epochs_between(copy.start, copy.end);
+            let is_lost = left > 0 && rng.chance(1, 6);
+            store.add(
+                &copy,
+                if is_lost { *rng.pick(&["-", "l", "li", "im", "Lim", "liM"]) } else { "lim" },
+            );
+            start = end;
+        }
+    }
+    epochs
+}
+
+#[test]
+fn every_offset_of_a_random_history_is_either_readable_or_reported() {
+    for seed in 0..1000 {
+        let (mut rng, mut store) = (Rng::new(seed), Store::default());
+        let epochs = random_history(&mut rng, &mut store);
+        let log_start = rng.below(10) as i64;
+        let chain = store.plan(&epochs, copied(log_start..0));
+        let head = chain.head.as_ref().unwrap();
+        assert_eq!(chain.segments[0].stored.id, head.segment.id, "seed {seed}");
+        let lineage = Lineage { log_start: Offset(chain.offsets.start), ..head.lineage.clone() };
+        let attached = finished(chain.segments.iter().filter_map(Examined::intact).cloned());
+        let examined = store.examined();
+        for offset in log_start..chain.offsets.end {
+            let epoch = epochs.iter().rfind(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch);
+            let exists = examined.iter().filter_map(Examined::intact).any(|it| {
+                let entry = it.epochs.iter().rfind(|entry| entry.start_offset.0 <= offset);
+                offset <= it.end.0 && entry.map(|entry| entry.epoch.0) == epoch
+            });
+            let is_reported = chain.missing.iter().any(|gap| gap.contains(&offset));
+            let is_readable = attached.find(Offset(offset), &lineage).is_some();
+            assert_eq!(
+                (is_readable, is_reported),
+                (exists, !exists),
+                "seed {seed}, offset {offset}"
+            );
+        }
+        assert!(chain.missing.is_empty() || !chain.findings.damage.is_empty(), "seed {seed}");
+    }
+}
+
+#[test]
+fn an_interrupted_attachment_writes_only_the_rest_and_revives_nothing() {
+    let store = Store::of("lim lim lim");
+    let chain = store.plan(&[(0, 0)], Expected::default());
+    let missing = |replay: &Replay| -> Vec<_> {
+        OWNER.restored(&chain).flat_map(|it| replay.missing_events(it)).collect()
+    };
+    let mut replay = Replay::new(&store.inventory);
+    let events = missing(&replay);
+    for (done, event) in events.iter().enumerate() {
+        assert_eq!(missing(&replay), events[done..]);
+        replay.apply(event.clone());
+    }
+    let first = segment(0, 9, &[(0, 0)]);
+    for state in [SegmentState::DeleteStarted, SegmentState::DeleteFinished] {
+        replay.apply(MetadataEvent::Update(first.update(state, first.broker, first.event_time)));
+        assert_eq!(missing(&replay), []);
+    }
+}
+
+#[test]
+fn a_borrowed_segment_has_its_own_id_and_the_original_keys() {
+    let store = Store::of("lim lim");
+    let chain = store.plan(&[(0, 0)], Expected::default());
+    let drill = Attachment { name: "drill", topic_id: Uuid([9; 16]), prefix: Some("old/") };
+    for (borrowed, owned) in drill.restored(&chain).zip(OWNER.restored(&chain)) {
+        assert_ne!(borrowed.id, owned.id);
+        assert_eq!(keys(&borrowed)[0], format!("old/{}", keys(&owned)[0]));
+        assert!(SegmentFlags::of(&borrowed).is_borrowed && !SegmentFlags::of(&owned).is_borrowed);
+        assert_eq!(SegmentFlags::of(&owned).has_foreign_producers, owned.end.0 == 19);
+    }
+}
+
+#[test]
+fn a_running_cluster_regains_only_the_segments_that_it_needs() {
+    let mut store = Store::of("lim lim lim lim lim lim");
+    store.add(&segment(12, 17, &[(0, 12)]), "li");
+    let at = |start| segment(start, start + 9, &[(0, start)]);
+    let mut known = finished([at(10)]);
+    [30, 40].into_iter().for_each(|start| known.apply(MetadataEvent::Add(at(start))));
+    let leader =
+        LeaderLog { log_start: 10, local_start: 40, end: 70, epoch_ends: [(0, 50)].into() };
+    assert_eq!([0, 40, 50].map(|start| leader.excludes(&at(start))), [false, false, true]);
+    let live = LivePartition { leader, known, examined: store.examined() };
+    let (added, findings) = live.forgotten();
+    assert_eq!(added.iter().map(|it| it.stored.start).collect::<Vec<_>>(), [30, 20]);
+    assert_eq!((findings.damage.len(), findings.notes.len()), (0, 1));
+    let without_manifest = segment(12, 17, &[(0, 12)]);
+    assert_eq!(
+        live.irreplaceable(),
+        BTreeSet::from([without_manifest, at(20), at(30), at(40)].map(|it| it.id))
+    );
+}
+
+fn catalog(objects: &[(u8, &str, Value)]) -> Catalog {
+    let (mut inventory, mut catalog) = (Inventory::default(), Catalog::default());
+    for (store, name, json) in objects {
+        inventory.add("", &cluster::key("", Uuid([*store; 16]), name), 1, 0);
+        let object = inventory.cluster_objects.pop().unwrap();
+        assert!(catalog.add(&object, b"{").unwrap_err().starts_with(&object.key));
+        catalog.add(&object, json.to_string().as_bytes()).unwrap();
+    }
+    catalog
+}
+
+fn topics(id: Uuid, metadata_offset: i64, partitions: i32) -> Value {
+    let settings = [("remote.storage.enable".to_owned(), "true".to_owned())].into();
+    let topic = cluster::Topic { name: "t".to_owned(), partitions, settings, ..Default::default() };
+    json!(cluster::Topics {
+        metadata_offset,
+        topics: [(id.to_string(), topic)].into(),
+        ..Default::default()
+    })
+}
+
+#[test]
+fn the_newest_description_of_the_last_owner_wins_in_any_order() {
+    let id = TOPIC_ID.to_string();
+    let offsets = |leader_epoch, time_ms: i64| {
+        let partition = PartitionOffsets { leader_epoch, log_start: time_ms, ..Default::default() };
+        json!({"time_ms": time_ms, "partitions": {&id: {"0": partition}},
+            "coordinators": {"3": {"leader_epoch": leader_epoch, "groups": {"g": {&id: {"0": time_ms}}}}}})
+    };
+    let mut objects = [
+        (2, "identity.json", json!({"cluster_id": "old", "transferred_topics": [id]})),
+        (2, "topics-1.json", topics(TOPIC_ID, 900, 2)),
+        (2, "offsets-1.json", offsets(9, 90)),
+        (1, "topics-1.json", topics(TOPIC_ID, 5, 3)),
+        (1, "topics-2.json", topics(TOPIC_ID, 6, 4)),
+        (1, "offsets-1.json", offsets(1, 20)),
+        (1, "offsets-2.json", offsets(2, 10)),
+    ];
+    let summary = |objects: &[_]| {
+        let (catalog, inventory) = (catalog(objects), Inventory::default());
+        let topic = catalog.topics(&inventory)[0];
+        (topic.partition_count(), topic.offsets(0).unwrap().log_start, topic.groups()["g"][&0])
+    };
+    assert_eq!(summary(&objects[..3]), (2, 90, 90));
+    let mut rng = Rng::new(1);
+    for _ in 0..100 {
+        objects.swap(0, rng.below(7) as usize);
+        assert_eq!(summary(&objects), (4, 10, 10), "{objects:?}");
+    }
+}
+
+#[test]
+fn a_namesake_is_current_only_if_it_may_be_newer_than_the_catalog() {
+    let store = Store::of("lim");
+    for (time_ms, is_deleted, count) in [(1, false, 1), (-1, false, 2), (-1, true, 1)] {
+        let mut json = topics(Uuid([8; 16]), 1, 1);
+        json["time_ms"] = time_ms.into();
+        json["deleted_topics"] = Vec::from_iter(is_deleted.then(|| TOPIC_ID.to_string())).into();
+        let catalog = catalog(&[(1, "topics-1.json", json)]);
+        assert_eq!(
+            TopicRecord::current(&catalog.topics(&store.inventory)).len(),
+            count,
+            "{time_ms} {is_deleted}"
+        );
+    }
+}

@@ -1,0 +1,91 @@
+//! Restores the committed offsets of groups.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::plan::Plan;
+use super::report::TopicReport;
+use crate::client::{Cluster, TopicPartition, is_retriable};
+use crate::commands::until_known;
+use crate::failure::Outcome;
+
+/// The offsets in one request, which must fit into one batch of the offsets topic.
+const OFFSETS_PER_REQUEST_MAX: usize = 500;
+
+/// A group's offset in one partition.
+#[derive(Debug, Serialize)]
+pub(super) struct GroupOffset {
+    pub(super) group: String,
+    pub(super) partition: i32,
+    /// The offset in the catalog.
+    pub(super) original_offset: i64,
+    pub(super) offset: i64,
+    /// Whether the group had already committed another offset in this cluster, which is then `offset`.
+    #[serde(rename = "kept")]
+    pub(super) is_kept: bool,
+}
+
+/// Returns the catalog's offsets by group, lowered to the restored ends.
+pub(super) fn plan(plan: &Plan<'_>) -> Vec<GroupOffset> {
+    let mut planned = Vec::new();
+    for (group, offsets) in plan.source.groups() {
+        planned.extend(offsets.iter().filter_map(|(&partition, &original_offset)| {
+            let offset =
+                original_offset.min(plan.chains.get(usize::try_from(partition).ok()?)?.offsets.end);
+            Some(GroupOffset {
+                group: group.to_owned(),
+                partition,
+                original_offset,
+                offset,
+                is_kept: false,
+            })
+        }));
+    }
+    planned
+}
+
+/// Commits the planned offsets, and reports the groups that fail.
+pub(super) async fn commit(cluster: &mut Cluster, report: &mut TopicReport) {
+    let topic = &report.topic;
+    for offsets in report.groups.chunk_by_mut(|a, b| a.group == b.group) {
+        let Some(group) = offsets.first().map(|first| first.group.clone()) else { continue };
+        let Err(failure) = commit_group(cluster, &group, topic, offsets).await else { continue };
+        report.problems.push(format!(
+            "topic {topic}: failed to restore the offsets of group {group}: {failure}"
+        ));
+        // Each further group of an unavailable coordinator would take the whole timeout.
+        if is_retriable(&failure) {
+            return report
+                .problems
+                .push(format!("topic {topic}: skipped the groups that sort after {group}"));
+        }
+    }
+}
+
+async fn commit_group(
+    cluster: &mut Cluster,
+    group: &str,
+    topic: &str,
+    offsets: &mut [GroupOffset],
+) -> Outcome {
+    let own = cluster.list_consumer_group_offsets(group).await?;
+    for offsets in offsets.chunks_mut(OFFSETS_PER_REQUEST_MAX) {
+        let mut missing = BTreeMap::new();
+        for planned in offsets {
+            let partition = TopicPartition::new(topic, planned.partition);
+            if let Some(own) = own.get(&partition) {
+                (planned.is_kept, planned.offset) = (own.offset != planned.offset, own.offset);
+            } else {
+                missing.insert(partition, planned.offset);
+            }
+        }
+        if !missing.is_empty() {
+            until_known(cluster, async |cluster| {
+                cluster.alter_consumer_group_offsets(group, &missing).await
+            })
+            .await?;
+        }
+    }
+    Ok(())
+}

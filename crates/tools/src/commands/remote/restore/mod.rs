@@ -1,0 +1,185 @@
+//! `ottla remote restore`: attaches the topics in a store to a cluster, one at a time.
+//!
+//! The command keeps no state. It derives the remaining steps from the cluster, so it can always be repeated.
+//!
+//! - `select`: chooses the topic ids.
+//! - `plan`, `settings`: check a topic and define it, without changing anything.
+//! - `execute`, `topics`, `groups`: create it.
+//! - `rebuild`: repairs the metadata of a topic that the cluster already has.
+
+mod execute;
+mod groups;
+mod plan;
+mod rebuild;
+mod report;
+mod select;
+mod settings;
+mod topics;
+
+use ottla_config::RestoreState;
+use ottla_protocol::Uuid;
+use ottla_tiered::restore::TopicRecord;
+
+use self::plan::Plan;
+use self::report::{Report, State, TopicReport};
+use super::bucket::{Bucket, StoreArgs};
+use super::metadata::MetadataTopic;
+use super::target::{Brokers, LiveTopic};
+use crate::client::Cluster;
+use crate::commands::storage::manifest::require_none;
+use crate::failure::{Outcome, print_error};
+use crate::io::output::Out;
+use crate::runtime::until_signal;
+
+pub(super) const EXAMPLES: &str = "\
+Records keep their offsets, and no segment is downloaded. The cluster must use the same bucket. By
+default the topics are read-only and no object changes, so a drill is safe beside the original
+cluster. With --take-ownership they accept records, and other clusters stop copying and deleting
+their segments. Retention is unlimited until you confirm it. For a topic that the cluster already
+has, the command rebuilds the missing entries of __remote_log_metadata. It can be repeated after an
+interruption. See docs/REMOTE-RESTORE.md.
+
+Examples:
+  ottla remote restore --all --config server.properties --dry-run --verify
+  ottla remote restore orders --as orders-drill --url s3://my-bucket/kafka
+  ottla remote restore --all --config server.properties --take-ownership";
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Topics to restore
+    #[arg(value_name = "TOPIC", required_unless_present = "all")]
+    topics: Vec<String>,
+    /// Restore all topics, except deleted ones and those whose tiering was disabled
+    #[arg(long, conflicts_with_all = ["topics", "name", "partitions"])]
+    all: bool,
+    #[command(flatten)]
+    store: StoreArgs,
+    /// Choose among topics of the same name; may be repeated
+    #[arg(long = "topic-id", value_name = "ID", allow_hyphen_values = true)]
+    topic_ids: Vec<Uuid>,
+    /// Let this cluster append to the topics and delete their objects, in place of the original one
+    #[arg(long, conflicts_with = "name")]
+    take_ownership: bool,
+    /// Restore a single topic read-only under this name; group offsets are not restored
+    #[arg(long = "as", value_name = "NAME")]
+    name: Option<String>,
+    /// Replication factor; the original one by default
+    #[arg(short, long, alias = "replicas", value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Partition count of a single topic, for a store without a catalog
+    #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// Override a topic setting; may be repeated
+    #[arg(long = "topic-config", value_name = "KEY=VALUE", value_parser = crate::io::input::key_value)]
+    topic_configs: Vec<(String, String)>,
+    /// Download all segments and indexes, and verify them
+    #[arg(long)]
+    verify: bool,
+    /// Restore the rest despite missing or corrupt objects and active groups; the exit code is still 1
+    #[arg(long)]
+    allow_incomplete: bool,
+    /// Only check, and show what would be restored
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// What the restores of all topics share.
+struct Restore<'a> {
+    args: &'a Args,
+    bucket: &'a Bucket,
+    brokers: Brokers,
+    metadata: MetadataTopic,
+}
+
+pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    select::check_usage(args)?;
+    let bucket = &Bucket::open(&args.store).await?;
+    if !args.allow_incomplete {
+        let advice = "restore the object, or add --allow-incomplete to do without it";
+        require_none(
+            &bucket.damage,
+            "nothing was restored, because the catalog is incomplete",
+            advice,
+        )?;
+    }
+    let mut report =
+        Report { problems: bucket.damage.clone(), is_dry_run: args.dry_run, ..Report::default() };
+    let brokers = Brokers::describe(cluster, bucket).await?;
+    let existing = cluster.all_topics().await?.iter().map(|topic| topic.topic_id).collect();
+    let selected = select::topics(args, bucket, &brokers, &existing, &mut report)?;
+    let metadata = MetadataTopic::read(cluster, bucket).await?;
+    if bucket.config.metadata_topic.retention_ms.is_none_or(|ms| ms <= 0) {
+        metadata.check_complete()?;
+    }
+    let mut restore = Restore { args, bucket, brokers, metadata };
+    let done = until_signal(async {
+        for source in selected {
+            report
+                .topics
+                .push(TopicReport::new(args.name.as_deref().unwrap_or(source.name), source.id));
+            if let Some(topic) = report.topics.last_mut() {
+                restore.topic(cluster, source, topic).await?;
+            }
+        }
+        Ok(())
+    })
+    .await;
+    let printed = report.print(out);
+    let problems = report.all_problems();
+    if done.is_err() {
+        problems.iter().for_each(|problem| print_error(format_args!("ottla: {problem}")));
+        print_error("ottla: the restore stopped; to continue it, run the command again");
+        return done;
+    }
+    let advice = match args.allow_incomplete {
+        true => "see docs/REMOTE-RESTORE.md for the remedies",
+        false => {
+            "fix the cause and run the command again, or add --allow-incomplete to accept a loss"
+        }
+    };
+    require_none(&problems, "the restore is incomplete", advice).and(printed)
+}
+
+impl<'a> Restore<'a> {
+    /// Records the problems of this topic alone in `report`. An error ends the command.
+    async fn topic(
+        &mut self,
+        cluster: &mut Cluster,
+        source: TopicRecord<'a>,
+        report: &mut TopicReport,
+    ) -> Outcome {
+        let existing = LiveTopic::by_name(cluster, &report.topic).await?;
+        let conflict = match existing.as_ref().map(|topic| (topic, topic.restore)) {
+            None | Some((_, Some(RestoreState::ReadOnly))) => None,
+            Some((topic, _)) if topic.id != source.id => Some(format!(
+                "another topic of this name exists, with id {}; delete it, or restore with --as",
+                topic.id
+            )),
+            Some((topic, None)) if topic.is_tiered => {
+                return rebuild::run(self, cluster, topic, report).await;
+            }
+            Some((_, None)) => {
+                Some("it exists without tiered storage; restore with --as".to_owned())
+            }
+            Some((_, Some(RestoreState::Pending))) => (!self.args.take_ownership).then(|| {
+                "an earlier restore is unfinished; continue it with --take-ownership".to_owned()
+            }),
+        };
+        if let Some(conflict) = conflict {
+            report.reject(conflict);
+            return Ok(());
+        }
+        self.brokers.check_release(cluster).await?;
+        let Some(plan) = Plan::new(self, cluster, source, existing, report).await? else {
+            return Ok(());
+        };
+        if !report.problems.is_empty() && !self.args.allow_incomplete {
+            report.state = State::Skipped;
+        } else if self.args.dry_run {
+            report.state = State::Planned;
+        } else {
+            execute::run(self, cluster, &plan, report).await?;
+        }
+        Ok(())
+    }
+}

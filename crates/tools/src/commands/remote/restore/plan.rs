@@ -1,0 +1,216 @@
+//! Checks the segments of a topic and defines its successor, without changing anything.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ottla_config::RestoreState;
+use ottla_metadata::RestoredTopic;
+use ottla_protocol::ids::{LeaderEpoch, Offset};
+use ottla_protocol::{ErrorCode, Uuid};
+use ottla_tiered::restore::{Chain, Expected, Replay, TopicRecord, rank};
+use ring::digest::{SHA256, digest};
+
+use super::super::scan::Scan;
+use super::super::target::LiveTopic;
+use super::report::TopicReport;
+use super::topics::Definition;
+use super::{Restore, groups, settings};
+use crate::client::Cluster;
+use crate::failure::{Failure, Outcome};
+use crate::time::show_millis;
+
+/// Exceeds the elections after the last upload, whose epochs surviving clients remember.
+const LEADER_EPOCH_MARGIN: i32 = 1000;
+/// Bounds the plan for a corrupt key or catalog. The controller's limit is lower.
+const PARTITIONS_MAX: i32 = 100_000;
+const CONCURRENT_PARTITIONS: usize = 8;
+
+/// A topic that the cluster would accept.
+pub(super) struct Plan<'a> {
+    pub(super) source: TopicRecord<'a>,
+    /// A read-only topic to replace, or a pending one to finish.
+    pub(super) existing: Option<LiveTopic>,
+    pub(super) definition: Definition,
+    /// The logs by partition index.
+    pub(super) chains: Vec<Chain<'a>>,
+}
+
+impl<'a> Plan<'a> {
+    /// Describes the plan in `report`. Returns `None` if not even a part of the topic can be restored.
+    pub(super) async fn new(
+        restore: &Restore<'a>,
+        cluster: &mut Cluster,
+        source: TopicRecord<'a>,
+        existing: Option<LiveTopic>,
+        report: &mut TopicReport,
+    ) -> Outcome<Option<Self>> {
+        let args = restore.args;
+        let pending = existing.as_ref().filter(|topic| topic.id == source.id);
+        let known = source.partition_count();
+        let partitions = pending.map(|topic| topic.partitions).or(args.partitions).unwrap_or(known);
+        if !(known..=PARTITIONS_MAX).contains(&partitions) {
+            report.reject(format!("it cannot have {partitions} partition(s): the store has {known}, and the limit is {PARTITIONS_MAX}"));
+            return Ok(None);
+        }
+        let mut chains = chains(restore, &source, partitions, pending.is_some()).await?;
+        chains.iter_mut().zip(0..).for_each(|(chain, index)| report.add_chain(index, chain));
+        let (state, id) = match args.take_ownership {
+            true => (RestoreState::Pending, source.id),
+            false => (
+                RestoreState::ReadOnly,
+                drill_id(restore, &source, &report.topic, existing.as_ref(), &chains),
+            ),
+        };
+        let definition = Definition {
+            name: report.topic.clone(),
+            partitions,
+            replicas: replicas(restore, cluster, &source),
+            settings: settings::restored(&source, &args.topic_configs, state),
+            restored: continuation(id, &source, &chains),
+        };
+        let plan = Self { source, existing, definition, chains };
+        plan.describe(restore, report);
+        let Some(obstacle) = plan.obstacle(restore, cluster).await? else { return Ok(Some(plan)) };
+        report.reject(obstacle);
+        Ok(None)
+    }
+
+    /// Whether an earlier run has created the topic.
+    pub(super) fn is_resumed(&self) -> bool {
+        self.existing.as_ref().is_some_and(|topic| topic.id == self.source.id)
+    }
+
+    fn describe(&self, restore: &Restore<'_>, report: &mut TopicReport) {
+        let Definition { name, partitions, restored, .. } = &self.definition;
+        report.id = restored.id.to_string();
+        report.catalog_time = self.source.described_ms().map(show_millis);
+        if self.source.definition.is_none() {
+            report.notes.push(format!("topic {name} is in no catalog, so its settings, group offsets and uncopied offsets are unknown"));
+            report.notes.extend(restore.args.partitions.is_none().then(|| {
+                format!("topic {name}: the partition count {partitions} is a guess; set it with --partitions")
+            }));
+        }
+        if restore.args.take_ownership {
+            report.confirm_retention = settings::confirmation(&self.source);
+            report.notes.extend(restore.brokers.use_other_prefix().then(|| {
+                format!("topic {name}: new segments get another key prefix; a later restore needs all objects under one")
+            }));
+        }
+        if *name == self.source.name {
+            report.groups = groups::plan(self);
+        }
+    }
+
+    /// Returns why the cluster cannot take the topic.
+    async fn obstacle(
+        &self,
+        restore: &Restore<'_>,
+        cluster: &mut Cluster,
+    ) -> Outcome<Option<String>> {
+        let id = self.definition.restored.id;
+        if let Some(segment) = better_head(&restore.metadata.replay, id, &self.chains) {
+            return Ok(Some(format!(
+                "the cluster already knows {segment}, which is not intact; restore its objects, or use a new cluster"
+            )));
+        }
+        if self.is_resumed() {
+            return Ok(None);
+        }
+        if restore.brokers.tombstones.contains_key(&id) {
+            return Ok(Some("this cluster has deleted it, and would delete its segments; restore it read-only, or to a new cluster".to_owned()));
+        }
+        let mut probe = self.definition.clone();
+        if self.existing.is_some() {
+            // The name is taken until the read-only topic is deleted.
+            probe.name = format!("{:.200}-{id}", probe.name);
+        }
+        match probe.validate(cluster).await {
+            Err(failure @ Failure::Refused(_)) => Ok(Some(match failure.code() {
+                Some(ErrorCode::InvalidReplicationFactor) => {
+                    format!("{failure}; set --replication-factor")
+                }
+                Some(ErrorCode::InvalidConfig) => {
+                    format!("{failure}; override it with --topic-config")
+                }
+                _ => failure.to_string(),
+            })),
+            validated => validated.map(|()| None),
+        }
+    }
+}
+
+async fn chains<'a>(
+    restore: &Restore<'a>,
+    source: &TopicRecord<'_>,
+    partitions: i32,
+    is_resumed: bool,
+) -> Outcome<Vec<Chain<'a>>> {
+    let (scan, replay) =
+        (Scan::new(restore.bucket, source.id, restore.args.verify), &restore.metadata.replay);
+    let chains = stream::iter(0..partitions).map(async |index| {
+        let mut examined = scan.partition(index, replay).await?;
+        if is_resumed {
+            // The leader may have installed its head, so a later upload of the original cluster must not replace it.
+            let installed =
+                replay.log(source.id, index).finished_from(Offset::ZERO).map(|it| rank(it)).max();
+            examined.retain(|it| it.intact().map(rank) <= installed);
+        }
+        let head = scan.head(&mut examined).await?;
+        Ok(Chain::plan(examined, head, Expected::of(source, index)))
+    });
+    chains.buffered(CONCURRENT_PARTITIONS).try_collect().await
+}
+
+/// Describes a segment in the metadata from which a leader would continue in place of the planned head.
+fn better_head(replay: &Replay, topic_id: Uuid, chains: &[Chain<'_>]) -> Option<String> {
+    chains.iter().zip(0..).find_map(|(chain, index)| {
+        let (log, planned) =
+            (replay.log(topic_id, index), chain.head.as_ref().map(|head| rank(&head.segment)));
+        log.finished_from(Offset::ZERO).find(|it| Some(rank(it)) > planned).map(ToString::to_string)
+    })
+}
+
+/// Derives the id of a read-only topic, so that a repeated command continues the metadata of an interrupted one.
+fn drill_id(
+    restore: &Restore<'_>,
+    source: &TopicRecord<'_>,
+    name: &str,
+    existing: Option<&LiveTopic>,
+    chains: &[Chain<'_>],
+) -> Uuid {
+    let (replay, prefix) = (&restore.metadata.replay, &restore.bucket.config.key_prefix);
+    let mut ids = (0_u64..).map(|counter| {
+        let hash = digest(&SHA256, format!("{} {name} {counter} {prefix}", source.id).as_bytes());
+        Uuid::from_random(hash.as_ref().first_chunk().copied().unwrap_or_default())
+    });
+    let is_free = |id: &Uuid| {
+        existing.is_none_or(|topic| topic.id != *id)
+            && !restore.brokers.tombstones.contains_key(id)
+            && replay
+                .logs
+                .range((*id, 0)..(*id, i32::MAX))
+                .all(|(_, log)| log.deleted_through() < Offset::ZERO)
+            && better_head(replay, *id, chains).is_none()
+    };
+    ids.find(is_free).unwrap_or_default()
+}
+
+/// A read-only topic has no records to lose, so it may have fewer replicas than the original.
+fn replicas(restore: &Restore<'_>, cluster: &Cluster, source: &TopicRecord<'_>) -> i16 {
+    let brokers = i16::try_from(cluster.nodes.len()).unwrap_or(i16::MAX);
+    restore.args.replication_factor.unwrap_or(match source.definition {
+        Some(topic) if restore.args.take_ownership => topic.replication_factor,
+        Some(topic) => topic.replication_factor.min(brokers),
+        None => brokers.min(3),
+    })
+}
+
+fn continuation(id: Uuid, source: &TopicRecord<'_>, chains: &[Chain<'_>]) -> RestoredTopic {
+    let defined = source.definition.map_or(0, |topic| topic.leader_epoch);
+    let epoch = chains.iter().map(|chain| chain.leader_epoch_max).fold(defined, i32::max);
+    let producer_ids = chains.iter().filter_map(|chain| Some(chain.head.as_ref()?.producer_id_max));
+    let producer_id = producer_ids.fold(source.next_producer_id(), i64::max);
+    RestoredTopic {
+        id,
+        leader_epoch: LeaderEpoch(epoch.saturating_add(LEADER_EPOCH_MARGIN)),
+        next_producer_id: producer_id.saturating_add(2 * RestoredTopic::PRODUCER_ID_MARGIN),
+    }
+}

@@ -1,0 +1,98 @@
+//! Chooses the topic ids to restore.
+
+use std::collections::BTreeSet;
+
+use ottla_metadata::RemoteTombstone;
+use ottla_protocol::Uuid;
+use ottla_tiered::restore::{TopicRecord, TopicStatus};
+
+use super::super::bucket::Bucket;
+use super::super::target::Brokers;
+use super::Args;
+use super::report::Report;
+use crate::failure::{Failure, Outcome};
+
+pub(super) fn check_usage(args: &Args) -> Outcome {
+    if args.topics.len() > 1 && (args.name.is_some() || args.partitions.is_some()) {
+        let count = args.topics.len();
+        return Err(Failure::Usage(format!(
+            "--as and --partitions require exactly one topic, but {count} are selected"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns one topic for each selected name, and reports the names that have none or several. `existing` has the
+/// ids of the cluster's topics.
+pub(super) fn topics<'a>(
+    args: &Args,
+    bucket: &'a Bucket,
+    brokers: &Brokers,
+    existing: &BTreeSet<Uuid>,
+    report: &mut Report,
+) -> Outcome<Vec<TopicRecord<'a>>> {
+    let mut topics = bucket.catalog.topics(&bucket.inventory);
+    topics.retain(|topic| args.all || args.topics.iter().any(|name| name == topic.name));
+    check_found(args, bucket, &topics)?;
+    for topic in &mut topics {
+        if brokers.tombstones.get(&topic.id) == Some(&RemoteTombstone::Deleted) && args.all {
+            topic.status = TopicStatus::Deleted;
+        }
+    }
+    let mut selected = Vec::new();
+    for namesakes in topics.chunk_by(|a, b| a.name == b.name) {
+        let mut chosen: Vec<_> =
+            namesakes.iter().filter(|it| args.topic_ids.contains(&it.id)).copied().collect();
+        if chosen.is_empty() {
+            chosen = TopicRecord::current(namesakes);
+            if let Some(own) = chosen.iter().find(|topic| existing.contains(&topic.id)) {
+                chosen = vec![*own];
+            }
+        }
+        match chosen.as_slice() {
+            [topic] => selected.push(*topic),
+            [] if args.all => report.skipped.extend(namesakes.iter().map(excuse)),
+            [] => report.problems.extend(namesakes.iter().map(excuse)),
+            [first, ..] => {
+                let ids: Vec<_> = chosen.iter().map(|topic| topic.id.to_string()).collect();
+                report.problems.push(format!(
+                    "topic {} has the ids {}; compare them with `ottla remote list`, and choose one with --topic-id",
+                    first.name,
+                    ids.join(", ")
+                ));
+            }
+        }
+    }
+    Ok(selected)
+}
+
+fn check_found(args: &Args, bucket: &Bucket, topics: &[TopicRecord<'_>]) -> Outcome {
+    let name = args.topics.iter().find(|name| !topics.iter().any(|topic| topic.name == *name));
+    let id = args.topic_ids.iter().find(|id| !topics.iter().any(|topic| topic.id == **id));
+    let missing = match (name, id) {
+        (Some(name), _) => format!("topic {name}"),
+        (_, Some(id)) => format!("selected topic with id {id}"),
+        _ if topics.is_empty() => "topics".to_owned(),
+        _ => return Ok(()),
+    };
+    Err(Failure::NotFound(format!(
+        "{} has no {missing}; check the key prefix with `ottla remote list`",
+        bucket.location()
+    )))
+}
+
+/// Says why a deleted or untiered topic is not restored.
+fn excuse(topic: &TopicRecord<'_>) -> String {
+    let cause = match topic.setting("cleanup.policy") {
+        _ if topic.status == TopicStatus::Deleted => "was deleted",
+        Some(policy) if policy.contains("compact") => "was compacted",
+        _ => "was not tiered",
+    };
+    match topic.stored {
+        Some(_) => format!(
+            "topic {} {cause}; to restore its remaining segments, add --topic-id {}",
+            topic.name, topic.id
+        ),
+        None => format!("topic {} {cause}, so the store has none of its records", topic.name),
+    }
+}

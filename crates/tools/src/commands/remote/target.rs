@@ -1,0 +1,215 @@
+//! Describes the tiered storage and the topics of the cluster that a command works on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_config::{Backend, RestoreState, Settings, enables_tiering};
+use ottla_metadata::RemoteTombstone;
+use ottla_protocol::Uuid;
+use ottla_protocol::messages::MetadataResponse;
+use ottla_tiered::restore::{LeaderLog, LivePartition, Replay};
+
+use super::bucket::{Bucket, URL};
+use super::scan::Scan;
+use crate::client::admin::configs::ConfigResource;
+use crate::client::admin::offsets::OffsetSpec;
+use crate::client::{Cluster, TopicPartition};
+use crate::failure::{Outcome, check, failed};
+
+const STORE_ID: &str = "ottla.remote.storage.id";
+const TOMBSTONES: &str = "ottla.remote.storage.tombstones";
+const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
+const TASK_INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// The timestamp with which ListOffsets finds the first local offset (KIP-405).
+const EARLIEST_LOCAL: OffsetSpec = OffsetSpec::Time(-4);
+
+/// The tiered storage settings of the running brokers.
+#[derive(Debug, Default)]
+pub(super) struct Brokers {
+    pub(super) store_id: Option<Uuid>,
+    pub(super) tombstones: BTreeMap<Uuid, RemoteTombstone>,
+    /// The time within which the brokers' periodic tasks notice a change.
+    pub(super) patience: Duration,
+    /// DescribeConfigs does not show `rsm.config.key.prefix`.
+    has_hidden_prefix: bool,
+    has_other_prefix: bool,
+    /// A broker that runs Kafka or an earlier release.
+    outdated: Option<i32>,
+}
+
+/// A topic that the cluster has.
+#[derive(Debug)]
+pub(super) struct LiveTopic {
+    pub(super) name: String,
+    pub(super) id: Uuid,
+    pub(super) partitions: i32,
+    pub(super) is_tiered: bool,
+    pub(super) restore: Option<RestoreState>,
+}
+
+impl Brokers {
+    /// Fails if a broker evidently cannot reach the objects of `bucket`.
+    pub(super) async fn describe(cluster: &mut Cluster, bucket: &Bucket) -> Outcome<Self> {
+        let mut brokers = Self::default();
+        for id in cluster.nodes.clone().into_keys() {
+            let entries = cluster.describe_config(&ConfigResource::broker(id), false).await?;
+            let entry = |name: &str| entries.iter().find(|entry| entry.name == name);
+            let value =
+                |name| entry(name).and_then(|entry| entry.value.as_deref()).unwrap_or_default();
+            if value("remote.log.storage.system.enable") == "false" {
+                return Err(failed(format_args!(
+                    "broker {id} has no tiered storage; set {URL} on every node, and restart them"
+                )));
+            }
+            // A broker hides the value of a setting that it does not know.
+            if entry(STORE_ID).is_none_or(|entry| entry.sensitive) {
+                brokers.outdated = Some(id);
+            }
+            brokers.store_id = brokers.store_id.or(value(STORE_ID).parse().ok());
+            brokers.tombstones.extend(RemoteTombstone::parse(value(TOMBSTONES)));
+            let interval = Duration::from_millis(value(TASK_INTERVAL).parse().unwrap_or(0));
+            brokers.patience = brokers.patience.max(2 * interval.min(TASK_INTERVAL_MAX));
+            brokers.has_hidden_prefix |= entries
+                .iter()
+                .any(|it| it.sensitive && (it.name == URL || it.name.ends_with("key.prefix")));
+            brokers.compare_store(id, value(URL), bucket)?;
+        }
+        Ok(brokers)
+    }
+
+    fn compare_store(&mut self, broker: i32, url: &str, bucket: &Bucket) -> Outcome {
+        let config = &bucket.config;
+        let location = format!("{}/", url.trim_end_matches('/'));
+        // A directory may be mounted elsewhere on this host.
+        let is_directory = url.starts_with('/') || url.starts_with("file:");
+        let prefix = match location.strip_prefix(&format!("{}/", config.backend)) {
+            _ if url.is_empty()
+                || (is_directory && matches!(config.backend, Backend::Directory(_))) =>
+            {
+                ""
+            }
+            Some(prefix) => prefix,
+            None => {
+                return Err(failed(format_args!(
+                    "broker {broker} uses {url}, so it cannot read {}; copy the objects there, or change {URL}",
+                    bucket.location()
+                )));
+            }
+        };
+        self.has_other_prefix |= prefix != config.key_prefix;
+        Ok(())
+    }
+
+    /// Whether the brokers are known to have another key prefix than the bucket.
+    pub(super) const fn use_other_prefix(&self) -> bool {
+        self.has_other_prefix && !self.has_hidden_prefix
+    }
+
+    /// The prefix to record with each segment; `None` if the brokers are known to use it.
+    pub(super) fn explicit_prefix<'a>(&self, bucket: &'a Bucket) -> Option<&'a str> {
+        let may_differ = self.has_other_prefix || self.has_hidden_prefix;
+        (may_differ && !self.have_identity_in(bucket)).then_some(&bucket.config.key_prefix)
+    }
+
+    pub(super) fn have_identity_in(&self, bucket: &Bucket) -> bool {
+        bucket.catalog.identities().any(|(id, _)| Some(id) == self.store_id)
+    }
+
+    /// Fails unless all brokers are known to keep the segments of restored topics.
+    pub(super) async fn check_release(&self, cluster: &mut Cluster) -> Outcome {
+        if let Some(id) = self.outdated {
+            return Err(failed(format_args!(
+                "broker {id} runs Kafka or an earlier release, and could delete the restored segments; upgrade it"
+            )));
+        }
+        let Some(id) = cluster.list_fenced_brokers().await?.pop() else { return Ok(()) };
+        Err(failed(format_args!(
+            "broker {id} is fenced, so its release cannot be checked; start it, or unregister it"
+        )))
+    }
+}
+
+impl LiveTopic {
+    pub(super) async fn by_name(cluster: &mut Cluster, name: &str) -> Outcome<Option<Self>> {
+        let response = cluster.metadata(Some(&[name.to_owned()])).await?;
+        Self::describe(cluster, name, response).await
+    }
+
+    /// Unlike a listing, this fails for a topic that ACLs hide.
+    pub(super) async fn by_id(cluster: &mut Cluster, id: Uuid) -> Outcome<Option<Self>> {
+        let response = cluster.metadata_by_id(id).await?;
+        Self::describe(cluster, &id.to_string(), response).await
+    }
+
+    async fn describe(
+        cluster: &mut Cluster,
+        label: &str,
+        mut response: MetadataResponse,
+    ) -> Outcome<Option<Self>> {
+        let topic = response.topics.pop().ok_or_else(|| {
+            failed(format_args!("the broker returned no result for topic {label}"))
+        })?;
+        match check(format_args!("topic {label}"), topic.error_code, None) {
+            Err(failure) if failure.is_not_found() => return Ok(None),
+            checked => checked?,
+        }
+        let name = topic.name.as_deref().unwrap_or_default().to_owned();
+        let entries = cluster.describe_config(&ConfigResource::topic(&name), false).await?;
+        let settings: Settings =
+            entries.into_iter().filter_map(|it| Some((it.name, it.value?))).collect();
+        Ok(Some(Self {
+            name,
+            id: topic.topic_id,
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            is_tiered: enables_tiering(&settings),
+            restore: RestoreState::read(&settings),
+        }))
+    }
+
+    /// Queries the offsets of all leaders. The local starts must not be newer than the replay that they are compared with.
+    pub(super) async fn leader_logs(
+        &self,
+        cluster: &mut Cluster,
+    ) -> Outcome<Vec<(TopicPartition, LeaderLog)>> {
+        let partitions: Vec<_> =
+            (0..self.partitions).map(|index| TopicPartition::new(&self.name, index)).collect();
+        let local_starts = cluster.list_offsets_at(&partitions, EARLIEST_LOCAL).await?;
+        let starts = cluster.list_offsets_at(&partitions, OffsetSpec::Earliest).await?;
+        let ends = cluster.list_offsets_at(&partitions, OffsetSpec::Latest).await?;
+        let describe = |partition: TopicPartition| {
+            let [Some(&log_start), Some(&local_start), Some(&end)] =
+                [&starts, &local_starts, &ends].map(|it| it.get(&partition))
+            else {
+                return Err(failed(format_args!(
+                    "failed to list the offsets of {partition}; try again"
+                )));
+            };
+            Ok((partition, LeaderLog { log_start, local_start, end, epoch_ends: BTreeMap::new() }))
+        };
+        partitions.into_iter().map(describe).collect()
+    }
+
+    /// Examines a partition's stored segments, and queries the leader for their epochs.
+    pub(super) async fn partition<'a>(
+        &self,
+        cluster: &mut Cluster,
+        scan: &Scan<'a>,
+        replay: &Replay,
+        (partition, mut leader): (TopicPartition, LeaderLog),
+    ) -> Outcome<LivePartition<'a>> {
+        let examined = scan.partition(partition.partition, replay).await?;
+        let known = replay.log(self.id, partition.partition);
+        let segments = examined
+            .iter()
+            .filter_map(|it| it.segment.as_ref())
+            .chain(known.segments().map(|it| &**it));
+        let epochs: BTreeSet<_> =
+            segments.flat_map(|it| &it.epochs).map(|entry| entry.epoch.0).collect();
+        for epoch in epochs {
+            leader
+                .epoch_ends
+                .extend(cluster.end_of_epoch(&partition, epoch).await?.map(|end| (epoch, end)));
+        }
+        Ok(LivePartition { leader, known, examined })
+    }
+}
