@@ -35,6 +35,9 @@ const INTERVAL_MS_MIN: i64 = 1000;
 const GRACE: Duration = Duration::from_secs(15);
 /// How long after a failed upload the objects are written once more. That upload may still replace a later one.
 const REWRITE_DELAY: Duration = Duration::from_secs(300);
+/// How often an object is denied, between successful reads of the identity, before it counts as missing. S3
+/// denies the read of a missing object unless the user may list the bucket.
+const DENIED_READS_MAX: u8 = 3;
 /// The subject of the problem.
 const SUBJECT: &str = "catalog";
 /// Gives the jobs their own sequence: they take partition locks, and must not delay the remote log metadata.
@@ -101,8 +104,8 @@ impl CatalogWriter {
 
     /// Reads this broker's objects. Their absence counts only in a store that has the identity.
     fn load(self: &Arc<Self>, state: State) {
-        self.read_own(state, Object::Topics, |this, state, topics| {
-            this.read_own(state, Object::Offsets, |this, state, offsets| {
+        self.read_own(state, Object::Topics, 1, |this, state, topics| {
+            this.read_own(state, Object::Offsets, 1, |this, state, offsets| {
                 this.check_identity(state, |this, state| {
                     let contents = Contents::stored(topics, offsets);
                     this.update(State { contents, is_loaded: true, ..state });
@@ -192,6 +195,7 @@ impl CatalogWriter {
         self: &Arc<Self>,
         state: State,
         object: Object,
+        attempt: u8,
         next: impl FnOnce(&Arc<Self>, State, Option<T>) + Send + 'static,
     ) {
         let name = object.name(self.deps.broker);
@@ -203,8 +207,15 @@ impl CatalogWriter {
                 });
                 next(this, state, parsed.ok());
             }
-            Err(error) if error.kind == StoreErrorKind::NotFound => next(this, state, None),
-            Err(error) => this.fail(state, &with_remedy(&error)),
+            Err(error) => match error.kind {
+                StoreErrorKind::Denied if attempt < DENIED_READS_MAX => {
+                    this.check_identity(state, move |this, state| {
+                        this.read_own(state, object, attempt + 1, next)
+                    });
+                }
+                StoreErrorKind::NotFound | StoreErrorKind::Denied => next(this, state, None),
+                _ => this.fail(state, &with_remedy(&error)),
+            },
         });
         self.deps.store.get(key, None, then);
     }

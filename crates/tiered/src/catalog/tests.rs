@@ -217,6 +217,19 @@ fn the_last_topic_is_dropped_only_on_evidence_of_its_deletion() {
 }
 
 #[test]
+fn a_store_that_denies_reads_of_missing_objects_is_written() {
+    let rig = Rig::new();
+    for _ in 0..50 {
+        rig.host.run_due();
+        let read = rig.store.gets.lock().pop();
+        let is_missing = read.is_some_and(|key| !rig.store.objects.lock().contains_key(&key));
+        *rig.store.failure.lock() = is_missing.then_some(StoreErrorKind::Denied);
+        rig.store.run_queued();
+    }
+    assert_eq!(rig.offsets(), offsets(1));
+}
+
+#[test]
 fn a_corrupt_object_is_replaced() {
     let rig = Rig::new();
     rig.put(OFFSETS, b"{");
