@@ -181,14 +181,16 @@ impl RemoteStorageConfig {
     /// Reads the settings that determine the bytes of the objects and of the custom metadata.
     fn read_layout(&mut self, plugin: &Plugin<'_>) -> Result<(), ConfigError> {
         const FIELDS: &str = "custom.metadata.fields.include";
+        self.compression = plugin.flag("compression.enabled")?.unwrap_or(false);
         match plugin.number("chunk.size", 1..=u32::MAX / 4)? {
             Some(bytes) => self.chunk_bytes = bytes,
             None if plugin.is_set(BACKEND_CLASS) => {
                 return Err(plugin.missing("chunk.size", "set it to 4194304 (4 MiB)"));
             }
+            // A compressed chunk is downloaded and cached whole, so it should not exceed a default fetch.
+            None if self.compression => self.chunk_bytes = 1 << 20,
             None => {}
         }
-        self.compression = plugin.flag("compression.enabled")?.unwrap_or(false);
         self.compression_heuristic = plugin.flag("compression.heuristic.enabled")?.unwrap_or(false);
         if self.compression_heuristic && !self.compression {
             let allowed = format!("requires {}=true", plugin.name("compression.enabled"));

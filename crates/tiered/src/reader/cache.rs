@@ -2,26 +2,31 @@
 //!
 //! A download reserves its memory when it starts. A part that a reader has requested is leased: it is not
 //! evicted until the reader has consumed it or stays away. Further downloads wait in the queue meanwhile, so
-//! too many readers take turns instead of evicting each other's blocks.
+//! too many readers take turns instead of evicting each other's blocks. The [`Urgency`] of a download determines
+//! its place and what it may evict.
 //!
-//! A batch that spans blocks needs them all at once. The download that completes such a batch goes first and
-//! may exceed the budget, so that readers who hold its beginning cannot deadlock.
+//! A batch that spans blocks needs them all at once. If a request is blocked on the rest of such a batch, that
+//! download goes first and may exceed the budget, so that readers who hold its beginning cannot deadlock.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Monotonic;
 use ottla_runtime::wait::{WaitList, Waiter, Wakes};
 
 use super::part::{Content, Key, Part, Request};
+use super::urgency::{Served, Unserved, Urgency};
 
 /// How long a part stays leased after its download or its latest use.
 const LEASE: Duration = Duration::from_secs(3);
-/// How long a download waits for memory before it may end the leases of blocks that have served records.
-const STARVATION: Duration = Duration::from_secs(5);
+/// How long a block serves records before a blocked reader may take its memory.
+const TURN: Duration = Duration::from_secs(1);
+/// How often downloads that wait for memory look for leases and turns that have ended.
+const MEMORY_RETRY: Duration = Duration::from_millis(250);
 /// How long a reader or a part counts as active after its latest use.
 pub(super) const ACTIVE: Duration = Duration::from_secs(10);
 
@@ -68,6 +73,9 @@ pub(super) struct Cache {
     running: usize,
     /// Whether a queued download may have become able to start.
     is_changed: bool,
+    /// When to examine the queue again, if a download waits for memory.
+    retry_at: Option<Monotonic>,
+    served: Served,
 }
 
 #[derive(Default)]
@@ -87,19 +95,27 @@ enum Priority {
     ReadAhead,
 }
 
+/// A queued download at one point in time.
+#[derive(Clone, Copy)]
+struct Place {
+    urgency: Urgency,
+    ticket: Ticket,
+    key: Key,
+}
+
 struct Entry {
     state: State,
     /// The position after a block.
     end: u32,
     cost: u64,
     waiters: WaitList,
-    /// The time of the latest change of `state`.
-    since: Monotonic,
+    unserved: Unserved,
     used_at: Monotonic,
     /// When a reader last asked for the part; `None` if only read-ahead has.
     leased_at: Option<Monotonic>,
     is_consumed: bool,
-    has_served: bool,
+    /// When a reader first passed bytes of the block.
+    served_at: Option<Monotonic>,
     /// The block with the rest of this block's last batch. Its download extends this block's lease.
     continuation: Option<Key>,
 }
@@ -117,12 +133,28 @@ enum Victim {
     Idle,
     Unleased,
     /// Leased, but it has had its turn.
+    Slow,
+    /// It awaits a continuation that is not urgent.
+    Deferred,
+    /// It has served records, and a blocked reader awaits its continuation.
     Served,
 }
 
 impl Demand<'_> {
     const fn priority(self) -> Priority {
         if self.held.is_empty() { Priority::Demand } else { Priority::Continuation }
+    }
+}
+
+impl Place {
+    fn is_urgent_continuation(self) -> bool {
+        self.ticket.0 == Priority::Continuation && self.urgency <= Urgency::Blocked
+    }
+
+    /// Returns the order in which downloads start. Deferred ones are in order of arrival, so that a consumer's
+    /// partitions take turns.
+    fn rank(self) -> (Urgency, bool, u64) {
+        (self.urgency, !self.is_urgent_continuation(), self.ticket.1)
     }
 }
 
@@ -139,14 +171,14 @@ impl Cache {
         self.blocks.used + self.indexes.used
     }
 
-    /// Whether a queued download waits for memory, which the end of a lease may free.
-    pub(super) fn is_out_of_memory(&self, limits: Limits) -> bool {
-        !self.queue.is_empty() && self.running < limits.running_max
+    /// Returns when to call [`Cache::reconsider`], if a download waits for memory.
+    pub(super) const fn retry_at(&self) -> Option<Monotonic> {
+        self.retry_at
     }
 
     /// Makes the next call of [`Cache::start`] examine the queue.
     pub(super) const fn reconsider(&mut self) {
-        self.is_changed = true;
+        (self.is_changed, self.retry_at) = (true, None);
     }
 
     /// Returns the extent of the block that includes `position`, in any state.
@@ -179,6 +211,7 @@ impl Cache {
         let held_bytes = self.hold(demand.held, key);
         let pool = if is_block(key) { &mut self.blocks } else { &mut self.indexes };
         let entry = pool.entries.get_mut(&key)?;
+        let urgency = entry.urgency(now);
         (entry.used_at, entry.leased_at) = (now, Some(now));
         match &mut entry.state {
             State::Ready(content) => {
@@ -195,6 +228,10 @@ impl Cache {
                     self.queue.insert(*ticket, key);
                     self.is_changed = true;
                 }
+                if !self.served.contains(demand.waiter) {
+                    entry.unserved.set(demand.waiter, now);
+                }
+                self.is_changed |= entry.urgency(now) != urgency;
             }
             State::Running => {}
         }
@@ -216,8 +253,15 @@ impl Cache {
             return false;
         }
         if self.queue.len() >= turn.limits.queued_max {
-            let last = self.queue.last_key_value().filter(|(ticket, _)| ticket.0 > priority);
-            let Some((_, &displaced)) = last else { return false };
+            let urgency = demand.map_or(Urgency::ReadAhead, |demand| {
+                match self.served.contains(demand.waiter) {
+                    true => Urgency::Deferred,
+                    false => Urgency::Blocked,
+                }
+            });
+            let Some(displaced) = self.displaceable(urgency, priority, turn.now) else {
+                return false;
+            };
             self.remove(displaced, &mut turn.wakes);
         }
         self.tickets_issued += 1;
@@ -227,11 +271,11 @@ impl Cache {
             end,
             cost,
             waiters: WaitList::default(),
-            since: turn.now,
+            unserved: Unserved::default(),
             used_at: turn.now,
             leased_at: None,
             is_consumed: false,
-            has_served: false,
+            served_at: None,
             continuation: None,
         };
         self.pool_mut(key).entries.insert(key, entry);
@@ -249,22 +293,28 @@ impl Cache {
         if self.running >= turn.limits.running_max || !std::mem::take(&mut self.is_changed) {
             return started;
         }
-        let mut order: Vec<_> = self.queue.iter().map(|(ticket, key)| (ticket.0, *key)).collect();
-        order.sort_by_cached_key(|(priority, key)| !self.is_starving(*priority, *key, turn.now));
-        // Within a pool, only continuations overtake a download that waits for memory.
+        let mut order: Vec<_> = self.places(turn.now).collect();
+        order.sort_unstable_by_key(|place| place.rank());
+        // The idle blocks may belong to the reader that has left downloads in the queue.
+        let spares_idle = order.last().is_some_and(|place| place.urgency == Urgency::Dormant);
+        self.retry_at = None;
+        // Within a pool, only urgent continuations overtake a download that waits for memory.
         let (mut blocks_wait, mut indexes_wait) = (false, false);
-        for (priority, key) in order {
-            let waits = if is_block(key) { &mut blocks_wait } else { &mut indexes_wait };
-            if self.running >= turn.limits.running_max {
+        for place in order {
+            let waits = if is_block(place.key) { &mut blocks_wait } else { &mut indexes_wait };
+            if self.running >= turn.limits.running_max || place.urgency == Urgency::Dormant {
                 break;
             }
-            if *waits && priority != Priority::Continuation {
+            if (!*waits || place.is_urgent_continuation())
+                && self.make_room(place, spares_idle, turn)
+            {
+                started.extend(self.begin(place.key));
                 continue;
             }
-            if self.make_room(key, turn) {
-                started.extend(self.begin(key, turn.now));
-            } else {
-                *waits = true;
+            *waits = true;
+            let retry_at = self.retry_at.get_or_insert(turn.now.plus(MEMORY_RETRY));
+            if let Urgency::Undecided(until) = place.urgency {
+                *retry_at = until.min(*retry_at);
             }
         }
         started
@@ -280,20 +330,52 @@ impl Cache {
         pool.used = pool.used - entry.cost + content.cost();
         entry.cost = content.cost();
         entry.state = State::Ready(content);
-        (entry.since, entry.used_at) = (turn.now, turn.now);
+        entry.used_at = turn.now;
         entry.leased_at = entry.leased_at.and(Some(turn.now));
         entry.waiters.take_into(&mut turn.wakes);
     }
 
     /// Notes that a reader has passed `range`. The blocks that end within it are consumed.
-    pub(super) fn release(&mut self, id: Uuid, range: &Range<u32>) {
+    pub(super) fn release(&mut self, id: Uuid, range: &Range<u32>, now: Monotonic) {
         for key in self.ready_blocks(id, range) {
             if let Some(entry) = self.blocks.entries.get_mut(&key) {
-                entry.has_served = true;
+                entry.served_at.get_or_insert(now);
                 entry.is_consumed = entry.end <= range.end;
                 self.is_changed |= entry.is_consumed;
             }
         }
+    }
+
+    /// Notes that a poll has got records, which defers the downloads for its other partitions.
+    pub(super) fn on_served(&mut self, waiter: &Arc<Waiter>, wakes: &mut Wakes) {
+        if !self.served.insert(waiter) {
+            return;
+        }
+        for key in self.queue.values() {
+            if let Some(entry) = self.blocks.entries.get_mut(key)
+                && entry.unserved.clear(waiter)
+            {
+                // Another request may be blocked on the same download, and shows that by polling.
+                entry.waiters.take_into(wakes);
+            }
+        }
+    }
+
+    /// Frees the bytes of a block before `position`, if memory is short and they are most of it. A reader that
+    /// awaits the rest of a batch then holds only its beginning, instead of a whole compressed chunk.
+    pub(super) fn trim(&mut self, key: Key, position: u32) {
+        let (tail_key, pool) = ((key.0, Part::Block(position)), &mut self.blocks);
+        if self.retry_at.is_none() || pool.entries.contains_key(&tail_key) {
+            return;
+        }
+        let Some(tail) = pool.entries.get(&key).and_then(|entry| entry.short_tail(position)) else {
+            return;
+        };
+        let Some(entry) = pool.entries.remove(&key) else { return };
+        pool.used = pool.used - entry.cost + tail.cost();
+        pool.entries
+            .insert(tail_key, Entry { cost: tail.cost(), state: State::Ready(tail), ..entry });
+        self.is_changed = true;
     }
 
     /// Drops the downloaded blocks that overlap `range`.
@@ -311,11 +393,11 @@ impl Cache {
         }
     }
 
-    /// Drops the parts that nobody has used for `idle`, and such read-ahead that has not started.
+    /// Drops the parts that nobody has used for `idle`, and such downloads unless a reader waits for them.
     pub(super) fn expire(&mut self, idle: Duration, turn: &mut Turn) {
         let entries = self.blocks.entries.iter().chain(&self.indexes.entries);
         let expired = entries.filter(|(_, entry)| {
-            let is_awaited = entry.leased_at.is_some() && !entry.is_ready();
+            let is_awaited = entry.urgency(turn.now).is_some_and(|it| it <= Urgency::Deferred);
             let is_running = matches!(entry.state, State::Running);
             !is_awaited && !is_running && turn.now.since(entry.used_at) >= idle
         });
@@ -354,28 +436,44 @@ impl Cache {
         bytes
     }
 
-    fn is_starving(&self, priority: Priority, key: Key, now: Monotonic) -> bool {
-        let entry = self.pool(key).entries.get(&key);
-        priority == Priority::Demand && entry.is_some_and(|it| now.since(it.since) >= STARVATION)
+    fn places(&self, now: Monotonic) -> impl Iterator<Item = Place> {
+        self.queue.iter().filter_map(move |(&ticket, &key)| {
+            Some(Place { urgency: self.pool(key).entries.get(&key)?.urgency(now)?, ticket, key })
+        })
+    }
+
+    /// Returns the download that leaves a full queue for a new one.
+    fn displaceable(&self, urgency: Urgency, priority: Priority, now: Monotonic) -> Option<Key> {
+        let last = self.places(now).max_by_key(|place| place.rank())?;
+        if last.urgency >= Urgency::Deferred {
+            return (last.urgency > urgency).then_some(last.key);
+        }
+        let (ticket, key) = self.queue.last_key_value()?;
+        (urgency == Urgency::Blocked && ticket.0 > priority).then_some(*key)
     }
 
     /// Evicts what a queued download may displace, and returns whether it then fits.
-    fn make_room(&mut self, key: Key, turn: &mut Turn) -> bool {
+    fn make_room(&mut self, place: Place, spares_idle: bool, turn: &mut Turn) -> bool {
+        let Place { urgency, key, .. } = place;
         let Some(entry) = self.pool(key).entries.get(&key) else { return false };
-        let State::Queued { ticket: (priority, _), held_bytes, .. } = entry.state else {
-            return false;
-        };
+        let State::Queued { held_bytes, .. } = entry.state else { return false };
         let (cost, budget) = (entry.cost, budget(key, turn.limits));
         let limit = fill_limit(budget);
-        let worst = match priority {
-            Priority::ReadAhead => Victim::Idle,
-            _ if self.is_starving(priority, key, turn.now) => Victim::Served,
-            Priority::Demand | Priority::Continuation => Victim::Unleased,
+        let worst = match urgency {
+            Urgency::Starving if !place.is_urgent_continuation() => Victim::Served,
+            Urgency::Starving | Urgency::Blocked => Victim::Deferred,
+            Urgency::ReadAhead if !spares_idle => Victim::Idle,
+            _ => Victim::Consumed,
         };
         if self.pool(key).used + cost > limit {
             for (class, _, victim) in self.pool(key).victims(worst, turn.now) {
                 // Freeing some more of what is useless spreads the cost of the search over many downloads.
-                let slack = if class <= Victim::Idle { limit / 16 } else { 0 };
+                let slack = if class == Victim::Consumed || (class == Victim::Idle && !spares_idle)
+                {
+                    limit / 16
+                } else {
+                    0
+                };
                 if self.pool(key).used + cost + slack <= limit {
                     break;
                 }
@@ -383,19 +481,22 @@ impl Cache {
             }
         }
         let used = self.pool(key).used;
-        match priority {
-            Priority::Continuation => used <= budget + held_bytes,
-            Priority::Demand if cost > limit => used <= limit,
-            Priority::Demand | Priority::ReadAhead => used + cost <= limit,
+        if place.is_urgent_continuation() {
+            return used <= budget + held_bytes;
+        }
+        if cost > limit && urgency <= Urgency::Blocked {
+            used <= limit
+        } else {
+            used + cost <= limit
         }
     }
 
-    fn begin(&mut self, key: Key, now: Monotonic) -> Option<Request> {
+    fn begin(&mut self, key: Key) -> Option<Request> {
         let pool = self.pool_mut(key);
         let entry = pool.entries.get_mut(&key)?;
         let State::Queued { ticket, request, .. } = &entry.state else { return None };
         let (ticket, request) = (*ticket, request.clone());
-        (entry.state, entry.since) = (State::Running, now);
+        entry.state = State::Running;
         pool.used += entry.cost;
         self.queue.remove(&ticket);
         self.running += 1;
@@ -446,14 +547,19 @@ impl Pool {
             return Some(Victim::Consumed);
         }
         let next = entry.continuation.and_then(|key| self.entries.get(&key));
-        let is_held = next.is_some_and(|next| !next.is_ready() || next.is_leased(now));
-        if !is_held && !entry.is_leased(now) {
+        match next.and_then(|next| next.urgency(now)) {
+            Some(urgency) if urgency >= Urgency::Deferred => return Some(Victim::Deferred),
+            Some(_) => return entry.served_at.map(|_| Victim::Served),
+            None if next.is_some_and(|next| !next.is_ready() || next.is_leased(now)) => {
+                return None;
+            }
+            None => {}
+        }
+        if !entry.is_leased(now) {
             let is_idle = now.since(entry.used_at) >= ACTIVE;
             return Some(if is_idle { Victim::Idle } else { Victim::Unleased });
         }
-        let is_finished = entry.continuation.is_some_and(|key| self.is_queued_continuation(key));
-        let is_slow = !is_held && now.since(entry.since) >= STARVATION;
-        (entry.has_served && (is_finished || is_slow)).then_some(Victim::Served)
+        entry.served_at.filter(|at| now.since(*at) >= TURN).map(|_| Victim::Slow)
     }
 
     fn is_queued_continuation(&self, key: Key) -> bool {
@@ -464,6 +570,24 @@ impl Pool {
 }
 
 impl Entry {
+    /// Returns `None` unless the download is queued.
+    fn urgency(&self, now: Monotonic) -> Option<Urgency> {
+        let State::Queued { request, .. } = &self.state else { return None };
+        Some(match self.leased_at {
+            None => Urgency::ReadAhead,
+            Some(at) if is_block(request.key()) => self.unserved.urgency(at, now),
+            Some(_) => Urgency::Blocked,
+        })
+    }
+
+    /// Copies a block from `position` on, if that is at most half of it.
+    fn short_tail(&self, position: u32) -> Option<Content> {
+        let State::Ready(Content::Bytes(bytes)) = &self.state else { return None };
+        let len = self.end.checked_sub(position)? as usize;
+        let tail = bytes.get(bytes.len().checked_sub(len)?..).filter(|_| len <= bytes.len() / 2)?;
+        Some(Content::Bytes(Bytes::copy_from_slice(tail)))
+    }
+
     const fn is_ready(&self) -> bool {
         matches!(self.state, State::Ready(_))
     }

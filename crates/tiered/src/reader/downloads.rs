@@ -26,8 +26,6 @@ use crate::{
 const READS: &str = "reads";
 /// How long a reader waits after it found the queue full.
 const QUEUE_RETRY: Duration = Duration::from_millis(50);
-/// How often downloads that wait for memory look for leases that have ended.
-const MEMORY_RETRY_MS: i64 = 250;
 /// How long unused parts, positions and unconfirmed faults are kept.
 pub(super) const IDLE: Duration = Duration::from_secs(60);
 
@@ -59,7 +57,8 @@ struct State {
     faults: Faults,
     /// The time of the latest download, if the store failed it. Read-ahead pauses until one succeeds.
     outage_at: Option<Monotonic>,
-    has_timer: bool,
+    /// The time of the earliest delayed job.
+    timer: Monotonic,
 }
 
 impl Window {
@@ -80,7 +79,7 @@ impl Downloads {
             cache: Cache::default(),
             faults: Faults::new(Arc::clone(&deps.problems)),
             outage_at: None,
-            has_timer: false,
+            timer: Monotonic::NEVER,
         };
         Arc::new(Self { deps, state: Mutex::new(state) })
     }
@@ -131,7 +130,13 @@ impl Downloads {
         let mut position = range.start;
         while position < range.end {
             let wanted = position..position.saturating_add(block_bytes).max(range.end);
-            let block = self.block(segment, wanted, Demand { waiter, held: &held })?;
+            let block = self.block(segment, wanted, Demand { waiter, held: &held });
+            if block.is_err()
+                && let Some(&first) = held.first()
+            {
+                self.update(|state, _| state.cache.trim(first, range.start));
+            }
+            let block = block?;
             if held.is_empty() && block.end() >= range.end {
                 return Ok(block);
             }
@@ -141,25 +146,30 @@ impl Downloads {
         }
         let mut copy = BytesMut::with_capacity(range.len());
         for block in &blocks {
-            let tail = block.tail(range.start.max(block.start));
+            let tail = block.tail(range.start + copy.len() as u32);
             copy.extend_from_slice(tail.get(..range.len() - copy.len()).unwrap_or(tail));
         }
         Ok(Window { start: range.start, bytes: copy.freeze() })
     }
 
+    /// Notes that the poll of `waiter` returns records.
+    pub(super) fn on_served(self: &Arc<Self>, waiter: &Arc<Waiter>) {
+        self.update(|state, turn| state.cache.on_served(waiter, &mut turn.wakes));
+    }
+
     /// Notes that a reader has verified and passed `range`.
     pub(super) fn release(self: &Arc<Self>, id: Uuid, range: Range<u32>) {
         if !range.is_empty() {
-            self.update(|state, _| {
+            self.update(|state, turn| {
                 state.faults.clear(id, Part::Batch(range.start)..=Part::Batch(range.end - 1));
-                state.cache.release(id, &range);
+                state.cache.release(id, &range, turn.now);
             });
         }
     }
 
     /// Notes that a reader is done with `range`, although it has not read all of it.
     pub(super) fn abandon(self: &Arc<Self>, id: Uuid, range: Range<u32>) {
-        self.update(|state, _| state.cache.release(id, &range));
+        self.update(|state, turn| state.cache.release(id, &range, turn.now));
     }
 
     /// Handles an invalid batch at the start of `range`. Its blocks are downloaded again at once, and then
@@ -281,30 +291,32 @@ impl Downloads {
         let mut state = self.state.lock();
         let result = change(&mut state, &mut turn);
         let started = state.cache.start(&mut turn);
-        let needs_timer = !state.has_timer && state.cache.is_out_of_memory(turn.limits);
-        state.has_timer |= needs_timer;
+        let timer = state.cache.retry_at().filter(|at| *at < state.timer);
+        state.timer = timer.unwrap_or(state.timer);
         drop(state);
         for request in started {
             self.get(request, turn.now);
         }
-        if needs_timer {
-            self.set_timer();
+        if let Some(at) = timer {
+            self.set_timer(at);
         }
         turn.wakes.deliver();
         result
     }
 
-    fn set_timer(self: &Arc<Self>) {
+    fn set_timer(self: &Arc<Self>, at: Monotonic) {
         let downloads = Arc::downgrade(self);
         let job = RemoteJob::new("StartRemoteDownloads", None, move || {
             if let Some(downloads) = downloads.upgrade() {
                 downloads.update(|state, _| {
-                    state.has_timer = false;
+                    if state.timer == at {
+                        state.timer = Monotonic::NEVER;
+                    }
                     state.cache.reconsider();
                 });
             }
         });
-        self.deps.runtime.submit_after(MEMORY_RETRY_MS, job);
+        self.deps.runtime.submit_at(at, job);
     }
 
     fn get(self: &Arc<Self>, request: Request, started: Monotonic) {
@@ -469,7 +481,8 @@ impl State {
         Some(())
     }
 
-    /// Plans the block for `wanted`, which starts in no block, so that it overlaps no other.
+    /// Plans the block for `wanted`, which starts in no block, so that it overlaps no other, except
+    /// for a trimmed one in the same chunk.
     fn plan_block(
         &self,
         segment: &Arc<RemoteSegment>,

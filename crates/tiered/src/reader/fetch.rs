@@ -126,6 +126,7 @@ impl Streams {
             ..stream.clone()
         };
         self.table.lock().advance(key, stream, successor, now);
+        view.downloads.on_served(view.waiter);
         view.downloads.release(located.segment.id, run.positions);
         let window = share.read_ahead_bytes.min(fetched_bytes.saturating_mul(READ_AHEAD_GROWTH));
         let needs_aborts = run.is_transactional && read.isolation == Isolation::Committed;

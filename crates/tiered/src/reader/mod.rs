@@ -6,6 +6,7 @@
 //! - `fetch`, `aborts`, `search`, `state`: the kinds of reads, each with its progress.
 //! - `scan`: verified batches of one segment.
 //! - `downloads`: the object store, behind `cache` (queue and memory) and `faults` (backoff and health).
+//! - `urgency`: the order of downloads when memory is short.
 
 mod aborts;
 mod cache;
@@ -21,6 +22,7 @@ mod search;
 mod state;
 #[cfg(test)]
 mod tests;
+mod urgency;
 mod view;
 
 use std::ops::Range;

@@ -25,7 +25,7 @@ pub(super) type Key = (Uuid, Part);
 pub(super) enum Part {
     Manifest,
     Index(IndexKind),
-    /// A range of the segment file, by its first position. The cached blocks of a segment do not overlap.
+    /// A range of the segment file, by its first position. Only a trimmed block may overlap another.
     Block(u32),
     /// The batch at a position. Only faults have this key.
     Batch(u32),

@@ -1,4 +1,4 @@
-use ottla_testkit::raw;
+mod fairness;
 mod rig;
 
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::{LeaderEpoch, Offset, ProducerId, Timestamp};
 use ottla_replication::partition::{Isolation, Read};
 use ottla_storage::{AbortedTxn, EpochEntry};
+use ottla_testkit::raw;
 use parking_lot::Mutex;
 
 use self::rig::{Files, LIMITS, Rig, offsets_of, uncommitted};
