@@ -4,10 +4,12 @@ pub(crate) mod azure;
 mod classify;
 mod credentials;
 pub(crate) mod gcs;
+mod incomplete;
 mod list;
 mod rewrite;
 pub(crate) mod s3;
 mod transport;
+mod upload_search;
 mod xml;
 
 use std::collections::BTreeMap;
@@ -19,9 +21,10 @@ use bytes::Bytes;
 use futures_util::future::join;
 use futures_util::stream::{self, StreamExt};
 use object_store::list::PaginatedListStore;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path;
 use object_store::{
-    Attribute, AttributeValue, Attributes, BackoffConfig, GetOptions, GetRange, MultipartUpload,
+    Attribute, AttributeValue, Attributes, BackoffConfig, GetOptions, GetRange, MultipartId,
     PutMultipartOptions, PutOptions, PutPayload, RetryConfig,
 };
 use ottla_config::{Backend, RemoteStorageConfig};
@@ -29,6 +32,8 @@ use ottla_tiered::StoreErrorKind;
 use reqwest::Url;
 
 use self::classify::classify;
+use self::incomplete::IncompleteUploads;
+use self::upload_search::UploadSearch;
 use crate::failure::{Failure, buffer_size};
 use crate::source::Source;
 
@@ -42,19 +47,25 @@ const DELETE_BATCH: usize = 10;
 /// The retries of one request. The remote log manager and the clients retry for longer.
 const RETRIES_MAX: usize = 4;
 
-type Client = Arc<dyn Api>;
+/// The client of one store.
+pub(crate) struct Client {
+    api: Arc<dyn Api>,
+    /// `None` for Azure, which cannot abort an upload and discards its blocks after a week.
+    upload_search: Option<UploadSearch>,
+}
 
 /// The traits that the clients of all three stores implement.
-pub(crate) trait Api: object_store::ObjectStore + PaginatedListStore {}
+trait Api: object_store::ObjectStore + MultipartStore + PaginatedListStore {}
 
-impl<T: object_store::ObjectStore + PaginatedListStore> Api for T {}
+impl<T: object_store::ObjectStore + MultipartStore + PaginatedListStore> Api for T {}
 
 /// The environment variables that are not empty.
 #[derive(Default)]
 pub(crate) struct Environment(pub(crate) BTreeMap<String, String>);
 
 pub(crate) struct Bucket {
-    client: Client,
+    client: Arc<dyn Api>,
+    incomplete: Arc<IncompleteUploads>,
     attributes: Attributes,
     part_bytes: usize,
     /// The deadline of one request with its retries.
@@ -99,7 +110,8 @@ impl Bucket {
             attributes.insert(Attribute::StorageClass, AttributeValue::from(class.clone()));
         }
         Ok(Self {
-            client,
+            client: Arc::clone(&client.api),
+            incomplete: IncompleteUploads::new(client, config),
             attributes,
             part_bytes: config.part_bytes.max(PART_BYTES_MIN),
             timeout: config.operation_timeout,
@@ -151,6 +163,7 @@ impl Bucket {
             };
             self.within_deadline(delete).await?;
         }
+        self.incomplete.abort_all(keys).await;
         Ok(())
     }
 
@@ -171,31 +184,32 @@ impl Bucket {
             return self.request(self.client.put_opts(path, first, options)).await.map(drop);
         }
         let options = PutMultipartOptions { attributes, ..PutMultipartOptions::default() };
-        let mut upload = self.request(self.client.put_multipart_opts(path, options)).await?;
-        let Err(mut failure) = self.send_parts(&mut upload, first, parts).await else {
-            return Ok(());
-        };
-        if self.request(upload.abort()).await.is_err() {
-            failure.cause.push_str(" (the multipart upload could not be aborted)");
+        let id = self.request(self.client.create_multipart_opts(path, options)).await?;
+        let result = self.send_parts(path, &id, first, parts).await;
+        if result.is_err() {
+            self.incomplete.abort(path.clone(), id).await;
         }
-        Err(failure)
+        result
     }
 
     /// Sends each part while it reads the next, and completes the upload.
     async fn send_parts(
         &self,
-        upload: &mut Box<dyn MultipartUpload>,
+        path: &Path,
+        id: &MultipartId,
         mut part: PutPayload,
         mut parts: Parts<'_>,
     ) -> Result<(), Failure> {
+        let send = |index, part| self.request(self.client.put_part(path, id, index, part));
+        let mut part_ids = Vec::new();
         while !parts.is_finished {
             // Both must end before an abort, because a part in flight could outlive it.
-            let (sent, next) = join(self.request(upload.put_part(part)), parts.next_part()).await;
-            sent?;
+            let (sent, next) = join(send(part_ids.len(), part), parts.next_part()).await;
+            part_ids.push(sent?);
             part = next?;
         }
-        self.request(upload.put_part(part)).await?;
-        self.request(upload.complete()).await.map(drop)
+        part_ids.push(send(part_ids.len(), part).await?);
+        self.request(self.client.complete_multipart(path, id, part_ids)).await.map(drop)
     }
 
     async fn download(&self, path: &Path, range: Option<Range<u64>>) -> Result<Bytes, Failure> {

@@ -2,7 +2,9 @@
 
 mod cloud;
 mod directory;
+mod listing;
 mod mock;
+mod multipart;
 
 use std::collections::VecDeque;
 use std::io;

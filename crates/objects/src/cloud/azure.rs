@@ -51,7 +51,8 @@ pub(crate) fn client(
         (None, Some(token)) => builder.with_config(Key::SasKey, token.expose()),
         (None, None) => with_credential_chain(builder, azure, environment)?,
     };
-    Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
+    let client = builder.build().map_err(|error| error.to_string())?;
+    Ok(Client { api: Arc::new(client), upload_search: None })
 }
 
 /// Returns the account that an endpoint names: in its path for an emulator, otherwise in its host name.

@@ -9,7 +9,10 @@ use serde_json::Value;
 
 use crate::cloud::credentials::{Attributed, Provider, Reloading, read_file};
 use crate::cloud::transport::Transport;
+use crate::cloud::upload_search::{Signer, UploadSearch};
 use crate::cloud::{Client, Environment, parse_endpoint, require_printable, retry_config};
+
+const DEFAULT_ENDPOINT: &str = "https://storage.googleapis.com";
 
 pub(crate) fn client(
     gcs: &GcsConfig,
@@ -24,7 +27,7 @@ pub(crate) fn client(
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&gcs.bucket)
         .with_retry(retry_config(config))
-        .with_http_connector(transport);
+        .with_http_connector(transport.clone());
     if let Some(endpoint) = &gcs.endpoint {
         parse_endpoint(endpoint)?;
         builder = builder.with_base_url(endpoint);
@@ -32,7 +35,10 @@ pub(crate) fn client(
     let credentials = credentials(builder.clone(), gcs, environment)?;
     let client =
         builder.with_credentials(credentials).build().map_err(|error| error.to_string())?;
-    Ok(Arc::new(client))
+    let signer = Signer::Gcs(Arc::clone(client.credentials()));
+    let endpoint = gcs.endpoint.as_deref().unwrap_or(DEFAULT_ENDPOINT);
+    let search = UploadSearch::new(endpoint, Some(&gcs.bucket), transport, signer)?;
+    Ok(Client { api: Arc::new(client), upload_search: Some(search) })
 }
 
 fn credentials(

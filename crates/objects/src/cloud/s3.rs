@@ -8,6 +8,7 @@ use ottla_config::{RemoteStorageConfig, S3Config};
 
 use crate::cloud::credentials::{Attributed, Provider, Reloading};
 use crate::cloud::transport::{Transport, ip_address};
+use crate::cloud::upload_search::{Signer, UploadSearch};
 use crate::cloud::{Client, Environment, parse_endpoint, require_printable, retry_config};
 
 /// The variables of the standard credential chain.
@@ -41,20 +42,18 @@ pub(crate) fn client(
             environment.get("AWS_ENDPOINT_URL_S3").or_else(|| environment.get("AWS_ENDPOINT_URL"));
     }
     let (url, is_virtual_hosted) = address(s3, endpoint, region)?;
+    let transport = Transport::new(config.request_timeout, s3.allow_invalid_certificates)?;
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&s3.bucket)
         .with_region(region)
         // TLS already protects the body, and hashing it is most of an upload's CPU time.
         .with_unsigned_payload(url.starts_with("https://") && !s3.checksum)
-        .with_endpoint(url)
+        .with_endpoint(&url)
         .with_virtual_hosted_style_request(is_virtual_hosted)
         // Not every compatible store implements DeleteObjects.
         .with_disable_bulk_delete(true)
         .with_retry(retry_config(config))
-        .with_http_connector(Transport::new(
-            config.request_timeout,
-            s3.allow_invalid_certificates,
-        )?);
+        .with_http_connector(transport.clone());
     if s3.checksum {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
@@ -64,7 +63,11 @@ pub(crate) fn client(
     };
     let client =
         builder.with_credentials(credentials).build().map_err(|error| error.to_string())?;
-    Ok(Arc::new(client))
+    let signer =
+        Signer::S3 { credentials: Arc::clone(client.credentials()), region: region.to_owned() };
+    let bucket = (!is_virtual_hosted).then_some(s3.bucket.as_str());
+    let search = UploadSearch::new(&url, bucket, transport, signer)?;
+    Ok(Client { api: Arc::new(client), upload_search: Some(search) })
 }
 
 /// Returns the URL that `object_store` expects, and whether its host name includes the bucket.

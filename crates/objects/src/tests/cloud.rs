@@ -14,14 +14,14 @@ use crate::store::Store;
 
 const MIB: usize = 1 << 20;
 
-fn config(backend: Backend) -> RemoteStorageConfig {
+pub(super) fn config(backend: Backend) -> RemoteStorageConfig {
     let mut config = RemoteStorageConfig::directory(PathBuf::new());
     config.backend = backend;
     config.part_bytes = 1;
     config
 }
 
-fn open(backend: Backend) -> Store {
+pub(super) fn open(backend: Backend) -> Store {
     Store::new(&config(backend), &Environment::default()).unwrap()
 }
 
@@ -34,7 +34,7 @@ fn s3_without_keys(mock: &Mock) -> S3Config {
     }
 }
 
-fn s3(mock: &Mock) -> S3Config {
+pub(super) fn s3(mock: &Mock) -> S3Config {
     S3Config {
         access_key_id: Some("hidden-id".into()),
         secret_access_key: Some("hidden-key".into()),
@@ -43,11 +43,31 @@ fn s3(mock: &Mock) -> S3Config {
     }
 }
 
+pub(super) fn gcs(mock: &Mock) -> Backend {
+    Backend::Gcs(GcsConfig {
+        bucket: "bucket".to_owned(),
+        endpoint: Some(mock.url.clone()),
+        credentials_json: Some(r#"{"access_token":"hidden"}"#.into()),
+        metadata_endpoint: Some(mock.url.clone()),
+        ..GcsConfig::default()
+    })
+}
+
+pub(super) fn azure(mock: &Mock) -> Backend {
+    Backend::Azure(AzureConfig {
+        container: "c".to_owned(),
+        endpoint: Some(format!("{}/account", mock.url)),
+        sas_token: Some("sv=1&sig=hidden".into()),
+        metadata_endpoint: Some(mock.url.clone()),
+        ..AzureConfig::default()
+    })
+}
+
 fn environment(variables: &[(&str, &str)]) -> Environment {
     Environment(variables.iter().map(|&(name, value)| (name.into(), value.into())).collect())
 }
 
-fn multipart(request: &Request) -> Option<String> {
+pub(super) fn multipart(request: &Request) -> Option<String> {
     let body = if request.line.contains("?uploads") {
         "<InitiateMultipartUploadResult><UploadId>u</UploadId></InitiateMultipartUploadResult>"
     } else if request.line.starts_with("POST") {
@@ -58,7 +78,7 @@ fn multipart(request: &Request) -> Option<String> {
     response(200, "", body)
 }
 
-fn pieces(count: usize) -> Vec<Option<Bytes>> {
+pub(super) fn pieces(count: usize) -> Vec<Option<Bytes>> {
     vec![Some(Bytes::from(vec![0; 4 * MIB])); count]
 }
 
@@ -213,13 +233,7 @@ fn gcs_sends_the_access_token_and_reports_a_missing_bucket() {
         "GET /bucket/k" => response(200, "", "abc"),
         _ => error(404, "NoSuchBucket", request),
     });
-    let store = open(Backend::Gcs(GcsConfig {
-        bucket: "bucket".to_owned(),
-        endpoint: Some(mock.url.clone()),
-        credentials_json: Some(r#"{"access_token":"hidden"}"#.into()),
-        metadata_endpoint: Some(mock.url.clone()),
-        ..GcsConfig::default()
-    }));
+    let store = open(gcs(&mock));
     assert_eq!(get(&store, "k", None).unwrap(), "abc");
     assert!(mock.requests()[0].headers.contains("authorization: bearer hidden"));
     for error in errors(&store) {
@@ -233,13 +247,7 @@ fn azure_sends_the_sas_token_and_keeps_it_out_of_errors() {
         true => response(200, "", "abc"),
         false => error(404, "ContainerNotFound", request),
     });
-    let store = open(Backend::Azure(AzureConfig {
-        container: "c".to_owned(),
-        endpoint: Some(format!("{}/account", mock.url)),
-        sas_token: Some("sv=1&sig=hidden".into()),
-        metadata_endpoint: Some(mock.url.clone()),
-        ..AzureConfig::default()
-    }));
+    let store = open(azure(&mock));
     assert_eq!(get(&store, "k", None).unwrap(), "abc");
     assert!(mock.requests()[0].line.contains("sig=hidden"));
     for error in errors(&store) {

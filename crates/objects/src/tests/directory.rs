@@ -3,13 +3,17 @@
 use std::fs;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use ottla_config::RemoteStorageConfig;
+use ottla_tiered::layout::cluster;
 use ottla_tiered::{ObjectStore, StoreErrorKind};
+use parking_lot::Mutex;
+use rustix::fs::{FlockOperation, flock};
 
-use super::{Scratch, check, delete, errors, get, put, put_pieces};
+use super::{Pieces, Scratch, check, delete, errors, get, put, put_pieces, wait};
+use crate::source::UPLOADS_MAX;
 use crate::{StoreHandle, check_blocking, open};
 
 fn store(root: &Path) -> Arc<dyn ObjectStore> {
@@ -151,4 +155,38 @@ fn a_closed_store_ignores_operations() {
     store.delete(vec!["kept".to_owned()], Box::new(move |result| drop(sender.send(result))));
     assert!(receiver.recv().is_err(), "the callback ran");
     assert_eq!(names(&scratch.0), ["kept"]);
+}
+
+#[test]
+fn only_an_old_staging_file_without_a_lock_is_reused() {
+    let scratch = Scratch::new("abandoned");
+    let store = store(&scratch.0);
+    let create = |number| fs::File::create(scratch.0.join(format!("k#{number}"))).unwrap();
+    let mut files: Vec<_> = (0..8).map(create).collect();
+    put(&*store, "k", "all are recent").unwrap_err();
+    let stalled = files.remove(3);
+    stalled.set_len(100).unwrap();
+    stalled.set_modified(UNIX_EPOCH).unwrap();
+    flock(&stalled, FlockOperation::LockExclusive).unwrap();
+    put(&*store, "k", "the old one is locked").unwrap_err();
+    drop(stalled);
+    put(&*store, "k", "new").unwrap();
+    assert_eq!(get(&*store, "k", None).unwrap(), "new");
+}
+
+#[test]
+fn an_upload_from_memory_waits_neither_for_a_slot_nor_for_the_rate_limit() {
+    let scratch = Scratch::new("memory");
+    let mut config = RemoteStorageConfig::directory(scratch.0.clone());
+    config.upload_bytes_per_second = Some(1);
+    let handle = StoreHandle::open(&config).unwrap();
+    let store = handle.store();
+    put_pieces(&*store, "first", vec![Some(Bytes::from(vec![0; 10_000]))]).unwrap();
+    for number in 0..UPLOADS_MAX {
+        let body = Pieces(Mutex::new([Some("waits".into())].into()));
+        store.put(number.to_string(), Arc::new(body), Box::new(drop));
+    }
+    wait(|then| store.put("small".to_owned(), cluster::body(&7), then)).unwrap();
+    assert_eq!(get(&*store, "small", None).unwrap(), "7");
+    handle.close();
 }
