@@ -25,6 +25,8 @@ if str(CACHE / "bin") not in os.environ["PATH"].split(os.pathsep):
 
 # The S3 server, which Debian does not package.
 MINIO_PACKAGE = "minio-server=2025.01.20.14.49.07"
+# The emulator of Azure Blob Storage, in a release that runs on Node.js 20. The date pins its dependencies.
+AZURITE_PACKAGE = ["azurite@3.35.0", "--before=2025-08-31"]
 KUBERNETES_PACKAGES = ["kubernetes-helm=4.2.0", "kubernetes-server=1.34.3", "kubernetes-client=1.34.3", "etcd=3.4.16"]
 
 # Other programs looked for on PATH, and the Debian packages that bring them.
@@ -106,6 +108,7 @@ NEEDS = {
     "interchange": ["venv", "kafka", "tools"],
     "settings": ["venv", "kafka", "tools"],
     "tiered": ["venv", "java", "minio"],
+    "tiered-stores": ["venv", "minio", "azurite"],
     "tiered-soak": ["venv", "java", "minio"],
     "tiered-kafka": ["venv", "java", "aiven"],
     "cluster": ["venv", "kafka", "tools", "java", "go"],
@@ -329,6 +332,21 @@ def install_minio():
         run("micromamba", "create", "--quiet", "--yes", "--prefix", CACHE / "minio", "-c", "conda-forge", MINIO_PACKAGE)
 
 
+def azurite():
+    """The path of Azurite's blob service."""
+    return CACHE / "azurite" / "node_modules" / ".bin" / "azurite-blob"
+
+
+def install_azurite():
+    need("node", "npm")
+    stamp, pins = CACHE / "azurite" / ".stamp", " ".join(AZURITE_PACKAGE)
+    if not (stamp.exists() and stamp.read_text() == pins):
+        print("installing azurite", file=sys.stderr, flush=True)
+        shutil.rmtree(stamp.parent, ignore_errors=True)
+        run("npm", "install", "--no-fund", "--no-audit", "--ignore-scripts", "--prefix", stamp.parent, *AZURITE_PACKAGE)
+        stamp.write_text(pins)
+
+
 def kubernetes(program):
     """The path of helm, kubectl, etcd or a program of Kubernetes' control plane."""
     return CACHE / "kubernetes" / "bin" / program
@@ -436,6 +454,7 @@ PARTS = {
     "streams": install_streams,
     "connect": lambda: resolve_jars("connect"),
     "aiven": install_aiven,
+    "azurite": install_azurite,
     "minio": install_minio,
     "kubernetes": install_kubernetes,
     "go": install_go,

@@ -6,6 +6,7 @@ import http.client
 import os
 import shutil
 import signal
+import ssl
 import subprocess
 import tempfile
 import time
@@ -39,13 +40,14 @@ class Store(ABC):
 class Minio(Store):
     """An S3 server with one bucket and static keys. As a context manager it runs for the block."""
 
-    def __init__(self) -> None:
+    def __init__(self, has_tls: bool = False) -> None:
         binary = install.minio()
         if binary is None:
             raise Skip("MinIO not found: put micromamba or minio on PATH")
         self.binary = binary
         self.directory = Path(tempfile.mkdtemp(prefix="integration-minio-"))
         self.port = free_ports(1)[0]
+        self.ca = create_certificate(self.directory / "certs") if has_tls else None
         self.process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> "Minio":
@@ -63,7 +65,7 @@ class Minio(Store):
 
     def settings(self, port: int | None = None) -> dict[str, object]:
         """Ottla's settings for the bucket, optionally through a proxy. No request can leave the loopback interface."""
-        endpoint = f"http://127.0.0.1:{port or self.port}"
+        endpoint = f"{'https' if self.ca else 'http'}://127.0.0.1:{port or self.port}"
         return {
             "ottla.remote.storage.url": f"s3://{BUCKET}/{PREFIX}",
             "ottla.remote.storage.metadata.endpoint": endpoint,
@@ -84,9 +86,14 @@ class Minio(Store):
             self.process = subprocess.Popen(command, cwd=self.directory, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         until("MinIO is ready", self.is_ready, 60)
 
+    def connect(self, timeout: float) -> http.client.HTTPConnection:
+        if self.ca:
+            return http.client.HTTPSConnection("127.0.0.1", self.port, timeout=timeout, context=ssl.create_default_context(cafile=self.ca))
+        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=timeout)
+
     def is_ready(self) -> bool:
         assert self.process and self.process.poll() is None, f"MinIO ended: {(self.directory / 'minio.log').read_text()[-400:]}"
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=5)
+        connection = self.connect(5)
         try:
             connection.request("GET", "/minio/health/cluster")
             return connection.getresponse().status == 200
@@ -123,7 +130,7 @@ class Minio(Store):
 
     def call(self, method: str, key: str = "", body: bytes = b"", query: Mapping[str, str] | None = None) -> bytes:
         """Sends one request for the bucket or for one of its objects."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
+        connection = self.connect(30)
         try:
             target, headers = signed(method, self.port, key, query or {})
             connection.request(method, target, body, headers)
@@ -141,6 +148,16 @@ class Minio(Store):
             found |= {one.findtext("{*}Key", ""): int(one.findtext("{*}Size", "")) for one in page.iterfind("{*}Contents")}
             if page.findtext("{*}IsTruncated") != "true":
                 return found
+
+    def parts(self, key: str) -> int:
+        """The number of parts in which an object was uploaded, which follows a dash in its ETag."""
+        page = ElementTree.fromstring(self.call("GET", query={"list-type": "2", "prefix": key}))
+        return int(page.findtext("{*}Contents/{*}ETag", "").strip('"').partition("-")[2] or 1)
+
+    def uploading(self, key: str = "") -> list[str]:
+        """The keys of the incomplete uploads of `key`, or of all that began since the server started."""
+        page = ElementTree.fromstring(self.call("GET", query={"uploads": "", "prefix": key}))
+        return [upload.findtext("{*}Key", "") for upload in page.iterfind("{*}Upload")]
 
     def incomplete_uploads(self) -> int:
         """Counts multipart uploads on disk: after a restart MinIO lists them only by exact key."""
@@ -174,6 +191,18 @@ class Directory(Store):
                 return {str(path.relative_to(self.root)): path.stat().st_size for path in paths}
             except FileNotFoundError:  # The broker has deleted or renamed it.
                 continue
+
+
+def create_certificate(directory: Path) -> Path:
+    """Creates a CA, and a certificate for 127.0.0.1 under the names that MinIO expects. Returns the CA's certificate."""
+    directory.mkdir()
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2"
+    ca = f"-keyout ca.key -out ca.crt -subj /CN={directory.name} -addext keyUsage=keyCertSign"
+    server = ("-keyout private.key -out public.crt -subj /CN=minio -CA ca.crt -CAkey ca.key "
+              "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE")
+    for options in (ca, server):
+        install.run(*request.split(), *options.split(), cwd=directory)
+    return directory / "ca.crt"
 
 
 def signed(method: str, port: int, key: str, query: Mapping[str, str]) -> tuple[str, dict[str, str]]:

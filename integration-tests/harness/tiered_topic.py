@@ -18,7 +18,7 @@ from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 from harness import clients
 from harness.broker import Broker, request
 from harness.health import wait_for
-from harness.object_store import Directory, Minio
+from harness.object_store import Store
 from harness.pipes import retried
 from harness.report import expect, until
 
@@ -183,7 +183,7 @@ class Topic:
         for partition in self.partitions:
             until("records that are only remote", lambda: self.offset(EARLIEST_LOCAL, partition) > 0)
 
-    def objects(self, store: Minio | Directory, suffix: str = "") -> dict[str, int]:
+    def objects(self, store: Store, suffix: str = "") -> dict[str, int]:
         """The sizes of the topic's objects, by key. A directory's name ends with a dash and the topic id of 22 characters."""
         return {key: size for key, size in sorted(store.objects().items())
                 if key.endswith(suffix) and any(part[:-23] == self.name for part in key.split("/")[-3:-2])}

@@ -12,7 +12,7 @@ from harness import health, install
 from harness.broker import free_ports
 from harness.cluster import Cluster
 from harness.object_store import Minio
-from harness.report import expect
+from harness.report import expect, until
 from harness.tiered_topic import RECORD_BYTES, SECONDS, SEGMENT_BYTES, Topic, Transactions
 
 LOGS = install.HOME.parent / ".build" / "integration-logs"
@@ -88,8 +88,7 @@ def kill_under_load(name: str, megabytes: int, local_megabytes: int, laps: int) 
         with timed("deleted the topic"):
             topic.delete()
             health.wait_for(lambda: [f"the bucket keeps {key}" for key in store.objects()][:5], seconds)
-        # They are not objects, and only a lifecycle rule can remove those of a killed broker.
-        print(f"incomplete multipart uploads: {store.incomplete_uploads()}", flush=True)
+            until("no incomplete multipart upload remains", lambda: store.incomplete_uploads() == 0, seconds)
         expect([node.id for node in cluster.brokers if not node.running()], [], "nodes that ended")
 
 

@@ -1,5 +1,5 @@
 """TIERED_MEGABYTES (5,000) of transactions pass through TIERED_LOCAL_MEGABYTES (200) of local retention, while three nodes
-and MinIO are killed in turn. The log has the sizes, the durations and the number of incomplete multipart uploads."""
+and MinIO are killed in turn. The log has the sizes and the durations."""
 
 import os
 
