@@ -45,8 +45,9 @@ pub(super) struct Consumer {
     pub(super) discarded: Vec<Snapshot>,
     state: Snapshot,
     phase: Phase,
-    /// The end offset that the current leader first reported.
+    /// The end offset that the current leader last reported.
     target: Offset,
+    refresh: Option<RequestId>,
     is_loaded: bool,
     /// The records replayed since the last snapshot, and that snapshot's entries.
     unsaved_records: usize,
@@ -85,6 +86,7 @@ impl Consumer {
             state: empty,
             phase: Phase::Restoring,
             target: Offset::ZERO,
+            refresh: None,
             is_loaded: false,
             unsaved_records: 0,
             saved_entries: 0,
@@ -138,6 +140,17 @@ impl Consumer {
             (self.phase, self.request) = (Phase::NeedsStart, None);
             self.retry.reset_backoff();
         }
+    }
+
+    /// Gets the end offset again, as from a new leader. The result of a request in flight is ignored.
+    pub(super) fn refresh(&mut self, id: RequestId) {
+        self.refresh = self.refresh.max(Some(id));
+        self.on_leader_changed();
+    }
+
+    /// Returns the latest refresh, once the replay has reached an end offset that was requested after it.
+    pub(super) fn refreshed(&self) -> Option<RequestId> {
+        self.refresh.filter(|_| self.has_caught_up())
     }
 
     /// Handles the result of [`Need::Start`] or [`Need::End`].
@@ -412,6 +425,19 @@ mod tests {
         read(&mut consumer, 2, &[add(2)]);
         assert_eq!((segments(&consumer), consumer.is_loaded()), (3, true));
         assert_eq!(consumer.take_due_snapshot(), None);
+    }
+
+    #[test]
+    fn a_refresh_completes_at_a_newly_requested_end_offset() {
+        let (mut consumer, _) = consumer(Snapshot::empty(TOPIC, 0), false);
+        list(&mut consumer, 0..0);
+        consumer.request = Some(RequestId(0));
+        consumer.refresh(RequestId(1));
+        assert_eq!((consumer.refreshed(), consumer.is_loaded()), (None, true));
+        list(&mut consumer, 0..1);
+        assert_eq!(consumer.refreshed(), None);
+        read(&mut consumer, 0, &[add(0)]);
+        assert_eq!(consumer.refreshed(), Some(RequestId(1)));
     }
 
     #[test]

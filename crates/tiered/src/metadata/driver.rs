@@ -31,6 +31,8 @@ pub(super) enum Message {
     ProducerIds(Result<Range<i64>, ErrorCode>),
     Restored(RequestId, Snapshot),
     Response(Response),
+    /// Makes these partitions' consumers get the end offset again.
+    Refresh(RequestId, BTreeSet<PartitionKey>),
 }
 
 /// The subscribed metadata partitions, by index.
@@ -144,6 +146,7 @@ impl Driver {
                 logs: consumer.logs().clone(),
                 is_loaded: consumer.is_loaded(),
                 has_lost_records: consumer.has_lost_records(),
+                refreshed: consumer.refreshed(),
             };
             (*index, replayed)
         });
@@ -181,6 +184,15 @@ impl Driver {
                     && partition.consumer.request == Some(request)
                 {
                     partition.consumer.on_restored(snapshot);
+                }
+            }
+            Message::Refresh(request, keys) => {
+                let Some(topic) = self.topic else { return };
+                for key in keys {
+                    if let Some(partition) = self.partitions.get_mut(&topic.index_for(key)) {
+                        partition.cancel_commit_wait();
+                        partition.consumer.refresh(request);
+                    }
                 }
             }
             Message::Response(response) => {
@@ -355,14 +367,18 @@ impl MetadataPartition {
         self.producer.next_batch(run.producer_ids, run.batch_bytes_max, run.now)
     }
 
+    fn cancel_commit_wait(&mut self) {
+        if let Some(waiter) = self.commit_waiter.take() {
+            waiter.spend();
+        }
+    }
+
     fn follow(&mut self, leader: BrokerId, epoch: LeaderEpoch) {
         if (leader, epoch) == (self.leader, self.epoch) {
             return;
         }
         (self.leader, self.epoch) = (leader, epoch);
-        if let Some(waiter) = self.commit_waiter.take() {
-            waiter.spend();
-        }
+        self.cancel_commit_wait();
         self.consumer.on_leader_changed();
         self.producer.on_leader_changed();
     }

@@ -8,10 +8,12 @@
 //! - `local`, `remote`: their I/O, when this broker or another leads that partition.
 //! - `snapshot`: the replayed state on disk, so that startup does not grow with history.
 //! - `lost`: replayed state that the topic no longer has.
+//! - `catch_up`: waits until the replay is certainly current.
 //! - `topic`: creates and checks the topic.
 //!
 //! Lock order: the driver, then any other lock. The other locks are leaves.
 
+mod catch_up;
 mod codec;
 mod consumer;
 mod driver;
@@ -115,6 +117,8 @@ struct Replayed {
     logs: Logs,
     is_loaded: bool,
     has_lost_records: bool,
+    /// The latest refresh that has completed.
+    refreshed: Option<RequestId>,
 }
 
 /// The driver's input. Bounded by [`QUEUED_EVENTS_MAX`] and the requests in flight.
@@ -359,8 +363,8 @@ impl Sender for RemoteLogMetadata {
     }
 }
 
-/// Identifies a request to another broker, or a job that loads a snapshot.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Identifies a request to another broker, a refresh, or a job that loads a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct RequestId(u64);
 
 impl View {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::Uuid;
 use ottla_protocol::ids::Monotonic;
-use ottla_replication::PartitionKey;
 use ottla_runtime::Scheduler;
 use ottla_runtime::wait::{Waiter, Wakes};
 use parking_lot::Mutex;
@@ -29,13 +28,15 @@ const QUEUE_RETRY: Duration = Duration::from_millis(50);
 /// How long unused parts, positions and unconfirmed faults are kept.
 pub(super) const IDLE: Duration = Duration::from_secs(60);
 
+/// Whether a segment's object that has been missing since the given time should certainly exist.
+type IsLost = Box<dyn Fn(&RemoteSegment, Monotonic) -> bool + Send + Sync>;
+
 pub(super) struct DownloadDeps {
     pub(super) runtime: Arc<dyn Scheduler<RemoteJob>>,
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) layout: Layout,
     pub(super) limits: Box<dyn Fn() -> Limits + Send + Sync>,
-    /// Whether a partition's remote log metadata would soon show the deletion of a segment.
-    pub(super) has_current_metadata: Box<dyn Fn(PartitionKey) -> bool + Send + Sync>,
+    pub(super) is_lost: IsLost,
     pub(super) stats: Arc<RemoteStats>,
     pub(super) problems: Arc<Problems>,
 }
@@ -191,7 +192,7 @@ impl Downloads {
                 state.faults.record(key.1, failure, turn.now);
             }
             match state.faults.get(key).filter(|_| !is_retry) {
-                Some(fault) => fault.stop(),
+                Some(fault) => fault.stop(turn.now),
                 None => {
                     state.cache.discard(key.0, &range, &mut turn.wakes);
                     Stop::Later(turn.now)
@@ -371,8 +372,10 @@ impl Downloads {
         error: &StoreError,
     ) -> Failure {
         let (kind, cause) = if error.kind == StoreErrorKind::NotFound {
-            let is_current = (self.deps.has_current_metadata)(segment.partition);
-            let kind = if is_current { FaultKind::Missing } else { FaultKind::PossiblyDeleted };
+            let since =
+                self.inspect(|_, faults| faults.get((segment.id, part))?.unexplained_since());
+            let is_lost = since.is_some_and(|since| (self.deps.is_lost)(segment, since));
+            let kind = if is_lost { FaultKind::Missing } else { FaultKind::PossiblyDeleted };
             (kind, format!("{} does not exist", self.describe(segment, part)))
         } else {
             (FaultKind::Transient, error.to_string())
@@ -416,7 +419,7 @@ impl State {
             return ready(claim);
         }
         if let Some(fault) = self.faults.get(key).filter(|fault| !fault.is_due(turn.now)) {
-            return Err(fault.stop());
+            return Err(fault.stop(turn.now));
         }
         let is_queued = self.cache.enqueue(request, Some(demand), turn);
         Err(if is_queued { Stop::Pending } else { Stop::Later(turn.now.plus(QUEUE_RETRY)) })

@@ -10,7 +10,7 @@ pub enum RemoteReadError {
     /// The local replica rejected the read.
     #[error(transparent)]
     Partition(#[from] PartitionError),
-    /// The metadata is still loading, or another leader has deleted the segment.
+    /// The metadata is still loading, or another leader may have deleted the segment.
     #[error("no remote segment is known for offset {0}; retry later")]
     NoSegment(Offset),
     /// An object is missing, or has a format that is not supported.

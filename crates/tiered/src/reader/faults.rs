@@ -14,15 +14,15 @@ use super::part::{Key, Part};
 use crate::{ProblemKind, Problems, RemoteSegment};
 
 const BACKOFF: ExponentialBackoff = ExponentialBackoff::from_millis(100, 4000);
-/// How long the metadata may lag behind the deletion of an object.
-const METADATA_LAG_MAX: Duration = Duration::from_secs(5);
+/// How long readers wait for a possibly deleted object. A retriable error then makes clients look up the leader.
+const POSSIBLY_DELETED_WAIT: Duration = Duration::from_secs(5);
 const FAULTS_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultKind {
     /// The failure says nothing about the object, as in an outage.
     Transient,
-    /// The object does not exist, but the metadata is too old to show whether its segment was deleted.
+    /// The object does not exist, but its segment may be deleted or the store unmounted.
     PossiblyDeleted,
     Missing,
     Corrupt,
@@ -42,7 +42,7 @@ pub(super) struct Fault {
     count: u32,
     since: Monotonic,
     retry_at: Monotonic,
-    /// Whether the object is certainly at fault. Until then, clients wait and health reports nothing.
+    /// Whether the object is certainly at fault. Until then, clients retry and health reports nothing.
     is_confirmed: bool,
 }
 
@@ -56,12 +56,20 @@ impl Fault {
         self.is_confirmed
     }
 
+    /// Returns when the object was first missed, unless the fault is confirmed or of another kind.
+    pub(super) fn unexplained_since(&self) -> Option<Monotonic> {
+        (!self.is_confirmed && self.latest.kind == FaultKind::PossiblyDeleted).then_some(self.since)
+    }
+
     pub(super) fn is_due(&self, now: Monotonic) -> bool {
         now >= self.retry_at
     }
 
     /// Returns the outcome for a reader that needs the part before the next attempt.
-    pub(super) fn stop(&self) -> Stop {
+    pub(super) fn stop(&self, now: Monotonic) -> Stop {
+        if self.unexplained_since().is_some_and(|since| now.since(since) >= POSSIBLY_DELETED_WAIT) {
+            return Stop::Failed(RemoteReadError::NoSegment(self.latest.segment.start));
+        }
         if !self.is_confirmed {
             return Stop::Later(self.retry_at);
         }
@@ -112,10 +120,9 @@ impl Faults {
             earlier.map_or((1, now), |fault| (fault.count.saturating_add(1), fault.since));
         let is_confirmed = match failure.kind {
             FaultKind::Transient | FaultKind::PossiblyDeleted => false,
-            FaultKind::Missing => now.since(since) >= METADATA_LAG_MAX,
             // The first download may have been damaged in transit.
             FaultKind::Corrupt => count > 1,
-            FaultKind::Unsupported => true,
+            FaultKind::Missing | FaultKind::Unsupported => true,
         };
         let mut backoff = BACKOFF.delay(count - 1);
         if is_confirmed {

@@ -6,6 +6,7 @@
 //! - `fetch`, `aborts`, `search`, `state`: the kinds of reads, each with its progress.
 //! - `scan`: verified batches of one segment.
 //! - `downloads`: the object store, behind `cache` (queue and memory) and `faults` (backoff and health).
+//! - `missing`: tells a lost object from a deleted segment or an unmounted store.
 //! - `urgency`: the order of downloads when memory is short.
 
 mod aborts;
@@ -15,6 +16,7 @@ mod error;
 mod faults;
 mod fetch;
 mod local;
+mod missing;
 mod part;
 mod recent;
 mod scan;
@@ -43,6 +45,7 @@ pub use self::error::RemoteReadError;
 use self::error::Stop;
 use self::fetch::{Fetch, Fetched, Streams};
 use self::local::LocalLog;
+use self::missing::MissingObjects;
 use self::search::{Searches, for_each_range};
 use self::state::StateDownload;
 use self::view::View;
@@ -106,16 +109,16 @@ impl RemoteReader {
     /// Creates a reader with an empty cache.
     #[must_use]
     pub fn new(deps: ReaderDeps) -> Arc<Self> {
+        let missing = MissingObjects::new(&deps);
         let ReaderDeps { runtime, cache, store, config, metadata, stats, problems } = deps;
         let cache_bytes = config.cache_bytes.min(runtime.memory().request_bytes() as u64);
         let (settings, read_ahead_bytes) = (Arc::clone(&cache), config.read_ahead_bytes);
-        let replayed = Arc::clone(&metadata);
         let downloads = Downloads::new(DownloadDeps {
             runtime,
             store,
             layout: Layout::new(&config),
             limits: Box::new(move || limits(&settings, cache_bytes, read_ahead_bytes)),
-            has_current_metadata: Box::new(move |partition| replayed.is_current(partition)),
+            is_lost: Box::new(move |segment, since| missing.is_lost(segment, since)),
             stats,
             problems,
         });

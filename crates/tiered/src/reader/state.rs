@@ -9,7 +9,7 @@ use ottla_storage::{EpochCache, RemoteState};
 use parking_lot::Mutex;
 
 use super::downloads::Downloads;
-use super::error::Stop;
+use super::error::{RemoteReadError, Stop};
 use super::part::Content;
 use crate::layout::{IndexKind, SegmentFlags};
 use crate::{RemoteJob, RemoteSegment};
@@ -57,7 +57,7 @@ impl StateDownload {
             Err(Stop::Later(at)) if downloads.now() < self.deadline => {
                 return downloads.deps.runtime.submit_at(at, self.job());
             }
-            Err(Stop::Later(_)) => {
+            Err(Stop::Later(_) | Stop::Failed(RemoteReadError::NoSegment(_))) => {
                 let message = downloads.inspect(|_, faults| faults.message(self.segment.id));
                 Err(message.unwrap_or_else(|| {
                     format!(

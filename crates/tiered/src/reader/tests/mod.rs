@@ -226,14 +226,16 @@ fn an_object_is_reported_missing_only_with_current_metadata() {
     rig.store.objects.lock().clear();
     rig.has_current_metadata.store(false, Ordering::Relaxed);
     for _ in 0..400 {
-        let polled = rig.poll(|view| rig.fetch(view, &uncommitted(0, 1000))).unwrap();
-        assert!(!matches!(polled, Poll::Ready(_)));
+        assert_eq!(ErrorCode::from(&rig.consume(0).unwrap_err()), ErrorCode::ReplicaNotAvailable);
         rig.tick();
     }
     assert!(rig.problems.of(ProblemKind::Object).is_empty());
     assert!(rig.problems.of(ProblemKind::Store).is_empty());
 
     rig.has_current_metadata.store(true, Ordering::Relaxed);
+    for _ in 0..100 {
+        rig.tick();
+    }
     assert_eq!(ErrorCode::from(&rig.consume(0).unwrap_err()), ErrorCode::UnknownServerError);
     assert_eq!(rig.problems.of(ProblemKind::Object).len(), 1);
 }

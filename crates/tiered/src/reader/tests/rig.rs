@@ -156,7 +156,7 @@ impl Rig {
             store: shared,
             layout,
             limits: Box::new(move || limits),
-            has_current_metadata: Box::new(move |_| is_current.load(Ordering::Relaxed)),
+            is_lost: Box::new(move |_, _| is_current.load(Ordering::Relaxed)),
             stats: Arc::default(),
             problems: Arc::clone(&problems),
         });
