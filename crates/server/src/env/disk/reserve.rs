@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_platform::Errno;
 use ottla_storage::dirs::{META_PROPERTIES, METADATA_LOG};
 use parking_lot::Mutex;
@@ -23,8 +24,8 @@ const DEFAULT_BYTES: std::ops::RangeInclusive<u64> = (4 << 20)..=(128 << 20);
 /// that stores little on a large disk, such as a test fixture, reserves nothing.
 const NEEDED_AT_BYTES: u64 = 1 << 30;
 
-const INTERNAL_TOPICS: [&str; 4] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__remote_log_metadata"];
+const INTERNAL_TOPICS: [&str; 3] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// The class of a file. Its value is the number of steps of the reserve that the file may not use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +34,8 @@ pub(super) enum Priority {
     Metadata = 0,
     /// The indexes, snapshots and directory entries that rolls, deletions and restarts write.
     Auxiliary = 4,
+    /// A segment cannot move to remote storage without these records, so offset commits must not displace them.
+    RemoteLogMetadata = 7,
     InternalRecords = 10,
     Records = 16,
 }
@@ -86,14 +89,14 @@ impl Reserve {
     pub(super) fn priority(&self, path: &Path) -> Priority {
         let mut names =
             path.strip_prefix(&self.root).into_iter().flatten().filter_map(|name| name.to_str());
-        let is_internal = |log: &str| {
-            log.rsplit_once('-').is_some_and(|(topic, _)| INTERNAL_TOPICS.contains(&topic))
-        };
         match (names.next(), names.next()) {
             (Some(METADATA_LOG) | None, _) | (_, None) => Priority::Metadata,
             (_, Some(file)) if !file.contains(".log") => Priority::Auxiliary,
-            (Some(log), _) if is_internal(log) => Priority::InternalRecords,
-            _ => Priority::Records,
+            (Some(log), _) => match log.rsplit_once('-') {
+                Some((REMOTE_LOG_METADATA_TOPIC, _)) => Priority::RemoteLogMetadata,
+                Some((topic, _)) if INTERNAL_TOPICS.contains(&topic) => Priority::InternalRecords,
+                _ => Priority::Records,
+            },
         }
     }
 
@@ -217,6 +220,7 @@ mod tests {
         for (name, used) in [
             ("__user-0/0.log.cleaned", 0),
             ("__consumer_offsets-7/0.log", 6),
+            ("__remote_log_metadata-7/0.log", 9),
             ("app.log-0/0.snapshot", 12),
             ("__cluster_metadata-0/0.log", 16),
         ] {
