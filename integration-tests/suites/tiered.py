@@ -474,6 +474,7 @@ def segments_are_compressed() -> None:
 if __name__ == "__main__":
     with running("node", {}) as NODE:
         if NODE.kind == "ottla":
+            import tiered_outages  # noqa: F401
             import tiered_s3
 
             tiered_s3.failures()
