@@ -60,8 +60,8 @@ pub use remote_storage::{
 pub use safety::{Feature, IMPLEMENTED, refuse_unsafe};
 pub use secrets::settings_of_file;
 pub use tiering::{
-    REMOTE_LOG_METADATA_TOPIC, RestoreState, Tiering, TieringSettings, enables_tiering,
-    may_be_tiered,
+    REMOTE_LOG_METADATA_TOPIC, REMOTE_STORAGE_ID, RestoreState, Tiering, TieringSettings,
+    enables_tiering, may_be_tiered,
 };
 pub use topic::{CompressionType, ThrottledReplicas, TimestampType, TopicConfig, validate_topic};
 pub use value::{Value, duration_ms};

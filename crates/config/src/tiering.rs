@@ -8,6 +8,10 @@ use crate::value::{Value, trim};
 /// The topic that holds the metadata of all remote segments.
 pub const REMOTE_LOG_METADATA_TOPIC: &str = "__remote_log_metadata";
 
+/// The cluster-wide setting with the identity of the object store.
+#[doc(hidden)]
+pub const REMOTE_STORAGE_ID: &str = "ottla.remote.storage.id";
+
 const ENABLE: &str = "remote.storage.enable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 

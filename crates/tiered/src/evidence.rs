@@ -87,3 +87,59 @@ impl Standing {
 fn is_tiered(image: &Image, topic: &TopicImage) -> bool {
     image.config(&ConfigResource::topic(&topic.name)).is_some_and(enables_tiering)
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::MetadataRecord;
+    use ottla_protocol::messages::{ConfigRecord, TopicRecord};
+
+    use super::*;
+
+    const ID: Uuid = Uuid([7; 16]);
+
+    /// An image whose topic is missing or has this `remote.storage.enable`, with the suffix of its tombstone.
+    fn image(is_tiered: Option<bool>, tombstone: Option<&str>) -> Arc<Image> {
+        let set = |resource_type, resource: &str, name: &str, value: String| -> MetadataRecord {
+            ConfigRecord {
+                resource_type,
+                resource_name: resource.into(),
+                name: name.into(),
+                value: Some(value.into()),
+                ..Default::default()
+            }
+            .into()
+        };
+        let mut image = Image::default();
+        if let Some(is_tiered) = is_tiered {
+            image
+                .apply(&TopicRecord { name: "t".into(), topic_id: ID, ..Default::default() }.into())
+                .unwrap();
+            image.apply(&set(2, "t", "remote.storage.enable", is_tiered.to_string())).unwrap();
+        }
+        if let Some(suffix) = tombstone {
+            image
+                .apply(&set(4, "", "ottla.remote.storage.tombstones", format!("{ID}{suffix}")))
+                .unwrap();
+        }
+        Arc::new(image)
+    }
+
+    #[test]
+    fn only_a_tombstone_or_an_observed_change_releases_segments() {
+        for (was_seen, is_tiered, tombstone, expected) in [
+            (false, None, None, Standing::Stray),
+            (false, Some(false), None, Standing::Stray),
+            (false, None, Some("@5"), Standing::Stray),
+            (false, None, Some(""), Standing::Deleted),
+            (true, None, None, Standing::Deleted),
+            (false, Some(false), Some("@5"), Standing::Disabled(Timestamp(5))),
+            (true, Some(false), None, Standing::Disabled(Timestamp(i64::MAX))),
+            (true, Some(true), Some("@5"), Standing::InUse),
+        ] {
+            let mut evidence = Evidence::default();
+            evidence.observe(&image(was_seen.then_some(true), None), Monotonic(0));
+            evidence.observe(&image(is_tiered, tombstone), Monotonic(1));
+            assert_eq!(evidence.standing(ID), expected, "{was_seen} {is_tiered:?} {tombstone:?}");
+        }
+    }
+}

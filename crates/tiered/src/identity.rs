@@ -7,6 +7,7 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use ottla_config::REMOTE_STORAGE_ID as KEY;
 use ottla_metadata::{Command, ConfigResource, Response};
 use ottla_protocol::ids::{Monotonic, Offset};
 use ottla_protocol::messages::IncrementalAlterConfigsRequest;
@@ -23,7 +24,6 @@ use crate::layout::{Layout, Object, SegmentFlags};
 use crate::metadata::RemoteLogMetadata;
 use crate::{ObjectStore, RemoteDeps, RemoteJob, StoreError, StoreErrorKind};
 
-const KEY: &str = "ottla.remote.storage.id";
 const SAMPLES_MAX: usize = 15;
 /// How often and for how long an adoption waits for either kind of metadata.
 const POLL_INTERVAL_MS: i64 = 50;

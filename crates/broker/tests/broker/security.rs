@@ -539,3 +539,45 @@ fn a_negative_sasl_message_limit_does_not_reject_every_message() {
     let client = unauthenticated(&node, &[("sasl.server.max.receive.size", "-1")]);
     assert_eq!(client.connection.frame_bytes_max(), 512 << 10);
 }
+
+#[test]
+fn cluster_action_records_only_the_first_store_id() {
+    use m::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    allow(&node, "broker", 9, (4, "kafka-cluster"));
+    for (user, key, operation, value, code) in [
+        ("other", "id", 0, "a", 31),
+        ("broker", "tombstones", 0, "a", 31),
+        ("broker", "id", 0, "a", 0),
+        ("broker", "id", 0, "b", 40),
+        ("broker", "id", 1, "a", 31),
+    ] {
+        let config = AlterableConfig {
+            name: format!("ottla.remote.storage.{key}").into(),
+            config_operation: operation,
+            value: Some(value.into()),
+            ..Default::default()
+        };
+        let resources = vec![AlterConfigsResource {
+            resource_type: 4,
+            configs: vec![config],
+            ..Default::default()
+        }];
+        let request = m::IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        let response = connect(&node, user).call(&node, 1, &request);
+        assert_eq!(response.responses[0].error_code, code, "{user} {key} {operation} {value}");
+    }
+}
+
+#[test]
+fn restoring_a_topic_needs_alter_on_the_cluster() {
+    let node = Node::start_with(&formatted(), &SETTINGS).unwrap();
+    allow(&node, "creator", 5, (4, "kafka-cluster"));
+    let mut topic =
+        m::create_topics_request::CreatableTopic { name: "t".into(), ..Default::default() };
+    let (id, leader_epoch) = (ottla_protocol::Uuid([7; 16]), ottla_protocol::ids::LeaderEpoch(9));
+    ottla_metadata::RestoredTopic { id, leader_epoch, next_producer_id: 0 }.attach(&mut topic);
+    let request =
+        m::CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
+    assert_eq!(connect(&node, "creator").call(&node, 7, &request).topics[0].error_code, 31);
+}

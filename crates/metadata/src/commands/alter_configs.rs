@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{BrokerLayer, Change, Kind, Operation, Settings, TopicConfig, enables_tiering};
+use ottla_config::{
+    BrokerLayer, Change, Kind, Operation, REMOTE_STORAGE_ID, Settings, TopicConfig, enables_tiering,
+};
 use ottla_protocol::ErrorCode;
 use ottla_protocol::ids::BrokerId;
 use ottla_protocol::messages::{
@@ -22,9 +24,9 @@ use crate::record::VersionedRecord;
 use crate::{recovery_history, remote_tombstones};
 
 const MIN_ISR: &str = "min.insync.replicas";
-const STORE_ID: &str = "ottla.remote.storage.id";
 /// The cluster-wide configs in which Ottla keeps its own state. AlterConfigs keeps them if a request omits them.
-const STATE_KEYS: [&str; 4] = [LEDGER_KEY, recovery_history::KEY, remote_tombstones::KEY, STORE_ID];
+const STATE_KEYS: [&str; 4] =
+    [LEDGER_KEY, recovery_history::KEY, remote_tombstones::KEY, REMOTE_STORAGE_ID];
 
 /// Config changes: each key with its new value, or `None` to delete it.
 type Delta = Vec<(String, Option<String>)>;
@@ -193,11 +195,15 @@ fn check_store_id(
     resource: &ConfigResource,
     delta: &Delta,
 ) -> Result<(), ApiError> {
-    let new = delta.iter().find(|(key, _)| key == STORE_ID).and_then(|(_, value)| value.as_deref());
-    match env.image.config_value(resource, STORE_ID).zip(new) {
+    let new = delta
+        .iter()
+        .find(|(key, _)| key == REMOTE_STORAGE_ID)
+        .and_then(|(_, value)| value.as_deref());
+    match env.image.config_value(resource, REMOTE_STORAGE_ID).zip(new) {
         Some((old, new)) if old != new => {
-            let message =
-                format!("{STORE_ID} is already {old}; delete it to use another object store");
+            let message = format!(
+                "{REMOTE_STORAGE_ID} is already {old}; delete it to use another object store"
+            );
             Err(ApiError::new(ErrorCode::InvalidConfig, message))
         }
         _ => Ok(()),

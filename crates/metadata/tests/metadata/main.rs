@@ -19,4 +19,5 @@ mod kafka_log;
 mod leadership;
 mod recovery;
 mod security;
+mod tiered;
 mod topics;

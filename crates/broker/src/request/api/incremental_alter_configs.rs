@@ -3,16 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::{Operation as Change, keys};
+use ottla_config::{Operation as Change, REMOTE_STORAGE_ID, keys};
 use ottla_metadata::ConfigResource;
 use ottla_protocol::ErrorCode;
 use ottla_protocol::codec::Decoder;
 use ottla_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use ottla_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use ottla_security::Resource;
 
 use super::config_resource::{self, BROKER_LOGGER, ResourceError};
-use super::{Handler, Operation, Reply, Rule, limits};
+use super::{Handler, Operation, Reply, Rule, forward, limits};
 use crate::observability::audit::BROKER;
 use crate::observability::loggers;
 use crate::request::context::Context;
@@ -28,6 +29,24 @@ impl Handler for IncrementalAlterConfigs {
         ctx: &Context<'_>,
         mut request: IncrementalAlterConfigsRequest,
     ) -> Reply<IncrementalAlterConfigsResponse> {
+        // A broker records the identity of the object store, and may have no other permission.
+        if sets_only_store_id(&request)
+            && ctx.authorize_quietly(Operation::ClusterAction, Resource::Cluster)
+        {
+            return forward::forward_then(ctx, request, forward::TIMEOUT_MS, |result| {
+                result.unwrap_or_else(|error: ErrorCode| {
+                    let failed = AlterConfigsResourceResponse {
+                        error_code: error.code(),
+                        resource_type: ConfigResource::BROKER,
+                        ..Default::default()
+                    };
+                    IncrementalAlterConfigsResponse {
+                        responses: vec![failed],
+                        ..Default::default()
+                    }
+                })
+            });
+        }
         let validate_only = request.validate_only;
         config_resource::alter!(ctx, request, IncrementalAlterConfigsResponse, |resource| {
             match resource.resource_type {
@@ -48,6 +67,16 @@ pub(super) fn stays_local(ctx: &Context<'_>, body: Decoder) -> bool {
             config_resource::applies_here(ctx, resource.resource_type, &resource.resource_name);
         resource.resource_type == BROKER_LOGGER || (applies && check_broker(ctx, resource).is_err())
     })
+}
+
+fn sets_only_store_id(request: &IncrementalAlterConfigsRequest) -> bool {
+    let [resource] = request.resources.as_slice() else { return false };
+    let [config] = resource.configs.as_slice() else { return false };
+    resource.resource_type == ConfigResource::BROKER
+        && resource.resource_name.is_empty()
+        && config.name == REMOTE_STORAGE_ID
+        && Change::from_wire(config.config_operation) == Some(Change::Set)
+        && config.value.is_some()
 }
 
 /// Checks a broker resource. An undefined operation is left for the controller to reject.
