@@ -270,6 +270,16 @@ impl Log {
         self.end_offset_for_epoch(epoch)
     }
 
+    /// Takes over the leader epochs of `source`, of which this log is a complete copy. The batches alone do not
+    /// show where an epoch starts, because compaction may have removed its first ones.
+    #[doc(hidden)]
+    pub fn copy_epochs_from(&mut self, source: &Self) {
+        if self.epochs != source.epochs {
+            self.epochs.clone_from(&source.epochs);
+            self.unsynced.epochs.change();
+        }
+    }
+
     /// Records that `epoch` starts at the log end offset, when this broker becomes the leader.
     pub fn assign_epoch_start(&mut self, epoch: LeaderEpoch) {
         if self.epochs.assign(epoch, self.next_offset) {
