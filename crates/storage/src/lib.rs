@@ -71,7 +71,9 @@ pub use renames::NamesWork;
 pub use repair::{RepairStatus, SegmentRepair};
 pub use scrub::{BatchLocation, CorruptBatch, Recheck, ScrubStart, SegmentScrub};
 pub use search::FoundTimestamp;
-pub use tiered::{RemoteState, RetentionWait, SegmentCopy, SegmentIndexes, SegmentSummary};
+pub use tiered::{
+    RemoteState, RetentionWait, SegmentAudit, SegmentCopy, SegmentIndexes, SegmentSummary,
+};
 pub use truncate::{DeleteWork, Retired};
 pub use txn_index::AbortedTxn;
 pub use validate::{

@@ -104,10 +104,10 @@ impl Log {
             log.unsynced.dir_entries.change();
         }
         let mut report = RecoveryReport::default();
-        log.load_epochs(&files, options)?;
         if files.has_remote_start {
             log.load_remote_start()?;
         }
+        log.load_epochs(&files, options)?;
         let lineage_start = log.epochs.entries().first().map(|entry| entry.start_offset);
         if files.segments.is_empty() {
             log.create_first(&files, options)?;
@@ -131,6 +131,7 @@ impl Log {
             // All remaining records are below the log start offset, so restart the log there.
             log.truncate_fully_and_start_at(log.log_start, options.now.wall)?;
         }
+        log.tier.opened_end = log.next_offset;
         log.trim_epochs();
         log.extend_lineage()?;
         log.correct_local_epochs(rebuilt_from.unwrap_or(log.next_offset))?;
@@ -211,8 +212,7 @@ impl Log {
         let text = String::from_utf8_lossy(&bytes);
         self.epochs =
             EpochCache::parse(&text).map_err(|what| StorageError::Corrupt { path, what })?;
-        self.assume_lost_epochs(options, bytes.is_empty());
-        Ok(())
+        self.assume_lost_epochs(options, bytes.is_empty())
     }
 
     fn trim_epochs(&mut self) {

@@ -15,7 +15,7 @@ mod retention;
 use bytes::Bytes;
 use ottla_protocol::ids::{LeaderEpoch, Now, Offset, Timestamp};
 
-pub use self::copy::{SegmentCopy, SegmentIndexes};
+pub use self::copy::{SegmentAudit, SegmentCopy, SegmentIndexes};
 pub(crate) use self::repair::REMOTE_START_FILE;
 pub use self::retention::RetentionWait;
 use crate::epochs::EpochCache;
@@ -63,6 +63,10 @@ pub(crate) struct Tier {
     pub(crate) synced_start: Offset,
     /// The content of [`REMOTE_START_FILE`].
     pub(crate) remembered_start: Option<Offset>,
+    /// Whether `leader-epoch-checkpoint` was lost or outdated when the log was opened.
+    pub(crate) has_assumed_epochs: bool,
+    /// The log end offset when the log was opened.
+    pub(crate) opened_end: Offset,
 }
 
 impl RemoteState {

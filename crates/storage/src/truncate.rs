@@ -19,7 +19,7 @@ use crate::log::{Active, Log};
 use crate::renames::{Change, NamesWork, deleted_path};
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
-use crate::tiered::Tier;
+
 use crate::txn_index;
 
 /// The delayed deletion of files that were renamed to `.deleted`.
@@ -228,7 +228,7 @@ impl Log {
 
     pub(crate) fn begin_truncation(&mut self, end: Offset) -> Result<(), StorageError> {
         self.discard_pending_abort()?;
-        self.tier = Tier { remembered_start: self.tier.remembered_start, ..Tier::default() };
+        (self.tier.highest_remote, self.tier.synced_start) = <_>::default();
         self.truncations.fetch_add(1, Ordering::AcqRel);
         self.discard_pending_snapshot()?;
         self.active = Active::default();
@@ -256,6 +256,10 @@ impl Log {
         let start = start.min(self.next_offset);
         if start <= self.log_start {
             return false;
+        }
+        if self.is_tiered() {
+            // This raise has a reason, which also covers the records below an unexplained one.
+            self.tier.remembered_start = self.tier.remembered_start.map(|_| start);
         }
         self.log_start = start;
         if self.epochs.truncate_from_start(start) {

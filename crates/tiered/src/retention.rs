@@ -13,6 +13,9 @@ pub(crate) struct LeaderLog {
     pub(crate) lineage: Lineage,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) high_watermark: Offset,
+    /// The offset below which retention or DeleteRecords has certainly released the records. It is the log start
+    /// offset, unless damage may have raised that.
+    pub(crate) released_end: Offset,
     pub(crate) local: Vec<SegmentSummary>,
 }
 
@@ -95,6 +98,7 @@ pub(crate) fn plan(
     let covered_end = gap.map_or_else(|| remote.first_uncopied(lineage), |(first, _)| first);
     let is_obsolete = |segment: &&Arc<RemoteSegment>| match segment.state {
         SegmentState::DeleteStarted => true,
+        _ if (leader.released_end..lineage.log_start).contains(&segment.end) => is_expired(segment),
         _ if is_before(segment, leader, log_start, is_expired(segment)) => true,
         // An interrupted copy. Its leader may still confirm it, so other segments must hold its records.
         SegmentState::CopyStarted => segment.end < covered_end && lineage.contains(segment),
@@ -181,6 +185,7 @@ mod tests {
         LeaderLog {
             leader_epoch: lineage.epochs.last().unwrap().epoch,
             high_watermark: lineage.log_end,
+            released_end: lineage.log_start,
             local: bases.map(summary).collect(),
             lineage,
         }
@@ -274,5 +279,12 @@ mod tests {
         }
         let plan = plan(&remote, &leader(&[(0, 0)], [0, 0, 20]), FOREVER, Timestamp(0));
         assert_eq!(outcome(&plan), (0, vec![(2, 7)]));
+    }
+
+    #[test]
+    fn a_log_start_that_damage_may_have_raised_deletes_nothing() {
+        let leader = LeaderLog { released_end: Offset(10), ..leader(&[(0, 30)], [30, 30, 40]) };
+        let plan = plan(&in_epoch_0(&[(0, 9), (10, 19)]), &leader, FOREVER, Timestamp(0));
+        assert_eq!(outcome(&plan), (30, vec![(0, 9)]));
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use ottla_protocol::ids::Offset;
 use ottla_storage::dirs::{DirsError, files};
-use ottla_storage::{Disk, Log, OpenLog, RecoveryReport, StorageError};
+use ottla_storage::{Disk, Log, OpenLog, RecoveryReport};
 
 const EMPTIED_MARKER: &str = "ottla-emptied";
 
@@ -47,20 +47,6 @@ impl Inspection {
             || self.is_restored
             || log.log_end_offset() < self.known_end
             || (is_corrupt && !may_be_unsynced)
-    }
-}
-
-/// Preserves the checkpointed log start offset of an untiered log that now starts above it. The log may have
-/// remote segments, with metadata from before tiering was enabled.
-pub(super) fn remember_remote_start(
-    log: &mut Log,
-    checkpointed: Option<Offset>,
-) -> Result<(), StorageError> {
-    let dropped = checkpointed.filter(|start| !log.is_tiered() && *start < log.log_start_offset());
-    match dropped.map(|start| log.remember_remote_start(start)) {
-        Some(Err(error)) if error.is_fatal() => Err(error),
-        // A full disk must not keep the log from opening.
-        _ => Ok(()),
     }
 }
 

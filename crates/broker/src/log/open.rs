@@ -17,7 +17,7 @@ use ottla_storage::dirs::{self, PartitionMetadata};
 use ottla_storage::{Log, OpenLog, RecoveryReport, StorageError, checkpoint};
 
 use super::claims::CLAIM_TIMEOUT;
-use super::damage::{Inspection, remember_remote_start, track_emptied};
+use super::damage::{Inspection, track_emptied};
 use super::recovery::RecoveryState;
 use super::repair::request_repair;
 use super::{LogJob, LogManager, topic_config};
@@ -242,11 +242,13 @@ impl LogManager {
             .then(|| Inspection::before_open(self.ctx.disk(), path, &options, high_watermark));
         let (mut log, mut report) = Log::open(disk, path.clone(), log_config, options)?;
         report_recovery(&topic.name, index, &report);
-        if config.has_tiered_storage() && !topic_config.deletes_remote_on_disable() {
-            remember_remote_start(
-                &mut log,
-                recovery.entry(checkpoint::LOG_START, &topic.name, index),
-            )?;
+        // A log that starts above its entry may have remote segments, and metadata from before its tiering.
+        if config.has_tiered_storage()
+            && !log.is_tiered()
+            && log_start_offset < log.log_start_offset()
+            && recovery.entry(checkpoint::LOG_START, &topic.name, index).is_some()
+        {
+            log.remember_remote_start(log_start_offset)?;
         }
         let may_be_unsynced = !clean && !self.proof.is_same_mount();
         let is_damaged = replica.is_new

@@ -127,7 +127,7 @@ impl Partition {
             let mut state = self.state.lock();
             state.check_leader(None)?;
             if state.epoch_ahead().is_some()
-                || (state.holds_first_append && state.is_tiered_and_empty())
+                || (state.holds_first_append && state.log.is_tiered_and_blank())
             {
                 return Err(PartitionError::NotLeader);
             }

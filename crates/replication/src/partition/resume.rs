@@ -30,7 +30,7 @@ impl Partition {
         update_and_wake(&self.state, |state, wakes| {
             state.check_leader(Some(leader_epoch))?;
             let (end, next) = (state.log.log_end_offset(), remote.next_offset);
-            if !state.is_tiered_and_empty() || end >= next {
+            if !state.log.is_tiered_and_blank() || end >= next {
                 return Ok(false);
             }
             let remote = RemoteState { log_start: remote.log_start.max(end), ..remote };
@@ -88,11 +88,5 @@ impl Partition {
         self.advance_high_watermark(state, wakes);
         state.take_waiters(wakes);
         Ok(())
-    }
-}
-
-impl State {
-    pub(super) fn is_tiered_and_empty(&self) -> bool {
-        self.log.is_tiered() && self.log.log_start_offset() == self.log.log_end_offset()
     }
 }

@@ -1,6 +1,8 @@
 //! Reads an inactive segment, its indexes and its producer snapshot for an upload to remote
 //! storage. The reads do not hold the partition lock.
 
+mod audit;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -8,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use bytes::Bytes;
 use ottla_protocol::ids::{Offset, Timestamp};
 
+pub use self::audit::SegmentAudit;
 use super::SegmentSummary;
 use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::EpochCache;
@@ -49,6 +52,8 @@ pub struct SegmentCopy {
     /// Whether the transaction index has entries.
     pub has_aborts: bool,
     files: OpenSegment,
+    /// Whether the segment was on the disk when the log was opened.
+    is_inherited: bool,
     txn_index_bytes: u32,
     epochs: EpochCache,
     history: ProducerHistory,
@@ -120,6 +125,7 @@ impl Log {
             max_timestamp: segment.retention_timestamp(&self.loc)?,
             has_aborts,
             files,
+            is_inherited: base < self.tier.opened_end,
             txn_index_bytes: segment.txn_len,
             epochs,
             history,
@@ -220,17 +226,22 @@ impl SegmentCopy {
                 return Ok(bytes.into());
             }
         }
-        let (from, mut producers) = self.nearest_snapshot()?;
-        for segment in self.history.segments.iter().filter(|segment| segment.next > from) {
-            self.replay(segment, from, &mut producers)?;
-        }
-        Ok(producers.to_snapshot().into())
+        Ok(self.producers_at(self.next)?.to_snapshot().into())
     }
 
-    /// Loads the newest valid producer snapshot below the end of this segment, with its offset. If
+    /// Rebuilds the producer state at `end`, which is the start or the end of this segment.
+    fn producers_at(&self, end: Offset) -> Result<Producers, StorageError> {
+        let (from, mut producers) = self.nearest_snapshot(end)?;
+        for segment in self.history.segments.iter().filter(|it| it.next > from && it.base < end) {
+            self.replay(segment, from, &mut producers)?;
+        }
+        Ok(producers)
+    }
+
+    /// Loads the newest valid producer snapshot at or below `end`, with its offset. If
     /// there is none, returns offset 0 and an empty producer state.
-    fn nearest_snapshot(&self) -> Result<(Offset, Producers), StorageError> {
-        for &offset in self.history.snapshots.iter().rev() {
+    fn nearest_snapshot(&self, end: Offset) -> Result<(Offset, Producers), StorageError> {
+        for &offset in self.history.snapshots.iter().rev().filter(|offset| **offset <= end) {
             let bytes = unless_missing(self.loc.read(&self.loc.path(offset, ext::SNAPSHOT)))?;
             if let Some(Ok(producers)) = bytes.as_deref().map(Producers::from_snapshot) {
                 return Ok((offset, producers));

@@ -12,10 +12,27 @@ use crate::error::{Context, StorageError};
 use crate::flush::replace;
 use crate::log::Log;
 
-/// The file with the log start offset of a tiered log that was opened as untiered without an explanation.
+/// The file with the log start offset from before a raise that may have had no reason.
 pub(crate) const REMOTE_START_FILE: &str = "ottla-remote-start";
 
 impl Log {
+    /// Whether the leader epochs of the remote records may be too low.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_assumed_epochs(&self) -> bool {
+        self.tier.has_assumed_epochs
+    }
+
+    /// Whether the log is tiered and shows no trace of any record, unlike one whose records were deleted.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_tiered_and_blank(&self) -> bool {
+        self.is_tiered()
+            && self.log_start == self.next_offset
+            && self.size_bytes() == 0
+            && (self.next_offset == Offset::ZERO || self.snapshots.is_empty())
+    }
+
     /// Returns the offset that [`Log::remember_remote_start`] has stored.
     #[doc(hidden)]
     #[must_use]
@@ -26,15 +43,18 @@ impl Log {
     /// Durably records that remote storage may hold retained records from `start` on, below the log start offset.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// An I/O error other than a full disk, which must not keep the log from opening.
     #[doc(hidden)]
     pub fn remember_remote_start(&mut self, start: Offset) -> Result<(), StorageError> {
         if self.tier.remembered_start.is_none() {
             self.tier.remembered_start = Some(start);
             let path = self.loc.dir.join(REMOTE_START_FILE);
-            replace(self.loc.disk.as_ref(), &path, start.to_string().as_bytes())
-                .context("write", &path)?;
-            self.loc.sync_dir()?;
+            let written = replace(self.loc.disk.as_ref(), &path, start.to_string().as_bytes())
+                .context("write", &path);
+            match written.and_then(|()| self.loc.sync_dir()) {
+                Err(error) if error.is_fatal() => return Err(error),
+                _ => {}
+            }
         }
         Ok(())
     }
@@ -74,17 +94,26 @@ impl Log {
 
     /// Extends a lost lineage down to the checkpointed log start offset. `is_blank` means that the checkpoint
     /// file is missing or has no bytes.
-    pub(crate) fn assume_lost_epochs(&mut self, options: OpenLog, is_blank: bool) {
-        // A log that was restarted at its first segment has no producer snapshot there.
-        let continues = self.segments.first().is_some_and(|first| {
-            first.base > options.log_start_offset
-                && self.has_snapshot(first.base)
-                && (is_blank || first.size > 0)
-        });
-        if self.is_tiered() && self.epochs.entries().is_empty() && continues {
-            self.epochs.assign(LeaderEpoch(0), options.log_start_offset);
-            self.unsynced.epochs.change();
+    pub(crate) fn assume_lost_epochs(
+        &mut self,
+        options: OpenLog,
+        is_blank: bool,
+    ) -> Result<(), StorageError> {
+        let start = options.log_start_offset;
+        let is_unknown = self.is_tiered() && self.epochs.entries().is_empty();
+        let Some(first) = self.segments.first().filter(|first| is_unknown && first.base > start)
+        else {
+            return Ok(());
+        };
+        // A log that really starts at its first segment, after a truncation or retention, shows at most one sign.
+        let signs = [is_blank, self.has_snapshot(first.base), first.size > 0];
+        if signs.into_iter().filter(|sign| *sign).count() < 2 {
+            return self.remember_remote_start(start);
         }
+        self.epochs.assign(LeaderEpoch(0), start);
+        self.unsynced.epochs.change();
+        self.tier.has_assumed_epochs = true;
+        Ok(())
     }
 
     /// Rebuilds the leader epochs of the local records if the checkpoint was older than they are. `scanned_from` is
@@ -109,6 +138,7 @@ impl Log {
             Some(batch.leader_epoch) > self.epochs.epoch_at(batch.last_offset)
         }) && let Some(local) = self.read_epochs_below(self.next_offset)?
         {
+            self.tier.has_assumed_epochs = true;
             self.epochs.truncate_from_end(self.local_log_start_offset());
             for entry in local.entries() {
                 // Assigning an epoch below the latest would remove the epochs of remote records.

@@ -9,6 +9,8 @@ const PREFIX_TAG: u64 = 1;
 const PATH_TAG: u64 = 2;
 /// Ottla's own field, which the plug-in skips.
 const FLAGS_TAG: u64 = 20_300;
+/// The path of a borrowed segment. The plug-in and earlier releases must not find it, or they could delete it.
+const BORROWED_PATH_TAG: u64 = 20_299;
 
 /// Ottla's additions to a segment's custom metadata.
 #[doc(hidden)]
@@ -74,7 +76,8 @@ impl CustomMetadata {
             put_varint(&mut value, ((size << 1) ^ (size >> 63)).cast_unsigned());
             fields.push((REMOTE_SIZE_TAG, value));
         }
-        for (tag, text) in [(PREFIX_TAG, &self.prefix), (PATH_TAG, &self.path)] {
+        let path_tag = if flags.is_borrowed { BORROWED_PATH_TAG } else { PATH_TAG };
+        for (tag, text) in [(PREFIX_TAG, &self.prefix), (path_tag, &self.path)] {
             if let Some(text) = text {
                 let mut value = Vec::new();
                 put_varint(&mut value, text.len() as u64 + 1);
@@ -114,7 +117,7 @@ impl CustomMetadata {
                     fields.remote_size = Some(size.cast_signed());
                 }
                 PREFIX_TAG => fields.prefix = Some(compact_string(value)?),
-                PATH_TAG => fields.path = Some(compact_string(value)?),
+                PATH_TAG | BORROWED_PATH_TAG => fields.path = Some(compact_string(value)?),
                 FLAGS_TAG => flags = SegmentFlags::from_bits(*value.first()?),
                 _ => {}
             }

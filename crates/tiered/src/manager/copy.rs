@@ -18,7 +18,7 @@ use ottla_protocol::crc32c_append;
 use ottla_protocol::ids::LeaderEpoch;
 use ottla_replication::PartitionKey;
 use ottla_replication::partition::{Offsets, Partition, PartitionName};
-use ottla_storage::{EpochEntry, Log, SegmentCopy, SegmentIndexes, StorageError};
+use ottla_storage::{EpochEntry, Log, SegmentAudit, SegmentCopy, SegmentIndexes, StorageError};
 
 use super::RemoteLogManager;
 use super::slots::Slots;
@@ -59,8 +59,10 @@ struct Attempt {
     indexes_crc: Option<u32>,
     /// Whether all objects are stored. They may be in use from then on, even if the confirmation timed out.
     is_uploaded: bool,
-    /// The corrupt batch that an upload has found.
+    /// The corrupt or missing batch that was found.
     corruption: Option<String>,
+    /// The transaction index that replaces an incomplete one.
+    transactions: Option<Bytes>,
 }
 
 /// The next segment that a leader may copy.
@@ -135,7 +137,17 @@ impl RemoteLogManager {
             return self.end_copy(key, Some(delay));
         }
         self.stats.topic(&partition.name.topic).copy_requests.add(1);
-        let attempt = self.resume_or_begin(&partition.name, leader_epoch, &candidate, &remote);
+        let attempt = match self.resume_or_begin(&partition, leader_epoch, &candidate, &remote) {
+            Ok(attempt) => attempt,
+            Err(error) => {
+                return self.copy_failed(
+                    key,
+                    &partition.name,
+                    None,
+                    &format!("{error}; check the log directory"),
+                );
+            }
+        };
         if attempt.is_uploaded {
             return self.confirm(attempt);
         }
@@ -196,11 +208,12 @@ impl RemoteLogManager {
 
     fn resume_or_begin(
         &self,
-        name: &PartitionName,
+        partition: &Partition,
         leader_epoch: LeaderEpoch,
         candidate: &Candidate,
         remote: &RemoteLog,
-    ) -> Attempt {
+    ) -> Result<Attempt, StorageError> {
+        let name = &partition.name;
         let key = PartitionKey { topic_id: name.topic_id, index: name.index };
         let local = &candidate.local;
         let failed = self.copies.lock().progress.entry(key).or_default().failed.take();
@@ -208,10 +221,24 @@ impl RemoteLogManager {
             let is_same = attempt.leader_epoch == leader_epoch
                 && (attempt.segment.start, attempt.segment.end.plus(1)) == (local.base, local.next);
             let state = remote.get(attempt.segment.id).map(|segment| segment.state);
-            if is_same && state == Some(SegmentState::CopyStarted) {
-                return attempt;
+            let awaits_follower = attempt.corruption.is_some()
+                && attempt.indexes_crc.is_none()
+                && self.has_other_replicas(key);
+            if is_same && (state == Some(SegmentState::CopyStarted) || awaits_follower) {
+                return Ok(attempt);
             }
             self.abandon(&attempt);
+        }
+        let SegmentAudit { transactions, missing_from } = local.audit()?;
+        // If a follower lacks the same offsets, compaction has removed them.
+        let missing = missing_from.filter(|_| partition.is_leader());
+        let corruption =
+            missing.map(|first| format!("it lacks the offsets {first} to {}", local.next.plus(-1)));
+        if let Some(cause) = corruption
+            .as_deref()
+            .or(transactions.as_ref().map(|_| "its transaction index is incomplete"))
+        {
+            tracing::warn!(partition = %name, "the segment at offset {} is corrupt: {cause}", local.base);
         }
         let segment = RemoteSegment {
             topic: name.topic.clone(),
@@ -225,18 +252,19 @@ impl RemoteLogManager {
             epochs: candidate.epochs.clone(),
             size_bytes: local.size_bytes,
             custom_metadata: None,
-            is_txn_index_empty: !local.has_aborts,
+            is_txn_index_empty: !local.has_aborts && transactions.is_none(),
             state: SegmentState::CopyStarted,
         };
         let segment = Arc::new(segment);
-        Attempt {
+        Ok(Attempt {
             name: name.clone(),
             leader_epoch,
             segment,
             indexes_crc: None,
             is_uploaded: false,
-            corruption: None,
-        }
+            corruption,
+            transactions,
+        })
     }
 
     fn has_other_replicas(&self, key: PartitionKey) -> bool {
@@ -293,7 +321,10 @@ Err(cause) => this.attempt_failed(attempt, &cause),
             return self.end_copy(key, None);
         };
         let indexes = match local.read_indexes() {
-            Ok(indexes) => indexes,
+            Ok(indexes) => SegmentIndexes {
+                transactions: attempt.transactions.clone().or(indexes.transactions),
+                ..indexes
+            },
             Err(error) => {
                 return self.attempt_failed(attempt, &format!("{error}; check the log directory"));
             }

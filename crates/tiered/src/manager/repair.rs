@@ -47,9 +47,9 @@ impl RemoteLogManager {
         else {
             return false;
         };
-        let Ok((lineage, remembered)) =
-            partition.with_replica(|log, _| (Lineage::of(log), log.remembered_remote_start()))
-        else {
+        let Ok((lineage, remembered, is_assumed)) = partition.with_replica(|log, _| {
+            (Lineage::of(log), log.remembered_remote_start(), log.has_assumed_epochs())
+        }) else {
             return true;
         };
         if self.rewrite_lost_metadata(
@@ -62,8 +62,13 @@ impl RemoteLogManager {
         if remembered.is_some() || !is_whole {
             let has_gap = retention::has_gap(remote, &lineage);
             self.with_repairs(key, |it| it.is_lineage_whole = !has_gap);
-            if (remembered.is_some() || has_gap)
-                && repair_lineage(partition, remote, &lineage, remembered)
+            if (remembered.is_some() || has_gap || is_assumed)
+                && repair_lineage(
+                    partition,
+                    &self.without_released(key, remote, lineage.log_start),
+                    &lineage,
+                    remembered,
+                )
             {
                 return false;
             }
@@ -92,6 +97,29 @@ impl RemoteLogManager {
         self.replicas.lock().get_mut(&key).map(|replica| use_them(&mut replica.repairs))
     }
 
+    /// Returns when the topic's tiering was last disabled, which released the segments up to then.
+    fn disabled_at(&self, key: PartitionKey) -> Timestamp {
+        match self.evidence.lock().tombstone(key.topic_id) {
+            Some(RemoteTombstone::Disabled(at)) => at,
+            _ => Timestamp(i64::MIN),
+        }
+    }
+
+    /// Removes the released segments below `log_start`.
+    fn without_released(
+        &self,
+        key: PartitionKey,
+        remote: &RemoteLog,
+        log_start: Offset,
+    ) -> RemoteLog {
+        let (mut kept, disabled_at) = (remote.clone(), self.disabled_at(key));
+        let below = remote.segments().take_while(|segment| segment.end < log_start);
+        below
+            .filter(|segment| segment.event_time <= disabled_at)
+            .for_each(|segment| kept.remove(segment.id));
+        kept
+    }
+
     /// Returns whether it has started a write.
     fn rewrite_lost_metadata(
         &self,
@@ -100,10 +128,7 @@ impl RemoteLogManager {
         log_start: Offset,
     ) -> bool {
         let Some(lost) = self.deps.metadata.lost.get(key) else { return false };
-        let disabled_at = match self.evidence.lock().tombstone(key.topic_id) {
-            Some(RemoteTombstone::Disabled(at)) => at,
-            _ => Timestamp(i64::MIN),
-        };
+        let disabled_at = self.disabled_at(key);
         let is_lost = |segment: &&Arc<RemoteSegment>| {
             segment.event_time > disabled_at
                 && remote
@@ -149,17 +174,17 @@ impl RemoteLogManager {
         remote: &RemoteLog,
     ) -> bool {
         let epoch = partition.leader_epoch();
-        let offsets = partition.offsets(Some(epoch)).ok();
-        let head = offsets
-            .filter(|it| it.log_start == it.log_end)
-            .and_then(|it| head(remote, it.log_end, epoch));
+        let led = partition
+            .with_log(Some(epoch), |log, _| log.is_tiered_and_blank().then(|| log.log_end_offset()))
+            .ok();
+        let head = led.flatten().and_then(|log_end| head(remote, log_end, epoch));
         let Some(head) = head else {
             self.resolve_repair(key);
-            if offsets.is_some() {
+            if led.is_some() {
                 partition.hold_first_append(false);
             }
             // A crash or an election may have come between an installation and its markers.
-            if offsets.is_some()
+            if led.is_some()
                 && partition.restore_state().is_some()
                 && let Err(error) = partition.abort_open_transactions(self.deps.runtime.now())
             {
@@ -231,12 +256,14 @@ fn repair_lineage(
     let start = remembered.map_or(lineage.log_start, |start| start.min(lineage.log_start));
     let rebuilt = lineage_repair::rebuild(lineage, remote, start);
     let is_needed = rebuilt.is_some();
+    let has_earlier =
+        remote.finished_from(start).next().is_some_and(|it| it.end < lineage.log_start);
     let updated = partition.update_log(|log, _| match rebuilt {
 Some(epochs) if log.is_tiered() && log.epochs() == lineage.epochs && log.log_end_offset() >= lineage.log_end => {
 tracing::warn!(partition = %partition.name, "the local files lacked the leader epochs of remote records; restoring them");
 log.replace_lineage(epochs)
 }
-None if remembered.is_some() => log.clear_remote_start(),
+None if remembered.is_some() && !has_earlier => log.clear_remote_start(),
 _ => Ok(()),
 });
     if let Err(error) = updated {
@@ -253,7 +280,7 @@ fn head(
 ) -> Option<&Arc<RemoteSegment>> {
     let head = remote
         .finished_from(Offset::ZERO)
-        .max_by_key(|segment| (segment.last_epoch(), segment.end))?;
+        .max_by_key(|segment| (segment.last_epoch(), segment.end, segment.event_time))?;
     (head.end >= log_end && head.last_epoch() < leader_epoch).then_some(head)
 }
 

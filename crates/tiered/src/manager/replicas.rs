@@ -277,7 +277,7 @@ impl RemoteLogManager {
     /// Reports the segments with committed records that the leader has replaced or lacks.
     fn report_discarded(&self, name: &PartitionName, remote: &RemoteLog, leader: &LeaderLog) {
         let lineage = &leader.lineage;
-        let mut retained = remote.finished_from(lineage.log_start);
+        let mut retained = remote.finished_from(leader.released_end);
         let discarded = retained
             .find(|it| it.last_epoch() < leader.leader_epoch && lineage.shared_end(it).is_none());
         let Some(segment) = discarded else {
@@ -356,6 +356,7 @@ fn leader_log(partition: &Partition) -> Option<LeaderLog> {
             lineage: Lineage::of(log),
             leader_epoch,
             high_watermark: offsets.high_watermark,
+            released_end: log.remembered_remote_start().unwrap_or(offsets.log_start),
             local: log.segment_summaries().collect(),
         })
     };

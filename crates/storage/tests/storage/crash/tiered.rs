@@ -464,3 +464,52 @@ fn only_the_total_retention_expires_uncopied_segments() {
     assert_eq!(retained_start(&mut remote, 1000, -1), Offset(0));
     assert_eq!(retained_start(&mut remote, -1, 1), active);
 }
+
+#[test]
+fn an_audit_finds_a_lost_segment_and_rebuilds_a_lost_transaction_index() {
+    let (disk, mut log) = filled(&tiered());
+    let marker = TxnMarker {
+        producer_id: ProducerId(8),
+        epoch: ProducerEpoch(0),
+        end: TxnEnd::Abort,
+        coordinator_epoch: 0,
+        timestamp: Timestamp(0),
+    };
+    log.append_marker(&marker, false, EPOCH, at(0)).unwrap();
+    let (second, aborting) = (base(&log, 1), log.segment_bases().last().unwrap());
+    for _ in 0..10 {
+        append(&mut log, &batch(0, &[&"x".repeat(200)])).unwrap();
+    }
+    flush(&mut log);
+    drop(log);
+    let audit = |base| {
+        open(&disk, &tiered(), clean())
+            .unwrap()
+            .0
+            .segment_to_copy(base)
+            .unwrap()
+            .unwrap()
+            .audit()
+            .unwrap()
+    };
+    assert_eq!([audit(Offset(0)), audit(aborting)], <[_; 2]>::default());
+    let path = |base: Offset, extension| format!("{DIR}/{:020}.{extension}", base.0);
+    let index = disk.get(path(aborting, "txnindex")).unwrap();
+    for lost in [path(aborting, "txnindex"), path(second, "log")] {
+        disk.remove_file(Path::new(&lost)).unwrap();
+    }
+    assert_eq!(audit(aborting).transactions, Some(index.into()));
+    assert_eq!(audit(Offset(0)).missing_from, Some(second));
+}
+
+#[test]
+fn a_log_whose_records_were_deleted_is_not_blank() {
+    let (_, mut log) = filled(&tiered());
+    log.increase_log_start_offset(END);
+    assert!(!log.is_tiered_and_blank());
+    retain(&mut log).unwrap();
+    assert!(log.size_bytes() == 0 && !log.is_tiered_and_blank());
+    assert!(
+        open(&MemDisk::with_dirs(&["/data"]), &tiered(), clean()).unwrap().0.is_tiered_and_blank()
+    );
+}
