@@ -109,6 +109,7 @@ NEEDS = {
     "settings": ["venv", "kafka", "tools"],
     "tiered": ["venv", "java", "minio"],
     "tiered-stores": ["venv", "minio", "azurite"],
+    "remote-restore": ["venv", "java", "minio"],
     "tiered-soak": ["venv", "java", "minio"],
     "tiered-kafka": ["venv", "java", "aiven"],
     "cluster": ["venv", "kafka", "tools", "java", "go"],

@@ -6,12 +6,12 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from harness import tiering
+from harness import remote, tiering
 from harness.broker import Broker
 from harness.cluster import Node
 from harness.health import wait_for
 from harness.object_store import Directory
-from harness.report import expect, run_scenarios, scenarios, until
+from harness.report import Skip, expect, run_scenarios, scenarios, until
 from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, SECONDS, Topic
 
 # With `--kind kafka`, Kafka plays both parts, which checks the scenarios themselves.
@@ -96,6 +96,46 @@ def there_and_back(name: str) -> None:
         tiering.LOGS.mkdir(parents=True, exist_ok=True)
         for log in node.directory.glob("*.log"):
             shutil.copy(log, tiering.LOGS / f"tiered-kafka-{name}-{log.name}")
+        node.remove()
+
+
+@scenarios("a-bucket-that-kafka-wrote-is-restored-and-goes-back-to-kafka", FORMATS)
+def restored(name: str) -> None:
+    if KIND == "kafka":
+        raise Skip("only Ottla restores a bucket")
+    lost, node = Broker(kind="kafka"), Broker(kind="ottla")
+    store = Directory(node.directory / "bucket")
+    lost.settings = node.settings = {**store.aiven_settings(), **tiering.PROMPT, **tiering.ONE_KAFKA_NODE, **SMALL, **FORMATS[name]}
+    try:
+        topic = Topic([lost.start()], "ledger")
+        extend(topic)
+        # The restart begins another leader epoch.
+        lost.stop()
+        lost.start()
+        records, _ = remote.tear_a_transaction(topic)
+        before = store.all_objects()
+        topic = remote.moved(topic, [node.start()])
+        remote.restore(node, "--all", "--verify", state="read-only")
+        remote.verify(topic, records)
+        expect(store.all_objects(), before, "the objects after a drill")
+        lost.remove()
+        report = remote.restore(node, "--all", "--take-ownership", "--topic-config", "local.retention.bytes=1",
+                                "--topic-config", f"segment.bytes={topic.config['segment.bytes']}", state="restored")
+        expect(len(report["partitions"][0]["aborted_transactions"]), 1, "aborted transactions")
+        remote.verify(topic, records)
+        topic.committed = [[number for _, _, number in records]]
+        extend(topic)
+        topic.verify()
+        node.stop()
+        node.run_by("kafka")
+        node.start()
+        serves_everything(topic)
+        deletion_removes_every_object(topic, store)
+    finally:
+        tiering.LOGS.mkdir(parents=True, exist_ok=True)
+        for log in node.directory.glob("*.log"):
+            shutil.copy(log, tiering.LOGS / f"tiered-kafka-restored-{name}-{log.name}")
+        lost.remove()
         node.remove()
 
 

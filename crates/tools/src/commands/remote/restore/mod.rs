@@ -128,7 +128,7 @@ pub(super) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     let problems = report.all_problems();
     if done.is_err() {
         problems.iter().for_each(|problem| print_error(format_args!("ottla: {problem}")));
-        print_error("ottla: the restore stopped; to continue it, run the command again");
+        print_error("ottla: the restore stopped; fix any error below, and run the command again");
         return done;
     }
     let advice = match args.allow_incomplete {

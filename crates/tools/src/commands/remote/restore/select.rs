@@ -44,10 +44,11 @@ pub(super) fn topics<'a>(
         let mut chosen: Vec<_> =
             namesakes.iter().filter(|it| args.topic_ids.contains(&it.id)).copied().collect();
         if chosen.is_empty() {
-            chosen = TopicRecord::current(namesakes);
-            if let Some(own) = chosen.iter().find(|topic| existing.contains(&topic.id)) {
-                chosen = vec![*own];
-            }
+            // A former owner may have deleted a topic whose restore is pending here.
+            let own = namesakes
+                .iter()
+                .find(|it| existing.contains(&it.id) && it.status != TopicStatus::Untiered);
+            chosen = own.map_or_else(|| TopicRecord::current(namesakes), |own| vec![*own]);
         }
         match chosen.as_slice() {
             [topic] => selected.push(*topic),

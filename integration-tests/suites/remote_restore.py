@@ -1,0 +1,332 @@
+"""`ottla remote`: restores from a bucket, rebuilds the remote log metadata, and deletes stray segments."""
+
+import json
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
+
+from harness import remote, tiering
+from harness.broker import Broker
+from harness.cluster import random_uuid
+from harness.object_store import Directory, Minio
+from harness.report import expect, expect_in, run_scenarios, scenario, scenarios, until
+from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, SECONDS, Topic
+
+METADATA = "__remote_log_metadata"
+OWN = "--take-ownership"
+# Longer than the interval of the catalog, and than several task intervals.
+QUIET_SECONDS = 1.5
+
+
+@contextmanager
+def single(name: str, settings: Mapping[str, object]) -> Iterator[Broker]:
+    alone = {"min.insync.replicas": 1, "transaction.state.log.min.isr": 1}
+    with tiering.running(f"remote-restore-{name}", {**settings, **alone}, ["ottla"]) as cluster:
+        yield cluster.brokers[0]
+
+
+def located(store: Directory) -> dict[str, object]:
+    return {"ottla.remote.storage.url": store.root}
+
+
+@contextmanager
+def source(name: str, settings: Mapping[str, object] | None = None) -> Iterator[tuple[Broker, Directory, Topic]]:
+    """A node whose topic has the remote segments 0, 10, 20 and 30, five local records, and a group at offset 7."""
+    with TemporaryDirectory() as root, single(name, {**located(store := Directory(Path(root))), **(settings or {})}) as node:
+        topic = Topic([node], "ledger")
+        producer = topic.producer()
+        for _ in range(45):
+            topic.expect_records(topic.send(producer, 1))
+        topic.wait_until_tiered()
+        expect(topic.offset(EARLIEST_LOCAL), 40, "the local start")
+        commit(topic, "billing", [7])
+        await_catalog(store, topic, "billing")
+        yield node, store, topic
+
+
+def plain(start: int, end: int) -> remote.Records:
+    return [(0, offset, offset) for offset in range(start, end)]
+
+
+def member(topic: Topic, group: str) -> closing[Consumer]:
+    return closing(Consumer({**topic.client_config(), "group.id": group, "enable.auto.commit": False, "auto.offset.reset": "error"}))
+
+
+def commit(topic: Topic, group: str, offsets: list[int]) -> None:
+    with member(topic, group) as consumer:
+        consumer.committed([TopicPartition(topic.name, 0)], SECONDS)
+        consumer.commit(offsets=[TopicPartition(topic.name, *pair) for pair in enumerate(offsets)], asynchronous=False)
+
+
+def committed(topic: Topic, group: str) -> list[int]:
+    with member(topic, group) as consumer:
+        return [one.offset for one in consumer.committed([TopicPartition(topic.name, index) for index in topic.partitions], SECONDS)]
+
+
+def await_catalog(store: Minio | Directory, topic: Topic, *groups: str) -> None:
+    want = {(str(index), *(topic.offset(at, index) for at in (EARLIEST, EARLIEST_LOCAL, LATEST))) for index in topic.partitions}
+
+    def is_current() -> bool:
+        keys = [key for key in store.all_objects() if "/offsets-" in key and key.endswith(".json")]
+        found = [json.loads(store.call("GET", key) if isinstance(store, Minio) else (store.root / key).read_bytes()) for key in keys]
+        offsets = {(index, one["log_start"], one["copied_end"], one["high_watermark"])
+                   for catalog in found for partitions in catalog["partitions"].values() for index, one in partitions.items()}
+        return want <= offsets and all(f'"{group}"' in json.dumps(found) for group in groups)
+
+    until("the catalog is current", is_current, SECONDS)
+
+
+def ottla(node: Broker, *words: object) -> None:
+    subprocess.run([os.environ["OTTLA_BIN"], *map(str, words), "-b", node.address], stdout=subprocess.DEVNULL, check=True, timeout=SECONDS)
+
+
+def drill(store: Minio, original: Topic, records: remote.Records) -> None:
+    time.sleep(QUIET_SECONDS)
+    # The listing has each object's ETag and time.
+    before = store.call("GET", query={"list-type": "2"})
+    with single("drill", store.settings()) as node:
+        remote.restore(node, "--all", "--dry-run", "--verify", state="planned")
+        ids = {remote.restore(node, "--all", state="read-only")["id"] for _ in range(2)}
+        expect(len(ids), 2, "topic ids of two drills")
+        topic = remote.moved(original, [node])
+        remote.verify(topic, records)
+        expect(committed(topic, "billing"), [5, 6], "offsets")
+        try:
+            topic.write(1)
+            raise AssertionError("a read-only topic accepted a record")
+        except KafkaException as error:
+            expect(error.args[0].code(), KafkaError.POLICY_VIOLATION)
+        ottla(node, "topic", "trim-prefix", topic.name, "--offset", 30, "--execute")
+        topic.delete()
+        until("the borrowed segments are forgotten", lambda: not ids & {row["id"] for row in remote.run(node, "strays")})
+    expect(store.call("GET", query={"list-type": "2"}), before, "the bucket after the drill")
+
+
+def resumes(topic: Topic, group: str, offsets: list[int], records: remote.Records) -> None:
+    want = [(partition, offset) for partition, offset, _ in records if offset >= offsets[partition]]
+    with member(topic, group) as consumer:
+        consumer.subscribe([topic.name])
+        expect(sorted((one.partition(), one.offset()) for one in consumer.consume(len(want), SECONDS)), want, f"the records of {group}")
+
+
+@scenario
+def three_nodes_lose_all_disks_twice() -> None:
+    with Minio() as store:
+        with tiering.running("remote-restore-first", store.settings()) as cluster:
+            topic = Topic(cluster.brokers, "ledger", {"retention.ms": 3_600_000}, [(1, 2, 3), (2, 3, 1)])
+            Topic(cluster.brokers, "table", {"remote.storage.enable": "false", "cleanup.policy": "compact"})
+            for replicas in ((2, 3, 1), (3, 1, 2)):
+                topic.write_transactions(2)
+                topic.move_to(*replicas)
+            records, ends = remote.tear_a_transaction(topic)
+            tails = [topic.offset(LATEST, index) for index in topic.partitions]
+            commit(topic, "billing", [5, 6])
+            commit(topic, "ahead", tails)
+            await_catalog(store, topic, "billing", "ahead")
+            drill(store, topic, records)
+        with tiering.running("remote-restore-second", store.settings()) as cluster:
+            node, topic = cluster.brokers[0], remote.moved(topic, cluster.brokers)
+            [listed] = remote.run(node, "list")
+            result = remote.run(node, "restore", "--all", OWN)
+            [report] = result["topics"]
+            expect((report["state"], report["id"], listed["offsets"]), ("restored", listed["id"], sum(ends)))
+            expect_in("topic table was compacted", result["skipped"][0])
+            expect([(one["uncopied"], len(one["aborted_transactions"])) for one in report["partitions"]],
+                   [({"start": end, "end": tail}, 1) for end, tail in zip(ends, tails)], "the tails and the aborted transactions")
+            remote.verify(topic, records)
+            resumes(topic, "billing", [5, 6], records)
+            expect(committed(topic, "ahead"), ends, "lowered offsets")
+            expect_in(" retention.ms=-1", topic.tool("kafka-configs", "--describe", "--topic", topic.name))
+            expect(report["confirm_retention"], "ottla topic alter ledger -c retention.ms=3600000")
+            ottla(node, *report["confirm_retention"].split()[1:])
+            topic.committed = [[number for partition, _, number in records if partition == index] for index in topic.partitions]
+            topic.move_to(*reversed(topic.state().replicas))
+            topic.write_transactions(2)
+            topic.verify()
+            records, ends = remote.tear_a_transaction(topic)
+            commit(topic, "billing", [8, 9])
+            commit(topic, "later", [1, 1])
+            await_catalog(store, topic, "later")
+            time.sleep(QUIET_SECONDS)
+        with single("third", store.settings()) as node:
+            topic = remote.moved(topic, [node])
+            remote.restore(node, "ledger", OWN, state="skipped", code=1, error="--replication-factor")
+            remote.restore(node, "ledger", state="read-only")
+            remote.restore(node, "ledger", OWN, "--replication-factor", 1, state="restored")
+            remote.verify(topic, records)
+            expect(committed(topic, "billing"), [8, 9], "the second cluster's offsets")
+            topic.delete()
+            until("the owner deletes the objects", lambda: not store.objects(), SECONDS)
+
+
+@scenario
+def an_interrupted_restore_continues_and_the_former_owner_stops() -> None:
+    with source("interrupted") as (old, store, original), single("continued", located(store)) as node:
+        ottla(old, "topic", "trim-prefix", "ledger", "--offset", 13, "--execute")
+        commit(original, "audit", [20])
+        await_catalog(store, original, "audit")
+        topic = remote.moved(original, [node])
+        # An active member keeps every run from finishing.
+        with member(Topic([node], "other", {"remote.storage.enable": "false"}), "billing") as consumer:
+            consumer.subscribe(["other"])
+            until("the member joins", lambda: (consumer.poll(0.1), consumer.assignment())[1])
+            for attempt in range(30):
+                with suppress(subprocess.TimeoutExpired):
+                    subprocess.run(remote.command(node, "restore", "ledger", OWN), capture_output=True, timeout=0.01 * 1.15 ** attempt)
+            remote.restore(node, "ledger", OWN, state="unfinished", code=1, error="group billing")
+        remote.restore(node, "ledger", state="skipped", code=1, error=OWN)
+        commit(topic, "audit", [30])
+        remote.restore(node, "ledger", OWN, state="restored")
+        expect((committed(topic, "billing"), committed(topic, "audit"), topic.offset(EARLIEST)), ([7], [30], 13))
+        topic.write(1)
+        remote.restore(node, "ledger", OWN, state="unchanged")
+        expect(topic.tool("kafka-topics", "--list").split(), ["__consumer_offsets", METADATA, "ledger", "other"])
+        before = store.objects()
+        original.write(20)
+        original.delete()
+        time.sleep(QUIET_SECONDS)
+        expect(store.objects(), before, "the objects after the former owner's changes")
+        expect(remote.read(topic, 13), [*plain(13, 40), (0, 40, 45)])
+
+
+@scenarios("a-missing-or-corrupt-object-is-named", ["plain", "compressed"])
+def damage(name: str) -> None:
+    settings = {"rsm.config.compression.enabled": name == "compressed"}
+    with source(f"damaged-{name}", settings) as (old, store, topic), single(f"incomplete-{name}", located(store)) as node:
+        old.kill()
+        for key in store.all_objects():
+            content = (path := store.root / key).read_bytes()
+            changes = [(content[:-1], []), (b"", []), (content[:-9] + bytes(byte ^ 0x55 for byte in content[-9:]), ["--verify"])]
+            for changed, flags in changes:
+                path.write_bytes(changed)
+                remote.run(node, "restore", "--all", OWN, *flags, code=1, error=key)
+            if key in store.objects():
+                path.unlink()
+                remote.run(node, "restore", "--all", OWN, code=1, error=f"{key} is missing")
+            path.write_bytes(content)
+        topic = remote.moved(topic, [node])
+        expect(topic.tool("kafka-topics", "--list").split(), [], "topics after the rejections")
+        remote.run(node, "restore", "absent", code=4, error="no topic absent")
+        lost = store.root / list(topic.objects(store, ".rsm-manifest"))[1]
+        lost.rename(store.root / "aside")
+        report = remote.restore(node, "--all", OWN, "--allow-incomplete", "--verify", state="restored", code=1, error=lost.name)
+        expect(report["partitions"][0]["missing"], [{"start": 10, "end": 20}])
+        expect(remote.read(topic, 20), plain(20, 40))
+        remote.restore(node, "--all", state="unchanged", code=1, error=lost.name)
+        (store.root / "aside").rename(lost)
+        remote.restore(node, "--all", state="rebuilt")
+        expect(remote.read(topic), plain(0, 40))
+
+
+@scenarios("the-remote-log-metadata-is-rebuilt", ["emptied", "deleted", "trimmed"])
+def rebuilt(loss: str) -> None:
+    with source(loss) as (node, store, topic):
+        before, [listed] = store.objects(), remote.run(node, "list")
+        if loss == "trimmed":
+            plan = node.directory / "trim.json"
+            plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": METADATA, "partition": n, "offset": -1} for n in range(3)]}))
+            topic.tool("kafka-delete-records", "--offset-json-file", plan)
+        if loss == "deleted":
+            topic.tool("kafka-topics", "--delete", "--topic", METADATA)
+        node.stop()
+        for path in node.data.glob("remote-log-metadata-*"):
+            path.unlink()
+        if loss == "emptied":
+            for path in node.data.glob(f"{METADATA}-*/0*"):
+                path.unlink()
+        node.start()
+        if loss == "emptied":
+            remote.run(node, "strays", "--delete", listed["id"], "--execute", code=1, error="hold retained offsets")
+        if loss == "trimmed":
+            remote.run(node, "strays", "--delete", listed["id"], "--execute", code=1, error="were deleted")
+            remote.run(node, "restore", "--all", code=1, error=f"--delete --topic {METADATA}")
+            topic.tool("kafka-topics", "--delete", "--topic", METADATA)
+        [report] = remote.run(node, "restore", "--all")["topics"]
+        # After a deletion, the broker may have written the entries again before it stopped.
+        assert report["state"] == "rebuilt" or loss == "deleted", report
+        remote.restore(node, "--all", state="unchanged")
+        expect(store.objects(), before, "objects")
+        topic.write(20)
+        topic.wait_until_tiered()
+        topic.verify()
+
+
+@scenario
+def a_read_only_topic_has_another_name_or_prefix_and_can_be_backed_up() -> None:
+    with source("prefixed", {"rsm.config.key.prefix": "old/"}) as (old, store, topic), single("renamed", located(store)) as node:
+        remote.restore(old, "ledger", "--as", "twin", state="read-only")
+        twin = remote.moved(topic, [old], "twin")
+        expect(remote.read(twin), plain(0, 40))
+        twin.delete()
+        Topic([node], "ledger")
+        words = ["ledger", "--set", "rsm.config.key.prefix=old/"]
+        remote.restore(node, *words, state="skipped", code=1, error="--as")
+        remote.restore(node, *words, "--as", "earlier", state="read-only")
+        ottla(node, "topic", "backup", "earlier", "--to", node.directory / "backup")
+        ottla(node, "topic", "restore", "--from", node.directory / "backup", "--as", "writable")
+        expect(remote.read(remote.moved(topic, [node], "writable")), plain(0, 40))
+        remote.restore(old, "ledger", "--verify", state="unchanged")
+
+
+@scenario
+def strays_are_deleted_only_on_command_and_only_if_nothing_uses_them() -> None:
+    with source("strays") as (old, store, topic), single("neighbor", located(store)) as node:
+        before, [listed] = store.objects(), remote.run(old, "list")
+        delete = ["strays", "--delete", listed["id"], "--execute"]
+        expect(remote.run(old, "strays"), [])
+        first, duplicate = min(before).split(".")[0][-22:], random_uuid()
+        for key in (key for key in before if first in key):
+            content = (store.root / key).read_bytes().replace(first.encode(), duplicate.encode())
+            (store.root / key.replace(first, duplicate)).write_bytes(content)
+        [row] = remote.run(old, *delete[:-1])
+        expect((row["reason"], row["state"], len(row["keys"])), ("not-in-metadata", "deletable", 3))
+        remote.run(old, *delete)
+        old.kill()
+        [catalog] = (store.root / "ottla-clusters").iterdir()
+        remote.run(node, *delete, code=1, error="identity.json")
+        own = Topic([node], "own")
+        own.write(15)
+        own.wait_until_tiered()
+        remote.run(node, *delete, code=1, error="another cluster's catalog")
+        shutil.rmtree(catalog)
+        expect_in("is a guess", str(remote.restore(node, "ledger", state="read-only")["notes"]))
+        remote.run(node, *delete, code=1, error="read-only topic")
+        expect(topic.objects(store), before, "objects")
+        remote.moved(topic, [node]).delete()
+        expect([row["reason"] for row in remote.run(node, *delete)], ["unknown-topic"])
+        expect(topic.objects(store), {}, "objects")
+        own.verify()
+
+
+@scenario
+def topics_that_older_cluster_metadata_lacks_are_restored_or_deleted() -> None:
+    with source("older-metadata") as (node, store, _):
+        log, backup = node.data / "__cluster_metadata-0", node.directory / "backup"
+        node.stop()
+        shutil.copytree(log, backup)
+        node.start()
+        wanted, unwanted = Topic([node], "wanted"), Topic([node], "unwanted")
+        for topic in (wanted, unwanted):
+            topic.write(25)
+            topic.wait_until_tiered()
+        end = wanted.offset(EARLIEST_LOCAL)
+        node.stop()
+        shutil.rmtree(log)
+        backup.rename(log)
+        node.start()
+        ids = {row["topic"]: row["id"] for row in remote.run(node, "strays") if row["reason"] == "unknown-topic"}
+        remote.run(node, "strays", "--delete", ids["unwanted"], "--execute")
+        expect(unwanted.objects(store), {}, "objects")
+        remote.restore(node, "wanted", OWN, state="restored")
+        expect((remote.read(wanted), remote.run(node, "strays")), (plain(0, end), []))
+
+
+if __name__ == "__main__":
+    run_scenarios()
