@@ -134,9 +134,22 @@ impl RemoteLog {
     /// Finds a readable segment that holds the record that `lineage` has at `offset`.
     #[must_use]
     pub fn find(&self, offset: Offset, lineage: &Lineage) -> Option<Located> {
-        self.holding(offset).find_map(|segment| {
-            let end = lineage.shared_end(segment).filter(|end| *end >= offset)?;
-            Some(Located { segment: Arc::clone(segment), end })
+        self.holding(offset).filter(|segment| !self.is_repeated(segment, offset)).find_map(
+            |segment| {
+                let end = lineage.shared_end(segment).filter(|end| *end >= offset)?;
+                Some(Located { segment: Arc::clone(segment), end })
+            },
+        )
+    }
+
+    /// Whether a later copy has the same records from `offset` on. The earlier one may be missing in the store.
+    pub(crate) fn is_repeated(&self, segment: &RemoteSegment, offset: Offset) -> bool {
+        let mut same_end =
+            self.finished_from(segment.end).take_while(|other| other.end == segment.end);
+        same_end.any(|other| {
+            other.event_time > segment.event_time
+                && other.start <= offset
+                && other.last_epoch() == segment.last_epoch()
         })
     }
 
@@ -216,5 +229,17 @@ mod tests {
     fn copying_resumes_at_a_gap() {
         let log = finished([(0, 9), (5, 14), (20, 29)].map(|(a, b)| segment(a, b, &[(0, a)])));
         assert_eq!(log.first_uncopied(&lineage(&[(0, 0)], [0, 3, 40])), Offset(15));
+    }
+
+    #[test]
+    fn the_later_of_two_copies_is_read() {
+        let first = segment(0, 9, &[(0, 0)]);
+        let again = RemoteSegment {
+            event_time: ottla_protocol::ids::Timestamp(1),
+            ..segment(2, 9, &[(0, 2)])
+        };
+        let (log, lineage) = (finished([first, again]), lineage(&[(0, 0)], [0, 10, 20]));
+        let start = |offset| log.find(Offset(offset), &lineage).unwrap().segment.start.0;
+        assert_eq!([start(1), start(2)], [0, 2]);
     }
 }

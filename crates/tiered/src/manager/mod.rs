@@ -324,21 +324,14 @@ impl RemoteLogs for RemoteLogManager {
             return Vec::new();
         }
         let log = self.deps.metadata.log(partition);
-        // Of two copies of the same records, the earlier one may be missing.
-        let is_repeated = |segment: &RemoteSegment| {
-            let mut same_end =
-                log.finished_from(segment.end).take_while(|other| other.end == segment.end);
-            same_end.any(|other| {
-                other.last_epoch() == segment.last_epoch() && other.event_time > segment.event_time
-            })
-        };
-        let boundaries =
-            log.finished_from(from).filter(|segment| !is_repeated(segment)).map(|segment| {
-                RemoteBoundary {
-                    id: segment.id,
-                    end: segment.end,
-                    last_epoch: segment.last_epoch(),
-                }
+
+        let boundaries = log
+            .finished_from(from)
+            .filter(|segment| !log.is_repeated(segment, segment.end))
+            .map(|segment| RemoteBoundary {
+                id: segment.id,
+                end: segment.end,
+                last_epoch: segment.last_epoch(),
             });
         boundaries.take(BOUNDARIES_MAX).collect()
     }
