@@ -618,3 +618,23 @@ fn a_compacted_log_is_copied_again_after_a_restart() {
     assert!(disk.get("/more/t-0/partition.metadata").is_some());
     assert!(disk.get("/more/t-0/stale").is_none());
 }
+
+#[test]
+fn a_move_keeps_an_epoch_that_starts_before_its_first_batch() {
+    let (disk, node) = node_with_topic(&[]);
+    assert!(produce(&node, &mut node.connect(), 0..3));
+    let node = Node::start_with(&disk.crash_keep_all(), &[DIRS]).unwrap();
+    let mut client = node.connect();
+    assert!(produce(&node, &mut client, 3..6));
+    // As after compaction, the batches alone suggest a later start.
+    let text = format!("0\n2\n0 0\n{} 2\n", partition(&node).leader_epoch());
+    let epochs = ottla_storage::EpochCache::parse(&text).unwrap();
+    partition(&node).update_log(|log, _| log.replace_lineage(epochs.clone())).unwrap();
+    move_to(&node, &mut client, MORE);
+    finish(&node);
+    assert_eq!(directory(&node), MORE);
+    assert_eq!(
+        partition(&node).with_replica(|log, _| log.epochs().to_vec()).unwrap(),
+        epochs.entries()
+    );
+}
