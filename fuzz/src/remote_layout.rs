@@ -80,7 +80,8 @@ fn plan_restore(data: &[u8], manifest: &[u8], indexes: &[u8]) {
             }
             all.push(examined);
         }
-        let chain = Chain::plan(all, head, Expected::of(&topic, 0));
+        let expected = Expected::of(&topic, 0, &all);
+        let chain = Chain::plan(all, head, expected);
         assert!(
             (0..=chain.offsets.end).contains(&chain.offsets.start) && topic.partition_count() > 0
         );

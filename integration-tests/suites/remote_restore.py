@@ -167,6 +167,33 @@ def three_nodes_lose_all_disks_twice() -> None:
 
 
 @scenario
+def absent_first_segments_and_catalog_objects_are_damage() -> None:
+    with source("absent") as (old, store, original), single("absent-target", located(store)) as node:
+        ottla(old, "topic", "alter", original.name, "-c", "retention.ms=604800000")
+        time.sleep(QUIET_SECONDS)
+        old.stop()
+        for pattern, error in (("ledger-*/0/00000000000000000000-*", "offsets 0 to 9"), ("*/*/offsets-*", "offsets-1.json is missing")):
+            for path in store.root.glob(pattern):
+                path.unlink()
+            done = subprocess.run(remote.command(node, "restore", "ledger", OWN), capture_output=True, text=True, timeout=SECONDS)
+            expect(done.returncode, 1, pattern)
+            expect_in(error, done.stderr)
+
+
+@scenario
+def a_partition_without_segments_continues_at_its_log_start() -> None:
+    with source("expired") as (old, store, original), tiering.running("remote-restore-expired-target", located(store)) as cluster:
+        ottla(old, "topic", "trim-prefix", original.name, "--offset", 43, "--execute")
+        await_catalog(store, original)
+        until("the segments are deleted", lambda: not store.objects(), SECONDS)
+        old.stop()
+        topic = remote.moved(original, cluster.brokers)
+        remote.restore(cluster.brokers[0], "ledger", OWN, "-r", "3", state="restored")
+        topic.write(1)
+        expect((topic.offset(EARLIEST), topic.offset(LATEST)), (43, 44))
+
+
+@scenario
 def an_interrupted_restore_continues_and_the_former_owner_stops() -> None:
     with source("interrupted") as (old, store, original), single("continued", located(store)) as node:
         ottla(old, "topic", "trim-prefix", "ledger", "--offset", 13, "--execute")
@@ -181,10 +208,11 @@ def an_interrupted_restore_continues_and_the_former_owner_stops() -> None:
                 with suppress(subprocess.TimeoutExpired):
                     subprocess.run(remote.command(node, "restore", "ledger", OWN), capture_output=True, timeout=0.01 * 1.15 ** attempt)
             remote.restore(node, "ledger", OWN, state="unfinished", code=1, error="group billing")
+            remote.restore(node, "ledger", OWN, "--dry-run", state="planned", code=1, error="active members")
         remote.restore(node, "ledger", state="skipped", code=1, error=OWN)
         commit(topic, "audit", [30])
         remote.restore(node, "ledger", OWN, state="restored")
-        expect((committed(topic, "billing"), committed(topic, "audit"), topic.offset(EARLIEST)), ([7], [30], 13))
+        expect((committed(topic, "billing"), committed(topic, "audit"), topic.offset(EARLIEST)), ([7], [20], 13))
         topic.write(1)
         remote.restore(node, "ledger", OWN, state="unchanged")
         expect(topic.tool("kafka-topics", "--list").split(), ["__consumer_offsets", METADATA, "ledger", "other"])

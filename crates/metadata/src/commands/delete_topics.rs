@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_config::RestoreState;
 use ottla_protocol::messages::delete_topics_request::DeleteTopicState;
 use ottla_protocol::messages::delete_topics_response::DeletableTopicResult;
 use ottla_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, RemoveTopicRecord};
@@ -10,8 +11,8 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use super::{Env, Run, invalid};
 use crate::command::ApiError;
-use crate::image::TopicImage;
 use crate::image::convert::text;
+use crate::image::{ConfigResource, TopicImage};
 use crate::record::VersionedRecord;
 
 impl Run for DeleteTopicsRequest {
@@ -39,7 +40,7 @@ impl Run for DeleteTopicsRequest {
             } else if repeated.contains(&key(state)) {
                 Err(invalid("the request contains the topic more than once"))
             } else {
-                find(env, state)
+                find(env, state).and_then(|topic| check_not_pending(env, topic))
             };
             match found {
                 Ok(topic) if is_ambiguous(&topic.name, topic.id) => {
@@ -100,6 +101,24 @@ fn find<'a>(env: &Env<'a, '_>, state: &DeleteTopicState) -> Result<&'a TopicImag
             ApiError::new(ErrorCode::UnknownTopicId, format!("topic ID {id} does not exist"))
         }),
     }
+}
+
+/// Rejects the deletion of an unfinished restore, with which an operator may mean to start over.
+fn check_not_pending<'a>(
+    env: &Env<'_, '_>,
+    topic: &'a TopicImage,
+) -> Result<&'a TopicImage, ApiError> {
+    let overrides = env.image.config(&ConfigResource::topic(&topic.name));
+    if overrides.and_then(RestoreState::read) != Some(RestoreState::Pending) {
+        return Ok(topic);
+    }
+    let message = format!(
+        "the restore of topic {:?} is unfinished, and deleting it would delete its remote segments; \
+         repeat `ottla remote restore`, or first delete the topic's setting {}",
+        topic.name,
+        RestoreState::KEY
+    );
+    Err(ApiError::new(ErrorCode::PolicyViolation, message))
 }
 
 fn failure(state: &DeleteTopicState, error: &ApiError) -> DeletableTopicResult {

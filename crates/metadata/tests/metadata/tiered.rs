@@ -102,5 +102,9 @@ fn a_restore_continues_an_unused_topic_id_its_leader_epoch_and_the_producer_ids(
     assert_eq!(cluster.image().producer_id_block().unwrap().next, 5000);
     assert_eq!(create(&mut cluster, "other", "pending", Some(restored)), Err(42));
     delete(&mut cluster, "t");
-    assert_eq!(create(&mut cluster, "t", "pending", Some(restored)), Err(42));
+    assert!(cluster.image().topic("t").is_some());
+    let drill = RestoredTopic { id: Uuid([8; 16]), ..restored };
+    assert_eq!(create(&mut cluster, "drill", "read-only", Some(drill)), Ok(drill.id));
+    delete(&mut cluster, "drill");
+    assert_eq!(create(&mut cluster, "drill", "read-only", Some(drill)), Err(42));
 }

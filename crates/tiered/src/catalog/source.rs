@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use ottla_config::keys::{self, Kind};
 use ottla_config::{
-    BrokerConfig, RestoreState, Settings, describe_topic, enables_tiering, may_be_tiered,
+    BrokerConfig, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, describe_topic,
+    enables_tiering, may_be_tiered,
 };
 use ottla_metadata::{ConfigResource, Image, RemoteTombstone, TopicImage};
 use ottla_protocol::Uuid;
@@ -16,7 +17,6 @@ use ottla_runtime::MetadataCache;
 use crate::layout::cluster::{Coordinator, Offsets, PartitionOffsets, Topic, Topics};
 use crate::{PartitionStatus, RemoteLogManager};
 
-const STORE_ID: &str = "ottla.remote.storage.id";
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The settings whose defaults decide which records a topic retains.

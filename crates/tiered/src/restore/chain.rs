@@ -35,7 +35,7 @@ pub struct Head {
 pub struct Expected {
     /// The latest leader's offsets.
     pub offsets: Option<PartitionOffsets>,
-    /// Whether the retention is known to be unlimited, so that it cannot explain absent first segments.
+    /// Whether the retention cannot explain absent first segments.
     pub keeps_everything: bool,
 }
 
@@ -51,7 +51,7 @@ pub struct Findings {
 /// The restorable log of one partition.
 #[derive(Debug, Default)]
 pub struct Chain<'a> {
-    /// The last segment; `None` if the partition restarts at offset 0.
+    /// The last segment; `None` if the partition is empty.
     pub head: Option<Head>,
     /// The segments to attach, the head first.
     pub segments: Vec<Examined<'a>>,
@@ -80,10 +80,20 @@ pub fn head_candidates<'a, 'b>(examined: &'b mut [Examined<'a>]) -> Vec<&'b mut 
 }
 
 impl Expected {
-    /// Looks up a partition.
-    pub fn of(topic: &TopicRecord<'_>, index: i32) -> Self {
-        let is_unlimited = |key| topic.setting(key).is_some_and(|value| value.starts_with('-'));
-        let keeps_everything = is_unlimited("retention.ms") && is_unlimited("retention.bytes");
+    /// Looks up a partition with the segments `examined`.
+    pub fn of(topic: &TopicRecord<'_>, index: i32, examined: &[Examined<'_>]) -> Self {
+        let limit = |key| topic.setting(key).map_or(0, |value| value.parse::<i64>().unwrap_or(0));
+        let intact = || examined.iter().filter_map(Examined::intact);
+        let oldest = intact().map(|segment| segment.max_timestamp.0).min();
+        let age_ms = topic
+            .described_ms()
+            .zip(oldest)
+            .map_or(i64::MAX, |(now, oldest)| now.saturating_sub(oldest));
+        let bytes: i64 = intact().map(|segment| i64::from(segment.size_bytes)).sum();
+        // Retention may have run after the last catalog, but hardly on a log that is far from its limits.
+        let is_far = |value, limit: i64| limit < 0 || value < limit / 2;
+        let keeps_everything =
+            is_far(age_ms, limit("retention.ms")) && is_far(bytes, limit("retention.bytes"));
         Self { offsets: topic.offsets(index), keeps_everything }
     }
 }
@@ -116,7 +126,15 @@ impl<'a> Chain<'a> {
             findings.notes.push(format!("{} were never copied", show(&uncopied)));
         }
         if head.is_none() {
-            findings.notes.push("it has no usable segment, and restarts at offset 0".to_owned());
+            findings
+                .notes
+                .push(format!("it has no usable segment, and restarts at offset {}", offsets.end));
+        }
+        if let Some((head, leader)) = head.as_ref().zip(expected.offsets)
+            && leader.leader_epoch > head.segment.last_epoch().0
+            && leader.high_watermark < offsets.end
+        {
+            findings.damage.push(format!("the last leader's log ended at offset {}, so the segments hold records that it had lost or replaced", leader.high_watermark));
         }
         Self { head, segments: examined, offsets, missing, uncopied, leader_epoch_max, findings }
     }
@@ -135,8 +153,10 @@ struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     fn new(examined: &[Examined<'_>], head: Option<&'a Head>, expected: Expected) -> Self {
-        let (first, end) = head.map_or((0, 0), |it| (it.lineage.log_start.0, it.lineage.log_end.0));
-        let log_start = first.max(expected.offsets.map_or(0, |it| it.log_start));
+        let reported_start = expected.offsets.map_or(0, |it| it.log_start.max(0));
+        let (first, end) =
+            head.map_or((0, reported_start), |it| (it.lineage.log_start.0, it.lineage.log_end.0));
+        let log_start = first.max(reported_start);
         // A leader before the head's may have had records that an unclean election discarded.
         let epoch = head.map_or(-1, |head| head.segment.last_epoch().0);
         let reported = expected.offsets.filter(|it| it.leader_epoch >= epoch).unwrap_or_default();

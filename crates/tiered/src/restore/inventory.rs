@@ -1,6 +1,6 @@
 //! Sorts the keys of a listing into topics, partitions and segments.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::may_be_tiered;
 use ottla_metadata::names::validate_topic_name;
@@ -114,6 +114,22 @@ impl Inventory {
         if let Some(size) = segment.sizes.get_mut(part as usize) {
             *size = Some(bytes);
         }
+    }
+
+    /// Names the missing one of each pair of catalog objects, which a broker writes together.
+    pub fn missing_catalog_objects(&self) -> impl Iterator<Item = String> {
+        let keys: BTreeSet<_> =
+            self.cluster_objects.iter().map(|object| object.key.as_str()).collect();
+        self.cluster_objects.iter().filter_map(move |object| {
+            let (own, other) = match object.kind {
+                Kind::Identity => return None,
+                Kind::Topics => ("/topics-", "/offsets-"),
+                Kind::Offsets => ("/offsets-", "/topics-"),
+            };
+            let (directory, broker) = object.key.rsplit_once(own)?;
+            let key = [directory, other, broker].concat();
+            (!keys.contains(key.as_str())).then(|| format!("{key} is missing"))
+        })
     }
 
     /// Returns the segments of a partition, by base offset.

@@ -94,10 +94,15 @@ impl<'a> LivePartition<'a> {
             .extend(gaps.0.iter().map(|gap| format!("{} are in no intact segment", show(gap))));
         let foreign =
             unknown().filter_map(Examined::intact).filter(|it| self.leader.excludes(it)).count();
-        findings.notes.extend(
-            (foreign > 0)
-                .then(|| format!("ignored {foreign} segment(s) outside the leader's lineage")),
-        );
+        if foreign > 0 && self.has_lost_history() {
+            findings.damage.push(format!(
+                "the log has started over without {foreign} segment(s); read them with --as"
+            ));
+        } else if foreign > 0 {
+            findings
+                .notes
+                .push(format!("ignored {foreign} segment(s) outside the leader's lineage"));
+        }
         (added, findings)
     }
 
@@ -119,11 +124,27 @@ impl<'a> LivePartition<'a> {
         let held = served.filter_map(|segment| self.leader.retained(segment));
         let gaps = Gaps::of(self.leader.log_start..i64::MAX, held);
         let local_start = if self.leader.end == 0 { i64::MAX } else { self.leader.local_start };
+        let has_lost_history = self.has_lost_history();
         let is_needed = |it: &&Examined<'_>| match &it.segment {
+            Some(segment) if has_lost_history && self.leader.excludes(segment) => true,
             Some(segment) => self.leader.retained(segment).is_some_and(|held| gaps.overlap(&held)),
             None => gaps.overlap(&(it.stored.start..local_start)),
         };
         self.examined.iter().filter(is_needed).map(|it| it.stored.id).collect()
+    }
+
+    /// Whether the leader lacks even the first retained record in the store, as after the loss of its whole log.
+    fn has_lost_history(&self) -> bool {
+        let first = self
+            .examined
+            .iter()
+            .filter_map(Examined::intact)
+            .filter(|it| it.end.0 >= self.leader.log_start)
+            .map(|it| it.start)
+            .min();
+        let mut earliest =
+            self.examined.iter().filter_map(Examined::intact).filter(|it| Some(it.start) == first);
+        earliest.any(|it| self.leader.excludes(it))
     }
 
     fn finished(&self) -> impl Iterator<Item = &RemoteSegment> {

@@ -122,11 +122,19 @@ fn delete(ctx: &Context<'_>, topic: &str, index: i32, offset: i64) -> Result<Del
         return Err(ErrorCode::PolicyViolation);
     }
     let to = if offset == TO_HIGH_WATERMARK { offsets.high_watermark } else { Offset(offset) };
-    if to < Offset::ZERO || to > offsets.high_watermark {
+    // A restore continues a partition without segments at its former log start offset.
+    let restarts = to > offsets.log_end
+        && to.0 < i64::MAX / 2
+        && offsets.log_end == Offset::ZERO
+        && partition.restore_state().is_some();
+    if to < Offset::ZERO || (to > offsets.high_watermark && !restarts) {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let start = partition
         .update_log(|log, _| {
+            if restarts && log.is_tiered_and_blank() {
+                log.truncate_fully_and_start_at(to, ctx.now.wall)?;
+            }
             log.increase_log_start_offset(to);
             Ok(log.log_start_offset())
         })

@@ -34,7 +34,7 @@ pub(super) struct Bucket {
     pub(super) config: RemoteStorageConfig,
     pub(super) inventory: Inventory,
     pub(super) catalog: Catalog,
-    /// The corrupt identities and catalog objects.
+    /// The corrupt or missing identities and catalog objects.
     pub(super) damage: Vec<String>,
     store: Arc<dyn ObjectStore>,
 }
@@ -79,6 +79,7 @@ impl Bucket {
             }
         }
         bucket.inventory = list("")?;
+        bucket.damage.extend(bucket.inventory.missing_catalog_objects());
         Ok(bucket)
     }
 

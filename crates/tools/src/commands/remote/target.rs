@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_config::{Backend, RestoreState, Settings, enables_tiering};
+use ottla_config::{
+    Backend, REMOTE_STORAGE_ID as STORE_ID, RestoreState, Settings, enables_tiering,
+};
 use ottla_metadata::RemoteTombstone;
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::MetadataResponse;
@@ -16,7 +18,6 @@ use crate::client::admin::offsets::OffsetSpec;
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Outcome, check, failed};
 
-const STORE_ID: &str = "ottla.remote.storage.id";
 const TOMBSTONES: &str = "ottla.remote.storage.tombstones";
 const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
 const TASK_INTERVAL_MAX: Duration = Duration::from_secs(3600);

@@ -72,7 +72,8 @@ async fn uninstalled(cluster: &mut Cluster, plan: &Plan<'_>) -> Outcome<Option<S
         for broker in metadata.replica_nodes {
             by_broker.entry(broker).or_default().push(partition.clone());
         }
-        ends.insert(partition, chain.offsets.end.saturating_add(markers as i64));
+        let end = if chain.head.is_some() { chain.offsets.end } else { 0 };
+        ends.insert(partition, end.saturating_add(markers as i64));
     }
     for (broker, mut partitions) in by_broker {
         let found = cluster.list_log_end_offsets(broker, &partitions).await?;
@@ -98,7 +99,7 @@ async fn uninstalled(cluster: &mut Cluster, plan: &Plan<'_>) -> Outcome<Option<S
 /// Raises the log start offsets from those of the heads to the planned ones.
 async fn trim(cluster: &mut Cluster, plan: &Plan<'_>) -> Outcome {
     let trimmed = plan.chains.iter().zip(0..).filter(|(chain, _)| {
-        chain.head.as_ref().is_some_and(|head| head.lineage.log_start.0 < chain.offsets.start)
+        chain.head.as_ref().map_or(0, |head| head.lineage.log_start.0) < chain.offsets.start
     });
     let starts = trimmed.map(|(chain, index)| {
         (TopicPartition::new(&plan.definition.name, index), chain.offsets.start)

@@ -21,7 +21,7 @@ pub(super) struct GroupOffset {
     /// The offset in the catalog.
     pub(super) original_offset: i64,
     pub(super) offset: i64,
-    /// Whether the group had already committed another offset in this cluster, which is then `offset`.
+    /// Whether the group had already committed a lower offset in this cluster, which is then `offset`.
     #[serde(rename = "kept")]
     pub(super) is_kept: bool,
 }
@@ -43,6 +43,22 @@ pub(super) fn plan(plan: &Plan<'_>) -> Vec<GroupOffset> {
         }));
     }
     planned
+}
+
+/// Reports the groups whose members would prevent the commit.
+pub(super) async fn check(cluster: &mut Cluster, report: &mut TopicReport) -> Outcome {
+    // Describing an unknown group would create the offsets topic.
+    for listed in cluster.list_groups().await? {
+        if report.groups.iter().any(|planned| planned.group == *listed.group_id)
+            && !cluster.describe_any_group(&listed.group_id).await?.members.is_empty()
+        {
+            report.problems.push(format!(
+                "topic {}: group {} has active members; stop them",
+                report.topic, listed.group_id
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Commits the planned offsets, and reports the groups that fail.
@@ -74,7 +90,8 @@ async fn commit_group(
         let mut missing = BTreeMap::new();
         for planned in offsets {
             let partition = TopicPartition::new(topic, planned.partition);
-            if let Some(own) = own.get(&partition) {
+            // A consumer that started too early may have committed the log end, which would skip records.
+            if let Some(own) = own.get(&partition).filter(|own| own.offset <= planned.offset) {
                 (planned.is_kept, planned.offset) = (own.offset != planned.offset, own.offset);
             } else {
                 missing.insert(partition, planned.offset);

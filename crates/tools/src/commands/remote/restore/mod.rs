@@ -176,6 +176,7 @@ impl<'a> Restore<'a> {
         if !report.problems.is_empty() && !self.args.allow_incomplete {
             report.state = State::Skipped;
         } else if self.args.dry_run {
+            groups::check(cluster, report).await?;
             report.state = State::Planned;
         } else {
             execute::run(self, cluster, &plan, report).await?;

@@ -85,7 +85,7 @@ impl<'a> Plan<'a> {
         if self.source.definition.is_none() {
             report.notes.push(format!("topic {name} is in no catalog, so its settings, group offsets and uncopied offsets are unknown"));
             report.notes.extend(restore.args.partitions.is_none().then(|| {
-                format!("topic {name}: the partition count {partitions} is a guess; set it with --partitions")
+                format!("topic {name}: the partition count {partitions} is a guess; use --partitions, or add partitions afterwards")
             }));
         }
         if restore.args.take_ownership {
@@ -154,7 +154,8 @@ async fn chains<'a>(
             examined.retain(|it| it.intact().map(rank) <= installed);
         }
         let head = scan.head(&mut examined).await?;
-        Ok(Chain::plan(examined, head, Expected::of(source, index)))
+        let expected = Expected::of(source, index, &examined);
+        Ok(Chain::plan(examined, head, expected))
     });
     chains.buffered(CONCURRENT_PARTITIONS).try_collect().await
 }

@@ -26,6 +26,12 @@ pub(super) async fn run(
         report.reject("another cluster has taken it over, so this cluster's log may have diverged; restore with --as, or to a new cluster");
         return Ok(());
     }
+    if let Some(wanted) = args.partitions.filter(|count| *count != topic.partitions) {
+        report.problems.push(format!("topic {} already has {} partition(s), not {wanted}; add partitions with `ottla topic alter`", topic.name, topic.partitions));
+    }
+    if args.replication_factor.is_some() || !args.topic_configs.is_empty() {
+        report.notes.push(format!("topic {} exists, so --replication-factor and --topic-config do not apply; use `ottla topic alter`", topic.name));
+    }
     let leaders = topic.leader_logs(cluster).await?;
     match args.dry_run {
         true => restore.metadata.catch_up(cluster).await?,
