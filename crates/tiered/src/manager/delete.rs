@@ -188,10 +188,15 @@ impl RemoteLogManager {
             this.deps.store.delete(
                 keys,
                 this.callback(move |this, result: Result<(), StoreError>| {
-                    for segment in segments.iter().filter(|_| result.is_ok()) {
+                    if let Err(error) = result {
+                        return then(this, Err(format!("{error}; {}", error.remedy())));
+                    }
+                    for segment in &segments {
                         tracing::info!("deleted the objects of remote {segment}: {reason}");
                     }
-                    then(this, result.map_err(|error| format!("{error}; {}", error.remedy())));
+                    // A deletion also succeeds in a store that was unmounted since the first check.
+                    let verified = |this: &Self, found: Result<_, _>| then(this, found.map(drop));
+                    this.identity.verify(this.callback(verified));
                 }),
             );
         }));
