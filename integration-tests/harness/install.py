@@ -108,6 +108,7 @@ NEEDS = {
     "interchange": ["venv", "kafka", "tools"],
     "settings": ["venv", "kafka", "tools"],
     "tiered": ["venv", "java", "minio"],
+    "tiered-damage": ["venv"],
     "tiered-stores": ["venv", "minio", "azurite"],
     "remote-restore": ["venv", "java", "minio"],
     "tiered-soak": ["venv", "java", "minio"],

@@ -1,0 +1,261 @@
+"""Tiered storage after an operator's mistake or damage to local files: brokers delete only on evidence."""
+
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
+from itertools import product
+
+from harness import node_health, tiering
+from harness.damage import CHANGES, QUIET_SECONDS, Site, damage, flip_bit, grow, running
+from harness.report import expect, run_scenarios, scenario, scenarios, until
+from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST, RECORD_BYTES, Topic
+
+ROLES = ("leader", "follower")
+CLUSTER_METADATA = "__cluster_metadata-0"
+# The patterns follow the name of the partition's directory. A broker that has lost records leads no partition after
+# its restart, so the two groups cannot share one.
+PARTITION_FILES = {
+    "state": {"epochs": "/leader-epoch-checkpoint", "producers": "/*.snapshot", "indexes": "/*index", "id": "/partition.metadata"},
+    "records": {"segments": "/*.log", "directory": ""},
+}
+BROKER_FILES = {
+    "offset-checkpoints": "*-offset-checkpoint",
+    "metadata-snapshot": "remote-log-metadata-0.snapshot",
+    "metadata-log": "__remote_log_metadata-0",
+}
+
+
+def expect_intact(topic: Topic) -> None:
+    """Tiering continues, and every record is readable."""
+    grow(topic)
+    expect(topic.offset(EARLIEST), 0, f"the log start offset of {topic.name}")
+    topic.verify(seconds=30)
+
+
+def expect_writes_stay_local(site: Site, topic: Topic) -> None:
+    before = [min(topic.segments(node)) for node in site.brokers]
+    topic.write(6)
+    site.expect_issue("remote-storage")
+    time.sleep(QUIET_SECONDS)
+    expect([min(topic.segments(node)) for node in site.brokers], before, "the first local segments")
+
+
+@scenario
+def a_leader_with_a_wrong_store_copies_nothing() -> None:
+    with running("wrong-store", 3) as site:
+        topic, wrong = site.tiered("events"), site.home / "wrong"
+        wrong.mkdir()
+        with site.stopped() as node:
+            node.settings["ottla.remote.storage.url"] = wrong
+        tiering.wait_for_isr(site.cluster)
+        expect(topic.state().leader, node.id, "the leader")
+        expect_writes_stay_local(site, topic)
+        expect(list(wrong.iterdir()), [], "files in the wrong store")
+        with site.stopped():
+            del node.settings["ottla.remote.storage.url"]
+        expect_intact(topic)
+
+
+@scenario
+def an_unmounted_store_delays_copies_and_deletions() -> None:
+    with running("unmounted") as site:
+        kept, deleted = site.tiered("kept"), site.tiered("deleted")
+        with site.unmounted():
+            deleted.delete()
+            expect_writes_stay_local(site, kept)
+        site.expect_no_objects(deleted)
+        expect_intact(kept)
+        node_health.expect_resolved(site.first, "remote-storage")
+
+
+@scenario
+def a_store_without_an_identity_is_adopted() -> None:
+    with running("adopted") as site:
+        topic = site.tiered("events")
+        with site.keeping_objects(topic), site.stopped():
+            shutil.rmtree(site.store.root / "ottla-clusters")
+        expect_intact(topic)
+        expect(len(list(site.store.root.glob("ottla-clusters/*/identity.json"))), 1, "identities")
+        node_health.expect_resolved(site.first, "remote-storage")
+
+
+@scenario
+def metadata_older_than_a_topic_deletes_nothing() -> None:
+    with running("before-topic") as site:
+        site.tiered("earlier")
+        older = site.back_up("older")
+        with site.keeping_objects(site.tiered("later")):
+            with site.stopped() as node:
+                damage(node.data, CLUSTER_METADATA, "older", older)
+            site.expect_issue("remote-stray")
+
+
+@scenario
+def metadata_older_than_tiering_can_be_corrected() -> None:
+    with running("before-tiering") as site:
+        site.tiered("earlier")
+        topic = site.topic("events", {"remote.storage.enable": "false"})
+        older = site.back_up("older")
+        topic.alter("remote.storage.enable=true")
+        grow(topic)
+        with site.keeping_objects(topic):
+            with site.stopped() as node:
+                current = shutil.copytree(node.data, site.home / "current")
+                damage(node.data, CLUSTER_METADATA, "older", older)
+            site.expect_issue("remote-stray")
+            time.sleep(QUIET_SECONDS)
+            with site.stopped():
+                damage(node.data, CLUSTER_METADATA, "older", current)
+        expect_intact(topic)
+
+
+def corrupt_first_segment(site: Site) -> Topic:
+    """Creates a topic whose first record is corrupt on the leader only, and waits until it is tiered."""
+    topic = site.topic("events")
+    topic.write(1)
+    flip_bit(next(site.first.data.glob("events-0/*.log")), RECORD_BYTES // 2)
+    grow(topic)
+    return topic
+
+
+@scenario
+def a_follower_copies_a_segment_that_is_corrupt_on_the_leader() -> None:
+    with running("corrupt-leader", 3) as site:
+        corrupt_first_segment(site).verify()
+
+
+@scenario
+def the_only_replica_copies_a_corrupt_segment_and_reports_it() -> None:
+    with running("corrupt-replica") as site:
+        topic = corrupt_first_segment(site)
+        site.expect_issue("remote-object")
+        topic.verify(start=3)
+
+
+@scenario
+def only_the_total_retention_deletes_during_an_outage() -> None:
+    with running("outage") as site:
+        limit = 8 * RECORD_BYTES
+        unlimited, limited = site.tiered("unlimited"), site.tiered("limited", {"retention.bytes": limit})
+        with site.outage():
+            limited.write(30)
+            until("retention.bytes holds", lambda: limited.local_bytes(site.first) < limit + 3 * RECORD_BYTES)
+            expect_writes_stay_local(site, unlimited)
+            assert limited.local_bytes(site.first) >= limit, "retention deleted too much"
+        expect_intact(unlimited)
+        limited.wait_until_tiered()
+        limited.verify(limited.offset(EARLIEST))
+
+
+@scenarios("the-snapshot-repairs-the-only-metadata-log", ["deleted", "older"])
+def repairs_from_the_snapshot(change: str) -> None:
+    with running(f"only-metadata-log-{change}") as site:
+        topic = site.tiered("events")
+        older = site.back_up("older")
+        grow(topic)
+        with site.keeping_objects(topic):
+            with site.stopped() as node:
+                damage(node.data, BROKER_FILES["metadata-log"], change, older)
+            expect_intact(topic)
+            # Now the metadata topic alone must name every segment.
+            with site.stopped():
+                damage(node.data, "remote-log-metadata-*", "deleted", older)
+            topic.verify(seconds=30)
+
+
+@scenario
+def the_only_replica_continues_after_the_remote_segments() -> None:
+    with running("lost-directory") as site:
+        topic = site.tiered("events")
+        copied = topic.offset(EARLIEST_LOCAL)
+        with site.keeping_objects(topic), site.stopped() as node:
+            shutil.rmtree(node.data / "events-0")
+        until(f"the log ends at {copied}", lambda: topic.offset(LATEST) == copied)
+        del topic.committed[0][copied:]
+        expect_intact(topic)
+
+
+@scenario
+def disabling_completes_after_its_consent_is_removed() -> None:
+    with running("disabled") as site:
+        topic = site.tiered("events")
+        with site.outage():
+            topic.alter("remote.storage.enable=false,remote.log.delete.on.disable=true")
+            site.expect_issue("remote-storage")
+            topic.tool("kafka-configs", "--alter", "--topic", topic.name, "--delete-config", "remote.log.delete.on.disable")
+            site.first.stop()
+        site.first.start()
+        site.expect_no_objects(topic)
+
+
+@scenario
+def a_topic_deletion_survives_a_kill() -> None:
+    with running("killed") as site:
+        topic = site.tiered("events")
+        # The outage keeps the broker from finishing before the kill.
+        with site.outage():
+            topic.delete()
+            site.first.kill()
+        site.first.start()
+        site.expect_no_objects(topic)
+
+
+@scenarios("damaged-partition", product(PARTITION_FILES, ROLES))
+def partition_files(group: str, role: str) -> None:
+    """One restart covers every case, each in a topic of its own."""
+    patterns = PARTITION_FILES[group]
+    cases = list(product(patterns, CHANGES))
+    with running(f"partition-{group}-{role}", 3) as site, ThreadPoolExecutor(len(cases)) as pool:
+        topics = list(pool.map(site.tiered, map("-".join, cases)))
+        # The restart also begins a leader epoch that the copy lacks.
+        older = site.back_up("older")
+        list(pool.map(grow, topics))
+        with site.keeping_objects(*topics):
+            with site.stopped(role) as node:
+                for (kind, change), topic in zip(cases, topics):
+                    damage(node.data, f"{topic.name}-0{patterns[kind]}", change, older)
+            tiering.wait_for_isr(site.cluster)
+            if group == "state":
+                expect({topic.state().leader == node.id for topic in topics}, {role == "leader"}, "leadership")
+            list(pool.map(expect_intact, topics))
+
+
+@scenario
+def the_only_replica_keeps_its_objects_after_any_damage() -> None:
+    patterns = PARTITION_FILES["state"] | PARTITION_FILES["records"]
+    cases = list(product(patterns, CHANGES))
+    with running("only-replica") as site, ThreadPoolExecutor(len(cases)) as pool:
+        topics = list(pool.map(site.tiered, map("-".join, cases)))
+        older = site.back_up("older")
+        list(pool.map(grow, topics))
+        with site.keeping_objects(*topics):
+            with site.stopped() as node:
+                for (kind, change), topic in zip(cases, topics):
+                    damage(node.data, f"{topic.name}-0{patterns[kind]}", change, older)
+            list(pool.map(grow, topics))
+        expect([topic.name for topic in topics if topic.offset(EARLIEST)], [], "topics whose log start offset advanced")
+        list(pool.map(Topic.verify, [topic for (kind, _), topic in zip(cases, topics) if kind in PARTITION_FILES["state"]]))
+
+
+@scenarios("damaged-broker-files", ROLES)
+def broker_files(role: str) -> None:
+    """Each kind needs a cluster of its own, which mostly waits."""
+    with ThreadPoolExecutor(len(BROKER_FILES)) as pool:
+        list(pool.map(lambda kind: restart_with_each_change(kind, role), BROKER_FILES))
+
+
+def restart_with_each_change(kind: str, role: str) -> None:
+    with running(f"{kind}-{role}", 3) as site:
+        topic = site.tiered("events")
+        older = site.back_up("older")
+        grow(topic)
+        with site.keeping_objects(topic):
+            for change in CHANGES:
+                with site.stopped(role) as node:
+                    damage(node.data, BROKER_FILES[kind], change, older)
+                tiering.wait_for_isr(site.cluster)
+                expect_intact(topic)
+
+
+if __name__ == "__main__":
+    run_scenarios()
