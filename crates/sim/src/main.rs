@@ -140,6 +140,8 @@ impl Summary {
             println!("follower rebuilds: {}", self.tiered.follower_rebuilds);
             println!("unclean elections: {}", self.tiered.unclean_elections);
             println!("objects deleted: {}", self.tiered.objects_deleted);
+            println!("wrong stores: {}", self.tiered.wrong_stores);
+            println!("starts with damaged files: {}", self.tiered.damaged_disks);
             println!("seeds that destroyed remote log metadata: {}", self.tiered.lost_metadata);
         }
         for (kind, count) in &self.violations {

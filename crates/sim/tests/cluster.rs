@@ -123,7 +123,7 @@ fn clusters_with_tiered_storage_pass() {
     let options = Options { is_tiered: true, ..Options::default() };
     let (mut all, mut runs) = (TieredCounts::default(), Vec::new());
     // A check that is never reached proves nothing, so run six seeds and then more until each was reached.
-    let is_covered = (3..20).any(|seed| {
+    let is_covered = (3..40).any(|seed| {
         let report = simulate(seed, &options);
         assert_eq!(report.result.as_ref().err().map(ToString::to_string), None);
         assert!(seed != 8 || report == simulate(seed, &options), "seed {seed} does not replay");
@@ -135,6 +135,8 @@ fn clusters_with_tiered_storage_pass() {
             all.objects_deleted,
             all.follower_rebuilds,
             all.unclean_elections,
+            all.wrong_stores,
+            all.damaged_disks,
         ];
         seed >= 8
             && !counts.contains(&0)

@@ -29,6 +29,8 @@ const RECOVERY_TIME: u64 = 150 * SECOND;
 /// The time that the final checks get after each advance of their readers, in a run with tiered storage. Every
 /// remote segment costs several round trips, so the duration of a whole read depends on the number of segments.
 const FINAL_READ_TIME: u64 = 30 * SECOND;
+/// How long a run that has lost remote log metadata goes on, so that the checkers see what the brokers delete.
+const OBSERVATION_TIME: u64 = 30 * SECOND;
 /// A read limit that exceeds the size of any log in a run.
 const ALL_BYTES: u32 = 1 << 28;
 
@@ -125,7 +127,7 @@ impl Simulation {
     /// Returns whether the cluster has recovered and passed the final checks.
     pub(crate) fn check_recovery(&mut self) -> Result<bool, Violation> {
         if self.has_lost_remote_metadata() {
-            return Ok(true);
+            return Ok(self.now >= self.faults.until + OBSERVATION_TIME);
         }
         let is_reading = self.profile.tiering().is_some()
             && self.now < self.model.archive.final_read_at + FINAL_READ_TIME;

@@ -40,9 +40,9 @@ impl Simulation {
         topic.is_some_and(|topic| self.invariants.lossy.iter().any(|(id, _)| *id == topic.id))
     }
 
-    /// Whether the partition's topic is deleted or the remote log metadata is lost.
+    /// Whether the partition's topic is deleted.
     fn may_lose_records(&self, (topic_id, _): PartitionId) -> bool {
-        self.has_lost_remote_metadata() || self.invariants.image.topic_by_id(topic_id).is_none()
+        self.invariants.image.topic_by_id(topic_id).is_none()
     }
 
     /// Whether the newest metadata sets a topic's boolean setting to true.
@@ -101,9 +101,10 @@ impl Simulation {
         replica: &Partition,
         retention: Retention,
     ) -> Result<(), Violation> {
-        let (name, Some(view)) = (&replica.name, view_of(replica)) else { return Ok(()) };
+        let (name, Some(mut view)) = (&replica.name, view_of(replica)) else { return Ok(()) };
         let partition_id = (name.topic_id, name.index.0);
         let branches = self.model.archive.of(partition_id);
+        branches.correct_lineage(id, &mut view);
         let before = branches.replicas.get(&id);
         if before == Some(&view) {
             return Ok(());
@@ -132,9 +133,11 @@ impl Simulation {
         }
         let is_rebuilt = new.local_start > old.log_end.max(new.log_start) && view.leads.is_none();
         self.model.archive.counts.follower_rebuilds += u64::from(is_rebuilt);
+        let has_stale_store = self.bucket.substitute_of(id).is_some_and(|store| store.is_stale);
         let branches = self.model.archive.of(partition_id);
         branches.update(id, view.clone());
         if !is_excused
+            && !has_stale_store
             && (has_new_role || new.local_start != old.local_start || new.log_start < old.log_start)
             && let Some(offset) = branches.first_lost(&view)
         {
@@ -158,7 +161,8 @@ impl Simulation {
         let kept = branches.walk(&view.lineage, log_start..log_end);
         let kept_bytes: usize = kept.map(|batch| batch.bytes.len()).sum();
         let may_go = |batch: &Batch| {
-            branches.is_dispensable(batch)
+            // A leader that has lost its files must not release the remote records.
+            (branches.is_dispensable(batch) && !batch.is_offloaded)
                 || retention.ms.is_some_and(|ms| batch.max_timestamp <= self.tiered.wall_max - ms)
         };
         // The replica has dropped the leader epoch of the last deleted batch. Only a leader's is on record.
@@ -169,7 +173,7 @@ impl Simulation {
             None => branches.all().any(|batch| batch.last == log_start - 1 && may_go(batch)),
         };
         if is_expired
-            || log_start <= requested.max(branches.released)
+            || log_start <= requested.max(branches.released).max(branches.start_max)
             || retention.bytes.is_some_and(|bytes| kept_bytes as i64 >= bytes)
         {
             return Ok(());
@@ -203,14 +207,29 @@ impl Simulation {
         Ok(())
     }
 
-    /// Checks that the latest leader does not need an object that has just been deleted.
+    /// Checks that an object that has just been deleted was not the last copy of a retained record.
     pub(crate) fn check_delete(&mut self, key: &str, by: NodeId) -> Result<(), Violation> {
         let (partition_id, segment) = parse_key(key);
         let is_excused = self.may_lose_records(partition_id);
         self.model.archive.counts.objects_deleted += 1;
+        let topic = self.invariants.image.topic_by_id(partition_id.0);
+        let limit_ms = self
+            .profile
+            .tiering()
+            .zip(topic)
+            .and_then(|(tiering, topic)| tiering.retention(&topic.name).ms);
+        // The batches of a discarded branch expire without a change of the log start offset.
+        let expired_until = limit_ms.map(|ms| self.tiered.wall_max - ms);
+        let is_retained = |batch: &&Batch| !is_excused && Some(batch.max_timestamp) > expired_until;
+        let has_misplaced_copies = self.model.archive.has_misplaced_copies;
         let branches = self.model.archive.of(partition_id);
+        if let Some(batch) = branches.only_in(segment).find(is_retained) {
+            let message = format!("node {by} deleted {key}, which retained offset {}", batch.base);
+            return Err(ViolationKind::LastCopyDeleted.with(message));
+        }
         branches.remove_copies(segment);
         if !is_excused
+            && !has_misplaced_copies
             && let Some((_, leader)) = branches.leaders.last_key_value()
             && let Some(offset) = branches.first_lost(leader)
         {

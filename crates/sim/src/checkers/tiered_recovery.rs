@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use ottla_broker::Partition;
 use ottla_metadata::PartitionImage;
+use ottla_protocol::Uuid;
 use ottla_protocol::ids::BrokerId;
 
 use super::tiered::{parse_key, view_of};
 use crate::clients::remote_consumer::RemoteConsumer;
 use crate::driver::Simulation;
-use crate::driver::object_store::is_segment_key;
+use crate::driver::object_store::{Object, is_segment_key};
 use crate::model::PartitionId;
 use crate::tiering::{self, COPY_DISABLE, STORAGE_ENABLE};
 use crate::topology::NodeId;
@@ -137,22 +138,32 @@ impl Simulation {
         })
     }
 
-    /// Describes an object of a topic that was deleted or has tiered storage disabled. An object may remain if it
-    /// arrived after its own deletion and its writer crashed or was told that the write had failed.
+    /// Describes an object of a topic that was deleted, or that has tiered storage disabled and is not reported.
     fn unused_object(&self) -> Option<String> {
-        self.bucket.objects.iter().filter(|(key, _)| is_segment_key(key)).find_map(
-            |(key, object)| {
-                let ((topic_id, _), _) = parse_key(key);
-                let topic = self.invariants.image.topic_by_id(topic_id);
-                let is_used = topic.is_some_and(|topic| self.is_set(&topic.name, STORAGE_ENABLE));
-                let is_excused = object.late_writer.is_some_and(|writer| {
-                    writer.has_failed
-                        || self.machines[writer.node].incarnation != writer.incarnation
-                });
-                (!is_used && !is_excused).then(|| {
-                    format!("{key} remains although its topic is deleted or no longer tiered")
-                })
-            },
-        )
+        let mut objects = self.bucket.objects.iter().filter(|(key, _)| is_segment_key(key));
+        let (key, _) = objects.find(|(key, object)| {
+            let ((topic_id, _), _) = parse_key(key);
+            let is_known = self.invariants.image.topic_by_id(topic_id).is_some_and(|topic| {
+                self.is_set(&topic.name, STORAGE_ENABLE) || self.is_reported_as_stray(topic.id)
+            });
+            !is_known && !self.may_leak(key, object)
+        })?;
+        Some(format!("{key} remains although its topic is deleted or no longer tiered"))
+    }
+
+    /// Whether no broker can know that an object exists: a stale store received its deletion, or it arrived after
+    /// its deletion and its writer crashed or was told that the write had failed.
+    fn may_leak(&self, key: &str, object: &Object) -> bool {
+        self.bucket.leaked.contains(key)
+            || object.late_writer.is_some_and(|writer| {
+                writer.has_failed || self.machines[writer.node].incarnation != writer.incarnation
+            })
+    }
+
+    fn is_reported_as_stray(&self, topic: Uuid) -> bool {
+        let brokers = self.machines.all().iter().filter_map(|machine| machine.broker());
+        let mut issues = brokers.flat_map(|broker| broker.health_issues());
+        issues
+            .any(|issue| issue.cause_name() == "remote-stray" && issue.subject == topic.to_string())
     }
 }

@@ -149,6 +149,14 @@ impl RemoteConsumer {
         if timestamp == EARLIEST {
             self.position = Some(found.offset);
         }
+        let is_excused = match timestamp {
+            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => cx.model.archive.has_misplaced_copies,
+            MAX_TIMESTAMP | 0.. => cx.model.archive.has_wrong_time_indexes,
+            _ => false,
+        };
+        if is_excused {
+            return Ok(());
+        }
         // The request names its topic, so the response may be about a successor of a deleted one.
         match self.leader(cx.model).filter(|_| self.route.topic != RECREATED) {
             Some((branches, leader)) => self.check_offset(branches, leader, timestamp, found),

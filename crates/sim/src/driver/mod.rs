@@ -33,6 +33,7 @@ use crate::checkers::restart::RestartChecker;
 use crate::checkers::tiered::TieredChecker;
 use crate::faults::disaster::Disaster;
 use crate::faults::schedule::Fault;
+use crate::faults::tiered::Step;
 use crate::faults::{Faults, FollowUp};
 use crate::model::Model;
 use crate::mutation::ClusterMutation;
@@ -71,6 +72,7 @@ pub(crate) enum Event {
     /// A request takes effect in the object store.
     Store(Arrival),
     Fault(Fault),
+    Tiered(Step),
     FollowUp(NodeId, FollowUp),
     Check,
 }
@@ -189,7 +191,10 @@ impl Simulation {
             // Drop the pending effects: their requests hold references that would leak the broker.
             drop(process.env.take());
         }
-        result.map_err(|violation| {
+        result.map_err(|mut violation| {
+            if let Some(tiered_fault) = self.faults.tiered_fault {
+                violation = violation.context(format_args!("with {tiered_fault:?}"));
+            }
             let events = self.trace.take_lines();
             violation.report(Failure { seed: self.seed, at: self.now, what: String::new(), events })
         })
@@ -245,6 +250,7 @@ impl Simulation {
             }
             Event::Store(arrival) => return self.store_receives(arrival),
             Event::Fault(fault) => self.begin_fault(fault),
+            Event::Tiered(step) => return self.advance_tiered_fault(step),
             Event::FollowUp(id, follow_up) => self.follow_up(id, follow_up),
             Event::Check => return self.check(),
         }

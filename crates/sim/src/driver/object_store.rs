@@ -58,6 +58,8 @@ pub(crate) struct Caller {
     pub(crate) node: NodeId,
     pub(crate) incarnation: u64,
     call: u64,
+    /// Whether the request goes to the [`Substitute`].
+    is_misdirected: bool,
     /// Whether the caller gets an error instead of the result.
     pub(crate) has_failed: bool,
 }
@@ -67,6 +69,9 @@ pub(crate) struct Bucket {
     pub(crate) objects: BTreeMap<String, Object>,
     /// The keys of all deletions, whether or not the object existed.
     deleted: BTreeSet<String>,
+    /// The keys whose deletion went to a stale copy. Their objects may stay forever.
+    pub(crate) leaked: BTreeSet<String>,
+    pub(crate) substitute: Option<Substitute>,
     pub(crate) outages: Vec<Outage>,
     pub(crate) latency_max: u64,
     /// With `Some(n)`, 1 in `n` requests fails.
@@ -74,6 +79,15 @@ pub(crate) struct Bucket {
     next_call: u64,
 }
 
+/// A wrong store that some nodes use instead of the bucket.
+pub(crate) struct Substitute {
+    pub(crate) nodes: Vec<NodeId>,
+    /// Whether it began as a copy of the bucket.
+    pub(crate) is_stale: bool,
+    pub(crate) objects: BTreeMap<String, Object>,
+}
+
+#[derive(Clone)]
 pub(crate) struct Object {
     pub(crate) bytes: Bytes,
     /// The writer, if the object arrived after the deletion of its key.
@@ -141,11 +155,38 @@ impl std::fmt::Display for Operation {
 
 impl Bucket {
     pub(crate) fn has_outage(&self, now: u64) -> bool {
-        self.outages.iter().any(|outage| outage.time.contains(&now))
+        self.substitute.is_some() || self.outages.iter().any(|outage| outage.time.contains(&now))
     }
 
-    fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
-        let Some(Object { bytes, .. }) = self.objects.get(key) else {
+    pub(crate) fn substitute_of(&self, node: NodeId) -> Option<&Substitute> {
+        self.substitute.as_ref().filter(|substitute| substitute.nodes.contains(&node))
+    }
+
+    /// Applies a request to the substitute, or to an empty store if the fault has ended.
+    fn misdirect(&mut self, operation: Operation) -> Result<Bytes, StoreError> {
+        let is_stale = self.substitute.as_ref().is_some_and(|substitute| substitute.is_stale);
+        let mut empty = BTreeMap::new();
+        let objects = self.substitute.as_mut().map_or(&mut empty, |it| &mut it.objects);
+        match operation {
+            Operation::Put(key, bytes) => {
+                objects.insert(key, Object { bytes, late_writer: None });
+            }
+            Operation::Get(key, range) => return Self::get(objects, &key, range),
+            Operation::Delete(keys) => {
+                objects.retain(|key, _| !keys.contains(key));
+                self.leaked.extend(keys.into_iter().filter(|_| is_stale));
+            }
+            Operation::Check => {}
+        }
+        Ok(Bytes::new())
+    }
+
+    fn get(
+        objects: &BTreeMap<String, Object>,
+        key: &str,
+        range: Option<Range<u64>>,
+    ) -> Result<Bytes, StoreError> {
+        let Some(Object { bytes, .. }) = objects.get(key) else {
             let message = format!("failed to get {key}: no such object");
             return Err(StoreError { kind: StoreErrorKind::NotFound, message });
         };
@@ -171,7 +212,9 @@ impl Simulation {
     /// Runs the next step of a call in its process: sends the request, or passes the result to the callback.
     pub(crate) fn continue_store_call(&mut self, id: NodeId, number: u64) {
         let incarnation = self.machines[id].incarnation;
-        let caller = Caller { node: id, incarnation, call: number, has_failed: false };
+        let is_misdirected = self.bucket.substitute_of(id).is_some();
+        let caller =
+            Caller { node: id, incarnation, call: number, is_misdirected, has_failed: false };
         let calls = &mut self.machines[id].running().store_calls;
         match calls.get_mut(&number).and_then(|call| call.request.take()) {
             Some(Request::Ready(operation)) => self.send_to_store(caller, operation),
@@ -232,12 +275,29 @@ impl Simulation {
         }
     }
 
+    /// Adds the objects of segments that the bucket neither has nor has deleted.
+    pub(crate) fn add_missing_objects(
+        &mut self,
+        objects: BTreeMap<String, Object>,
+    ) -> Result<(), Violation> {
+        for (key, object) in objects {
+            let Bucket { objects, deleted, .. } = &mut self.bucket;
+            if is_segment_key(&key) && !objects.contains_key(&key) && !deleted.contains(&key) {
+                objects.insert(key.clone(), object);
+                self.check_put(&key)?;
+            }
+        }
+        self.model.archive.has_misplaced_copies = false;
+        Ok(())
+    }
+
     /// Applies a request to the bucket and checks the change.
     pub(crate) fn store_receives(&mut self, arrival: Arrival) -> Result<(), Violation> {
         let Arrival { operation, caller } = arrival;
         self.trace.note(self.now, format_args!("store: {operation} from {}", caller.node));
         let mut result = Ok(Bytes::new());
         match operation {
+            _ if caller.is_misdirected => result = self.bucket.misdirect(operation),
             Operation::Put(key, bytes) => {
                 let late_writer = self.bucket.deleted.contains(&key).then_some(caller);
                 self.bucket.objects.insert(key.clone(), Object { bytes, late_writer });
@@ -245,7 +305,7 @@ impl Simulation {
                     self.check_put(&key)?;
                 }
             }
-            Operation::Get(key, range) => result = self.bucket.get(&key, range),
+            Operation::Get(key, range) => result = Bucket::get(&self.bucket.objects, &key, range),
             Operation::Delete(keys) => {
                 for key in keys {
                     if self.bucket.objects.remove(&key).is_some() && is_segment_key(&key) {

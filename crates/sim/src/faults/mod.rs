@@ -2,8 +2,10 @@
 
 mod correlated;
 pub(crate) mod disaster;
+mod file_damage;
 pub(crate) mod schedule;
-mod tiered;
+pub(crate) mod tiered;
+mod wrong_store;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +13,9 @@ use std::path::Path;
 use ottla_storage::Disk;
 
 use self::correlated::Expectation;
+use self::file_damage::PendingDamage;
 use self::schedule::{Fault, FaultKind, Trigger, Variant};
+use self::tiered::TieredFault;
 use crate::clients::admin::voters::VoterAdmin;
 use crate::driver::lifecycle::Task;
 use crate::driver::machine::CrashKind;
@@ -40,6 +44,8 @@ pub(crate) struct Faults {
     pub(crate) has_destroyed_records: bool,
     /// The faults that start when one of their trigger messages passes between two nodes.
     armed: Vec<Fault>,
+    pub(crate) tiered_fault: Option<TieredFault>,
+    pending_damage: BTreeMap<NodeId, PendingDamage>,
     has_wiped_voter: bool,
     has_deleted_state_backup: bool,
     /// The number of replicas that self-healing began to copy.

@@ -27,8 +27,13 @@ pub struct TieredCounts {
     pub unclean_elections: u64,
     /// Objects that were deleted from the bucket.
     pub objects_deleted: u64,
-    /// Runs in which a fault destroyed committed remote log metadata. They skip the final checks.
+    /// Runs in which a fault destroyed committed remote log metadata. They skip the final checks, but not
+    /// those of deletions.
     pub lost_metadata: u64,
+    /// Times that brokers were given a wrong store.
+    pub wrong_stores: u64,
+    /// Times that a broker started with emptied, deleted or older files.
+    pub damaged_disks: u64,
 }
 
 #[derive(Default)]
@@ -38,6 +43,10 @@ pub(crate) struct Archive {
     pub(crate) unread: BTreeMap<PartitionId, String>,
     /// The last time that a reader of the final checks got further than before.
     pub(crate) final_read_at: u64,
+    /// Whether confirmed copies may be in a stale copy of the bucket only.
+    pub(crate) has_misplaced_copies: bool,
+    /// Whether a broker has well-formed time indexes that lack entries.
+    pub(crate) has_wrong_time_indexes: bool,
     pub(crate) counts: TieredCounts,
 }
 
@@ -52,8 +61,12 @@ pub(crate) struct Branches {
     pub(crate) local_starts: BTreeSet<(i32, i64)>,
     /// The latest state of each replica.
     pub(crate) replicas: BTreeMap<NodeId, View>,
+    /// The state of each replica before it lost its leader epochs.
+    pub(crate) before_damage: BTreeMap<NodeId, View>,
     /// Disabling tiered storage has allowed the deletion of the offsets below this one.
     pub(crate) released: i64,
+    /// The highest log start offset of any replica. The checks have accepted it.
+    pub(crate) start_max: i64,
 }
 
 pub(crate) struct Batch {
@@ -68,6 +81,8 @@ pub(crate) struct Batch {
     pub(crate) commits: Option<bool>,
     /// The complete remote segments that hold the batch, by the common part of their keys.
     copies: BTreeSet<String>,
+    /// Whether a replica has retained the batch only in the bucket.
+    pub(crate) is_offloaded: bool,
 }
 
 /// Leader epochs with their first offsets, oldest first.
@@ -101,6 +116,8 @@ impl std::ops::AddAssign for TieredCounts {
         self.unclean_elections += other.unclean_elections;
         self.objects_deleted += other.objects_deleted;
         self.lost_metadata += other.lost_metadata;
+        self.wrong_stores += other.wrong_stores;
+        self.damaged_disks += other.damaged_disks;
     }
 }
 
@@ -142,6 +159,7 @@ impl Branches {
                     _ => None,
                 },
                 copies: BTreeSet::new(),
+                is_offloaded: false,
             }
         })
     }
@@ -153,15 +171,56 @@ impl Branches {
         *known.bytes == *batch.bytes()
     }
 
+    /// The retained batches that a replica has left to the bucket, where only `segment` holds them. This ignores the
+    /// current leader's lineage, which damage may have changed.
+    pub(crate) fn only_in<'a>(&'a self, segment: &'a str) -> impl Iterator<Item = &'a Batch> {
+        self.all().filter(move |batch| {
+            batch.is_offloaded
+                && batch.last >= self.start_max.max(self.released)
+                && batch.copies.iter().eq([segment])
+        })
+    }
+
     pub(crate) fn remove_copies(&mut self, segment: &str) {
         for batch in self.batches.values_mut() {
             batch.copies.remove(segment);
         }
     }
 
+    /// Replaces the epochs that a replica assumes for its remote records until it has repaired them.
+    pub(crate) fn correct_lineage(&self, node: NodeId, view: &mut View) {
+        let Some(before) = self.before_damage.get(&node) else { return };
+        let Bounds { log_start, local_start, .. } = view.bounds;
+        let known = self.walk(&view.lineage, log_start..local_start).last();
+        let has_unknown = known.map_or(log_start, |batch| batch.last + 1) < local_start;
+        let is_unchanged = local_start == before.bounds.local_start;
+        if local_start > before.bounds.log_end || !(has_unknown || is_unchanged) {
+            return;
+        }
+        let mut epochs = before.lineage.0.clone();
+        epochs.retain(|(_, start)| *start < local_start);
+        let local = view.lineage.epoch_at(local_start).map(|epoch| (epoch, local_start));
+        epochs.extend(local.filter(|local| epochs.last().is_none_or(|last| last.0 < local.0)));
+        epochs.extend(view.lineage.0.iter().filter(|(_, start)| *start > local_start));
+        view.lineage = Lineage(epochs);
+        view.bounds.log_start = log_start.max(before.bounds.log_start.min(local_start));
+    }
+
     /// Records the state of a replica.
     pub(crate) fn update(&mut self, node: NodeId, view: View) {
+        let Bounds { log_start, local_start, .. } = view.bounds;
+        self.start_max = self.start_max.max(log_start);
+        if self.replicas.get(&node).is_none_or(|old| old.bounds.local_start != local_start) {
+            for batch in self.batches.values_mut().filter(|batch| !batch.copies.is_empty()) {
+                batch.is_offloaded |= (log_start..local_start).contains(&batch.last)
+                    && view.lineage.epoch_at(batch.last) == Some(batch.epoch);
+            }
+        }
         if let Some(epoch) = view.leads {
+            // An empty leader that continues after the remote segments takes their lineage.
+            self.leaders.retain(|own, View { bounds: old, .. }| {
+                *own != epoch || old.log_start < old.log_end || local_start <= old.log_end
+            });
             let leader = self.leaders.entry(epoch).or_insert_with(|| {
                 let mut first = view.clone();
                 if first.lineage.0.last().is_none_or(|(last, _)| *last < epoch) {

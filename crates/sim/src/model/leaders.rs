@@ -23,6 +23,8 @@ pub(crate) struct LeaderCache {
     pub(crate) is_cluster: bool,
     /// Whether the run has tiered storage, whose metadata a leader may still be loading.
     pub(crate) is_tiered: bool,
+    /// Whether a wrong store may make remote reads fail.
+    pub(crate) may_miss_objects: bool,
     /// The leader epoch and leader, by topic and partition.
     leaders: BTreeMap<String, BTreeMap<i32, (i32, BrokerNumber)>>,
     /// The brokers that no fault affects.
@@ -71,6 +73,9 @@ impl LeaderCache {
     /// Whether the run is a cluster and `code` is a temporary error that a failover can cause.
     pub(crate) fn is_retriable(&self, code: ErrorCode) -> bool {
         use ErrorCode as E;
+        if code == E::UnknownServerError {
+            return self.may_miss_objects;
+        }
         if code == E::ReplicaNotAvailable {
             return self.is_tiered;
         }

@@ -72,6 +72,8 @@ pub(crate) struct Partition {
     pub(crate) destroyed: BTreeSet<(i64, RecordId)>,
     /// Whether a fault changed a replica's disk. The log may then reuse offsets freed by DeleteRecords.
     pub(crate) has_damaged_replica: bool,
+    /// Whether a replica has lost its producer snapshots, so that it may accept a duplicate or skip a batch.
+    pub(crate) has_lost_producers: bool,
     /// Whether the partition has had an unclean election that its topic allows.
     pub(crate) had_unclean_election: bool,
 }
@@ -111,6 +113,7 @@ impl Partition {
     /// Whether no acknowledged record may have been lost or deleted, except by compaction.
     pub(crate) fn is_complete(&self) -> bool {
         (self.always_synced || self.durability == Durability::Replicated)
+            && !self.has_lost_producers
             && self.start_max() == 0
             && !self.may_end_before(i64::MAX)
     }
@@ -157,7 +160,8 @@ impl Partition {
         let before = self.offset_of.insert(id, offset).unwrap_or(offset);
         // A new leader has no producer state for deleted records, so a retry may write them again.
         let may_be_gone = |at| {
-            self.may_lose(at, entry)
+            self.has_lost_producers
+                || self.may_lose(at, entry)
                 || (self.durability == Durability::Replicated && at < self.start_max())
         };
         if before != offset && !may_be_gone(before) && !may_be_gone(offset) {
@@ -279,7 +283,7 @@ impl Partition {
                 "the log starts at {log_start}, but deletion up to {deleted} was acknowledged"
             )));
         }
-        check_order(audit, self.cleanup, sent)?;
+        check_order(audit, self, sent)?;
         self.check_retained(audit, must_end.max(high_watermark))?;
         // Forget the offsets of records that are no longer in the log. Deleting a record may also delete its
         // producer's state, so a retry may write the record again.
@@ -338,7 +342,8 @@ fn check_sent(
 }
 
 /// Checks that only compaction left gaps, and that records appear once and in their producer session's order.
-fn check_order(audit: &Audit, cleanup: CleanupPolicy, sent: &[Sent]) -> Result<(), Violation> {
+fn check_order(audit: &Audit, model: &Partition, sent: &[Sent]) -> Result<(), Violation> {
+    let Partition { cleanup, has_lost_producers, .. } = *model;
     let mut expected = audit.log_start;
     let (mut last, mut offsets) = (BTreeMap::new(), BTreeMap::new());
     for &(offset, entry) in &audit.records {
@@ -348,7 +353,7 @@ fn check_order(audit: &Audit, cleanup: CleanupPolicy, sent: &[Sent]) -> Result<(
         }
         expected = offset + 1;
         check_sent(audit.partition_id, offset, entry, sent)?;
-        let Some(id) = entry.record() else { continue };
+        let Some(id) = entry.record().filter(|_| !has_lost_producers) else { continue };
         if let Some(first) = offsets.insert(id, offset) {
             let message = format!("{entry} is at offsets {first} and {offset}");
             return Err(ViolationKind::RecordDuplicated.with(message));
