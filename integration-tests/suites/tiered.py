@@ -367,7 +367,7 @@ def deleted_metadata_records_are_reported_and_pause_retention() -> None:
 
 
 @scenario
-def a_deleted_metadata_topic_is_reported_and_deletes_nothing() -> None:
+def a_deleted_metadata_topic_is_rebuilt_and_deletes_nothing() -> None:
     only_ottla()
     with running("metadata-deleted", {}) as node:
         topic = Topic([node], "unindexed")
@@ -376,12 +376,11 @@ def a_deleted_metadata_topic_is_reported_and_deletes_nothing() -> None:
         objects = topic.objects(node.store)
         admin = AdminClient(topic.client_config())
         admin.delete_topics(["__remote_log_metadata"])["__remote_log_metadata"].result(30)
-        until("a health issue", lambda: node_health.issues(node, "remote-metadata"), 15)
         topic.write(25)
         topic.wait_until_tiered()
         node.stop()
         node.start()
-        node_health.expect_reported(node, "remote-metadata", "consumers cannot read offsets 0 to")
+        topic.verify()
         expect(topic.offset(EARLIEST), 0, "log start offset")
         expect(objects.keys() - topic.objects(node.store).keys(), set(), "deleted objects")
 
@@ -419,11 +418,11 @@ def a_node_that_restarts_with_another_store_keeps_its_segments() -> None:
         node.settings["ottla.remote.storage.url"] = other.root
         node.start()
         topic.write(25)
-        until("copying continues", lambda: topic.objects(other, ".rsm-manifest"))
         topic.alter("local.retention.bytes=1")
         time.sleep(QUIET_SECONDS)
         expect(min(topic.segments(node)), 0, "the first local segment")
         node_health.expect_reported(node, "remote-storage", "the same store and prefix")
+        expect(list(other.root.iterdir()), [], "the other store")
         shutil.copytree(node.store.root, other.root, dirs_exist_ok=True)
         until("local retention resumes", lambda: len(topic.segments(node)) == 1)
         topic.verify()
