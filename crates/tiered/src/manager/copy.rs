@@ -229,7 +229,7 @@ impl RemoteLogManager {
             }
             self.abandon(&attempt);
         }
-        let SegmentAudit { transactions, missing_from } = local.audit()?;
+        let SegmentAudit { transactions, missing_from, max_timestamp } = local.audit()?;
         // If a follower lacks the same offsets, compaction has removed them.
         let missing = missing_from.filter(|_| partition.is_leader());
         let corruption =
@@ -246,7 +246,7 @@ impl RemoteLogManager {
             id: self.deps.runtime.random_uuid(),
             start: local.base,
             end: local.next.plus(-1),
-            max_timestamp: local.max_timestamp,
+            max_timestamp: max_timestamp.unwrap_or(local.max_timestamp),
             broker: self.deps.cache.node_id(),
             event_time: self.deps.runtime.now().wall,
             epochs: candidate.epochs.clone(),

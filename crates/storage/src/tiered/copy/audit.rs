@@ -1,7 +1,7 @@
 //! Checks a segment from before the restart for losses that no CRC reveals. Its upload would make them permanent.
 
 use bytes::Bytes;
-use ottla_protocol::ids::Offset;
+use ottla_protocol::ids::{Offset, Timestamp};
 
 use super::SegmentCopy;
 use crate::error::{Context, StorageError};
@@ -17,6 +17,8 @@ pub struct SegmentAudit {
     pub transactions: Option<Bytes>,
     /// The first offset that is missing before the next segment, unless the segment looks compacted.
     pub missing_from: Option<Offset>,
+    /// The largest timestamp, if the time index understates it. The copy would then expire too early.
+    pub max_timestamp: Option<Timestamp>,
 }
 
 impl SegmentCopy {
@@ -33,9 +35,11 @@ impl SegmentCopy {
         let path = self.loc.path(self.base, ext::LOG);
         let mut scanner = Scanner::new(self.files.log.as_ref(), 0, self.size_bytes, SCAN_CHUNK);
         let (mut index, mut next, mut is_compacted) = (Vec::new(), self.base, false);
+        let mut max_timestamp = self.max_timestamp;
         while let Step::Entry { position, entry } = scanner.step_headers().context("read", &path)? {
             is_compacted |= entry.base_offset > next || entry.is_compacted();
             next = entry.next_offset();
+            max_timestamp = max_timestamp.max(entry.max_timestamp);
             if entry.header.is_some_and(|header| header.is_transactional())
                 && let Some(txn) =
                     scanner.replay(position, &entry, &mut producers).context("read", &path)?
@@ -50,6 +54,7 @@ impl SegmentCopy {
         Ok(SegmentAudit {
             transactions: (index.len() > self.txn_index_bytes as usize).then(|| index.into()),
             missing_from: (next < self.next && !is_compacted).then_some(next),
+            max_timestamp: (max_timestamp > self.max_timestamp).then_some(max_timestamp),
         })
     }
 }

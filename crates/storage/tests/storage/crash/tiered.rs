@@ -500,6 +500,8 @@ fn an_audit_finds_a_lost_segment_and_rebuilds_a_lost_transaction_index() {
     }
     assert_eq!(audit(aborting).transactions, Some(index.into()));
     assert_eq!(audit(Offset(0)).missing_from, Some(second));
+    disk.put(path(aborting, "timeindex"), &[0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0]);
+    assert_eq!(audit(aborting).max_timestamp, Some(at(0).wall));
 }
 
 #[test]
