@@ -125,6 +125,19 @@ def a_follower_copies_a_segment_that_is_corrupt_on_the_leader() -> None:
 
 
 @scenario
+def a_follower_copies_a_segment_that_the_leader_has_lost() -> None:
+    with running("lost-segment", 3) as site:
+        topic = site.topic("events", {"remote.storage.enable": "false"})
+        topic.write(12)
+        with site.stopped() as node:
+            sorted(node.data.glob("events-0/*.log"))[1].unlink()
+        tiering.wait_for_isr(site.cluster)
+        expect(topic.state().leader, node.id, "the leader")
+        topic.alter("remote.storage.enable=true")
+        expect_intact(topic)
+
+
+@scenario
 def the_only_replica_copies_a_corrupt_segment_and_reports_it() -> None:
     with running("corrupt-replica") as site:
         topic = corrupt_first_segment(site)
