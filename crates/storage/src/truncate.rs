@@ -133,7 +133,10 @@ impl Log {
             return (end < first).then_some(end);
         }
         let lacks_producers = end == first && first > self.log_start && !self.has_snapshot(first);
-        (end < first || lacks_producers).then_some(end.min(self.log_start))
+        // No remaining record shows that those below the log start offset are the leader's, and a tiered
+        // follower may lower that offset again.
+        let is_unverified = first < end && end <= self.log_start;
+        (end < first || lacks_producers || is_unverified).then_some(end.min(self.log_start))
     }
 
     /// Runs a truncation, or repeats an interrupted one. It stays pending until it succeeds.

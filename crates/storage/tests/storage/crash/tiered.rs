@@ -515,3 +515,11 @@ fn a_log_whose_records_were_deleted_is_not_blank() {
         open(&MemDisk::with_dirs(&["/data"]), &tiered(), clean()).unwrap().0.is_tiered_and_blank()
     );
 }
+
+#[test]
+fn a_truncation_below_the_log_start_keeps_no_unverified_record() {
+    let (_, mut log) = filled(&tiered());
+    log.increase_log_start_offset(Offset(3));
+    log.truncate_to(Offset(2)).unwrap();
+    assert_eq!((starts(&log), log.size_bytes()), ((Offset(2), Offset(2)), 0));
+}
