@@ -260,10 +260,7 @@ impl Log {
         if start <= self.log_start {
             return false;
         }
-        if self.is_tiered() {
-            // This raise has a reason, which also covers the records below an unexplained one.
-            self.tier.remembered_start = self.tier.remembered_start.map(|_| start);
-        }
+        self.release_remembered_start(start);
         self.log_start = start;
         if self.epochs.truncate_from_start(start) {
             self.unsynced.epochs.change();

@@ -515,6 +515,9 @@ impl Moves {
             if log.flushed_offset() < current.flushed_offset() {
                 return Ok(false);
             }
+            if let Some(start) = current.remembered_remote_start() {
+                log.remember_remote_start(start)?;
+            }
             self.ctx.disk().rename(&from, &to)?;
             log.moved_to(&to, current.flushed_offset());
             log.update_config(current.config().clone());

@@ -85,6 +85,16 @@ impl Log {
         self.offline_if_fatal(written)
     }
 
+    /// A raise of a tiered log's start offset has a reason, which also covers the records below an unexplained one.
+    pub(crate) fn release_remembered_start(&mut self, start: Offset) {
+        if self.is_tiered() && self.tier.remembered_start.is_some() {
+            let removed = self.loc.remove(&self.loc.dir.join(REMOTE_START_FILE));
+            self.unsynced.dir_entries.change();
+            // After a failure, `clear_remote_start` tries again.
+            self.tier.remembered_start = removed.err().map(|_| start);
+        }
+    }
+
     pub(crate) fn load_remote_start(&mut self) -> Result<(), StorageError> {
         let bytes = self.loc.read(&self.loc.dir.join(REMOTE_START_FILE))?;
         let start = String::from_utf8_lossy(&bytes).trim().parse::<i64>().unwrap_or(0);

@@ -523,3 +523,14 @@ fn a_truncation_below_the_log_start_keeps_no_unverified_record() {
     log.truncate_to(Offset(2)).unwrap();
     assert_eq!((starts(&log), log.size_bytes()), ((Offset(2), Offset(2)), 0));
 }
+
+#[test]
+fn a_remembered_start_survives_a_restart_but_not_a_deletion_of_records() {
+    let (disk, mut log) = partly_remote();
+    let reopened =
+        || open(&disk.crash_keep_all(), &tiered(), clean()).unwrap().0.remembered_remote_start();
+    log.remember_remote_start(Offset(0)).unwrap();
+    assert_eq!(reopened(), Some(Offset(0)));
+    log.increase_log_start_offset(Offset(3));
+    assert_eq!(reopened(), None);
+}
