@@ -191,7 +191,11 @@ fn random_history(rng: &mut Rng, store: &mut Store) -> Vec<(i32, i64)> {
             let is_lost = left > 0 && rng.chance(1, 6);
             store.add(
                 &copy,
-                if is_lost { *rng.pick(&["-", "l", "li", "im", "Lim", "liM"]) } else { "lim" },
+                if is_lost {
+                    rng.pick::<&str>(&["-", "l", "li", "im", "Lim", "liM"])
+                } else {
+                    "lim"
+                },
             );
             start = end;
         }
