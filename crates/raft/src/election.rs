@@ -301,9 +301,7 @@ impl Quorum {
                 let granted = refused.is_none() && is_log_up_to_date;
                 return VoteResult { refused, leader, epoch, granted };
             }
-            if self.is_leading() && !self.voter_set().contains(request.candidate) {
-                return VoteResult { refused, ..self.denied_vote() };
-            }
+            // Also for a candidate that is no longer a voter: it cannot fetch from a leader in a lower epoch.
             self.become_unattached(request.epoch, now, out);
         }
         let can_grant = match request.pre_vote {

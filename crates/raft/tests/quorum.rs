@@ -798,3 +798,20 @@ fn an_observing_controller_flushes_the_records_that_it_fetches() {
     let (cluster, leader) = healthy_cluster(1);
     assert_eq!(cluster.nodes[1].synced, cluster.nodes[leader].log.len());
 }
+
+#[test]
+fn a_leader_adopts_the_epoch_of_a_removed_voter() {
+    let (mut cluster, leader) = healthy_cluster(2);
+    let epoch = LeaderEpoch(101);
+    let request = ottla_raft::VoteRequest {
+        candidate: key(2),
+        epoch,
+        last_epoch: LeaderEpoch(1),
+        log_end: Offset(1),
+        pre_vote: true,
+        voter: Some(key(leader)),
+    };
+    let quorum = cluster.nodes[leader].quorum.as_mut().unwrap();
+    quorum.step(Input::Vote(request), at(cluster.now)).unwrap();
+    assert_eq!(quorum.leader(), (None, epoch));
+}
