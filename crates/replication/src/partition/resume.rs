@@ -45,7 +45,7 @@ impl Partition {
         })
     }
 
-    /// Appends an abort marker for every open transaction.
+    /// Appends an abort marker for every open transaction, if the topic is being restored or is read-only.
     ///
     /// # Errors
     /// Not leader, directory offline, or an I/O error.
@@ -54,6 +54,10 @@ impl Partition {
         self.check_online()?;
         update_and_wake(&self.state, |state, wakes| {
             state.check_leader(None)?;
+            // Checked under the lock: once the restore has finished, producers may begin transactions.
+            if self.restore_state().is_none() {
+                return Ok(());
+            }
             self.abort_all(state, wakes, now)
         })
     }
