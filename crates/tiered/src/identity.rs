@@ -112,7 +112,7 @@ impl StoreIdentity {
     fn parse(&self, id: Uuid, read: Result<Bytes, StoreError>) -> Result<Identity, String> {
         let bytes = read.map_err(|error| match error.kind {
             StoreErrorKind::NotFound => self.mismatch(&format!("it lacks {}", self.key(id))),
-            _ => with_remedy(&error),
+            _ => error.with_remedy(),
         })?;
         serde_json::from_slice(&bytes).map_err(|error| {
             format!("{} is corrupt: {error}; restore or delete that object", self.key(id))
@@ -177,7 +177,7 @@ impl StoreIdentity {
             self.callback(move |this, result: Result<Bytes, _>| match result {
                 Ok(_) => this.read_samples(Adoption { found: adoption.found + 1, ..adoption }),
                 Err(error) if may_be_missing(&error) => this.read_samples(adoption),
-                Err(error) => this.finish(&Err(with_remedy(&error))),
+                Err(error) => this.finish(&Err(error.with_remedy())),
             }),
         );
     }
@@ -214,7 +214,7 @@ impl StoreIdentity {
         self.store.put(
             self.key(id),
             cluster::body(&identity),
-            self.callback(move |this, result| match result {
+            self.callback(move |this, result: Result<(), StoreError>| match result {
                 Ok(()) => {
                     tracing::info!(
                         "wrote the identity {id} to remote storage {}",
@@ -222,7 +222,7 @@ impl StoreIdentity {
                     );
                     this.later(next);
                 }
-                Err(error) => this.finish(&Err(with_remedy(&error))),
+                Err(error) => this.finish(&Err(error.with_remedy())),
             }),
         );
     }
@@ -325,10 +325,6 @@ impl StoreIdentity {
 /// S3 denies the read of a missing object unless the user may list the bucket.
 const fn may_be_missing(error: &StoreError) -> bool {
     matches!(error.kind, StoreErrorKind::NotFound | StoreErrorKind::Denied)
-}
-
-fn with_remedy(error: &StoreError) -> String {
-    format!("{error}; {}", error.remedy())
 }
 
 fn error_of(result: &CommandResult) -> ErrorCode {

@@ -67,6 +67,11 @@ pub struct StoreError {
 }
 
 impl StoreError {
+    /// Returns the message followed by the remedy.
+    pub(crate) fn with_remedy(&self) -> String {
+        format!("{self}; {}", self.remedy())
+    }
+
     /// Returns what the operator should do about the error.
     #[must_use]
     pub const fn remedy(&self) -> &'static str {

@@ -164,7 +164,7 @@ impl CatalogWriter {
             }
             Err(error) => {
                 state.rewrite_at = Some(this.deps.runtime.monotonic().plus(REWRITE_DELAY));
-                this.fail(state, &with_remedy(&error));
+                this.fail(state, &error.with_remedy());
             }
         });
         self.deps.store.put(key, cluster::json_body(json), then);
@@ -185,7 +185,7 @@ impl CatalogWriter {
                 let remedy = "mount the cluster's store, or correct ottla.remote.storage.url";
                 this.fail(state, &format!("{error}; {remedy}"));
             }
-            Err(error) => this.fail(state, &with_remedy(&error)),
+            Err(error) => this.fail(state, &error.with_remedy()),
         });
         self.deps.store.get(key, None, then);
     }
@@ -214,7 +214,7 @@ impl CatalogWriter {
                     });
                 }
                 StoreErrorKind::NotFound | StoreErrorKind::Denied => next(this, state, None),
-                _ => this.fail(state, &with_remedy(&error)),
+                _ => this.fail(state, &error.with_remedy()),
             },
         });
         self.deps.store.get(key, None, then);
@@ -269,8 +269,4 @@ impl CatalogWriter {
             }
         })
     }
-}
-
-fn with_remedy(error: &StoreError) -> String {
-    format!("{error}; {}", error.remedy())
 }

@@ -359,7 +359,7 @@ Err(cause) => this.attempt_failed(attempt, &cause),
         let custom_metadata = match result {
             Ok(custom_metadata) => custom_metadata,
             Err(error) => {
-                return self.attempt_failed(attempt, &format!("{error}; {}", error.remedy()));
+                return self.attempt_failed(attempt, &error.with_remedy());
             }
         };
         let limit =

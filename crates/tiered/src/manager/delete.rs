@@ -189,7 +189,7 @@ impl RemoteLogManager {
                 keys,
                 this.callback(move |this, result: Result<(), StoreError>| {
                     if let Err(error) = result {
-                        return then(this, Err(format!("{error}; {}", error.remedy())));
+                        return then(this, Err(error.with_remedy()));
                     }
                     for segment in &segments {
                         tracing::info!("deleted the objects of remote {segment}: {reason}");

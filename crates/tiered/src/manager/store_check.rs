@@ -22,11 +22,7 @@ impl RemoteLogManager {
             Ok(()) if this.may_change_store() => this.identity.verify(
                 this.callback(|this, found: Result<_, _>| this.on_store_checked(found.err())),
             ),
-            result => {
-                this.on_store_checked(
-                    result.err().map(|error| format!("{error}; {}", error.remedy())),
-                )
-            }
+            result => this.on_store_checked(result.err().map(|error| error.with_remedy())),
         }));
     }
 
