@@ -19,7 +19,6 @@ use crate::log::{Active, Log};
 use crate::renames::{Change, NamesWork, deleted_path};
 use crate::scan::{SCAN_CHUNK, Scanner, Step};
 use crate::segment::Segment;
-
 use crate::txn_index;
 
 /// The delayed deletion of files that were renamed to `.deleted`.

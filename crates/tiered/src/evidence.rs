@@ -17,7 +17,7 @@ use crate::{RemoteSegment, SegmentState};
 /// How long a change without a tombstone is remembered.
 const MEMORY: Duration = Duration::from_secs(24 * 3600);
 
-/// What the images so far say about tiered topics.
+/// The tombstones and the tiered topics in the metadata images so far.
 #[derive(Default)]
 pub(crate) struct Evidence {
     image: Option<Arc<Image>>,

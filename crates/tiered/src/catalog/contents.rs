@@ -23,7 +23,7 @@ pub(super) enum Object {
     Offsets,
 }
 
-/// What the objects should contain.
+/// The intended contents of the catalog objects.
 #[derive(Default)]
 pub(super) struct Contents {
     topics: Topics,

@@ -47,7 +47,7 @@ pub struct CatalogSource {
     pub groups: Arc<dyn CommittedOffsets>,
 }
 
-/// What a broker knows at the moment.
+/// A broker's current topics and offsets.
 #[derive(Clone, Default)]
 pub(super) struct Description {
     pub(super) topics: Topics,

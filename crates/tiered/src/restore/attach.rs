@@ -16,7 +16,7 @@ pub struct Replay {
     /// The segments by topic id and partition index.
     pub logs: BTreeMap<(Uuid, i32), RemoteLog>,
     stored: BTreeSet<Uuid>,
-    /// Those of `stored` whose deletion has begun. A log forgets them when it has finished.
+    /// Those of `stored` whose deletion has begun. A log drops them at DELETE_SEGMENT_FINISHED.
     deleted: BTreeSet<Uuid>,
 }
 

@@ -14,7 +14,7 @@ pub struct Catalog {
     clusters: BTreeMap<Uuid, ClusterCatalog>,
 }
 
-/// What the catalog says about a topic.
+/// A topic's status in the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TopicStatus {
     /// The topic exists and is tiered.

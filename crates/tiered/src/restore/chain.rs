@@ -30,7 +30,7 @@ pub struct Head {
     pub open_transactions: BTreeMap<i64, i64>,
 }
 
-/// What the catalog says that a partition should hold.
+/// A partition's expected offsets, according to the catalog.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Expected {
     /// The latest leader's offsets.
@@ -63,7 +63,7 @@ pub struct Chain<'a> {
     pub uncopied: Range<i64>,
     /// The highest leader epoch in the catalog and in any manifest.
     pub leader_epoch_max: i32,
-    /// What the log lacks.
+    /// The log's missing offsets and corrupt objects, as messages.
     pub findings: Findings,
 }
 

@@ -83,7 +83,7 @@ pub(super) struct Args {
     dry_run: bool,
 }
 
-/// What the restores of all topics share.
+/// The state that the restores of all topics share.
 struct Restore<'a> {
     args: &'a Args,
     bucket: &'a Bucket,
