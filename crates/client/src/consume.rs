@@ -17,7 +17,7 @@ use crate::aborted::Aborted;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};
 use crate::partition::topic_entries;
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader};
 
 /// The last version of Fetch that names topics instead of using ids.
 const FETCH_MAX: i16 = 12;
@@ -235,11 +235,10 @@ impl Fetcher {
                 self.positions.insert(partition.clone(), start);
                 Ok(Next::More)
             }
-            code => {
+            _ => {
                 let what = format!("failed to fetch from {partition}");
-                let is_unknown = code == Some(ErrorCode::UnknownTopicOrPartition);
                 match check(what, part.error_code, None) {
-                    Err(failure) if is_unknown || is_retriable_code(part.error_code) => {
+                    Err(failure) if is_retriable_at_leader(part.error_code) => {
                         self.back_off(cluster, failure).await
                     }
                     other => other.map(|()| Next::More),

@@ -44,7 +44,7 @@ pub use cluster::{Cluster, Coordinator, Target, topic_names, topic_not_found};
 pub use compat::root::*;
 pub use connection::{Address, CLIENT_ID, Connection};
 pub use partition::{TopicPartition, by_topic};
-use retry::RETRY_PAUSE;
+use retry::{RETRY_PAUSE, is_retriable_at_leader};
 pub use retry::{is_retriable, is_retriable_code, retry_until};
 
 fn base64(bytes: impl AsRef<[u8]>) -> String {

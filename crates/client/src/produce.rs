@@ -16,7 +16,7 @@ pub use crate::compat::Produce;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::murmur2::partition_of;
 use crate::partition::topic_entries;
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader};
 
 /// The last version of Produce that names topics instead of using ids.
 const PRODUCE_MAX: i16 = 12;
@@ -119,7 +119,13 @@ impl Producer {
         let deadline = cluster.deadline();
         while !pending.is_empty() {
             match self.send(cluster, &mut pending).await {
-                Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
+                Err(failure)
+                    if (is_retriable(&failure)
+                        || failure
+                            .code()
+                            .is_some_and(|code| is_retriable_at_leader(code.code())))
+                        && Instant::now() < deadline =>
+                {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 result => result?,
@@ -211,7 +217,9 @@ impl Producer {
                         let done = pending.remove(&partition);
                         self.sent += done.map_or(0, |batch| batch.count as u64);
                     }
-                    Err(failure) if is_retriable_code(part.error_code) => error = Some(failure),
+                    Err(failure) if is_retriable_at_leader(part.error_code) => {
+                        error = Some(failure)
+                    }
                     Err(failure) => return Err(failure),
                 }
             }

@@ -42,6 +42,12 @@ pub fn is_retriable_code(code: i16) -> bool {
     )
 }
 
+/// Like [`is_retriable_code`], for the response of a broker that the metadata names as a partition's leader. That
+/// broker may not know a new partition yet. If the topic was deleted instead, the next metadata request fails.
+pub(crate) fn is_retriable_at_leader(code: i16) -> bool {
+    is_retriable_code(code) || code == ErrorCode::UnknownTopicOrPartition.code()
+}
+
 /// Retries `call` until it succeeds, fails with a non-retriable error, or the deadline passes.
 pub async fn retry_until<T>(
     deadline: Instant,

@@ -8,7 +8,7 @@ use ottla_protocol::ErrorCode;
 use crate::admin::groups::{CommittedOffset, Group, GroupMember};
 use crate::admin::offsets::{IsolationLevel, OffsetSpec, build_request, partition_results};
 use crate::failure::{Outcome, check};
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader};
 
 /// A group's progress in all its partitions.
 #[derive(Debug, Default)]
@@ -162,9 +162,7 @@ impl Cluster {
             };
             for (partition, code, end) in partition_results(&response) {
                 let what = format!("broker {leader} returned no end offset");
-                // A broker that has just become the leader may not know the partition yet.
-                ends.should_retry |=
-                    is_retriable_code(code) || code == ErrorCode::UnknownTopicOrPartition.code();
+                ends.should_retry |= is_retriable_at_leader(code);
                 match (check(&what, code, None), end) {
                     (Ok(()), Some(end)) => _ = ends.found.insert(partition, end),
                     (Ok(()), None) => _ = ends.failed.insert(partition, what),

@@ -13,7 +13,9 @@ use ottla_protocol::messages::{
 
 use crate::failure::{Outcome, check, failed};
 use crate::partition::topic_entries;
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_code, retry_until};
+use crate::{
+    Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader, retry_until,
+};
 
 /// Kafka's "debugging consumer" replica id, which may query followers and sees the log end offset.
 const DEBUGGING_REPLICA_ID: i32 = -2;
@@ -103,7 +105,7 @@ impl Cluster {
                     }
                 }
             }
-            let should_retry = errors.values().any(|code| is_retriable_code(*code));
+            let should_retry = errors.values().any(|code| is_retriable_at_leader(*code));
             if !should_retry || Instant::now() >= deadline {
                 return Ok((found, errors));
             }
