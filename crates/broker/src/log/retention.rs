@@ -101,16 +101,25 @@ impl Retention {
         };
         let (now, is_stalled) = (self.ctx.runtime.now(), partition.directory().is_stalled());
         let retired = partition.update_log(|log, offsets| {
-            let retired = if is_stalled { log.enforce_retention_on_full_disk(offsets.high_watermark, now)? } else { log.enforce_retention(offsets.high_watermark, now)? };
-if let Some(first) = log.segment_bases().next().filter(|_| retired.is_some() && log.is_tiered()) {
-let reason = match first > log.log_start_offset() {
-true => "they exceed the local retention and are in remote storage",
-false => "they are below the log start offset",
-};
-tracing::info!(partition = %partition.name, "deleting the local segments below offset {first}: {reason}");
-}
-Ok(retired)
-});
+            let retired = if is_stalled {
+                log.enforce_retention_on_full_disk(offsets.high_watermark, now)?
+            } else {
+                log.enforce_retention(offsets.high_watermark, now)?
+            };
+            if let Some(first) =
+                log.segment_bases().next().filter(|_| retired.is_some() && log.is_tiered())
+            {
+                let reason = match first > log.log_start_offset() {
+                    true => "they exceed the local retention and are in remote storage",
+                    false => "they are below the log start offset",
+                };
+                tracing::info!(
+                    partition = %partition.name,
+                    "deleting the local segments below offset {first}: {reason}"
+                );
+            }
+            Ok(retired)
+        });
         let Some(retired) = retired? else { return Ok(()) };
         let renamed = retired.names.run();
         self.deleter.submit_deletion(retired.files.due, retired.files);

@@ -298,11 +298,17 @@ impl RemoteLogManager {
 
     /// Continues with `next` if the store is this cluster's, and the cluster still owns the topic.
     fn in_own_store(&self, attempt: Attempt, next: impl FnOnce(&Self, Attempt) + Send + 'static) {
-        self.identity.verify(self.callback(move |this, found: Result<Identity, String>| match found {
-Ok(identity) if identity.owns(attempt.name.topic_id) => next(this, attempt),
-Ok(_) => this.attempt_failed(attempt, "another cluster has taken ownership of the topic; delete it here, which keeps its objects"),
-Err(cause) => this.attempt_failed(attempt, &cause),
-}));
+        self.identity.verify(self.callback(
+            move |this, found: Result<Identity, String>| match found {
+                Ok(identity) if identity.owns(attempt.name.topic_id) => next(this, attempt),
+                Ok(_) => this.attempt_failed(
+                    attempt,
+                    "another cluster has taken ownership of the topic; delete it here, \
+                     which keeps its objects",
+                ),
+                Err(cause) => this.attempt_failed(attempt, &cause),
+            },
+        ));
     }
 
     fn begin_upload(&self, attempt: Attempt, local: Arc<SegmentCopy>) {

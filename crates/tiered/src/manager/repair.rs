@@ -196,12 +196,24 @@ impl RemoteLogManager {
         self.with_repairs(key, |it| it.is_running = true);
         let name = partition.name.clone();
         let then = self.callback(move |this, state: Result<RemoteState, String>| {
-let install = move |this: &Self| {
-let result = state.and_then(|state| this.install(key, epoch, state));
-this.end_repair(key, result.map_err(|cause| format!("{name} has no local records, and accepts none until it continues after its remote segments: {cause}")));
-};
-this.deps.runtime.submit(this.replica_job("continue after the remote segments", key, install));
-});
+            let install = move |this: &Self| {
+                let result = state.and_then(|state| this.install(key, epoch, state));
+                this.end_repair(
+                    key,
+                    result.map_err(|cause| {
+                        format!(
+                            "{name} has no local records, and accepts none until it \
+                             continues after its remote segments: {cause}"
+                        )
+                    }),
+                );
+            };
+            this.deps.runtime.submit(this.replica_job(
+                "continue after the remote segments",
+                key,
+                install,
+            ));
+        });
         self.reader.download_state(Arc::clone(head), then);
         true
     }
@@ -259,13 +271,20 @@ fn repair_lineage(
     let has_earlier =
         remote.finished_from(start).next().is_some_and(|it| it.end < lineage.log_start);
     let updated = partition.update_log(|log, _| match rebuilt {
-Some(epochs) if log.is_tiered() && log.epochs() == lineage.epochs && log.log_end_offset() >= lineage.log_end => {
-tracing::warn!(partition = %partition.name, "the local files lacked the leader epochs of remote records; restoring them");
-log.replace_lineage(epochs)
-}
-None if remembered.is_some() && !has_earlier => log.clear_remote_start(),
-_ => Ok(()),
-});
+        Some(epochs)
+            if log.is_tiered()
+                && log.epochs() == lineage.epochs
+                && log.log_end_offset() >= lineage.log_end =>
+        {
+            tracing::warn!(
+                partition = %partition.name,
+                "the local files lacked the leader epochs of remote records; restoring them"
+            );
+            log.replace_lineage(epochs)
+        }
+        None if remembered.is_some() && !has_earlier => log.clear_remote_start(),
+        _ => Ok(()),
+    });
     if let Err(error) = updated {
         tracing::warn!(partition = %partition.name, "failed to store the leader epochs: {error}; retrying");
     }

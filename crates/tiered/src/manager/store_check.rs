@@ -39,11 +39,14 @@ impl RemoteLogManager {
         let RemoteDeps { store, problems, runtime, .. } = &self.deps;
         let location = store.location();
         match failure {
-None => problems.resolve(ProblemKind::Store, location),
-Some(cause) => problems.report(ProblemKind::Store, location, || {
-format!("remote storage {location} is unusable: {cause}. Segments stay on the local disk until they are copied")
-}),
-}
+            None => problems.resolve(ProblemKind::Store, location),
+            Some(cause) => problems.report(ProblemKind::Store, location, || {
+                format!(
+                    "remote storage {location} is unusable: {cause}. Segments stay on the \
+                     local disk until they are copied"
+                )
+            }),
+        }
         *self.store_check_at.lock() = runtime.monotonic().plus_millis(STORE_CHECK_INTERVAL_MS);
     }
 }
