@@ -109,6 +109,22 @@ def metadata_older_than_tiering_can_be_corrected() -> None:
         expect_intact(topic)
 
 
+@scenarios("a-recreated-topic-ignores-older-checkpoints", ["log-start", "all"])
+def recreated_topic(files: str) -> None:
+    with running(f"recreated-{files}") as site:
+        deleted = site.tiered("events")
+        deleted.alter("retention.bytes=1,local.retention.bytes=1")
+        until("the log start offset advances", lambda: deleted.offset(EARLIEST) > 0)
+        older = site.back_up("older")
+        deleted.delete()
+        site.expect_no_objects(deleted)
+        topic = site.tiered("events")
+        with site.keeping_objects(topic):
+            with site.stopped() as node:
+                damage(node.data, f"{files.replace('all', '*')}-offset-checkpoint", "older", older)
+            expect_intact(topic)
+
+
 def corrupt_first_segment(site: Site) -> Topic:
     """Creates a topic whose first record is corrupt on the leader only, and waits until it is tiered."""
     topic = site.topic("events")

@@ -12,6 +12,7 @@ use ottla_storage::{Log, checkpoint};
 pub(super) use self::cleaner_offsets::CleanerOffsets;
 use super::claims::LogName;
 use super::context::LogContext;
+use super::log_starts_by_id::LogStartsById;
 use super::tasks::DirectoryState;
 
 /// The last offsets of a log that a move has replaced. A crash restores that log until the name of its
@@ -180,7 +181,8 @@ impl Checkpoints {
         name: &str,
         entries: impl Iterator<Item = (&'a str, PartitionIndex, Offset)>,
     ) -> Result<(), DirsError> {
-        let postponed = self.ctx.postponed.names(&self.ctx.cache.image());
+        let image = self.ctx.cache.image();
+        let postponed = self.ctx.postponed.names(&image);
         let mut all = self.ctx.directories.iter().zip(&self.ctx.recovery);
         let recovery = all.find(|(other, _)| other.id == directory.id).map(|(_, state)| state);
         let mut entries: Vec<_> = entries.collect();
@@ -195,6 +197,9 @@ impl Checkpoints {
         entries.extend(postponed.iter().filter_map(|(topic, index)| {
             Some((&**topic, *index, recovery?.entry(name, topic, *index)?))
         }));
+        if name == checkpoint::LOG_START && self.ctx.cache.config().has_tiered_storage() {
+            LogStartsById::write(self.ctx.disk(), &directory.path, &image, &entries)?;
+        }
         checkpoint::write(self.ctx.disk(), &directory.path, name, entries)
     }
 }

@@ -27,6 +27,7 @@ mod deletion;
 mod disk_usage;
 mod flusher;
 mod known_topics;
+mod log_starts_by_id;
 mod moves;
 mod open;
 mod record_times;

@@ -228,7 +228,13 @@ impl LogManager {
     ) -> Result<OpenedLog, OpenError> {
         let &Replica { topic, index, recovery, ref path, .. } = replica;
         let has_topic_id = self.remove_predecessor(replica)?;
-        let (recovery_point, log_start_offset) = recovery.offsets(&topic.name, index);
+        let (recovery_point, mut log_start_offset) = recovery.offsets(&topic.name, index);
+        if let Some(by_id) =
+            recovery.log_starts_by_id.as_ref().filter(|_| topic_config.tiering().is_some())
+        {
+            log_start_offset =
+                by_id.confirm(self.ctx.disk(), path, topic, index, log_start_offset)?;
+        }
         let high_watermark = recovery.high_watermark(&topic.name, index);
         // Always recover a log that is opened after startup: a full disk may have interrupted its creation.
         let clean = recovery.is_clean() && !self.ctx.is_serving();

@@ -14,6 +14,8 @@ use ottla_storage::dirs::{
 use ottla_storage::{Disk, checkpoint};
 use parking_lot::Mutex;
 
+use super::log_starts_by_id::LogStartsById;
+
 /// A log directory's checkpoints and clean shutdown marker, as the previous process wrote them.
 #[derive(Default)]
 pub(super) struct RecoveryState {
@@ -24,6 +26,7 @@ pub(super) struct RecoveryState {
     missing_logs: checkpoint::Offsets,
     recovery_points: Mutex<checkpoint::Offsets>,
     log_starts: Mutex<checkpoint::Offsets>,
+    pub(super) log_starts_by_id: Option<LogStartsById>,
     high_watermarks: Mutex<checkpoint::Offsets>,
 }
 
@@ -144,6 +147,7 @@ fn read_directory(disk: &dyn Disk, directory: &Directory) -> Result<RecoveryStat
         missing_logs,
         recovery_points: Mutex::new(recovery_points),
         log_starts: Mutex::new(read(checkpoint::LOG_START)?),
+        log_starts_by_id: LogStartsById::read(disk, &directory.path)?,
         high_watermarks: Mutex::new(read(checkpoint::HIGH_WATERMARK)?),
         clean: CleanShutdown::read(disk, &directory.path)?.is_some().into(),
     })

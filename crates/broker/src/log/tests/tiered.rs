@@ -117,6 +117,26 @@ fn local_retention_gets_its_own_flush_and_keeps_the_log_start_checkpointed() {
 }
 
 #[test]
+fn a_checkpointed_log_start_needs_the_topic_id_or_the_leader_epochs() {
+    let (disk, fixture) = start_empty();
+    (0..3).for_each(|_| append_remote(&fixture));
+    fixture.logs.run_all(DirectoryWork::RecoveryPoints);
+    let by_id = "/data/ottla-log-start-offset-checkpoint";
+    let cases = [
+        (by_id, String::from_utf8(disk.get(by_id).unwrap()).unwrap(), 0),
+        (by_id, format!("0\n1\n{MORE_ID} 0 2\n"), 0),
+        (by_id, format!("0\n1\n{TOPIC_ID} 0 2\n"), 2),
+        ("/data/orders-0/leader-epoch-checkpoint", "0\n1\n0 2\n".to_owned(), 2),
+    ];
+    for (file, text, log_start) in cases {
+        let disk = disk.crash_drop_all();
+        disk.put("/data/log-start-offset-checkpoint", b"0\n1\norders 0 2\n");
+        disk.put(file, text.as_bytes());
+        assert_eq!(offsets(&start(&disk, DIR_ID)), [log_start, 3, 3].map(Offset), "{file}: {text}");
+    }
+}
+
+#[test]
 fn expired_records_do_not_count_as_remote_if_tiering_is_enabled_after_a_crash() {
     let disk = formatted_disk();
     let settings = [SETTINGS[0], SETTINGS[1], ("log.retention.ms", "1000")];
