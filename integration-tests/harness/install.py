@@ -46,6 +46,8 @@ PROGRAMS = {
     "mmdebstrap": ["mmdebstrap"],
     "go": ["golang-go"],
     "strace": ["strace"],
+    "aarch64-linux-gnu-gcc": ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
+    "qemu-aarch64": ["qemu-user"],
 }
 
 # Java knows nothing of $TMPDIR, and leaves native libraries behind when it is killed. This goes with the suite.
