@@ -150,7 +150,7 @@ fn with_system_trust(builder: ConfigBuilder<AgentScope>) -> Agent {
     let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
     if let Some(path) = named.or_else(|| tls::system_ca_file().map(Into::into)) {
         // If the file cannot be read, no CA is trusted.
-        let file = std::fs::read(path).unwrap_or_default();
+        let file = std::fs::read(path).map(ottla_config::text::normalize).unwrap_or_default();
         let certificates = parse_pem(&file).filter_map(|item| match item {
             Ok(PemItem::Certificate(certificate)) => Some(certificate),
             _ => None,

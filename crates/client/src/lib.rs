@@ -30,6 +30,8 @@ pub mod providers;
 mod retry;
 pub mod share;
 pub mod text;
+#[doc(hidden)]
+pub mod text_file;
 pub mod time;
 pub mod transport;
 

@@ -115,7 +115,7 @@ mod tests {
         ] {
             assert_eq!(pairs(bytes).as_deref(), Ok(&want[..]), "{bytes:?}");
         }
-        let error = pairs(b"\xff\xfec\0=\x001\0").unwrap_err().to_string();
+        let error = pairs(b"c\0=\x001\0").unwrap_err().to_string();
         assert!(error.contains("UTF-16"), "{error}");
     }
 

@@ -27,6 +27,8 @@ mod remote_storage;
 mod safety;
 mod secrets;
 mod static_sasl;
+#[doc(hidden)]
+pub mod text;
 mod tiering;
 mod topic;
 mod value;

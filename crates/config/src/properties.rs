@@ -6,6 +6,7 @@
 //! [`decode`] makes text of a file's bytes.
 
 use crate::error::ConfigError;
+use crate::text::{self, Encoding};
 
 /// Key, value and the line they start on, in file order, repetitions included.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -28,27 +29,25 @@ pub struct Decoded {
     pub in_java: Option<String>,
 }
 
-/// Makes text of a file's bytes.
+/// Decodes a properties file: UTF-8, ISO 8859-1, or UTF-16 with a byte order mark.
 ///
 /// # Errors
-/// It is UTF-16, as some editors save it, or no text.
+/// The file is not text in one of these encodings.
 pub fn decode(bytes: &[u8]) -> Result<Decoded, ConfigError> {
-    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.contains(&0) {
-        return Err(ConfigError::conflict(
-            "the file is UTF-16 (\"Unicode\" on Windows) or binary; save it as UTF-8",
-        ));
+    let (encoding, content) = Encoding::detect(bytes);
+    match text::decode(bytes) {
+        // Java takes the mark for a part of the first key, so nobody had the file read that way.
+        Ok(text) if content.len() < bytes.len() => return Ok(Decoded { text, in_java: None }),
+        Err(why) if encoding != Encoding::Utf8 || bytes.contains(&0) => {
+            return Err(ConfigError::conflict(why));
+        }
+        _ => {}
     }
     let latin_1 = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
-    if let Some(marked) = bytes.strip_prefix(&[0xef, 0xbb, 0xbf])
-        && let Ok(text) = std::str::from_utf8(marked)
-    {
-        // Java takes the mark for a part of the first key, so nobody had the file read that way.
-        return Ok(Decoded { text: text.to_owned(), in_java: None });
-    }
-    let lines = bytes.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
+    let lines = content.split_inclusive(|byte| matches!(byte, b'\n' | b'\r'));
     let line = |line| std::str::from_utf8(line).map_or_else(|_| latin_1(line), str::to_owned);
     let text: String = lines.map(line).collect();
-    let in_java = Some(latin_1(bytes)).filter(|in_java| *in_java != text);
+    let in_java = Some(latin_1(content)).filter(|in_java| *in_java != text);
     Ok(Decoded { text, in_java })
 }
 
@@ -249,7 +248,9 @@ mod tests {
         let marked = [&b"\xef\xbb\xbf"[..], path].concat();
         let want = Decoded { text: "log.dirs=/gr\u{f6}\u{df}e\n".to_owned(), in_java: None };
         assert_eq!(read(&marked), want);
-        for utf_16 in [&b"\xff\xfea\0=\0"[..], b"\xfe\xff\0a", b"a\0=\0b\0"] {
+        assert_eq!(read(b"\xef\xbb\xbfa=\xfc").text, "a=\u{fc}");
+        assert_eq!(read(b"\xff\xfea\0=\0").text, "a=");
+        for utf_16 in [&b"\xfe\xff\0"[..], b"a\0=\0b\0"] {
             assert!(decode(utf_16).unwrap_err().to_string().contains("UTF-16"));
         }
     }

@@ -193,7 +193,7 @@ impl Provider<'_> {
             return Err(format!("the key must be the name of a file directly in {directory}"));
         }
         let bytes = self.host.read(&self.allowed(directory)?.join(name))?;
-        String::from_utf8(bytes).map_err(|_| "the file is not UTF-8".to_owned())
+        crate::text::decode(&bytes)
     }
 
     fn variable(&self, name: &str) -> Result<String, String> {

@@ -268,7 +268,7 @@ pub fn realms() -> Result<Realms, String> {
 
 fn include(path: &Path, depth: usize, text: &mut String) -> Result<(), String> {
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
-    for line in std::fs::read_to_string(path).map_err(failed)?.lines() {
+    for line in crate::text_file::read(path).map_err(failed)?.lines() {
         match line.trim().split_once(char::is_whitespace) {
             Some(("include" | "includedir", _)) if depth >= INCLUDES_MAX => {}
             Some(("include", file)) => include(Path::new(file.trim()), depth + 1, text)?,

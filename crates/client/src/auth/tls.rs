@@ -42,7 +42,9 @@ pub(crate) fn config(settings: &Properties) -> Result<Arc<ClientConfig>, String>
 }
 
 fn read(path: &str) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| format!("failed to read {path}: {error}"))
+    std::fs::read(path)
+        .map(ottla_config::text::normalize)
+        .map_err(|error| format!("failed to read {path}: {error}"))
 }
 
 /// The path of the system's CA bundle.

@@ -249,7 +249,7 @@ fn time_left(token: &str) -> Option<Duration> {
 }
 
 fn read_token(path: &str) -> Result<Secret, String> {
-    match std::fs::read_to_string(path) {
+    match crate::text_file::read(path) {
         Ok(text) if text.trim().is_empty() => Err("the file is empty".to_owned()),
         text => text.map(|text| text.trim().into()).map_err(|error| error.to_string()),
     }

@@ -1,7 +1,6 @@
 //! Credential providers whose failures can be told from those of the store.
 
 use std::fmt::Debug;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -98,9 +97,7 @@ impl<T: Debug + Send + Sync + 'static> CredentialProvider for Reloading<T> {
 }
 
 pub(super) fn read_file(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
     std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text))
-        .map_err(|error| format!("failed to read {}: {error}", path.display()))?;
-    Ok(text)
+        .and_then(|file| ottla_config::text::read(file, FILE_BYTES_MAX))
+        .map_err(|error| format!("failed to read {}: {error}", path.display()))
 }

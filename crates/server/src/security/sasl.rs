@@ -26,7 +26,7 @@ const EVERY_MODULE: &str = "KafkaServer { PlainLoginModule required; ScramLoginM
 /// The contents of the JAAS file that `KAFKA_OPTS` names, if any.
 pub(crate) fn login_file() -> Result<Option<String>, StartError> {
     let Some(path) = java::file("java.security.auth.login.config") else { return Ok(None) };
-    std::fs::read_to_string(&path).map(Some).map_err(|error| {
+    ottla_client::text_file::read(&path).map(Some).map_err(|error| {
         let advice = "correct or remove java.security.auth.login.config in KAFKA_OPTS";
         let message = format!("{}: {error}; {advice}", path.display());
         StartError::system("read the JAAS file")(std::io::Error::new(error.kind(), message))
@@ -173,7 +173,8 @@ impl KeyFile {
             kerberos.set_keytab(keytab).map_err(|error| failed(&error))?;
             return Ok(format!("loaded the Kerberos keytab {}", path.display()));
         }
-        let keys = Keys::parse_set(&file).map_err(|error| failed(&error))?;
+        let keys = Keys::parse_set(&ottla_config::text::normalize(file))
+            .map_err(|error| failed(&error))?;
         let count = keys.len();
         // An empty set revokes the old keys.
         sasl.set_keys(keys);

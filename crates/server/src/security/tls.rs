@@ -395,7 +395,8 @@ fn fingerprint(config: &BrokerConfig, listener: &str) -> u64 {
 fn files(settings: &Settings) -> Result<Files, TlsError> {
     let [keys, trusted] = settings.locations();
     let read = |key: &str, location: Option<&str>| {
-        let read = location.map(std::fs::read).transpose();
+        let read =
+            location.map(|path| std::fs::read(path).map(ottla_config::text::normalize)).transpose();
         read.map_err(|error| TlsError {
             setting: format!("{key}={}", location.unwrap_or_default()),
             problem: format!("failed to read the file: {error}"),

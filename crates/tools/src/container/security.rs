@@ -335,7 +335,7 @@ impl Variables {
 
 /// Reads the file that a variable names, without trailing newlines.
 fn read(variable: &str, path: &Path) -> Outcome<String> {
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = crate::client::text_file::read(path).map_err(|error| {
         Failure::Failed(format!("failed to read {} (set by {variable}): {error}", path.display()))
     })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())

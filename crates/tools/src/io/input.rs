@@ -1,72 +1,18 @@
-//! Reads text input in the encodings that editors and spreadsheets save: UTF-8 with or without a byte order
-//! mark, or UTF-16 with one.
+//! Reads text files, and standard input line by line.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
+use ottla_config::text::Encoding;
+
+use crate::client::text_file;
 use crate::failure::{Failure, Outcome, file_error};
 
-/// The size limit of a text input file.
-const FILE_BYTES_MAX: u64 = 256 << 20;
 /// The maximum line length; longer lines are split. No broker accepts a record of this size.
 const LINE_BYTES_MAX: u64 = 1 << 30;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Encoding {
-    Utf8,
-    Utf16Little,
-    Utf16Big,
-}
-
-impl Encoding {
-    /// Detects the encoding from a byte order mark, and returns it with the mark's length.
-    fn of(start: &[u8]) -> (Self, usize) {
-        match start {
-            [0xef, 0xbb, 0xbf, ..] => (Self::Utf8, 3),
-            [0xff, 0xfe, ..] => (Self::Utf16Little, 2),
-            [0xfe, 0xff, ..] => (Self::Utf16Big, 2),
-            _ => (Self::Utf8, 0),
-        }
-    }
-
-    fn decode(self, bytes: &[u8]) -> Result<String, String> {
-        let unit: fn([u8; 2]) -> u16 = match self {
-            Self::Utf8 => {
-                return std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
-                    let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
-                    let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-                    format!("line {line} is not UTF-8: save the file as UTF-8")
-                });
-            }
-            Self::Utf16Little => u16::from_le_bytes,
-            Self::Utf16Big => u16::from_be_bytes,
-        };
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-        match String::from_utf16(&units) {
-            Ok(text) if rest.is_empty() => Ok(text),
-            _ => {
-                Err("the text has a UTF-16 byte order mark but is truncated or corrupt".to_owned())
-            }
-        }
-    }
-}
-
 pub(crate) fn read_text(path: &Path) -> Outcome<String> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)
-        .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| file_error(path, &error))?;
-    let wrong = |what: &str| Failure::Failed(format!("{}: {what}", path.display()));
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(wrong("the file exceeds the limit of 256 MiB"));
-    }
-    let (encoding, mark) = Encoding::of(&bytes);
-    let text = encoding.decode(bytes.get(mark..).unwrap_or_default()).map_err(|why| wrong(&why))?;
-    if text.contains('\0') {
-        return Err(wrong("the text contains NUL bytes: save the file as UTF-8"));
-    }
-    Ok(text)
+    text_file::read(path).map_err(|error| file_error(path, &error))
 }
 
 #[derive(Debug)]
@@ -98,7 +44,9 @@ impl<R: Read> Lines<R> {
         let encoding = match self.encoding {
             Some(encoding) => encoding,
             None => {
-                let (encoding, mark) = Encoding::of(self.input.fill_buf().map_err(failed)?);
+                let start = self.input.fill_buf().map_err(failed)?;
+                let (encoding, rest) = Encoding::detect(start);
+                let mark = start.len() - rest.len();
                 self.input.consume(mark);
                 *self.encoding.insert(encoding)
             }
@@ -194,12 +142,8 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_stay_in_a_line_and_are_rejected_in_a_file() {
+    fn a_line_may_hold_arbitrary_bytes() {
         let mut lines = Lines::new(&b"\xff\x00a\nb"[..]);
         assert_eq!(lines.next().unwrap().unwrap().text, b"\xff\x00a");
-        assert_eq!(Encoding::Utf8.decode(b"a\nb\xfc\n").unwrap_err(), {
-            "line 2 is not UTF-8: save the file as UTF-8"
-        });
-        assert!(Encoding::Utf16Little.decode(b"a\0b").is_err());
     }
 }

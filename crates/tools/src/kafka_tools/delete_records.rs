@@ -36,6 +36,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
 fn run(options: &Options) -> Outcome {
     let path = options.value("offset-json-file").unwrap_or_default();
     let bytes = std::fs::read(path)
+        .map(ottla_config::text::normalize)
         .map_err(|error| failed(format!("Unable to read file {path}: {error}")))?;
     let offsets = wanted(&bytes)?;
     with_cluster(options, async |cluster, out| {

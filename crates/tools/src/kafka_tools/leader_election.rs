@@ -50,7 +50,9 @@ fn partitions(options: &Options) -> Outcome<Option<Vec<TopicPartition>>> {
         )));
     }
     if let Some(path) = options.value("path-to-json-file") {
-        let bytes = std::fs::read(path).map_err(|error| file_error(path.as_ref(), &error))?;
+        let bytes = std::fs::read(path)
+            .map(ottla_config::text::normalize)
+            .map_err(|error| file_error(path.as_ref(), &error))?;
         return listed(&bytes).map(Some);
     }
     let Some(topic) = options.value("topic") else { return Ok(None) };

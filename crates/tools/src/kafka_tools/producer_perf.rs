@@ -161,7 +161,7 @@ fn payload(options: &Options) -> Outcome<Payload> {
         (Some(size), None, false) => Ok(Payload::Random(size)),
         (None, None, true) => Ok(Payload::Counting),
         (None, Some(path), false) => {
-            let text = std::fs::read_to_string(path)
+            let text = crate::client::text_file::read(path)
                 .map_err(|error| crate::failure::file_error(path.as_ref(), &error))?;
             let delimiter = options.value("payload-delimiter").unwrap_or("\\n");
             let delimiter = delimiter.replace("\\n", "\n").replace("\\t", "\t");

@@ -141,7 +141,9 @@ fn action(options: &Options) -> Result<&'static str, String> {
 
 fn read(options: &Options, name: &str) -> Outcome<Vec<u8>> {
     let path = options.value(name).unwrap_or_default();
-    std::fs::read(path).map_err(|error| file_error(path.as_ref(), &error))
+    std::fs::read(path)
+        .map(ottla_config::text::normalize)
+        .map_err(|error| file_error(path.as_ref(), &error))
 }
 
 fn plan(options: &Options) -> Outcome<Plan> {
