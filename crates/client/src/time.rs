@@ -44,14 +44,18 @@ pub fn show_duration(millis: i64) -> String {
 }
 
 /// Parses epoch milliseconds or an ISO 8601 time: `2026-01-31` or `2026-01-31T12:00`, optionally with
-/// seconds, a fraction, and `Z` or an offset. The default zone is UTC.
+/// seconds, a fraction, and `Z` or an offset. The default zone is UTC. `now` and `-1h30m` are relative to the clock.
 pub fn parse_time(text: &str) -> Result<i64, String> {
     let wrong = || {
         format!(
-            "invalid time {text}: expected a time such as 2026-01-31T12:00:00Z, or milliseconds \
-             since 1970"
+            "invalid time {text}: expected a time such as 2026-01-31T12:00:00Z or -1h, or \
+             milliseconds since 1970"
         )
     };
+    if let Some(age) = parse_age(text) {
+        // ListOffsets gives negative timestamps other meanings.
+        return Ok((now_millis() - age).max(0));
+    }
     if let Some(millis) = number(text) {
         // Reject likely mistakes: 20260131 is a date without hyphens, and 1769860800 is in seconds.
         return match text.len() {
@@ -65,6 +69,15 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     let (date, clock) = text.split_once(['T', ' ']).unwrap_or((text, ""));
     let millis = parse_date(date).zip(parse_clock(clock));
     millis.map(|(midnight, clock)| midnight + clock).ok_or_else(wrong)
+}
+
+/// Parses `now`, `-DURATION` or `now-DURATION` into milliseconds before now.
+fn parse_age(text: &str) -> Option<i64> {
+    if text == "now" {
+        return Some(0);
+    }
+    let duration = text.strip_prefix("now").unwrap_or(text).strip_prefix('-')?;
+    parse_duration(duration).ok().filter(|age| *age >= 0)
 }
 
 /// Parses `YYYY-MM-DD`, from 1970 to 9999, into the epoch milliseconds of its midnight in UTC.
@@ -223,6 +236,21 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(parse_time(text).ok(), want, "{text}");
+        }
+    }
+
+    #[test]
+    fn relative_times_count_back_from_now() {
+        for (text, age) in
+            [("now", 0), ("-90s", 90_000), ("now-1h30m", 5_400_000), ("-P1D", DAY_MS)]
+        {
+            let before = now_millis();
+            let parsed = parse_time(text).unwrap();
+            assert!((before..=now_millis()).contains(&(parsed + age)), "{text}");
+        }
+        assert_eq!(parse_time("-99999d"), Ok(0));
+        for text in ["-", "-10", "1h", "--PT1H", "now+1h", "-1M"] {
+            assert!(parse_time(text).is_err(), "{text}");
         }
     }
 

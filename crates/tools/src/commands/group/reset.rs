@@ -13,7 +13,7 @@ Positions:
   earliest, latest         the start or the end of each partition
   current                  the committed offset
   offset:N                 offset N
-  datetime:TIME            the first record at or after TIME, such as datetime:2026-01-31T12:00
+  TIME, datetime:TIME      the first record at or after TIME, such as 2026-01-31T12:00 or -1h
   duration:LENGTH          the same, relative to now: duration:PT1H, duration:7d
   shift:N                  N records forward, or backward if N is negative
   file:PATH                one [group,]topic,partition,offset per line, or the output of `-o json`
@@ -30,7 +30,7 @@ pub(crate) struct Args {
     /// Group ID
     group: String,
     /// Position to reset the offsets to
-    #[arg(long, value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: ResetTarget,
     /// Topic or partitions to reset; may be repeated; by default, all with committed offsets
     #[arg(short, long = "topic", value_name = "TOPIC[:0,1]")]
