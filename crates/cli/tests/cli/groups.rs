@@ -27,6 +27,7 @@ fn lag_behind_a_dead_node_is_named_and_fails_the_command() {
         parse(&nodes.ok(&format!("group describe {group} -o json")))[0]["coordinator"].clone()
     });
     assert_eq!(parse(&nodes.ok("group lag a -o json"))[0]["lag"], 6);
+    assert_eq!(parse(&nodes.ok("group describe a -o json"))[0]["lag"], 6);
     nodes.kill(coordinators[2].as_u64().unwrap() as usize);
     until("the offline partitions", || nodes.ask("group list").err.contains("are offline"));
 
@@ -42,6 +43,9 @@ fn lag_behind_a_dead_node_is_named_and_fails_the_command() {
     assert_eq!((all.code, &first["lag"], &first["known_lag"]), (1, &json!(null), &json!(4)));
     assert!(all.err.contains("groups may be missing"), "{}", all.err);
     assert!(all.err.contains("group a is unknown in 1 partition(s): orders-"), "{}", all.err);
+    let described = nodes.ask("group describe a");
+    assert!(described.code == 0 && described.err.contains("warning"), "{}", described.err);
+    assert!(described.out.contains("Total lag:    unknown (at least 4)"), "{}", described.out);
     let named = nodes.ask("group lag c a --timeout-ms 2000");
     assert_ne!(named.code, 0);
     for want in ["Group c: state and lag unknown", "Group a: Empty, total lag unknown (at least 4)"]

@@ -1,12 +1,12 @@
-//! `ottla group describe`: shows a group's state and members.
+//! `ottla group describe`: shows a group's state, members and consumer lag.
 
 use serde_json::{Value, json};
 
-use super::group_not_found;
+use super::{group_not_found, lag};
 use crate::client::Cluster;
 use crate::client::admin::groups::{Group, GroupMember};
 use crate::commands::first_failure;
-use crate::failure::Outcome;
+use crate::failure::{Outcome, print_error};
 use crate::io::output::{Out, array, cell, partition_lists, table};
 
 #[derive(Debug, clap::Args)]
@@ -21,7 +21,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     for name in &args.groups {
         match cluster.describe_any_group(name).await {
             Ok(group) if group.state == "Dead" => failures.push(group_not_found(name)),
-            Ok(group) => described.push(value(&group)),
+            Ok(group) => described.push(value(&group, measure_lag(&group, cluster).await)),
             Err(failure) => failures.push(failure),
         }
     }
@@ -31,15 +31,34 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
     first_failure(failures)
 }
 
-fn value(group: &Group) -> Value {
-    json!({
+/// Returns the fields of `ottla group lag`. An unknown lag only warns, because scripts that check a group's state
+/// must keep working while a partition is offline.
+async fn measure_lag(group: &Group, cluster: &mut Cluster) -> Value {
+    let (fields, failure) = match cluster.measure_group_lag(group).await {
+        Ok(measured) => (lag::value(group, &measured), lag::unknown_part(&group.id, &measured)),
+        Err(failure) => {
+            (json!({"lag": null, "partitions": []}), Some(lag::unknown(&group.id, &failure)))
+        }
+    };
+    if let Some(failure) = failure {
+        print_error(format_args!("ottla: warning: {failure}"));
+    }
+    fields
+}
+
+fn value(group: &Group, lag: Value) -> Value {
+    let mut value = json!({
         "group": group.id,
         "type": group.kind,
         "state": group.state,
         "assignor": group.assignor,
         "coordinator": group.coordinator,
         "members": group.members.iter().map(member).collect::<Vec<_>>(),
-    })
+    });
+    if let (Some(fields), Value::Object(lag)) = (value.as_object_mut(), lag) {
+        fields.extend(lag);
+    }
+    value
 }
 
 fn member(member: &GroupMember) -> Value {
@@ -56,12 +75,13 @@ fn text(group: &Value) -> String {
     let members = array(group, "members");
     let mut text = format!(
         "Group:        {}\nType:         {}\nState:        {}\nAssignor:     {}\n\
-         Coordinator:  {}\n",
+         Coordinator:  {}\nTotal lag:    {}\n",
         cell(group.get("group")),
         cell(group.get("type")),
         cell(group.get("state")),
         cell(group.get("assignor")),
         cell(group.get("coordinator")),
+        lag::total_text(group),
     );
     if members.is_empty() {
         text.push_str("Members:      none\n");
@@ -69,5 +89,5 @@ fn text(group: &Value) -> String {
         text.push('\n');
         text.push_str(&table(&["member", "client_id", "host", "partitions"], members));
     }
-    text
+    text + &lag::partition_table(group)
 }

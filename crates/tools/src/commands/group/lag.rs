@@ -100,15 +100,11 @@ async fn fetch_lag(args: &Args, cluster: &mut Cluster) -> Outcome<Report> {
                 report.failures.extend(is_named.then_some(failure));
             }
             Err(failure) => {
-                let message = format!("the lag of group {name} is unknown: {failure}");
                 report.groups.push(json!({
                     "group": name, "state": null, "lag": null, "partitions": [],
                     "error": failure.to_string(),
                 }));
-                report.failures.push(match failure {
-                    Failure::Unreachable(_) => Failure::Unreachable(message),
-                    _ => Failure::Failed(message),
-                });
+                report.failures.push(unknown(&name, &failure));
             }
         }
     }
@@ -124,8 +120,17 @@ async fn measure(name: &str, cluster: &mut Cluster) -> Outcome<(Group, GroupLag)
     Ok((group, lag))
 }
 
+/// The failure for a group whose lag could not be measured at all.
+pub(super) fn unknown(group: &str, cause: &Failure) -> Failure {
+    let message = format!("the lag of group {group} is unknown: {cause}");
+    match cause {
+        Failure::Unreachable(_) => Failure::Unreachable(message),
+        _ => Failure::Failed(message),
+    }
+}
+
 /// The failure that names the partitions whose lag is unknown, if there are any.
-fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
+pub(super) fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
     let named = lag.unknown.iter().take(NAMED_MAX);
     let mut named: Vec<_> = named.map(|(partition, why)| format!("{partition} ({why})")).collect();
     let count = lag.unknown.len();
@@ -140,7 +145,7 @@ fn unknown_part(group: &str, lag: &GroupLag) -> Option<Failure> {
 }
 
 /// If a part of the lag is unknown, `lag` is null, and `known_lag` is the sum of the rest.
-fn value(group: &Group, lag: &GroupLag) -> Value {
+pub(super) fn value(group: &Group, lag: &GroupLag) -> Value {
     let partitions = lag.partitions.iter().map(|row| {
         let mut value = json!({
             "topic": row.partition.topic,
@@ -181,15 +186,26 @@ fn text(group: &Value) -> String {
     if group.get("error").is_some() {
         return format!("Group {}: state and lag unknown\n", member("group"));
     }
-    let partitions = array(group, "partitions");
-    let mut columns = vec!["topic", "partition", "committed", "end", "lag", "client_id", "host"];
-    let mut total = member("lag");
-    if let Some(known) = group.get("known_lag") {
-        total = format!("unknown (at least {known})");
-        columns.push("error");
+    let (total, partitions) = (total_text(group), partition_table(group));
+    format!("Group {}: {}, total lag {total}\n{partitions}", member("group"), member("state"))
+}
+
+pub(super) fn total_text(group: &Value) -> String {
+    match (group.get("lag").and_then(Value::as_i64), group.get("known_lag")) {
+        (Some(lag), _) => lag.to_string(),
+        (None, Some(known)) => format!("unknown (at least {known})"),
+        (None, None) => "unknown".to_owned(),
     }
-    let head = format!("Group {}: {}, total lag {total}\n", member("group"), member("state"));
-    if partitions.is_empty() { head } else { head + "\n" + &table(&columns, partitions) }
+}
+
+/// A blank line and the lag of each partition; empty if the group has none.
+pub(super) fn partition_table(group: &Value) -> String {
+    let mut columns = vec!["topic", "partition", "committed", "end", "lag", "client_id", "host"];
+    columns.extend(group.get("known_lag").map(|_| "error"));
+    match array(group, "partitions") {
+        [] => String::new(),
+        partitions => format!("\n{}", table(&columns, partitions)),
+    }
 }
 
 fn check_max_lag(groups: &[Value], max: Option<i64>) -> Outcome {

@@ -21,7 +21,7 @@ pub(crate) struct GroupArgs {
 enum Command {
     /// List groups
     List(list::Args),
-    /// Show a group's state and members
+    /// Show a group's state, members and consumer lag
     Describe(describe::Args),
     /// Show consumer lag per partition
     #[command(after_help = lag::EXAMPLES)]
