@@ -1,5 +1,6 @@
 //! Client configuration files, as the native commands and the `kafka-*` tools read them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
@@ -24,6 +25,31 @@ impl Properties {
         let bytes = std::fs::read(path).map_err(|error| file_error(path, &error))?;
         let pairs = pairs(&bytes);
         pairs.map(Self).map_err(|error| Failure::Failed(format!("{}: {error}", path.display())))
+    }
+
+    /// Formats settings as a file that [`Self::read`] reads back unchanged.
+    ///
+    /// # Errors
+    /// librdkafka's format cannot represent the password.
+    #[doc(hidden)]
+    pub fn render(settings: &BTreeMap<String, String>) -> Outcome<String> {
+        let line = |(key, value): (&String, &String)| {
+            let plain = format!("{key}={value}\n");
+            let is_exact = |text: &String| {
+                // The second line shows whether the first one continues.
+                let expected = [(key.clone(), value.clone()), ("next".to_owned(), String::new())];
+                pairs(format!("{text}next").as_bytes()).is_ok_and(|read| read == expected)
+            };
+            [plain, properties::render([(key.as_str(), value.as_str())])]
+                .into_iter()
+                .find(is_exact)
+                .ok_or_else(|| {
+                    failed(format_args!(
+                        "a properties file cannot hold the value of {key}; use sasl.jaas.config"
+                    ))
+                })
+        };
+        settings.iter().map(line).collect()
     }
 
     /// Replaces placeholders with the providers of `config.providers`, as Kafka's clients do.
@@ -141,6 +167,23 @@ mod tests {
             assert_eq!(password(provider, file), None, "{provider} {file}");
         }
         std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn rendered_settings_read_back_or_are_rejected() {
+        for (key, value, is_possible) in [
+            ("ssl.ca.pem", " a\nb=c\\", true),
+            ("#a b", "\u{fc}", true),
+            ("sasl.password", "a\\tb=#\u{fc}", true),
+            ("sasl.password", "a\\", false),
+            ("sasl.password", "a\nb=c", false),
+        ] {
+            let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+            let read = Properties::render(&settings)
+                .ok()
+                .map(|text| Properties::from(text.as_str()).into_iter().collect());
+            assert_eq!(read, is_possible.then_some(settings));
+        }
     }
 
     #[test]

@@ -14,8 +14,8 @@ use ottla_server::{Launch, Options};
 
 use crate::commands::storage::{backup, recover, restore};
 use crate::commands::{
-    Servers, acl, cluster, config, debug, doctor, group, log, migrate, quota, remote, secure, top,
-    topic, txn, user,
+    Servers, acl, cluster, config, debug, doctor, group, log, migrate, profile, quota, remote,
+    secure, top, topic, txn, user,
 };
 use crate::container;
 use crate::failure::{Outcome, failed};
@@ -49,6 +49,7 @@ Manage an Ottla or Kafka cluster:
   migrate      Migrate from Apache Kafka to Ottla, or back, one node at a time
 
 Other commands:
+  profile      Manage named connection profiles
   remote       List and restore the topics in remote storage, and find stray objects
   debug        Collect state, configuration, metrics and logs for troubleshooting
   log          Inspect the files in a log directory
@@ -70,6 +71,7 @@ Options:
 Global options, before or after a command that connects to a cluster:
   -b HOST:PORT   Bootstrap servers (or OTTLA_BROKERS)
   -C FILE        Client configuration for authentication and TLS (or OTTLA_CLIENT_CONFIG)
+  --profile NAME Connection profile (or OTTLA_PROFILE)
   -o FORMAT      Output format: table, json or yaml
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 no broker reachable, 4 resource not found.
@@ -130,6 +132,9 @@ pub(crate) enum Command {
     Migrate(migrate::MigrateArgs),
     /// List and restore the topics in remote storage, and find stray objects
     Remote(remote::RemoteArgs),
+    /// Manage named connection profiles
+    #[command(after_help = profile::EXAMPLES)]
+    Profile(profile::ProfileArgs),
     /// Collect state, configuration, metrics and logs for troubleshooting
     Debug(debug::DebugArgs),
     /// Inspect the files in a log directory

@@ -15,6 +15,7 @@ mod interfaces;
 mod io;
 mod kafka_tools;
 mod logdump;
+mod profiles;
 mod runtime;
 mod scram;
 mod secrets;
@@ -76,6 +77,7 @@ fn run(command: Command, started: Instant) -> Outcome {
         Command::Cluster(args) => commands::cluster::run(args),
         Command::Migrate(args) => commands::migrate::run(&args),
         Command::Remote(args) => commands::remote::run(&args),
+        Command::Profile(args) => commands::profile::run(args),
         Command::Debug(args) => commands::debug::run(&args),
         Command::Log(args) => commands::log::run(args),
         Command::Interfaces => interfaces::print(),

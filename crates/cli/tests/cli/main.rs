@@ -18,6 +18,7 @@ mod consumers;
 mod founding;
 mod groups;
 mod lag;
+mod profiles;
 mod reassign;
 mod settings;
 mod startup;

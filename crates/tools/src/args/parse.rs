@@ -13,13 +13,14 @@ use super::{Args, Command};
 const USAGE: i32 = 2;
 
 /// Options that may also precede the subcommand. Each takes a value.
-const GLOBAL_OPTIONS: [&str; 9] = [
+const GLOBAL_OPTIONS: [&str; 10] = [
     "-b",
     "--brokers",
     "--bootstrap-server",
     "-C",
     "--client-config",
     "--command-config",
+    "--profile",
     "-o",
     "--output",
     "--timeout-ms",

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::Servers;
 use super::admin_listener::Admin;
+use super::servers::Selection;
 use crate::failure::{Failure, Outcome, print_error};
 use crate::io::output::{Format, Out, array};
 
@@ -73,6 +74,7 @@ struct Bundle {
 
 pub(crate) fn run(args: &DebugArgs) -> Outcome {
     let Command::Bundle(bundle) = &args.command;
+    let servers = args.servers.select()?;
     // Read the logs first, so that a missing log leaves no partial archive.
     let logs: Vec<Vec<u8>> =
         bundle.logs.iter().map(|log| read_tail(log)).collect::<Outcome<_>>()?;
@@ -94,7 +96,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
         archive.append_data(&mut header, format!("ottla-debug/{name}"), bytes).map_err(cannot)
     };
     let run = |words: &str| {
-        let output = run_self(&args.servers, &bundle.admin, words);
+        let output = run_self(&servers, &bundle.admin, words);
         output.unwrap_or_else(|error| {
             warn_incomplete(words, &error);
             format!("{words}: {error}\n").into_bytes()
@@ -111,7 +113,7 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
     for id in brokers {
         put(&format!("broker-{id}.json"), &run(&format!("config list broker {id} -o json")))?;
     }
-    for (name, page) in pages(&bundle.admin, &args.servers) {
+    for (name, page) in pages(&bundle.admin, &servers) {
         let page = page.inspect_err(|failure| warn_incomplete(name, failure));
         put(name, page.unwrap_or_else(|failure| format!("{failure}\n")).as_bytes())?;
     }
@@ -126,16 +128,17 @@ pub(crate) fn run(args: &DebugArgs) -> Outcome {
 }
 
 /// Runs an `ottla` subcommand, and returns its output or error message.
-fn run_self(servers: &Servers, admin: &str, words: &str) -> io::Result<Vec<u8>> {
+fn run_self(servers: &Selection, admin: &str, words: &str) -> io::Result<Vec<u8>> {
     let mut command = Process::new(std::env::current_exe()?);
     command.args(words.split(' ')).stdin(Stdio::null());
     if words.starts_with("doctor") {
         command.args(["--admin", admin]);
     }
-    if let Some(brokers) = &servers.brokers {
+    command.env_remove("OTTLA_PROFILE").env_remove("OTTLA_BROKERS");
+    if let Some(brokers) = &servers.address {
         command.env("OTTLA_BROKERS", brokers);
     }
-    if let Some(config) = &servers.client_config {
+    if let Some(config) = &servers.file {
         command.env("OTTLA_CLIENT_CONFIG", config);
     }
     let done = command.output()?;
@@ -157,9 +160,9 @@ fn ids(output: &[u8]) -> Vec<i64> {
 }
 
 /// Fetches [`PAGES`], and returns each result with its file name. Logs in first if details are redacted.
-fn pages(address: &str, servers: &Servers) -> Vec<(&'static str, Outcome<String>)> {
+fn pages(address: &str, servers: &Selection) -> Vec<(&'static str, Outcome<String>)> {
     // Continue without the client configuration if it is unreadable; the bundle's other files show the error.
-    let admin = Admin::new(address, servers.settings_path()).or_else(|_| Admin::new(address, None));
+    let admin = Admin::new(address, servers.file.as_deref()).or_else(|_| Admin::new(address, None));
     let admin = admin.inspect_err(|failure| warn_incomplete(address, failure));
     let Ok(mut admin) = admin else { return Vec::new() };
     let troubles = admin.page("troubles").unwrap_or_default();

@@ -12,7 +12,8 @@ use crate::runtime::block_on;
 
 pub(crate) fn run(args: &HealthArgs) -> Outcome {
     let within = Duration::from_millis(args.timeout_ms);
-    let target = args.servers.target(within)?;
+    let selection = args.servers.select().map_err(failed)?;
+    let target = selection.target(within)?;
     let connect = async {
         let late = |_| Failure::Unreachable(format!("no response within {within:?}"));
         tokio::time::timeout(within, Cluster::connect(target)).await.map_err(late)?
@@ -20,7 +21,7 @@ pub(crate) fn run(args: &HealthArgs) -> Outcome {
     let mut out = Out::new(args.output);
     let cluster = match block_on(connect)? {
         // A broker that rejects unauthenticated clients is serving; a health check needs no credentials.
-        Err(Failure::Access(why)) if args.servers.settings_path().is_none() => {
+        Err(Failure::Access(why)) if selection.file.is_none() => {
             let value = json!({"serving": true, "brokers": null, "controller": null});
             out.report(&value, || format!("serving authenticated clients: {why}"))?;
             return out.flush();

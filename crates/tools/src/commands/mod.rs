@@ -12,24 +12,23 @@ pub(crate) mod log;
 pub(crate) mod manual;
 pub(crate) mod migrate;
 mod min_isr;
+pub(crate) mod profile;
 pub(crate) mod quota;
 pub(crate) mod remote;
 pub(crate) mod secure;
+mod servers;
 pub(crate) mod storage;
 pub(crate) mod top;
 pub(crate) mod topic;
 pub(crate) mod txn;
 pub(crate) mod user;
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::builder::{OsStringValueParser, TypedValueParser};
-
-use crate::client::{Access, Cluster, Target};
+pub(crate) use self::servers::Servers;
+use crate::client::{Cluster, Target};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
-use crate::properties::Properties;
 use crate::runtime::with_connection;
 
 /// The options that all native commands share.
@@ -59,56 +58,13 @@ pub(crate) struct Common {
     pub(crate) timeout_ms: u64,
 }
 
-/// The bootstrap servers and the client credentials.
-#[derive(Debug, Clone, clap::Args)]
-pub(crate) struct Servers {
-    /// Bootstrap servers [default: localhost:9092, or bootstrap.servers from --client-config]
-    #[arg(
-        short,
-        long,
-        global = true,
-        env = "OTTLA_BROKERS",
-        alias = "bootstrap-server",
-        value_name = "HOST:PORT,...",
-        help_heading = "Global options"
-    )]
-    brokers: Option<String>,
-    /// Client configuration file with authentication and TLS settings, in Java or librdkafka format
-    #[arg(
-        short = 'C',
-        long,
-        global = true,
-        env = "OTTLA_CLIENT_CONFIG",
-        alias = "command-config",
-        value_name = "FILE",
-        value_parser = OsStringValueParser::new().map(PathBuf::from),
-        help_heading = "Global options"
-    )]
-    client_config: Option<PathBuf>,
-}
-
 impl Common {
     pub(crate) fn target(&self) -> Outcome<Target> {
-        self.servers.target(Duration::from_millis(self.timeout_ms))
-    }
-}
-
-impl Servers {
-    fn settings_path(&self) -> Option<&std::path::Path> {
-        self.client_config.as_deref().filter(|path| !path.as_os_str().is_empty())
+        self.servers.select()?.target(self.timeout())
     }
 
-    pub(crate) fn target(&self, timeout: Duration) -> Outcome<Target> {
-        let path = self.settings_path();
-        let settings = path.map(Properties::read).transpose()?.unwrap_or_default().resolved()?;
-        let named = settings.first(&["bootstrap.servers", "metadata.broker.list"]);
-        let brokers = self.brokers.as_deref().or(named).unwrap_or("localhost:9092");
-        let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
-        let access = Access::new(&settings).map_err(|error| match path {
-            Some(path) => Failure::Failed(format!("{}: {error}", path.display())),
-            None => Failure::Failed(error),
-        })?;
-        Ok(target.with_access(access))
+    const fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms)
     }
 }
 

@@ -142,7 +142,11 @@ pub(crate) fn run(args: &DoctorArgs) -> Outcome {
         let admin = args.admin.as_deref().unwrap_or(configured);
         // Check the default admin address only if a broker is local: the address points at this machine.
         if !admin.is_empty() && (is_named || is_local) {
-            findings.extend(node::check(admin, is_named, args.common.servers.settings_path()));
+            findings.extend(node::check(
+                admin,
+                is_named,
+                args.common.servers.select()?.file.as_deref(),
+            ));
         }
         if let Some(assessed) = assessed {
             cluster::add(&mut findings, assessed);

@@ -84,13 +84,14 @@ async fn connect_controllers(
     }
     let voters = members.values().flat_map(|member| member.controller_addresses.first());
     let voters = voters.map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let mut options = common.clone();
-    options.servers.brokers = Some(args.bootstrap_controller.clone().unwrap_or(voters));
+    let mut options = common.servers.select()?;
+    options.address = Some(args.bootstrap_controller.clone().unwrap_or(voters));
     if let Some(file) = &args.controller_client_config {
-        options.servers.client_config = Some(file.clone());
+        options.file = Some(file.clone());
     }
     let mut controllers =
-        Cluster::connect(Target { are_controllers: true, ..options.target()? }).await?;
+        Cluster::connect(Target { are_controllers: true, ..options.target(common.timeout())? })
+            .await?;
     // Controllers register only from metadata.version 3.7 on; before that, the quorum names their addresses.
     for (id, member) in members {
         if let Some(address) = member.controller_addresses.first() {

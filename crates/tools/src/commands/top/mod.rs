@@ -9,11 +9,11 @@ mod terminal;
 mod views;
 
 use std::io::IsTerminal;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use self::snapshot::Snapshot;
 use super::admin_listener::Admin;
+use super::servers::{ClientArgs, Given, WithSource};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::{Format, Out};
 
@@ -32,12 +32,12 @@ Examples:
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TopArgs {
-    /// Admin listener of the node (ottla.admin.listener)
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9644")]
-    admin: String,
-    /// Client configuration file with the credentials for the console
-    #[arg(short = 'C', long, env = "OTTLA_CLIENT_CONFIG", value_name = "FILE")]
-    client_config: Option<PathBuf>,
+    /// Admin listener of the node [default: ottla.admin.listener from the profile, or
+    /// 127.0.0.1:9644]
+    #[arg(long, value_name = "HOST:PORT", value_parser = WithSource)]
+    admin: Option<Given>,
+    #[command(flatten)]
+    client: ClientArgs,
     /// Refresh interval in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2.0)]
     interval: f64,
@@ -53,8 +53,12 @@ pub(crate) fn run(args: &TopArgs) -> Outcome {
     let interval = Duration::try_from_secs_f64(args.interval).map_err(|_| {
         Failure::Usage(format!("--interval {} is not a valid duration", args.interval))
     })?;
-    let settings = args.client_config.as_deref().filter(|path| !path.as_os_str().is_empty());
-    let mut console = Admin::new(&args.admin, settings)?;
+    let selection = args.client.select(args.admin.as_ref())?;
+    let (settings, key) = (selection.settings()?, "ottla.admin.listener");
+    let of_profile = selection.profile.as_ref().and(settings.first(&[key]));
+    let address =
+        selection.or_local(selection.address.as_deref().or(of_profile), key, "127.0.0.1:9644")?;
+    let mut console = Admin::new(address, selection.file.as_deref())?;
     let first = Snapshot::fetch(&mut console)?;
     let is_screen =
         std::io::stdout().is_terminal() && std::env::var_os("TERM") != Some("dumb".into());

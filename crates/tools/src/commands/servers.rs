@@ -1,0 +1,190 @@
+//! The options that select a cluster and the credentials for it.
+//!
+//! Flags override environment variables, which override the default profile. A profile's credentials go to other
+//! servers than its own only if flags name both.
+
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::builder::TypedValueParser;
+use clap::parser::ValueSource;
+
+use crate::client::{Access, Target};
+use crate::failure::{Failure, Outcome};
+use crate::profiles::{Profiles, bootstrap_servers};
+use crate::properties::Properties;
+
+/// The bootstrap servers and the client credentials.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct Servers {
+    /// Bootstrap servers [default: localhost:9092, or bootstrap.servers from --client-config]
+    #[arg(
+        short,
+        long,
+        global = true,
+        env = "OTTLA_BROKERS",
+        alias = "bootstrap-server",
+        value_name = "HOST:PORT,...",
+        value_parser = WithSource,
+        help_heading = "Global options"
+    )]
+    brokers: Option<Given>,
+    #[command(flatten)]
+    client: ClientArgs,
+}
+
+/// The options that name a client configuration.
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct ClientArgs {
+    /// Client configuration file with authentication and TLS settings, in Java or librdkafka format
+    #[arg(
+        short = 'C',
+        long,
+        global = true,
+        env = "OTTLA_CLIENT_CONFIG",
+        alias = "command-config",
+        value_name = "FILE",
+        value_parser = WithSource,
+        help_heading = "Global options"
+    )]
+    client_config: Option<Given>,
+    /// Connection profile; see `ottla profile`
+    #[arg(
+        long,
+        global = true,
+        env = "OTTLA_PROFILE",
+        value_name = "NAME",
+        value_parser = WithSource,
+        help_heading = "Global options"
+    )]
+    profile: Option<Given>,
+}
+
+/// The options that apply.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Selection {
+    /// The address that overrides the one in the file.
+    pub(super) address: Option<String>,
+    /// The client configuration.
+    pub(super) file: Option<PathBuf>,
+    /// The profile that the file belongs to.
+    pub(super) profile: Option<String>,
+}
+
+/// An option's value, from a flag or from the environment.
+#[derive(Debug, Clone)]
+pub(super) struct Given {
+    value: OsString,
+    is_flag: bool,
+}
+
+/// Parses an option into a [`Given`].
+#[derive(Clone)]
+pub(super) struct WithSource;
+
+impl Servers {
+    pub(super) fn select(&self) -> Outcome<Selection> {
+        self.client.select(self.brokers.as_ref())
+    }
+}
+
+impl ClientArgs {
+    /// `address` is the option that names the servers directly.
+    pub(super) fn select(&self, address: Option<&Given>) -> Outcome<Selection> {
+        let file = self.client_config.as_ref().filter(|file| !file.value.is_empty());
+        let is_flag = |given: Option<&Given>| given.is_some_and(|given| given.is_flag);
+        let is_direct = address.is_some() || file.is_some();
+        // An empty flag stays an error: it is usually a script's unset variable.
+        let name = match self.profile.as_ref().filter(|name| name.is_flag || !name.value.is_empty())
+        {
+            Some(name) if name.is_flag && is_flag(file) => {
+                return Err(Failure::Usage(
+                    "--profile cannot be combined with --client-config".to_owned(),
+                ));
+            }
+            Some(name) if name.is_flag || !is_direct => Some(name.text()),
+            Some(_) if !is_flag(address) && !is_flag(file) => {
+                return Err(Failure::Usage(
+                    "OTTLA_PROFILE is set together with OTTLA_BROKERS or OTTLA_CLIENT_CONFIG; \
+                     unset one, or pass --profile"
+                        .to_owned(),
+                ));
+            }
+            None if !is_direct => Profiles::of_user().map_or(Ok(None), |all| all.default())?,
+            _ => None,
+        };
+        Ok(Selection {
+            address: address.filter(|given| given.is_flag || name.is_none()).map(Given::text),
+            file: match &name {
+                Some(name) => Some(Profiles::of_user()?.find(name)?),
+                None => file.map(|file| PathBuf::from(&file.value)),
+            },
+            profile: name,
+        })
+    }
+}
+
+impl Selection {
+    pub(super) fn settings(&self) -> Outcome<Properties> {
+        self.file.as_deref().map(Properties::read).transpose()?.unwrap_or_default().resolved()
+    }
+
+    pub(super) fn target(&self, timeout: Duration) -> Outcome<Target> {
+        let settings = self.settings()?;
+        let brokers = self.address.as_deref().or(bootstrap_servers(&settings));
+        let brokers = self.or_local(brokers, "bootstrap.servers", "localhost:9092")?;
+        let target = Target::parse(brokers, timeout).map_err(Failure::Usage)?;
+        let access = Access::new(&settings).map_err(|error| {
+            match self.file.as_deref().map(Path::display) {
+                Some(path) => Failure::Failed(format!("{path}: {error}")),
+                None => Failure::Failed(error),
+            }
+        })?;
+        Ok(target.with_access(access))
+    }
+
+    /// Falls back to the `local` address, except for a profile, which may stand for another cluster.
+    pub(super) fn or_local<'a>(
+        &self,
+        address: Option<&'a str>,
+        key: &str,
+        local: &'a str,
+    ) -> Outcome<&'a str> {
+        match (address, &self.profile) {
+            (None, Some(name)) => Err(Failure::Failed(format!(
+                "profile {name} has no {key}; run `ottla profile set {name} {key}=HOST:PORT`"
+            ))),
+            _ => Ok(address.unwrap_or(local)),
+        }
+    }
+}
+
+impl Given {
+    fn text(&self) -> String {
+        self.value.to_string_lossy().into_owned()
+    }
+}
+
+impl TypedValueParser for WithSource {
+    type Value = Given;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        arg: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<Given, clap::Error> {
+        self.parse_ref_(command, arg, value, ValueSource::CommandLine)
+    }
+
+    fn parse_ref_(
+        &self,
+        _: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &OsStr,
+        source: ValueSource,
+    ) -> Result<Given, clap::Error> {
+        Ok(Given { value: value.to_owned(), is_flag: source == ValueSource::CommandLine })
+    }
+}
