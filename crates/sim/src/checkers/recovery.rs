@@ -26,9 +26,11 @@ use crate::workload::Activity;
 
 /// The time that the cluster and its clients get to recover after the last fault.
 const RECOVERY_TIME: u64 = 150 * SECOND;
-/// The time that the final checks get after each advance of their readers, in a run with tiered storage. Every
-/// remote segment costs several round trips, so the duration of a whole read depends on the number of segments.
-const FINAL_READ_TIME: u64 = 30 * SECOND;
+/// The time that a run with tiered storage gets after each advance of copying or of the final readers. Every remote
+/// segment costs several round trips, so the duration of a backlog or a whole read depends on their number.
+const PROGRESS_TIME: u64 = 30 * SECOND;
+/// Ends a run in which a client that never finishes keeps the copying busy.
+const TIERED_RECOVERY_TIME_MAX: u64 = 3600 * SECOND;
 /// How long a run that has lost remote log metadata goes on, so that the checkers see what the brokers delete.
 const OBSERVATION_TIME: u64 = 30 * SECOND;
 /// A read limit that exceeds the size of any log in a run.
@@ -129,9 +131,10 @@ impl Simulation {
         if self.has_lost_remote_metadata() {
             return Ok(self.now >= self.faults.until + OBSERVATION_TIME);
         }
-        let is_reading = self.profile.tiering().is_some()
-            && self.now < self.model.archive.final_read_at + FINAL_READ_TIME;
-        let is_overdue = self.now >= self.faults.until + RECOVERY_TIME && !is_reading;
+        let is_advancing = self.profile.tiering().is_some()
+            && self.now < self.faults.until + TIERED_RECOVERY_TIME_MAX
+            && self.now < self.model.archive.progress_at + PROGRESS_TIME;
+        let is_overdue = self.now >= self.faults.until + RECOVERY_TIME && !is_advancing;
         match self.cluster_pending().or_else(|| self.clients.pending(&self.model)) {
             Some(_) if !is_overdue => Ok(false),
             Some(pending) => {

@@ -196,8 +196,12 @@ impl Simulation {
         let bytes = decompress(&log.bytes).map_err(|error| corrupt(error.to_string()))?;
         for batch in batches(&bytes) {
             let batch = batch.map_err(|error| corrupt(error.to_string()))?;
-            if !self.model.archive.of(partition_id).add_copy(segment, &batch) {
-                let base = batch.header().base_offset;
+            let (archive, base) = (&mut self.model.archive, batch.header().base_offset);
+            let furthest = archive.furthest_copies.entry(partition_id).or_insert(-1);
+            if base.0 > *furthest {
+                (*furthest, archive.progress_at) = (base.0, self.now);
+            }
+            if !archive.of(partition_id).add_copy(segment, &batch) {
                 return Err(corrupt(format!(
                     "the batch at offset {base} differs from the replicas'"
                 )));

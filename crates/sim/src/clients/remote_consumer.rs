@@ -231,7 +231,7 @@ impl RemoteConsumer {
             u64::from(next > offset && offset < self.before.local_start);
         if self.must_read.is_some() && (self.isolation, next) > self.furthest {
             self.furthest = (self.isolation, next);
-            cx.model.archive.final_read_at = cx.now;
+            cx.model.archive.progress_at = cx.now;
         }
         let is_committed = self.isolation == READ_COMMITTED;
         let end = if is_committed { data.last_stable_offset } else { data.high_watermark };

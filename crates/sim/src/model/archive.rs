@@ -41,8 +41,10 @@ pub(crate) struct Archive {
     pub(crate) partitions: BTreeMap<PartitionId, Branches>,
     /// The partitions that the final consumers have yet to read, each with its consumer's progress.
     pub(crate) unread: BTreeMap<PartitionId, String>,
-    /// The last time that a reader of the final checks got further than before.
-    pub(crate) final_read_at: u64,
+    /// The last time that copying, or a reader of the final checks, got further than before.
+    pub(crate) progress_at: u64,
+    /// The base offset of each partition's highest copied batch.
+    pub(crate) furthest_copies: BTreeMap<PartitionId, i64>,
     /// Whether confirmed copies may be in a stale copy of the bucket only.
     pub(crate) has_misplaced_copies: bool,
     /// Whether a broker has well-formed time indexes that lack entries.

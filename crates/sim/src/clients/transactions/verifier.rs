@@ -150,7 +150,7 @@ impl TxnVerifier {
                     }
                 }
                 if next > self.next {
-                    cx.model.archive.final_read_at = cx.now;
+                    cx.model.archive.progress_at = cx.now;
                 }
                 self.next = next;
             }
