@@ -15,8 +15,8 @@ use crate::io::output::show_bytes;
 
 /// A mount point has this directory, and only root may read it.
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
-/// The file that macOS's Finder leaves in the directories that it shows.
-const FINDER_FILE: &str = ".DS_Store";
+/// The files that file managers leave in the directories that they show.
+const DESKTOP_FILES: [&str; 3] = [".DS_Store", "Thumbs.db", "desktop.ini"];
 /// The number of components in the longest path of a backup: data directory, log and file.
 const DEPTH_MAX: usize = 3;
 
@@ -104,7 +104,7 @@ impl Listing {
             for entry in fs::read_dir(&dir).map_err(|error| file_error(&dir, &error))? {
                 let entry = entry.map_err(|error| file_error(&dir, &error))?;
                 let path = format!("{prefix}{}", entry.file_name().to_string_lossy());
-                if path == manifest || path == LOST_AND_FOUND || entry.file_name() == FINDER_FILE {
+                if path == manifest || path == LOST_AND_FOUND || is_desktop_file(&entry) {
                     continue;
                 }
                 let meta = entry.metadata().map_err(|error| file_error(&entry.path(), &error))?;
@@ -189,14 +189,23 @@ fn sync_each(path: &Path) -> Outcome {
     ottla_platform::sync_all(&file).map_err(failed)
 }
 
-/// Fails unless a directory is absent or empty, apart from `lost+found` and `.DS_Store`.
+/// Whether a desktop system added the file. On foreign file systems and in archives, macOS stores a file's attributes
+/// in `._NAME`. A directory with such a name may be a topic's log.
+fn is_desktop_file(entry: &fs::DirEntry) -> bool {
+    let name = entry.file_name();
+    (DESKTOP_FILES.iter().any(|known| name == *known) || name.as_encoded_bytes().starts_with(b"._"))
+        && entry.file_type().is_ok_and(|kind| kind.is_file())
+}
+
+/// Fails unless a directory is absent or empty, apart from `lost+found` and desktop files.
 pub(super) fn check_empty(dir: &Path) -> Outcome {
     let mut entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(|error| file_error(dir, &error))?,
     };
-    let is_ignored = |name: std::ffi::OsString| name == LOST_AND_FOUND || name == FINDER_FILE;
-    if entries.all(|entry| entry.is_ok_and(|entry| is_ignored(entry.file_name()))) {
+    let is_ignored =
+        |entry: fs::DirEntry| entry.file_name() == LOST_AND_FOUND || is_desktop_file(&entry);
+    if entries.all(|entry| entry.is_ok_and(is_ignored)) {
         return Ok(());
     }
     let dir = dir.display();
@@ -240,5 +249,22 @@ pub(crate) fn discard(path: &Path) {
     if let Some(error) = removed.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
         let path = path.display();
         print_error(format_args!("ottla: failed to remove the incomplete {path}: {error}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listing_omits_desktop_files_but_no_log() {
+        let root = ottla_testkit::scratch("desktop-files");
+        create_dir(&root.join("._topic-0")).unwrap();
+        for name in ["._topics.json", "Thumbs.db", "._topic-0/._0.log", "._topic-0/0.log"] {
+            fs::write(root.join(name), "").unwrap();
+        }
+        let listing = Listing::read(&root, "topics.json").unwrap();
+        assert_eq!(Vec::from_iter(listing.files.into_keys()), ["._topic-0/0.log"]);
+        fs::remove_dir_all(root).unwrap();
     }
 }
