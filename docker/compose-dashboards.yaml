@@ -13,6 +13,8 @@ services:
         PROFILE: ${OTTLA_PROFILE:-optimized}
     ports:
       - "9092:9092"
+      # The console. The log has its login link.
+      - "127.0.0.1:9644:9644"
     environment:
       KAFKA_LISTENERS: INSIDE://:29092,OUTSIDE://:9092
       KAFKA_ADVERTISED_LISTENERS: INSIDE://kafka:29092,OUTSIDE://localhost:9092

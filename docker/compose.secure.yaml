@@ -5,6 +5,7 @@
 #
 # Programs on this machine connect to localhost:9092,localhost:9093,localhost:9094, containers beside them to
 # node1:29092,node2:29092,node3:29092.
+# The console is at http://localhost:9644, 9645 and 9646. Log in as admin.
 x-node: &node
   image: ottla:dev
   # The image is built locally. Remove this line to use one from a registry.
@@ -73,9 +74,11 @@ services:
     <<: *node
     ports:
       - "9092:9092"
+      - "127.0.0.1:9644:9644"
     environment:
       <<: *environment
       KAFKA_NODE_ID: 1
+      KAFKA_OTTLA_ADMIN_LISTENER: 0.0.0.0:9644
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node1:29092,OUTSIDE://localhost:9092,CONTROLLER://node1:29093
     volumes:
       - secrets:/etc/kafka/secrets
@@ -85,9 +88,11 @@ services:
     <<: *node
     ports:
       - "9093:9092"
+      - "127.0.0.1:9645:9645"
     environment:
       <<: *environment
       KAFKA_NODE_ID: 2
+      KAFKA_OTTLA_ADMIN_LISTENER: 0.0.0.0:9645
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node2:29092,OUTSIDE://localhost:9093,CONTROLLER://node2:29093
     volumes:
       - secrets:/etc/kafka/secrets
@@ -97,9 +102,11 @@ services:
     <<: *node
     ports:
       - "9094:9092"
+      - "127.0.0.1:9646:9646"
     environment:
       <<: *environment
       KAFKA_NODE_ID: 3
+      KAFKA_OTTLA_ADMIN_LISTENER: 0.0.0.0:9646
       KAFKA_ADVERTISED_LISTENERS: INSIDE://node3:29092,OUTSIDE://localhost:9094,CONTROLLER://node3:29093
     volumes:
       - secrets:/etc/kafka/secrets

@@ -12,11 +12,14 @@ services:
         PROFILE: ${OTTLA_PROFILE:-optimized}
     ports:
       - "9092:9092"
+      # The console. The log has its login link.
+      - "127.0.0.1:9644:9644"
     environment:
       KAFKA_LISTENERS: INSIDE://:29092,OUTSIDE://:9092
       KAFKA_ADVERTISED_LISTENERS: INSIDE://kafka:29092,OUTSIDE://localhost:9092
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT
       KAFKA_INTER_BROKER_LISTENER_NAME: INSIDE
+      KAFKA_OTTLA_ADMIN_LISTENER: 0.0.0.0:9644
     volumes:
       - data:/var/lib/kafka/data
     healthcheck:

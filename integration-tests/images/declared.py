@@ -51,7 +51,7 @@ def services(path):
             checks["health"] = (test if kind == "CMD" else ["/bin/sh", "-c", *test], seconds(limit))
         found[name] = Declared(
             name, {key: str(value) for key, value in (env or {}).items()}, checks, seconds(stop or "10s"), command,
-            ports=[tuple(map(int, port.split(":"))) for port in ports or []],
+            ports=[tuple(map(int, port.removeprefix("127.0.0.1:").split(":"))) for port in ports or []],
             volumes={place: volume for volume, place in (volume.split(":") for volume in volumes)})
         for other, how in (before or {}).items():
             if how != {"condition": "service_completed_successfully"}:

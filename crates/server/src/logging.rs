@@ -27,6 +27,9 @@ pub(crate) enum Stream {
     Stderr,
 }
 
+/// The target of the console's login link, which no log level suppresses.
+pub(crate) const LOGIN_LINK: &str = "ottla_login_link";
+
 /// Initializes logging to standard output from `ottla.log.level` and `ottla.log.format`. Does nothing if the
 /// process already has a subscriber.
 pub(crate) fn init(config: &BrokerConfig) {
@@ -60,7 +63,8 @@ pub(crate) fn init_on(config: &BrokerConfig, stream: Stream) {
 /// Parses log levels in the syntax of `ottla.log.level`.
 fn filter(levels: &str) -> Result<Targets, String> {
     let directives = log_directives(levels).ok_or("unknown log level")?;
-    directives.parse::<Targets>().map_err(|error| error.to_string())
+    let targets = directives.parse::<Targets>().map_err(|error| error.to_string())?;
+    Ok(targets.with_target(LOGIN_LINK, LevelFilter::INFO))
 }
 
 /// Whether the environment allows color: not on a dumb terminal or with `NO_COLOR` (<https://no-color.org>).

@@ -47,6 +47,11 @@ impl Console {
     /// The console's URL on the admin listener at `address`, including its access token if it has one.
     pub(crate) fn url(&self, address: SocketAddr) -> Option<String> {
         let token = self.inner.token().map(|token| format!("#token={token}"));
+        // Browsers reject a wildcard address.
+        let address = match address.ip().is_unspecified() {
+            true => format!("localhost:{}", address.port()),
+            false => address.to_string(),
+        };
         Some(format!("http://{address}/{}", token.unwrap_or_default()))
     }
 

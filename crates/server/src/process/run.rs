@@ -157,6 +157,12 @@ fn log_ready(node: &Node, started: Instant) {
         addresses.join(", "),
         page.unwrap_or_default()
     );
+    // A link with a token is the only way to log in.
+    if !tracing::enabled!(tracing::Level::INFO)
+        && let Some(link) = node.console().filter(|link| link.contains('#'))
+    {
+        tracing::info!(target: logging::LOGIN_LINK, "the node is ready; its console is at {link}");
+    }
 }
 
 /// Rejects the directories of another cluster. Automatic formatting alone would adopt their cluster id.
