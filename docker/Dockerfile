@@ -36,4 +36,5 @@ CMD ["ottla", "container", "run"]
 # Without HEALTHCHECK, as they are: Testcontainers would wait for its next turn. See compose.yaml.
 FROM plain
 COPY --from=build /image/userland/ /
+ENV KAFKA_HOME=/opt/kafka
 CMD ["/etc/kafka/docker/run"]

@@ -15,6 +15,7 @@ from harness.report import expect, expect_in, judge, shorten
 from images.compose import SERVICES
 from images.container import Container, build
 from images.modules import MODULES, STARTED
+from images.vendors import CASES
 
 HOME = Path(__file__).resolve().parent.parent
 HOST_PORT = 29999
@@ -101,6 +102,7 @@ def main():
     with ThreadPoolExecutor(3) as pool:
         runs = [(f"replay-{module.name}", module_starts, module) for module in MODULES]
         runs += [(f"compose-{service.name}", service_works, service) for service in SERVICES]
+        runs += [(f"vendor-{case.__name__.replace('_', '-')}", case, FOLDERS) for case in CASES]
         chosen = [run for run in runs if os.environ.get("SCENARIO", "") in run[0]]
         verdicts = list(pool.map(lambda run: judge(run[0], lambda: run[1](run[2])), chosen))
     if not all(verdicts):

@@ -8,9 +8,7 @@ pub(super) type Settings = BTreeMap<String, String>;
 
 /// Facts about the container that defaults depend on.
 pub(super) struct HostInfo<'a> {
-    /// The default data directory.
-    pub(super) data_dir: &'a str,
-    /// The node ID stored in the data directory, if it is formatted.
+    /// The node ID stored in the data directory, or else the one in Debezium's variables.
     pub(super) node_id: Option<i32>,
     /// Whether a host name or address belongs to this container.
     pub(super) is_local: &'a dyn Fn(&str) -> bool,
@@ -52,9 +50,6 @@ pub(super) fn complete(settings: Settings, host_info: &HostInfo<'_>) -> (Setting
     draft.drop_empty();
     draft.identity(host_info);
     draft.or("process.roles", "broker,controller");
-    if !draft.settings.contains_key("log.dir") {
-        draft.or("log.dirs", host_info.data_dir);
-    }
     let old = draft.old_address();
     draft.listeners(&old);
     draft.advertised(&old);
@@ -196,7 +191,8 @@ impl Draft {
     }
 
     /// Defaults `listeners` to one per advertised listener, or else to one PLAINTEXT listener. A missing
-    /// controller listener is added on localhost, because anyone who can reach it controls the cluster.
+    /// controller listener is added on localhost, because anyone who can reach it controls the cluster,
+    /// unless other nodes need it.
     fn listeners(&mut self, old: &OldAddress) {
         let mut listeners = self.list("listeners");
         if listeners.is_empty() {
@@ -205,7 +201,7 @@ impl Draft {
             listeners =
                 endpoints.map(|one| format!("{}://0.0.0.0:{}", one.name, one.port)).collect();
         }
-        if listeners.is_empty() {
+        if listeners.is_empty() && self.has_role("broker") {
             let port = old.port.clone().unwrap_or_else(|| CLIENT_PORT.to_string());
             listeners.push(format!("PLAINTEXT://{}:{port}", old.host));
         }
@@ -213,12 +209,25 @@ impl Draft {
         let names = self.list("controller.listener.names");
         let has_controller = listeners.iter().any(|text| is_of(&names, text));
         if let (Some(name), false) = (names.first(), has_controller)
-            && self.list("process.roles").iter().any(|role| role == "controller")
+            && self.has_role("controller")
         {
-            let port = self.controller_port(&listeners);
-            listeners.push(format!("{name}://localhost:{port}"));
+            let local = || format!("localhost:{}", self.controller_port(&listeners));
+            let address = self.shared_voter_address().unwrap_or_else(local);
+            listeners.push(format!("{name}://{address}"));
         }
         self.set("listeners", listeners.join(","));
+    }
+
+    fn has_role(&self, role: &str) -> bool {
+        self.list("process.roles").iter().any(|own| own == role)
+    }
+
+    /// This node's address in `controller.quorum.voters`, if it is one of several or a dedicated controller.
+    fn shared_voter_address(&self) -> Option<String> {
+        let voters = self.list("controller.quorum.voters");
+        let prefix = format!("{}@", self.get("node.id"));
+        let own = voters.iter().find_map(|voter| voter.strip_prefix(&prefix))?;
+        (voters.len() > 1 || !self.has_role("broker")).then(|| own.to_owned())
     }
 
     /// Picks the controller listener's port: the first voter's port, or if there is none or a listener uses
@@ -384,7 +393,7 @@ mod tests {
     fn completed(pairs: &[(&str, &str)]) -> (Settings, Vec<String>) {
         let settings = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let is_local = |host: &str| ["localhost", "kafka"].contains(&host);
-        let host_info = HostInfo { data_dir: "/data", node_id: None, is_local: &is_local };
+        let host_info = HostInfo { node_id: None, is_local: &is_local };
         complete(settings.collect(), &host_info)
     }
 
@@ -418,7 +427,6 @@ mod tests {
                 ("listeners", "PLAINTEXT://:9092,CONTROLLER://localhost:9093"),
                 ("advertised.listeners", "PLAINTEXT://:9092"),
                 ("controller.quorum.voters", "1@localhost:9093"),
-                ("log.dirs", "/data"),
                 ("node.id", "1"),
             ],
         );
@@ -426,7 +434,10 @@ mod tests {
             &[("num.partitions", "3")],
             &[("num.partitions", "3"), ("process.roles", "broker,controller")],
         );
-        starts(&[("log.dirs", ""), ("listeners", "")], &[("log.dirs", "/data")]);
+        starts(
+            &[("log.dirs", ""), ("listeners", "")],
+            &[("advertised.listeners", "PLAINTEXT://:9092")],
+        );
         starts(&[("broker.id", "7")], &[("controller.quorum.voters", "7@localhost:9093")]);
         starts(&[("broker.id", "-1")], &[("node.id", "1")]);
         starts(&[("controller.quorum.voters", "0@kafka:9093")], &[("node.id", "0")]);
@@ -460,6 +471,23 @@ mod tests {
             assert_eq!(settings["node.id"], want, "{set}");
         }
         starts(&[("broker.id", "kafka-3")], &[("node.id", "3"), ("broker.id", "3")]);
+    }
+
+    #[test]
+    fn a_controller_that_other_nodes_need_listens_on_its_voter_address() {
+        let voters = "controller.quorum.voters";
+        starts(
+            &[("node.id", "2"), (voters, "1@a:9093,2@b:9094")],
+            &[("listeners", "PLAINTEXT://:9092,CONTROLLER://b:9094")],
+        );
+        starts(
+            &[("process.roles", "controller"), (voters, "1@a:9093")],
+            &[("listeners", "CONTROLLER://a:9093")],
+        );
+        starts(
+            &[(voters, "1@a:9093")],
+            &[("listeners", "PLAINTEXT://:9092,CONTROLLER://localhost:9093")],
+        );
     }
 
     #[test]

@@ -5,7 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::Kind;
 
+use super::defaults::{Settings, list};
 use super::security::{Variables, is_any, is_variable};
+
+/// `log.dir` in Apache's image, but the directory for text logs in Bitnami's.
+pub(super) const LOG_DIR: &str = "KAFKA_LOG_DIR";
+
+/// The default `CLUSTER_ID` in `docker/Dockerfile`.
+pub(super) const IMAGE_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 /// The configuration read from environment variables.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -13,6 +20,14 @@ pub(super) struct Environment {
     /// For each setting: (its value, the name of the environment variable that set it).
     pub(super) settings: BTreeMap<String, (String, String)>,
     pub(super) cluster_id: Option<String>,
+    /// The value of [`LOG_DIR`].
+    pub(super) log_dir: Option<String>,
+    /// Debezium's `NODE_ID` or `BROKER_ID`, which applies only to a new node.
+    pub(super) node_id: Option<i32>,
+    /// Whether a variable is specific to Bitnami's image.
+    pub(super) is_bitnami: bool,
+    /// Whether [`VOTERS_COMMAND`] is set.
+    has_voters_command: bool,
     /// The ZooKeeper connection string, which only shows that the configuration predates KRaft.
     pub(super) zookeeper: Option<String>,
     /// The entries of `KAFKA_CREATE_TOPICS`.
@@ -25,12 +40,13 @@ pub(super) struct Environment {
     pub(super) notes: Vec<String>,
 }
 
-/// Ignored variables, grouped by reason. A trailing `*` matches any suffix.
-const WITHOUT_EFFECT: [(&str, &[&str]); 3] = [
+/// Ignored variables, grouped by reason. A `*` matches any text.
+const WITHOUT_EFFECT: [(&str, &[&str]); 6] = [
     (
         "only tune a JVM, which Ottla does not use; metrics are at /metrics on \
          ottla.admin.listener",
         &[
+            "JMX*",
             "KAFKA_DEBUG",
             "KAFKA_GC_LOG_OPTS",
             "KAFKA_HEAP_OPTS",
@@ -44,24 +60,46 @@ const WITHOUT_EFFECT: [(&str, &[&str]); 3] = [
     ),
     ("configure a REST proxy, which this image does not include", &["KAFKA_REST_*"]),
     ("configure ZooKeeper, which Ottla does not use", &["KAFKA_ZOOKEEPER_*"]),
+    (
+        "name paths of another image; set KAFKA_LOG_DIRS for the data, and mount \
+         server.properties in /mnt/shared/config",
+        &[
+            "KAFKA_BASE_DIR",
+            "KAFKA_CONF_DIR",
+            "KAFKA_CONF_FILE",
+            "KAFKA_DATA",
+            "KAFKA_DATA_DIR",
+            "KAFKA_MOUNTED_CONF_DIR",
+            "KAFKA_VOLUME_DIR",
+        ],
+    ),
+    (
+        "hold shell commands, which this image does not run; set the resulting values instead",
+        &[
+            "BROKER_ID_COMMAND",
+            "CUSTOM_INIT_SCRIPT",
+            "HOSTNAME_COMMAND",
+            "KAFKA_*_COMMAND",
+            "PORT_COMMAND",
+            "RACK_COMMAND",
+        ],
+    ),
+    (
+        "control formatting, but this image formats every empty volume",
+        &["KAFKA_SKIP_KRAFT_STORAGE_INIT"],
+    ),
 ];
 
-/// Variables that only describe an image or control its scripts, and are safe to ignore silently.
-const OF_IMAGES: [&str; 13] = [
-    "KAFKA_BASE_DIR",
-    "KAFKA_CONF_DIR",
-    "KAFKA_CONF_FILE",
-    "KAFKA_DATA_DIR",
-    "KAFKA_ENABLE_KRAFT",
-    "KAFKA_HOME",
-    "KAFKA_INITSCRIPTS_DIR",
-    "KAFKA_LOG_DIR",
-    "KAFKA_MOUNTED_CONF_DIR",
-    "KAFKA_SKIP_KRAFT_STORAGE_INIT",
-    "KAFKA_URL",
-    "KAFKA_VERSION",
-    "KAFKA_VOLUME_DIR",
-];
+/// Variables that only describe an image, or that the start scripts apply.
+const OF_IMAGES: [&str; 5] =
+    ["KAFKA_ENABLE_KRAFT", "KAFKA_HOME", "KAFKA_INITSCRIPTS_DIR", "KAFKA_URL", "KAFKA_VERSION"];
+
+/// Variables that only Bitnami's image reads.
+const OF_BITNAMI: [&str; 4] =
+    ["ALLOW_PLAINTEXT_LISTENER", "BITNAMI_*", "KAFKA_CFG_*", "KAFKA_ENABLE_KRAFT"];
+
+const VOTERS: &str = "controller.quorum.voters";
+const VOTERS_COMMAND: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND";
 
 /// Prefixes of the Java system properties that the server reads from `KAFKA_OPTS`.
 const PROPERTIES: [&str; 3] =
@@ -80,25 +118,24 @@ impl Environment {
         let mut read = Self::default();
         let mut ignored: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         let mut separator = ",";
-        let mut topics = "";
         let is_cfg = |name: &str| name.starts_with("KAFKA_CFG_");
         let (cfg, others): (Vec<_>, Vec<_>) = variables.iter().partition(|(name, _)| is_cfg(name));
         for (name, value) in others.into_iter().chain(cfg) {
             match name.as_str() {
-                "KAFKA_CREATE_TOPICS" => topics = value,
+                "KAFKA_CREATE_TOPICS" | LOG_DIR => {}
                 "KAFKA_CREATE_TOPICS_SEPARATOR" if !value.is_empty() => separator = value,
                 "KAFKA_LOG4J_ROOT_LOGLEVEL" => read.set("ottla.log.level", &level(value), name),
-                // Skip the variable: the server reads these Java properties directly from the environment.
-                "KAFKA_OPTS" if PROPERTIES.iter().any(|name| value.contains(name)) => {}
+                // The server reads these Java properties directly from the environment.
+                "KAFKA_OPTS" if PROPERTIES.iter().any(|name| value.contains(name)) => {
+                    read.notes.extend(unread_java_options(value));
+                }
                 _ if is_any(&super::quorum::VARIABLES, name) => {
                     read.quorum.0.insert(name.clone(), value.clone());
                 }
                 _ if is_variable(name) => {
                     read.security.0.insert(name.clone(), value.clone());
                 }
-                _ if !name.starts_with("KAFKA_")
-                    || is_any(&OF_IMAGES, name)
-                    || is_any(&CLUSTER_IDS, name) => {}
+                _ if is_any(&OF_IMAGES, name) || is_any(&CLUSTER_IDS, name) => {}
                 _ => match ignore_reason(name, value) {
                     Some(why) => {
                         ignored.entry(why).or_default().insert(name);
@@ -114,14 +151,71 @@ impl Environment {
         };
         read.cluster_id = CLUSTER_IDS.iter().find_map(find);
         read.zookeeper = ZOOKEEPER.iter().find_map(find);
+        read.log_dir = find(&LOG_DIR);
+        read.is_bitnami = variables.iter().any(|(name, _)| is_any(&OF_BITNAMI, name));
+        read.has_voters_command = find(&VOTERS_COMMAND).is_some();
+        read.apply_debezium(|name| find(&name));
+        let topics =
+            ["KAFKA_CREATE_TOPICS", "CREATE_TOPICS"].iter().find_map(find).unwrap_or_default();
         let topics = topics.split(separator).flat_map(str::lines).map(str::trim);
         read.topics = topics.filter(|topic| !topic.is_empty()).map(str::to_owned).collect();
         let note = |(why, names): (&str, BTreeSet<&str>)| {
             let names: Vec<_> = names.into_iter().collect();
             format!("{}: ignored; these variables {why}", names.join(", "))
         };
-        read.notes = ignored.into_iter().map(note).collect();
+        read.notes.extend(ignored.into_iter().map(note));
         read
+    }
+
+    /// Reads `NAME=VALUE` words.
+    #[cfg(test)]
+    pub(super) fn of(words: &str) -> Self {
+        let pairs = words.split_whitespace().map(|word| word.split_once('=').unwrap());
+        Self::read(&pairs.map(|(name, value)| (name.into(), value.into())).collect::<Vec<_>>())
+    }
+
+    /// The settings and their values.
+    pub(super) fn values(&self) -> impl Iterator<Item = (String, String)> {
+        self.settings.iter().map(|(key, (value, _))| (key.clone(), value.clone()))
+    }
+
+    /// Rejects a configuration that depends on the output of a `*_COMMAND` variable.
+    pub(super) fn check_commands(&self, settings: &Settings) -> Result<(), String> {
+        if self.has_voters_command && list(settings, VOTERS).is_empty() {
+            return Err(format!(
+                "this image does not run {VOTERS_COMMAND}, so each node would become a separate \
+                 cluster; set KAFKA_CONTROLLER_QUORUM_VOTERS and KAFKA_NODE_ID"
+            ));
+        }
+        for placeholder in ["_{HOSTNAME_COMMAND}", "_{PORT_COMMAND}"] {
+            let mut set = self.settings.values();
+            if let Some((_, name)) = set.find(|(value, _)| value.contains(placeholder)) {
+                return Err(format!(
+                    "{name} contains {placeholder}, but this image does not run that command; \
+                     replace the placeholder with its value"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the variables of Debezium's image, which have no prefix and yield to those with one.
+    fn apply_debezium(&mut self, find: impl Fn(&str) -> Option<String>) {
+        let id = |name| find(name)?.parse().ok().filter(|id| *id >= 0);
+        self.node_id = id("NODE_ID").or_else(|| id("BROKER_ID"));
+        let has_voters = self.settings.contains_key(VOTERS);
+        for (name, key) in [
+            ("ADVERTISED_HOST_NAME", "advertised.host.name"),
+            ("ADVERTISED_PORT", "advertised.port"),
+            ("NODE_ROLE", "process.roles"),
+        ] {
+            let Some(value) = find(name) else { continue };
+            // The third role, `combined`, is the default.
+            let is_role = has_voters && ["broker", "controller"].contains(&value.as_str());
+            if !self.settings.contains_key(key) && (name != "NODE_ROLE" || is_role) {
+                self.set(key, &value, name);
+            }
+        }
     }
 
     fn set(&mut self, key: &str, value: &str, variable: &str) {
@@ -154,6 +248,16 @@ fn key_of(name: &str) -> String {
     key.replace("...", "-").replace("..", "_")
 }
 
+/// A note about the agents and JMX options in `KAFKA_OPTS`. Any other system property may be a variable of
+/// the JAAS file.
+fn unread_java_options(options: &str) -> Option<String> {
+    let is_unread = |option: &&str| is_any(&["-javaagent*", "-Dcom.sun.management.*"], option);
+    let unread = options.split_whitespace().filter(is_unread);
+    let names: Vec<_> = unread.filter_map(|option| option.split(['=', ':']).next()).collect();
+    let names = names.join(", ");
+    (!names.is_empty()).then(|| format!("KAFKA_OPTS: {names} ignored; Ottla does not use a JVM"))
+}
+
 /// Converts a log4j level to an Ottla log level.
 fn level(text: &str) -> String {
     match text.trim().to_lowercase().as_str() {
@@ -178,10 +282,10 @@ fn is_injected(name: &str, value: &str) -> bool {
     of_service || is_url || of_port
 }
 
-/// Why a `KAFKA_*` variable has no effect; `None` if it names a setting or its key is empty.
+/// Why a variable has no effect; `None` if it names a setting or its key is empty.
 fn ignore_reason(name: &str, value: &str) -> Option<&'static str> {
     let key = key_of(name);
-    if is_injected(name, value) {
+    if !key.is_empty() && is_injected(name, value) {
         Some("are set by Kubernetes for Services with a matching name")
     } else if let Some((why, _)) = WITHOUT_EFFECT.iter().find(|(_, names)| is_any(names, name)) {
         Some(why)
@@ -237,6 +341,13 @@ mod tests {
         for (name, value) in [
             ("KAFKA_HEAP_OPTS", "-Xmx1G"),
             ("KAFKA_JMX_PORT", "9101"),
+            ("KAFKA_OPTS", "-Djava.security.krb5.conf=/k -javaagent:/exporter.jar"),
+            ("KAFKA_DATA_DIR", "/volume"),
+            ("KAFKA_CONF_FILE", "/own.properties"),
+            ("KAFKA_SKIP_KRAFT_STORAGE_INIT", "true"),
+            ("KAFKA_TLS_INTER_BROKER_AUTH", "required"),
+            ("KAFKA_CONTROLLER_USERNAME", "alice"),
+            ("HOSTNAME_COMMAND", "hostname -i"),
             ("KAFKA_CONFLUENT_SUPPORT_METRICS_ENABLE", "false"),
             ("KAFKA_REST_BOOTSTRAP_SERVERS", "PLAINTEXT://0.0.0.0:9093"),
             ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"),
@@ -257,8 +368,32 @@ mod tests {
         assert!(read(&several).notes[0].starts_with("KAFKA_HEAP_OPTS, KAFKA_OPTS: "));
         let login = "-Xmx1G -Djava.security.auth.login.config=/etc/kafka/secrets/jaas.conf";
         assert_eq!(read(&[("KAFKA_OPTS", login)]), Environment::default());
-        for silent in ["KAFKA_VERSION", "PATH", "KAFKA", "ALLOW_PLAINTEXT_LISTENER"] {
+        for silent in ["KAFKA_VERSION", "PATH", "KAFKA", "DB_SERVICE_HOST"] {
             assert_eq!(read(&[(silent, "x")]), Environment::default(), "{silent}");
+        }
+    }
+
+    #[test]
+    fn debeziums_variables_yield_to_prefixed_ones() {
+        let read = Environment::of(
+            "BROKER_ID=2 NODE_ROLE=broker ADVERTISED_HOST_NAME=a ADVERTISED_PORT=1 \
+             KAFKA_ADVERTISED_PORT=2 KAFKA_CONTROLLER_QUORUM_VOTERS=1@c:3 CREATE_TOPICS=t:1:1",
+        );
+        let values: Vec<_> = read.values().map(|(_, value)| value).collect();
+        assert_eq!(values, ["a", "2", "1@c:3", "broker"]);
+        assert_eq!((read.node_id, read.topics), (Some(2), vec!["t:1:1".to_owned()]));
+        assert_eq!(Environment::of("NODE_ID=web NODE_ROLE=broker"), Environment::default());
+    }
+
+    #[test]
+    fn a_setting_that_needs_a_commands_output_is_rejected() {
+        for (variable, is_rejected) in [
+            ("KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND=voters", true),
+            ("KAFKA_ADVERTISED_LISTENERS=A://_{HOSTNAME_COMMAND}:1", true),
+            ("HOSTNAME_COMMAND=hostname", false),
+        ] {
+            let result = Environment::of(variable).check_commands(&Settings::new());
+            assert_eq!(result.is_err(), is_rejected, "{variable}");
         }
     }
 

@@ -4,9 +4,11 @@
 //! that third-party scripts can run in between: `configure` writes [`PROPERTIES`], and `launch` starts the
 //! node from that file.
 
+mod data_dir;
 mod defaults;
 mod environment;
 mod host;
+mod mounted;
 mod quorum;
 mod ready;
 mod security;
@@ -19,11 +21,11 @@ use std::time::Instant;
 
 use clap::Subcommand;
 use ottla_client::providers::LocalHost;
-use ottla_config::{BrokerConfig, Warning, properties, providers, refuse_unsafe, settings_of_file};
-use ottla_server::{FirstVoters, Loaded};
+use ottla_config::{BrokerConfig, Kind, Warning, properties, providers, refuse_unsafe};
+use ottla_server::{FirstVoters, Loaded, StartError};
 
 use self::defaults::{HostInfo, NEVER_EMPTY, Settings, complete};
-use self::environment::Environment;
+use self::environment::{Environment, IMAGE_CLUSTER_ID};
 use self::security::Folders;
 use crate::failure::{Failure, Outcome, file_error};
 use crate::secrets;
@@ -132,34 +134,24 @@ fn make_secrets(dir: &Path, hosts: &[String], servers: &str) -> Outcome {
 /// Renders the properties file. Variables override the mounted file, which overrides the defaults. Prints a
 /// note for each value that was changed or ignored.
 fn configuration(environment: &Environment) -> Outcome<String> {
-    let mut settings = Settings::new();
-    if let Some((path, bytes)) = host::mounted_properties() {
-        let (mounted, warning) = properties::decode(&bytes)
-            .and_then(|decoded| settings_of_file(&decoded.text))
-            .map_err(|error| Failure::Failed(format!("{path}: {error}")))?;
-        settings.extend(mounted);
-        println!("ottla: loaded {path}");
-        if let Some(warning) = warning {
-            println!("ottla: {path}: {warning}");
-        }
-    }
-    let set = environment.settings.iter();
-    settings.extend(set.map(|(key, (value, _))| (key.clone(), value.clone())));
+    let mut settings = mounted::settings()?;
+    settings.extend(environment.values());
     resolve_addresses(&mut settings)?;
     quorum::complete(&mut settings, &quorum::first_voters(&environment.quorum)?)?;
-    let data_dir = host::data_dir();
-    let dirs = ["log.dirs", "log.dir"].map(|key| settings.get(key).cloned());
-    let dirs = dirs.into_iter().flatten().find(|dirs| !dirs.trim().is_empty());
-    let first = dirs.as_deref().and_then(|dirs| dirs.split(',').next()).unwrap_or(data_dir);
-    let node_id = host::node_id(first.trim());
-    let host_info = HostInfo { data_dir, node_id, is_local: &host::is_local };
-    let given = settings.clone();
-    let (mut settings, notes) = complete(settings, &host_info);
-    let lacks_quorum = zookeeper::check(given, &settings, environment)?;
+    let placement = data_dir::complete(&mut settings, environment, &data_dir::DirState::of);
+    if !data_dir::is_formatted(&settings) {
+        environment.check_commands(&settings).map_err(Failure::Failed)?;
+    }
+    let stored_id = data_dir::configured(&settings).first().and_then(|dir| host::node_id(dir));
+    let host_info =
+        HostInfo { node_id: stored_id.or(environment.node_id), is_local: &host::is_local };
+    let lacks_quorum = zookeeper::check(settings.clone(), environment)?;
+    let (mut settings, mut notes) = complete(settings, &host_info);
+    notes.extend(zookeeper::replace_authorizer(&mut settings, environment));
     check_id(&settings)
         .map_err(|message| Failure::Failed(with_variables(&message, environment)))?;
     let unused = security::complete(&mut settings, &environment.security, &Folders::default())?;
-    for note in environment.notes.iter().chain(&unused) {
+    for note in environment.notes.iter().chain(&unused).chain(&placement) {
         println!("ottla: {note}");
     }
     for note in notes {
@@ -213,6 +205,18 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
             open.server.port
         );
     }
+    if let Some(stored) = host::cluster_id(config.metadata_log_dir())
+        && let Some(given) = &environment.cluster_id
+        && ![&stored, IMAGE_CLUSTER_ID].contains(&given.as_str())
+    {
+        println!("ottla: cluster id {given}: ignored; the data belongs to cluster {stored}");
+    }
+    if gateway.is_some() && !text.contains("ottla.admin.listener") {
+        println!(
+            "ottla: to open the console from the host, set \
+             KAFKA_OTTLA_ADMIN_LISTENER=0.0.0.0:9644 and publish 127.0.0.1:9644:9644"
+        );
+    }
     let is_new = host::node_id(config.metadata_log_dir()).is_none();
     let users = || security::first_users(&config, &environment.security);
     let credentials = if is_new { users()? } else { Vec::new() };
@@ -230,22 +234,33 @@ fn launch(text: &str, environment: &Environment, started: Instant) -> Outcome {
     let voters = quorum::first_voters(&environment.quorum)?;
     if voters != FirstVoters::Configured {
         ottla_server::format_for_start(&loaded, voters)
-            .map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))?;
+            .map_err(|error| start_failure(&error, &loaded.config, environment))?;
     }
     let result = ottla_server::run_loaded(&loaded, started, |node| {
         topics::create(&environment.topics, node);
         print_ready_lines(node);
     });
-    result.map_err(|error| Failure::Failed(with_variables(&error.to_string(), environment)))
+    result.map_err(|error| start_failure(&error, &loaded.config, environment))
+}
+
+/// Extends a startup error with its variables, and with the owner of an unwritable data directory.
+fn start_failure(error: &StartError, config: &BrokerConfig, environment: &Environment) -> Failure {
+    let message = with_variables(&error.to_string(), environment);
+    let mut dirs = config.log_dirs().iter().map(String::as_str).chain([config.metadata_log_dir()]);
+    Failure::Failed(match dirs.find_map(data_dir::ownership_advice) {
+        Some(advice) => format!("{message}. {advice}"),
+        None => message,
+    })
 }
 
 /// Extends an error message with the environment variables that set the settings it mentions.
 fn with_variables(message: &str, environment: &Environment) -> String {
     let is_part = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let words: Vec<_> = message.split(|c| !is_part(c)).map(|word| word.trim_matches('.')).collect();
-    // A message that mentions a "listener" refers to the `listeners` setting.
-    let is_named =
-        |key: &str| words.contains(&key) || (key == "listeners" && words.contains(&"listener"));
+    // A message that mentions a "listener" and no setting refers to `listeners`.
+    let means_listeners =
+        words.contains(&"listener") && !words.iter().any(|word| Kind::Broker.find(word).is_some());
+    let is_named = |key: &str| words.contains(&key) || (key == "listeners" && means_listeners);
     let named = environment.settings.iter().filter(|(key, _)| is_named(key));
     let variables: BTreeSet<_> = named.map(|(_, (_, variable))| variable.as_str()).collect();
     let variables: Vec<_> = variables.into_iter().collect();
@@ -305,6 +320,8 @@ mod tests {
         let set = [("KAFKA_LISTENERS".to_owned(), "PLAINTEXT://:9092".to_owned())];
         let result = with_variables("listener PLAINTEXT: no", &Environment::read(&set));
         assert_eq!(result, "listener PLAINTEXT: no (set by KAFKA_LISTENERS)");
+        let other = "listener PLAINTEXT: set sasl.oauthbearer.jwks.endpoint.url";
+        assert_eq!(with_variables(other, &Environment::read(&set)), other);
     }
 
     #[test]

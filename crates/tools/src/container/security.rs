@@ -12,25 +12,27 @@ use super::defaults::{Settings, list, protocols};
 use crate::failure::{Failure, Outcome};
 use crate::scram::{ITERATIONS, credential};
 
-/// The TLS variables. A trailing `*` matches any suffix.
-const TLS: [&str; 7] = [
-    "KAFKA_CERTIFICATE_PASSWORD*",
+/// The TLS variables, as patterns for [`is_any`].
+const TLS: [&str; 9] = [
+    "KAFKA_CERTIFICATE_PASSWORD",
     "KAFKA_SSL_KEYSTORE_CREDENTIALS",
     "KAFKA_SSL_KEYSTORE_FILENAME",
     "KAFKA_SSL_KEY_CREDENTIALS",
     "KAFKA_SSL_TRUSTSTORE_CREDENTIALS",
     "KAFKA_SSL_TRUSTSTORE_FILENAME",
-    "KAFKA_TLS_*",
+    "KAFKA_TLS_*CLIENT_AUTH",
+    "KAFKA_TLS_TRUSTSTORE_FILE",
+    "KAFKA_TLS_TYPE",
 ];
 
 /// The SASL variables.
 const SASL: [&str; 7] = [
-    "KAFKA_CLIENT_PASSWORDS*",
-    "KAFKA_CLIENT_USERS*",
-    "KAFKA_CONTROLLER_PASSWORD*",
-    "KAFKA_CONTROLLER_USER*",
-    "KAFKA_INTER_BROKER_PASSWORD*",
-    "KAFKA_INTER_BROKER_USER*",
+    "KAFKA_CLIENT_PASSWORDS",
+    "KAFKA_CLIENT_USERS",
+    "KAFKA_CONTROLLER_PASSWORD",
+    "KAFKA_CONTROLLER_USER",
+    "KAFKA_INTER_BROKER_PASSWORD",
+    "KAFKA_INTER_BROKER_USER",
     "KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS",
 ];
 
@@ -84,13 +86,18 @@ struct Users {
 
 /// Whether `name` is a TLS or SASL variable.
 pub(super) fn is_variable(name: &str) -> bool {
-    is_any(&TLS, name) || is_any(&SASL, name)
+    is_in_any_form(&TLS, name) || is_in_any_form(&SASL, name)
 }
 
-/// Whether `name` matches any of `names`, where a trailing `*` matches any suffix.
+/// Whether `name` is one of `names` or its `_FILE` form.
+fn is_in_any_form(names: &[&str], name: &str) -> bool {
+    is_any(names, name) || name.strip_suffix("_FILE").is_some_and(|name| is_any(names, name))
+}
+
+/// Whether `name` matches any of `names`, where one `*` matches any text.
 pub(super) fn is_any(names: &[&str], name: &str) -> bool {
-    names.iter().any(|one| match one.strip_suffix('*') {
-        Some(begin) => name.starts_with(begin),
+    names.iter().any(|one| match one.split_once('*') {
+        Some((begin, end)) => name.strip_prefix(begin).is_some_and(|rest| rest.ends_with(end)),
         None => *one == name,
     })
 }
@@ -124,7 +131,7 @@ pub(super) fn complete(
         let names = listeners.iter().filter(|(_, protocol)| is_sasl(protocol));
         modules(settings, &users, names.map(|(name, _)| name.as_str()));
     }
-    let is_unused = |name: &&str| !(if is_any(&TLS, name) { has_tls } else { has_sasl });
+    let is_unused = |name: &&str| !(if is_in_any_form(&TLS, name) { has_tls } else { has_sasl });
     let unused: Vec<_> = variables.0.keys().map(String::as_str).filter(is_unused).collect();
     let why = "ignored; these variables apply to TLS or SASL listeners, and none is configured";
     Ok((!unused.is_empty()).then(|| format!("{}: {why}", unused.join(", "))))
@@ -178,7 +185,8 @@ fn named_keys(settings: &mut Settings, variables: &Variables, folders: &Folders)
 /// those keys, client certificates are required by default, as in Bitnami's image.
 fn mounted_keys(settings: &mut Settings, variables: &Variables, folders: &Folders) -> Outcome {
     let own = ["ssl.keystore.location", "ssl.keystore.key"];
-    let is_pem = variables.get("KAFKA_TLS_TYPE")?.is_some_and(|kind| kind == "PEM");
+    let is_pem =
+        variables.get("KAFKA_TLS_TYPE")?.is_some_and(|kind| kind.eq_ignore_ascii_case("PEM"));
     let kind = if is_pem { "pem" } else { "jks" };
     let has_keys = |folder: &&PathBuf| folder.join(format!("kafka.keystore.{kind}")).exists();
     let folder = folders.certificates.iter().find(has_keys);

@@ -85,6 +85,10 @@ async fn create_one(wanted: &Wanted<'_>, node: &Node) -> Outcome {
         configs: &configs,
         ..NewTopic::default()
     };
+    if wanted.replicas > new.replicas {
+        let name = wanted.name;
+        println!("ottla: {name} in KAFKA_CREATE_TOPICS: using 1 replica on a single node");
+    }
     let millis = i32::try_from(TIMEOUT.as_millis()).unwrap_or(i32::MAX);
     let deadline = Instant::now() + TIMEOUT;
     loop {

@@ -1,22 +1,20 @@
 //! Keeps the containers of a ZooKeeper-based cluster from silently becoming separate clusters.
 
-use std::path::Path;
-
 use ottla_client::providers::LocalHost;
 use ottla_config::{providers, zookeeper};
 use ottla_server::Loaded;
-use ottla_storage::dirs::META_PROPERTIES;
 
-use super::defaults::{Settings, list};
-use super::environment::Environment;
-use super::topics;
+use super::defaults::Settings;
+use super::environment::{Environment, IMAGE_CLUSTER_ID};
+use super::{data_dir, topics};
 use crate::failure::Outcome;
 
 /// A comment in the rendered properties that tells `launch` why the node is the only voter.
 pub(super) const MARKER: &str = "# A single-node quorum replaces ZooKeeper.\n";
 
-/// The default `CLUSTER_ID` in `docker/Dockerfile`.
-const IMAGE_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
+/// The authorizers that store their ACLs in ZooKeeper.
+const AUTHORIZERS: [&str; 2] =
+    ["kafka.security.authorizer.AclAuthorizer", "kafka.security.auth.SimpleAclAuthorizer"];
 
 const REMEDY: &str = "give each broker its own KAFKA_BROKER_ID, set \
     KAFKA_CONTROLLER_QUORUM_VOTERS=1@HOST1:29093,2@HOST2:29093,3@HOST3:29093 with those ids, list \
@@ -24,20 +22,15 @@ const REMEDY: &str = "give each broker its own KAFKA_BROKER_ID, set \
     KAFKA_LISTENER_SECURITY_PROTOCOL_MAP if it is set; see docs/CONTAINERS.md";
 
 /// Returns whether the user's settings name ZooKeeper but no quorum. Fails if they also need several brokers,
-/// unless the directories in `completed`, the settings with their defaults, already belong to a cluster.
-pub(super) fn check(
-    mut given: Settings,
-    completed: &Settings,
-    environment: &Environment,
-) -> Outcome<bool> {
+/// unless the node's directories already belong to a cluster.
+pub(super) fn check(mut given: Settings, environment: &Environment) -> Outcome<bool> {
     given.extend(
         environment.zookeeper.clone().map(|servers| (zookeeper::CONNECT.to_owned(), servers)),
     );
     if !zookeeper::lacks_quorum(&given) {
         return Ok(false);
     }
-    let dirs = ["log.dirs", "log.dir", "metadata.log.dir"].map(|key| list(completed, key));
-    if dirs.iter().flatten().any(|dir| Path::new(dir).join(META_PROPERTIES).exists()) {
+    if data_dir::is_formatted(&given) {
         return Ok(true);
     }
     for key in zookeeper::REPLICA_COUNTS {
@@ -52,6 +45,25 @@ pub(super) fn check(
     replicated.extend(topics.map(|topic| format!("{topic} in KAFKA_CREATE_TOPICS")));
     zookeeper::check_new_cluster(&replicated, REMEDY).map_err(crate::failed)?;
     Ok(true)
+}
+
+/// Replaces the authorizer of a ZooKeeper-based configuration with KRaft's, and returns a note if it does.
+pub(super) fn replace_authorizer(
+    settings: &mut Settings,
+    environment: &Environment,
+) -> Option<String> {
+    let has_zookeeper =
+        environment.zookeeper.is_some() || settings.contains_key(zookeeper::CONNECT);
+    let class = settings.get_mut("authorizer.class.name")?;
+    if !has_zookeeper || !AUTHORIZERS.contains(&class.trim()) {
+        return None;
+    }
+    let standard = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let given = std::mem::replace(class, standard.to_owned());
+    Some(format!(
+        "authorizer.class.name={given}: using StandardAuthorizer. ACLs in ZooKeeper do not apply; \
+         create them with `kafka-acls --bootstrap-server`"
+    ))
 }
 
 /// If the properties in `text` have the [`MARKER`], adds a warning and drops the image's cluster id, which

@@ -64,6 +64,14 @@ fn a_single_broker_warns_and_keeps_its_own_cluster_id() {
 }
 
 #[test]
+fn a_volume_with_the_images_cluster_id_keeps_it() {
+    let [mut node, ..] = Node::three("zookeeper-fixed-id");
+    node.container("", &[image_cluster_id()]).serves();
+    node.kill().container("", &[CONNECT, REPLICAS, image_cluster_id()]).serves();
+    assert!(warns(&node) && image_cluster_id().ends_with(&cluster_id(&node)), "{}", node.log());
+}
+
+#[test]
 fn doctor_detects_separate_clusters() {
     let [mut first, mut second, _] = Node::three("zookeeper-doctor");
     let run = |words: &[&str], servers: &str| {

@@ -1,0 +1,195 @@
+//! Chooses the data directory when `log.dirs` is not set, and explains misplaced or unwritable data.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use ottla_storage::dirs::META_PROPERTIES;
+use rustix::fs::{Access, access};
+
+use super::defaults::{Settings, list};
+use super::environment::{Environment, LOG_DIR};
+
+/// The directory of Confluent's image.
+const DEFAULT: &str = "/var/lib/kafka/data";
+const BITNAMI: &str = "/bitnami/kafka/data";
+/// The directories in Kafka's own configuration files.
+const TEMPORARY: [&str; 2] = ["/tmp/kraft-combined-logs", "/tmp/kafka-logs"];
+
+/// The state of a directory, which need not exist.
+#[derive(Clone, Copy)]
+pub(super) struct DirState {
+    has_data: bool,
+    is_mounted: bool,
+    is_writable: bool,
+}
+
+impl DirState {
+    pub(super) fn of(dir: &str) -> Self {
+        let existing = nearest_existing(Path::new(dir));
+        let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        let is_mounted = device(existing) != device(Path::new("/"));
+        // A volume that this user cannot search may hold data.
+        let has_data = Path::new(dir).join(META_PROPERTIES).try_exists().unwrap_or(is_mounted);
+        Self { has_data, is_mounted, is_writable: is_writable(existing) }
+    }
+}
+
+/// Sets the data directory unless `log.dirs` names one. Returns notes for the user.
+pub(super) fn complete(
+    settings: &mut Settings,
+    environment: &Environment,
+    state: &dyn Fn(&str) -> DirState,
+) -> Vec<String> {
+    let vendors = vendor_dirs(settings, environment);
+    let requested = environment.log_dir.as_deref();
+    let is_bitnami = environment.is_bitnami || state(BITNAMI).is_mounted;
+    let is_configured = !configured(settings).is_empty();
+    if !is_configured {
+        let requested = requested.filter(|dir| !is_bitnami || state(first(dir)).has_data);
+        settings.insert("log.dirs".to_owned(), choose(requested, &vendors, state).to_owned());
+    }
+    let dirs = configured(settings);
+    let chosen = dirs.join(",");
+    let mut notes = Vec::new();
+    if let Some(requested) = requested.filter(|dir| first(dir) != first(&chosen)) {
+        let reason = match state(first(&chosen)) {
+            _ if is_configured => "another setting names the data directory",
+            _ if is_bitnami => "Bitnami's image uses it for text logs",
+            DirState { has_data: true, .. } => "this node already has data",
+            _ if !state(first(requested)).is_writable => "it is not writable",
+            _ => "it is not on a volume",
+        };
+        notes.push(format!(
+            "{LOG_DIR}={requested}: ignored, because {reason}; the data is in {chosen}. To change \
+             that, move the data and set KAFKA_LOG_DIRS"
+        ));
+    }
+    let is_volume = |dir: &&String| !TEMPORARY.contains(&dir.as_str()) && state(dir).is_mounted;
+    if let Some(volume) = vendors.iter().find(is_volume)
+        && !dirs.iter().any(|dir| state(dir).is_mounted)
+    {
+        notes.push(format!(
+            "{chosen} is not on a volume, so its data is deleted with the container; to use the \
+             mounted volume, set KAFKA_LOG_DIRS={volume}"
+        ));
+    }
+    notes
+}
+
+/// The data directories that the settings name.
+pub(super) fn configured(settings: &Settings) -> Vec<String> {
+    let dirs = list(settings, "log.dirs");
+    if dirs.is_empty() { list(settings, "log.dir") } else { dirs }
+}
+
+/// Whether any directory of the node belongs to a cluster.
+pub(super) fn is_formatted(settings: &Settings) -> bool {
+    let dirs = [configured(settings), list(settings, "metadata.log.dir")];
+    dirs.iter().flatten().any(|dir| DirState::of(dir).has_data)
+}
+
+/// If this process cannot write to `dir` or one of its entries, names the owner and the remedy.
+pub(super) fn ownership_advice(dir: &str) -> Option<String> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut paths = [nearest_existing(Path::new(dir)).to_owned()].into_iter().chain(entries);
+    let path = paths.find(|path| !path.ends_with("lost+found") && !is_writable(path))?;
+    let (owner, user) = (path.metadata().ok()?.uid(), rustix::process::geteuid().as_raw());
+    (owner != user).then(|| {
+        format!(
+            "{} belongs to user {owner}, but the container runs as user {user}; set `user: \
+             \"{owner}\"` in Compose (`--user` in Docker, `runAsUser` in Kubernetes), or run `chown \
+             -R {user}` on the volume",
+            path.display()
+        )
+    })
+}
+
+/// The default directories of Kafka's images, in order of preference. The last two are Debezium's and
+/// wurstmeister's.
+fn vendor_dirs(settings: &Settings, environment: &Environment) -> Vec<String> {
+    let id = |key: &&str| settings.get(*key)?.trim().parse().ok().filter(|id| *id >= 0);
+    let id = ["node.id", "broker.id"].iter().find_map(id).or(environment.node_id).unwrap_or(1);
+    let system = rustix::system::uname();
+    let host = system.nodename().to_string_lossy();
+    let fixed = [DEFAULT, BITNAMI].into_iter().chain(TEMPORARY).map(str::to_owned);
+    fixed.chain([format!("/kafka/data/{id}"), format!("/kafka/kafka-logs-{host}")]).collect()
+}
+
+/// Prefers existing data, then a volume, then the requested directory. Data in a vendor's directory comes
+/// first, because a node may have run there while `KAFKA_LOG_DIR` was set.
+fn choose<'a>(
+    requested: Option<&'a str>,
+    vendors: &'a [String],
+    state: &dyn Fn(&str) -> DirState,
+) -> &'a str {
+    let rank = |dir: &&str| {
+        let DirState { has_data, is_mounted, is_writable } = state(first(dir));
+        let is_preferred = !has_data && is_writable && Some(*dir) == requested;
+        // A mount on /tmp is usually scratch space.
+        let is_scratch = !has_data && TEMPORARY.contains(dir);
+        (!has_data, !is_mounted, !is_preferred, is_scratch)
+    };
+    vendors.iter().map(String::as_str).chain(requested).min_by_key(rank).unwrap_or(DEFAULT)
+}
+
+/// The first of a comma-separated list of directories.
+fn first(dirs: &str) -> &str {
+    dirs.split(',').next().unwrap_or(dirs).trim()
+}
+
+fn nearest_existing(path: &Path) -> &Path {
+    path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."))
+}
+
+fn is_writable(path: &Path) -> bool {
+    access(path, Access::WRITE_OK).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn existing_data_wins_then_a_volume_then_the_variable() {
+        // Variables, directories with data, mount points, the choice, and a part of the note.
+        for row @ (variables, data, mounts, want, note) in [
+            ("", "", "", DEFAULT, ""),
+            ("", "", "/bitnami", BITNAMI, ""),
+            ("", "/tmp/kafka-logs", "/bitnami", "/tmp/kafka-logs", "not on a volume"),
+            ("NODE_ID=2", "", "/tmp /kafka", "/kafka/data/2", ""),
+            ("", "/tmp/kafka-logs", "/tmp /kafka", "/tmp/kafka-logs", ""),
+            ("KAFKA_LOG_DIR=/d", "", "", "/d", ""),
+            ("KAFKA_LOG_DIR=/d", "", "/d /var", "/d", ""),
+            ("KAFKA_LOG_DIR=/d,/e", "/d", "/d /var", "/d,/e", ""),
+            ("KAFKA_LOG_DIR=/d", DEFAULT, "/d", DEFAULT, "already has data"),
+            ("KAFKA_LOG_DIR=/d", "/d /var", "/d /var", DEFAULT, "already has data"),
+            ("KAFKA_LOG_DIR=/d", "", "/var", DEFAULT, "not on a volume"),
+            ("KAFKA_LOG_DIR=/root", "", "", DEFAULT, "not writable"),
+            ("KAFKA_LOG_DIR=/root", "", "/root", "/root", ""),
+            ("KAFKA_LOG_DIR=/d", "", "/d /bitnami", BITNAMI, "text logs"),
+            ("KAFKA_LOG_DIR=/d KAFKA_CFG_NODE_ID=0", "", "/d", DEFAULT, "text logs"),
+            ("KAFKA_LOG_DIR=/d KAFKA_CFG_NODE_ID=0", "/d", "/d", "/d", ""),
+            ("KAFKA_LOG_DIR=/d KAFKA_LOG_DIRS=/e", "", "", "/e", "another setting"),
+            ("KAFKA_LOG_DIRS=/e", "", "/var", "/e", "KAFKA_LOG_DIRS=/var/lib/kafka/data"),
+        ] {
+            let environment = Environment::of(variables);
+            let mut settings = environment.values().collect();
+            let is_in =
+                |list: &str, dir: &str| list.split_whitespace().any(|one| dir.starts_with(one));
+            let notes = complete(&mut settings, &environment, &|dir| DirState {
+                has_data: is_in(data, dir),
+                is_mounted: is_in(mounts, dir),
+                is_writable: dir != "/root",
+            });
+            assert_eq!(settings["log.dirs"], want, "{row:?}");
+            assert_eq!(notes.is_empty(), note.is_empty(), "{row:?}: {notes:?}");
+            assert!(notes.concat().contains(note), "{row:?}: {notes:?}");
+        }
+    }
+
+    #[test]
+    fn a_missing_directory_is_on_the_file_system_of_its_ancestor() {
+        assert!(DirState::of("/dev/none/such").is_mounted);
+        assert!(!DirState::of("/none/such").is_mounted);
+    }
+}

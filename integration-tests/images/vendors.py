@@ -1,0 +1,146 @@
+"""Paths, users, init scripts and health checks that were written for other vendors' images."""
+
+import os
+import re
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from harness.report import expect, expect_in
+from images.container import ALONE, Container
+from images.modules import STARTED
+from images.project import USER
+
+SERVER = "--bootstrap-server localhost:9092"
+ADMIN = "localhost:9644"
+# A command line, its exit code and a part of its output.
+LINES = [
+    (f"./opt/kafka/bin/kafka-topics.sh {SERVER} --create --topic a", 0, ""),
+    *((f"{home}/bin/kafka-topics.sh {SERVER} --list", 0, "a\n") for home in (".", "/kafka", "$KAFKA_HOME", "/opt/bitnami/kafka")),
+    (f"kafka-run-class.sh kafka.tools.GetOffsetShell {SERVER} --topic a", 0, "a:0:0"),
+    ("kafka-run-class kafka.tools.JmxTool", 1, "original image"),
+    ("kafka-jmx.sh", 127, "original image"),
+    ("zookeeper-shell localhost:2181 ls /", 127, "ottla health"),
+    ("cub sr-ready localhost 8081 1", 2, "Confluent's image"),
+    ("timeout 20s nc -z localhost 9092", 0, ""),
+    ("timeout 20 env A=b sh -c 'nc localhost 9092 -zv -w20'", 0, "open"),
+    ("timeout 20 nc localhost 9 -z", 1, ""),
+    ("echo nc | xargs echo sh", 0, "sh nc"),
+    ("pgrep -lf 'kafka[.]Kafka'", 0, "1 ottla"),
+    ("pgrep java", 1, "ottla health"),
+    (f"curl -fsS http://{ADMIN}/metrics -m 20", 0, "# TYPE"),
+    (f"curl -s -o /dev/null -w '%{{http_code}}' {ADMIN}/none", 0, "404"),
+    (f"curl --fail {ADMIN}/none", 22, "404"),
+    ("curl localhost:9", 7, "failed to connect"),
+    (f"curl -X POST {ADMIN}", 2, "original image"),
+]
+
+
+@contextmanager
+def running(folders: Path, mounts: dict[str, Path] | None = None, until: str = STARTED, **options: Any) -> Iterator[Container]:
+    """A container whose log contains `until`."""
+    setup = [f"mkdir -p $root{place}; mount --bind {source} $root{place}" for place, source in (mounts or {}).items()]
+    container = Container(folders, setup="\n".join([ALONE, *setup]), **options)
+    try:
+        if until != STARTED:
+            expect(container.process.wait(60) != 0, True, "a failed start")
+        container.wait(until, lambda: until in container.text())
+        yield container
+    finally:
+        container.remove()
+
+
+@contextmanager
+def volume() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="integration-volume-") as name:
+        os.chmod(name, 0o777)
+        yield Path(name)
+
+
+def shell(container: Container, line: str, code: int = 0) -> str:
+    found, out = container.run("/bin/sh", "-c", line, user=USER, env=container.env, timeout=90)
+    expect(found, code, f"{line}: {out[-500:]}: exit status")
+    return str(out)
+
+
+def scripts_and_health_checks(folders: Path) -> None:
+    with running(folders) as container:
+        for line, code, text in LINES:
+            expect_in(text, shell(container, line, code))
+        expect(re.findall(".*(?:ottla: loaded|ignored).*", container.text()), [], "notes about the image's own files")
+
+
+def console_link_at_any_log_level(folders: Path) -> None:
+    for level in ("INFO", "WARN", "OFF"):
+        with running(folders, env={"KAFKA_LOG4J_ROOT_LOGLEVEL": level, "KAFKA_OTTLA_ADMIN_LISTENER": "0.0.0.0:9644"}) as container:
+            expect(re.findall(r"http://(\S+)/#token=\w+", container.text()), [ADMIN], f"links at {level}")
+
+
+def log_dir_applies_unless_data_exists(folders: Path) -> None:
+    env = {"KAFKA_LOG_DIR": "/data"}
+    with volume() as old, volume() as new:
+        mounts = {"/var/lib/kafka/data": old, "/data": new}
+        with running(folders, mounts) as container:
+            shell(container, f"kafka-topics {SERVER} --create --topic kept")
+        with running(folders, mounts, env=env) as container:
+            expect_in("kept", shell(container, f"kafka-topics {SERVER} --list"))
+            expect_in("KAFKA_LOG_DIR=/data: ignored", container.text())
+        with running(folders, {"/data": new}, env=env):
+            expect((new / "meta.properties").exists(), True, "data on the volume")
+
+
+def bitnami_volume_and_init_scripts(folders: Path) -> None:
+    path = "/docker-entrypoint-initdb.d/a.sh"
+    script = b"echo ran >> /bitnami/kafka/runs; echo num.partitions=7 >> $KAFKA_CONF_FILE"
+    options = {"env": {"KAFKA_CFG_NODE_ID": "0"}, "files": {path: script}}
+    with volume() as data:
+        mounts = {"/bitnami/kafka": data}
+        with running(folders, mounts, user="1001:0", **options) as container:
+            expect_in("num.partitions=7", shell(container, "cat /etc/kafka/kafka.properties"))
+        with running(folders, mounts, 'set `user: "1001"`', **options):
+            pass
+        with running(folders, mounts, user="1001:0", command=["/entrypoint.sh", "/run.sh"], **options):
+            expect((data / "runs").read_text(), "ran\n", "runs of the script")
+    with running(folders, until=f"{path} failed with exit code 3", files={path: b"exit 3"}):
+        pass
+    with running(folders, env={"KAFKA_LISTENERS": "PLAINTEXT://:9092"}, files={path: b"exit 3"}) as container:
+        expect_in("set KAFKA_INITSCRIPTS_DIR", container.text())
+
+
+def debezium_volume_and_variables(folders: Path) -> None:
+    options = {"env": {"BROKER_ID": "2", "CREATE_TOPICS": "first:1:1"}, "command": ["/docker-entrypoint.sh", "start"]}
+    with volume() as data, running(folders, {"/kafka/data": data}, **options) as container:
+        expect_in("node.id=2", (data / "2" / "meta.properties").read_text())
+        expect_in("first", shell(container, f"kafka-topics {SERVER} --list"))
+
+
+def example_configuration_starts(folders: Path) -> None:
+    for file, flag in [("config/server.properties", "--standalone"), ("config/kraft/server.properties", "")]:
+        line = f"kafka-storage.sh format {flag} -t $CLUSTER_ID -c {file} && kafka-server-start.sh {file}"
+        with running(folders, command=["sh", "-c", line]) as container:
+            shell(container, "ottla health")
+
+
+def acl_authorizer_enforces_acls(folders: Path) -> None:
+    env = {"KAFKA_ZOOKEEPER_CONNECT": "localhost:2181", "KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer"}
+    with volume() as data:
+        for allow, code, text in [("false", 1, "uthoriz"), ("true", 0, "Created")]:
+            with running(folders, {"/var/lib/kafka/data": data}, env={**env, "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND": allow}) as container:
+                expect_in(text, shell(container, f"kafka-topics {SERVER} --create --topic a", code))
+                expect_in("using StandardAuthorizer", container.text())
+
+
+def zookeeper_volume_is_rejected(folders: Path) -> None:
+    with volume() as data:
+        (data / "meta.properties").write_text("version=0\nbroker.id=1\ncluster.id=MkU3OEVBNTcwNTJENDM2Qk\n")
+        (data / "meta.properties").chmod(0o666)
+        with running(folders, {"/var/lib/kafka/data": data}, "migrate that cluster to KRaft") as container:
+            expect("restore" in container.text(), False, "advice for a corrupt file")
+
+
+CASES = [
+    scripts_and_health_checks, console_link_at_any_log_level, log_dir_applies_unless_data_exists, bitnami_volume_and_init_scripts,
+    debezium_volume_and_variables, example_configuration_starts, acl_authorizer_enforces_acls, zookeeper_volume_is_rejected,
+]
