@@ -30,4 +30,6 @@ pub mod tiering;
 pub mod topics;
 pub mod transactions;
 pub mod users;
+#[doc(hidden)]
+pub mod validate;
 mod visibility;

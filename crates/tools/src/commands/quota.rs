@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::quotas::Component;
+use crate::client::admin::validate;
 use crate::failure::{Failure, Outcome};
 use crate::io::input::key_value;
 use crate::io::output::Out;
@@ -93,6 +94,7 @@ pub(crate) fn run(args: QuotaArgs) -> Outcome {
         Command::List(entity) => list(&entity.components(), cluster, out).await,
         Command::Set { entity, quotas } => {
             let entity = entity.required()?;
+            validate::quota_entity(&entity).map_err(Failure::Usage)?;
             let mut changes = Vec::new();
             for (key, value) in quotas {
                 let number = value.parse().map_err(|_| {

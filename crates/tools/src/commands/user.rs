@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::{Common, with_cluster};
 use crate::client::Cluster;
+use crate::client::admin::validate;
 use crate::client::text::{escape, shell_word};
 use crate::failure::{Failure, Outcome, file_error};
 use crate::io::input::Lines;
@@ -106,6 +107,11 @@ async fn list(cluster: &mut Cluster, out: &mut Out) -> Outcome {
 }
 
 async fn set(add: &AddArgs, password: &Secret, cluster: &mut Cluster, out: &mut Out) -> Outcome {
+    if let Err(error) = validate::user(&add.user)
+        && cluster.describe_user_scram_credentials(Some(&add.user)).await?.is_empty()
+    {
+        return Err(Failure::Usage(error));
+    }
     let hashes = match add.mechanisms.as_slice() {
         [] => &[Hash::Sha256, Hash::Sha512],
         some => some,

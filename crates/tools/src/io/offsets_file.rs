@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::client::TopicPartition;
 use crate::client::admin::reset::ResetTarget;
+use crate::client::admin::validate;
 use crate::failure::{Failure, Outcome};
 use crate::io::input::read_text;
 
@@ -138,7 +139,7 @@ impl Columns {
             })
         };
         Some(Self {
-            group: index_of(&["group", "groupid"]),
+            group: index_of(&["group", "groupid", "groupname", "consumergroup", "consumergroupid"]),
             topic: index_of(&["topic"])?,
             partition: index_of(&["partition"])?,
             offset: index_of(&["offset", "newoffset", "to"])?,
@@ -195,7 +196,20 @@ fn from_json(text: &str) -> Result<OffsetsFile, String> {
         let partition = row.get("partition").and_then(Value::as_i64);
         let partition = partition.and_then(|index| i32::try_from(index).ok()).ok_or_else(wrong)?;
         let offset = row.get("to").and_then(Value::as_i64).ok_or_else(wrong)?;
-        let group = row.get("group").and_then(Value::as_str);
+        if partition < 0 || offset < 0 {
+            return Err(format!("the partition and the offset must not be negative: {row}"));
+        }
+        let group = match row.get("group") {
+            Some(Value::String(group)) => Some(group.as_str()),
+            // A row without a group applies to every group, so an unknown field could be a mistyped `group`.
+            None | Some(Value::Null) => {
+                let names = row.as_object().into_iter().flat_map(|fields| fields.keys());
+                let known = ["group", "topic", "partition", "from", "to", "note"];
+                validate::fields("field", names, &known)?;
+                None
+            }
+            Some(_) => return Err(format!("the group must be a string: {row}")),
+        };
         file.add(group, TopicPartition::new(topic, partition), offset);
     }
     if file.groups.is_empty() { Err("no offsets found".to_owned()) } else { Ok(file) }
@@ -282,6 +296,19 @@ mod tests {
         let json = r#"[{"topic":"t","partition":1,"from":null,"to":7},{"group":"g","topic":"t","partition":1,"to":8}]"#;
         assert_eq!(rows(&from_json(json).unwrap()), ["- t-1 7", "g t-1 8"]);
         assert!(from_json("[]").is_err());
+    }
+
+    #[test]
+    fn a_mistyped_row_resets_no_other_group_and_not_to_the_start() {
+        for (fields, want) in [
+            (r#""to":7,"Group":"g""#, "unknown field \"Group\""),
+            (r#""to":7,"group":5"#, "must be a string"),
+            (r#""to":-1"#, "must not be negative"),
+        ] {
+            let error = from_json(&format!(r#"[{{"topic":"t","partition":1,{fields}}}]"#));
+            assert!(error.unwrap_err().contains(want), "{fields}");
+        }
+        assert!(from_csv("Consumer Group,Topic,Partition,Offset\ng,t,0,3").unwrap().names_groups());
     }
 
     #[test]

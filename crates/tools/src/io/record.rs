@@ -7,6 +7,7 @@ use ottla_protocol::records::{Record, RecordHeader, TimestampType};
 use serde_json::{Value, json};
 
 use crate::client::TopicPartition;
+use crate::client::admin::validate;
 use crate::time::show_millis;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -134,6 +135,8 @@ fn read_headers(value: &Value) -> Result<Vec<RecordHeader<'static>>, String> {
             members.iter().map(member).collect()
         }
         Value::Array(items) => {
+            let names = items.iter().filter_map(Value::as_object).flat_map(|item| item.keys());
+            validate::fields("header field", names, &["key", "value"])?;
             items.iter().map(|item| header(read(&item["key"])?, read(&item["value"])?)).collect()
         }
         other => Err(format!("headers: expected an array or object, got {other}")),
@@ -215,6 +218,7 @@ mod tests {
             ("{\"value\":1}", "value: expected a string, null or"),
             ("{\"value\":{\"base64\":\"*\"}}", "value: expected a string, null or"),
             ("{\"vlaue\":\"1\"}", "unknown record field vlaue"),
+            (r#"{"headers":[{"key":"k","Value":"1"}]}"#, "unknown header field \"Value\""),
             ("{\"partition\":-1}", "partition: expected a partition number"),
             ("{\"headers\":[{\"value\":\"1\"}]}", "a key is null or missing"),
         ] {

@@ -12,6 +12,7 @@ use super::options::{BOOTSTRAP_CONTROLLER, BOOTSTRAP_SERVER, COMMAND_CONFIG, Opt
 use super::{Exit, invalid, join_with, parse, usage, validate, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, supported_operations};
+use crate::client::admin::validate::{acl_warning, is_operation_of};
 use crate::failed;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
@@ -124,6 +125,7 @@ fn run(options: &Options) -> Outcome {
         let principals = principals(options, "principal")?;
         return with_cluster(options, async |cluster, out| {
             let found = find(cluster, &resources).await?;
+            warn(&found);
             list(&found, &principals, out)
         });
     }
@@ -149,7 +151,16 @@ fn run(options: &Options) -> Outcome {
                     ACLs.";
         return Err(invalid(text));
     }
+    warn(&rules);
     with_cluster(options, async |cluster, out| add(cluster, rules, out).await)
+}
+
+/// Warns of mistyped ACLs, which Kafka's tool accepts.
+fn warn(acls: &Acls) {
+    let all = acls.iter().flat_map(|(resource, all)| all.iter().map(|one| acl(resource, one)));
+    for warning in all.filter_map(|acl| acl_warning(&acl)).collect::<BTreeSet<_>>() {
+        eprintln!("WARN An ACL may never match: {warning}");
+    }
 }
 
 /// Creates the ACLs that do not exist yet, with one request per resource.
@@ -282,7 +293,7 @@ fn checked(kind: ResourceType, names: &[&str]) -> Outcome<Vec<Operation>> {
     }
     let known = |name: &&str| {
         let found = Operation::from_name(name.trim())?;
-        (found == Operation::All || supported_operations(kind).contains(&found)).then_some(found)
+        is_operation_of(kind, found).then_some(found)
     };
     names.iter().map(known).collect::<Option<_>>().ok_or_else(|| {
         let all = [Operation::All].iter().chain(supported_operations(kind)).map(|one| one.name());

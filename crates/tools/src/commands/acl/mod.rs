@@ -10,6 +10,7 @@ use self::syntax::{AclRow, ResourceArgs, principal};
 use super::{Common, with_cluster};
 use crate::client::Cluster;
 use crate::client::admin::acls::{ANY_FILTER, exact_filter};
+use crate::client::admin::validate;
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
@@ -122,6 +123,7 @@ pub(crate) fn run(args: &AclArgs) -> Outcome {
         Command::Remove { rule, execute } => match (&rule.operations, rule.subject.known()) {
             (Some(operations), Some(subject)) => {
                 let (host, permission) = (&rule.how.host, rule.how.permission());
+                let operations = syntax::parse_any_operations(operations, subject.kind)?;
                 let acls = syntax::acls(&rule.user, operations, &subject, host, permission)?;
                 remove(&acls, cluster, out).await
             }
@@ -163,14 +165,19 @@ fn show(acls: &[Acl], out: &mut Out) -> Outcome {
             None => rules.push(AclRow::of(acl)),
         }
     }
-    let rows = rules.iter().map(AclRow::value).collect();
-    out.rows(&["user", "rule", "operations", "kind", "name", "host"], rows)
+    let rows: Vec<_> = rules.iter().map(AclRow::value).collect();
+    let mut columns = vec!["user", "rule", "operations", "kind", "name", "host"];
+    columns.extend(rows.iter().any(|row| row.get("warning").is_some()).then_some("warning"));
+    out.rows(&columns, rows)
 }
 
 async fn add(rule: &AddArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     let (host, permission) = (&rule.how.host, rule.how.permission());
-    let acls = syntax::acls(&rule.user, &rule.operations, &rule.subject, host, permission)?;
+    let acls = syntax::new_acls(&rule.user, &rule.operations, &rule.subject, host, permission)?;
     cluster.create_acls(&acls).await?;
+    if let Some(warning) = acls.iter().find_map(validate::acl_warning) {
+        eprintln!("warning: the ACL may never match: {warning}");
+    }
     let descriptions: Vec<_> = acls.iter().map(syntax::describe_acl).collect();
     out.report(&json!(descriptions), || descriptions.join("\n"))
 }

@@ -2,10 +2,11 @@
 
 use ottla_protocol::Uuid;
 use ottla_security::acl::{CLUSTER_NAME, EVERY_NAME};
-use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType, is_valid_host};
+use ottla_security::{Acl, Operation, PatternType, Permission, ResourceType};
 use serde_json::{Value, json};
 
 use crate::client::admin::acls::supported_operations;
+use crate::client::admin::validate;
 use crate::failure::{Failure, Outcome};
 
 /// The command-line names of resource types.
@@ -101,21 +102,23 @@ pub(super) fn principal(text: &str) -> Result<String, String> {
     };
     match text.split_once(':') {
         Some((kind, name)) if is_type(kind) && !name.is_empty() => Ok(text.to_owned()),
+        // Keep a mistyped `User:`, so that `add` rejects it and `remove` finds it.
+        Some((kind, _)) if kind.trim().eq_ignore_ascii_case("User") => Ok(text.to_owned()),
         _ if text.is_empty() => Err("expected a user name".to_owned()),
         _ => Ok(ottla_security::principal::user(text)),
     }
 }
 
-/// Strips the `User:` prefix from a principal.
-pub(super) fn user(principal: &str) -> &str {
-    principal.strip_prefix("User:").unwrap_or(principal)
+/// Strips the `User:` prefix from a principal, if [`principal`] would restore it.
+pub(super) fn user(full: &str) -> &str {
+    full.strip_prefix("User:").filter(|name| principal(name).as_deref() == Ok(full)).unwrap_or(full)
 }
 
 /// Parses comma-separated operations, which must be valid for the resource type.
 pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Operation>> {
     let supported = supported_operations(kind);
     let parse = |name: &str| match Operation::from_name(name.trim()) {
-        Some(one) if one == Operation::All || supported.contains(&one) => Ok(one),
+        Some(one) if validate::is_operation_of(kind, one) => Ok(one),
         _ => Err(Failure::Usage(format!(
             "invalid operation {name} for resource type {}; expected one of: all, {}",
             word(kind),
@@ -125,22 +128,34 @@ pub(super) fn parse_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Op
     text.split(',').map(parse).collect()
 }
 
-/// Builds one ACL per operation from the command-line arguments.
-pub(super) fn acls(
+/// Like [`parse_operations`], but for existing ACLs, which can have any operation on any resource type.
+pub(super) fn parse_any_operations(text: &str, kind: ResourceType) -> Outcome<Vec<Operation>> {
+    let known: Option<_> = text.split(',').map(|name| Operation::from_name(name.trim())).collect();
+    known.map_or_else(|| parse_operations(text, kind), Ok)
+}
+
+/// Builds and validates the ACLs to add.
+pub(super) fn new_acls(
     user: &str,
     operations: &str,
     subject: &ResourceArgs,
     host: &str,
     permission: Permission,
 ) -> Outcome<Vec<Acl>> {
+    let acls = acls(user, parse_operations(operations, subject.kind)?, subject, host, permission)?;
+    acls.iter().try_for_each(validate::acl).map_err(Failure::Usage)?;
+    Ok(acls)
+}
+
+/// Builds one ACL per operation from the command-line arguments.
+pub(super) fn acls(
+    user: &str,
+    operations: Vec<Operation>,
+    subject: &ResourceArgs,
+    host: &str,
+    permission: Permission,
+) -> Outcome<Vec<Acl>> {
     let (pattern, name) = subject.pattern()?;
-    let is_address = host == "*" || host.contains('/') || host.parse::<std::net::IpAddr>().is_ok();
-    if !is_valid_host(host) || !is_address {
-        return Err(Failure::Usage(format!(
-            "--host {host}: expected an IP address or a CIDR block such as 10.1.0.0/16; ACLs \
-             never match host names"
-        )));
-    }
     let acl = |operation: Operation| Acl {
         id: Uuid::ZERO,
         resource_type: subject.kind.code(),
@@ -151,7 +166,7 @@ pub(super) fn acls(
         operation: operation.code(),
         permission: permission.code(),
     };
-    Ok(parse_operations(operations, subject.kind)?.into_iter().map(acl).collect())
+    Ok(operations.into_iter().map(acl).collect())
 }
 
 /// The command-line name of an operation code, such as `describe-configs`.
@@ -203,19 +218,24 @@ impl<'a> AclRow<'a> {
 
     pub(super) fn differs_only_in_operation(&self, acl: &Acl) -> bool {
         *self.acl == Acl { id: self.acl.id, operation: self.acl.operation, ..acl.clone() }
+            && validate::acl_warning(self.acl) == validate::acl_warning(acl)
     }
 
     pub(super) fn value(&self) -> Value {
         let Self { acl, operations } = self;
         let permission = Permission::from_code(acl.permission).map(Permission::name);
-        json!({
+        let mut row = json!({
             "user": user(&acl.principal),
             "rule": permission.unwrap_or("UNKNOWN").to_ascii_lowercase(),
             "operations": operations,
             "kind": ResourceType::from_code(acl.resource_type).map_or("unknown", word),
             "name": name(acl),
             "host": acl.host,
-        })
+        });
+        if let (Some(fields), Some(warning)) = (row.as_object_mut(), validate::acl_warning(acl)) {
+            fields.insert("warning".into(), warning.into());
+        }
+        row
     }
 }
 
@@ -229,7 +249,8 @@ mod tests {
         let (user, operations, kind) = (principal(word())?, word(), word());
         let name = Some(word()).filter(|name| !name.is_empty());
         let subject = ResourceArgs::new(kind, name);
-        let found = subject.and_then(|subject| acls(&user, operations, &subject, host, permission));
+        let found =
+            subject.and_then(|subject| new_acls(&user, operations, &subject, host, permission));
         let found = found.map_err(|failure| failure.to_string())?;
         Ok(found
             .iter()

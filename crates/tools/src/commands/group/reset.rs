@@ -4,6 +4,7 @@ use serde_json::json;
 
 use crate::client::Cluster;
 use crate::client::admin::reset::{ResetTarget, TopicScope};
+use crate::client::admin::validate;
 use crate::failure::{Failure, Outcome};
 use crate::io::offsets_file::{file_of, offsets_of};
 use crate::io::output::Out;
@@ -53,6 +54,7 @@ pub(crate) async fn run(args: &Args, cluster: &mut Cluster, out: &mut Out) -> Ou
             args.group
         )));
     }
+    validate::reset_group(&args.group, &moves).map_err(Failure::Usage)?;
     if args.execute {
         cluster.apply_offset_reset(&args.group, &moves).await?;
     }

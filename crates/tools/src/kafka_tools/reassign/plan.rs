@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::client::TopicPartition;
 use crate::client::admin::log_dirs::Replica;
 use crate::client::admin::reassignments::Assignment;
+use crate::client::admin::validate;
 use crate::failed;
 use crate::failure::{Failure, Outcome};
 use crate::kafka_tools::{join, join_with};
@@ -27,7 +28,13 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn parse(bytes: &[u8]) -> Outcome<Self> {
         let mut plan = Self::default();
-        for item in items(bytes, "partitions")? {
+        let items = items(bytes, "partitions")?;
+        let names = items.iter().filter_map(Value::as_object).flat_map(|item| item.keys());
+        let known = ["topic", "partition", "replicas", "log_dirs"];
+        if let Err(error) = validate::fields("field", names, &known) {
+            eprintln!("WARN Ignoring the {error}");
+        }
+        for item in items {
             let index = field(&item, "partition")?;
             let index = id(index).ok_or_else(|| wrong("partition", index))?;
             let partition = TopicPartition::new(text(&item, "topic")?, index);
