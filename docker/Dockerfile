@@ -10,6 +10,7 @@ FROM ${RUST_IMAGE:-rust:1.95-slim-bookworm} AS build
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates
+COPY docs docs
 COPY fuzz fuzz
 COPY scripts/static-binary scripts/
 # The Cargo profile. `optimized` compiles faster, because it optimizes less.
