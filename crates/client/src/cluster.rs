@@ -1,5 +1,7 @@
 //! The connections to a cluster: bootstrap, metadata, coordinator discovery and request routing.
 
+mod bootstrap;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +14,7 @@ use ottla_protocol::{ErrorCode, Uuid};
 
 use crate::admin::cluster::EndpointType;
 use crate::auth::sasl;
-use crate::failure::{Failure, Outcome, check};
+use crate::failure::{ApiError, Failure, Outcome, check};
 use crate::pattern::Pattern;
 use crate::retry::{RETRY_PAUSE, is_retriable, is_retriable_code};
 use crate::{Access, Address, Connection, TopicPartition, text};
@@ -64,8 +66,8 @@ impl Target {
 pub struct Cluster {
     /// The bootstrap servers and connection settings.
     pub target: Target,
-    /// The node for requests that any node can serve: the first bootstrap server that responded, or the
-    /// active controller when bootstrapping from controllers.
+    /// The node for requests that any node can serve: the first bootstrap server that responded, until it
+    /// fails, or the active controller when bootstrapping from controllers.
     bootstrap: Address,
     /// The address of each broker, from the latest metadata.
     pub nodes: BTreeMap<i32, Address>,
@@ -138,7 +140,7 @@ impl Cluster {
 
     /// The value for the `timeout_ms` field of requests.
     pub fn timeout_ms(&self) -> i32 {
-        i32::try_from(self.target.timeout.as_millis()).unwrap_or(i32::MAX)
+        crate::millis(self.target.timeout)
     }
 
     /// Returns the connection to an address, opening it if necessary.
@@ -164,6 +166,18 @@ impl Cluster {
         })
     }
 
+    /// Fails with the retriable `LEADER_NOT_AVAILABLE` unless the leader of `partitions` is a known broker.
+    pub(crate) fn check_leader(&self, leader: i32, partitions: &[TopicPartition]) -> Outcome {
+        match partitions.first().filter(|_| !self.nodes.contains_key(&leader)) {
+            Some(partition) => Err(Failure::Refused(ApiError {
+                what: format!("partition {partition} has no leader"),
+                code: ErrorCode::LeaderNotAvailable.code(),
+                message: None,
+            })),
+            None => Ok(()),
+        }
+    }
+
     /// The error for a broker id that is not in the metadata.
     pub fn broker_not_found(&self, id: i32) -> Failure {
         let known = self.nodes.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -175,13 +189,31 @@ impl Cluster {
         self.call_any_max(request, i16::MAX).await
     }
 
-    /// Sends a request that any broker can serve, at version `max` or lower.
+    /// Sends a request that any broker can serve, at version `max` or lower. Fails over to the other brokers.
     pub async fn call_any_max<R: Request>(
         &mut self,
         request: &R,
         max: i16,
     ) -> Outcome<R::Response> {
-        self.call_address(&self.bootstrap.clone(), request, max).await
+        let (first, deadline) = (self.bootstrap.clone(), self.deadline());
+        let failure = match self.call_address(&first, request, max).await {
+            Err(failure @ Failure::Unreachable(_)) if !self.target.are_controllers => failure,
+            done => return done,
+        };
+        // Try the other brokers in a fixed cycle. After the deadline, the next call continues the cycle.
+        let mut cycle = self.addresses();
+        cycle.sort_by_key(|address| (*address <= first, address.clone()));
+        for address in cycle {
+            self.bootstrap = address.clone();
+            if address == first || Instant::now() >= deadline {
+                break;
+            }
+            match self.call_address(&address, request, max).await {
+                Err(Failure::Unreachable(_)) => {}
+                done => return done,
+            }
+        }
+        Err(failure)
     }
 
     /// Sends a request to the node that the metadata names as the controller. In KRaft, that node is a
@@ -192,7 +224,12 @@ impl Cluster {
         max: i16,
     ) -> Outcome<R::Response> {
         let address = self.nodes.get(&self.controller).unwrap_or(&self.bootstrap).clone();
-        self.call_address(&address, request, max).await
+        match self.connection(&address).await.map(drop) {
+            // The metadata names a dead broker until the controller fences it.
+            Err(Failure::Unreachable(_)) => self.call_any_max(request, max).await,
+            Err(failure) => Err(failure),
+            Ok(()) => self.call_address(&address, request, max).await,
+        }
     }
 
     /// Sends a request to one broker, at version `max` or lower.
@@ -223,15 +260,17 @@ impl Cluster {
         request: &R,
         max: i16,
     ) -> Outcome<R::Response> {
-        let reused = self.connections.contains_key(address);
-        let first = self.connection(address).await?.call(request, max).await;
-        if matches!(first, Err(Failure::Unreachable(_))) {
+        let mut may_retry = self.connections.contains_key(address);
+        loop {
+            let response = self.connection(address).await?.call(request, max).await;
+            if !matches!(response, Err(Failure::Unreachable(_))) {
+                return response;
+            }
             self.connections.remove(address);
-            if reused {
-                return self.connection(address).await?.call(request, max).await;
+            if !std::mem::take(&mut may_retry) {
+                return response;
             }
         }
-        first
     }
 
     /// The addresses for a later bootstrap: the current bootstrap broker, the other brokers, and the
@@ -260,25 +299,31 @@ impl Cluster {
 
     /// Requests the metadata of the named topics, or of all, and updates the known brokers.
     pub async fn metadata(&mut self, topics: Option<&[String]>) -> Outcome<MetadataResponse> {
-        let named = |name: &String| MetadataRequestTopic {
-            name: Some(name.as_str().into()),
-            ..MetadataRequestTopic::default()
-        };
-        self.metadata_of(topics.map(|names| names.iter().map(named).collect())).await
+        self.metadata_of(topics.map(request_topics), false).await
+    }
+
+    /// Requests the metadata of the named topics. With `may_create`, the broker may create the missing ones.
+    #[doc(hidden)]
+    pub async fn topic_metadata(
+        &mut self,
+        names: &[String],
+        may_create: bool,
+    ) -> Outcome<Vec<MetadataResponseTopic>> {
+        Ok(self.metadata_of(Some(request_topics(names)), may_create).await?.topics)
     }
 
     /// Requests the metadata of a topic by its id.
     pub async fn metadata_by_id(&mut self, id: Uuid) -> Outcome<MetadataResponse> {
         let topic = MetadataRequestTopic { topic_id: id, name: None, ..Default::default() };
-        self.metadata_of(Some(vec![topic])).await
+        self.metadata_of(Some(vec![topic]), false).await
     }
 
     async fn metadata_of(
         &mut self,
         topics: Option<Vec<MetadataRequestTopic>>,
+        allow_auto_topic_creation: bool,
     ) -> Outcome<MetadataResponse> {
-        let request =
-            MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+        let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
         let response = self.call_any(&request).await?;
         check("Metadata", response.error_code, None)?;
         self.controller = response.controller_id;
@@ -296,13 +341,7 @@ impl Cluster {
 
     /// Returns a topic's metadata, creating the topic first if the broker allows auto-creation.
     pub async fn topic_or_create(&mut self, name: &str) -> Outcome<MetadataResponseTopic> {
-        let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
-        let request = MetadataRequest {
-            topics: Some(vec![topic]),
-            allow_auto_topic_creation: true,
-            ..Default::default()
-        };
-        self.call_any(&request).await?;
+        self.topic_metadata(&[name.to_owned()], true).await?;
         let deadline = self.deadline();
         loop {
             match self.topic(name).await {
@@ -341,11 +380,7 @@ impl Cluster {
             }
             for topic in &mut found {
                 topic.partitions.sort_by_key(|part| part.partition_index);
-                let name = topic.name.as_deref().unwrap_or_default();
-                if topic.error_code == ErrorCode::UnknownTopicOrPartition as i16 {
-                    return Err(topic_not_found(name));
-                }
-                check(format_args!("topic {name}"), topic.error_code, None)?;
+                check_topic(topic)?;
             }
             found.sort_by_key(|t| names.iter().position(|name| t.name.as_deref() == Some(name)));
             return Ok(found);
@@ -385,9 +420,18 @@ impl Cluster {
         &mut self,
         partitions: &[TopicPartition],
     ) -> Outcome<BTreeMap<i32, Vec<TopicPartition>>> {
+        self.find_leaders(partitions, true).await
+    }
+
+    /// Like [`Self::leaders`], but waits for leaderless partitions only if `should_wait` is set.
+    pub(crate) async fn find_leaders(
+        &mut self,
+        partitions: &[TopicPartition],
+        should_wait: bool,
+    ) -> Outcome<BTreeMap<i32, Vec<TopicPartition>>> {
         let names: BTreeSet<_> = partitions.iter().map(|p| p.topic.clone()).collect();
         let is_needed = |topic: &str, index: i32| {
-            partitions.iter().any(|p| p.partition == index && p.topic == topic)
+            should_wait && partitions.iter().any(|p| p.partition == index && p.topic == topic)
         };
         let topics = self.topics_awaiting(&Vec::from_iter(names), is_needed).await?;
         let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
@@ -421,7 +465,9 @@ impl Cluster {
 
     /// Returns a coordinator's broker id, from the cache or by FindCoordinator, retrying up to the deadline.
     pub async fn coordinator(&mut self, kind: Coordinator, key: &str) -> Outcome<i32> {
-        if let Some(&id) = self.coordinators.get(&(kind, key.to_owned())) {
+        if let Some(&id) = self.coordinators.get(&(kind, key.to_owned()))
+            && self.nodes.contains_key(&id)
+        {
             return Ok(id);
         }
         let deadline = self.deadline();
@@ -464,8 +510,10 @@ impl Cluster {
     ) -> Outcome<R::Response> {
         let deadline = self.deadline();
         loop {
-            let id = self.coordinator(kind, key).await?;
-            let response = self.call_broker(id, request, max).await;
+            let response = match self.coordinator(kind, key).await {
+                Ok(id) => self.call_broker(id, request, max).await,
+                Err(failure) => Err(failure),
+            };
             let should_retry = match &response {
                 Ok(response) => is_retriable_code(error_code(response)),
                 Err(failure) => matches!(failure, Failure::Unreachable(_)),
@@ -477,6 +525,24 @@ impl Cluster {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
+}
+
+pub(crate) fn request_topics(names: &[String]) -> Vec<MetadataRequestTopic> {
+    let named = |name: &String| MetadataRequestTopic {
+        name: Some(name.as_str().into()),
+        ..MetadataRequestTopic::default()
+    };
+    names.iter().map(named).collect()
+}
+
+/// Converts the error code of a topic's metadata.
+#[doc(hidden)]
+pub fn check_topic(topic: &MetadataResponseTopic) -> Outcome {
+    let name = topic.name.as_deref().unwrap_or_default();
+    if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
+        return Err(topic_not_found(name));
+    }
+    check(format_args!("topic {name}"), topic.error_code, None)
 }
 
 fn node_address(id: i32, host: &str, port: i32) -> Option<(i32, Address)> {

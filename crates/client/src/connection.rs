@@ -43,13 +43,15 @@ impl FromStr for Address {
     type Err = String;
 
     /// Parses `host`, `host:port` or `[v6]:port`, optionally after a protocol prefix as in `listeners`.
+    /// `:port` means the local host.
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || format!("invalid address {text}: expected HOST:PORT");
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);
         let (host, port) = match rest.rsplit_once(':') {
-            Some((host, port)) if !port.ends_with(']') => {
-                (host, port.parse().map_err(|_| wrong())?)
-            }
+            Some((host, port)) if !port.ends_with(']') => (
+                if host.is_empty() { "localhost" } else { host },
+                port.parse().map_err(|_| wrong())?,
+            ),
             _ => (rest, DEFAULT_PORT),
         };
         let bare = host.trim_start_matches('[').trim_end_matches(']');
@@ -102,7 +104,7 @@ impl Connection {
             address: address.clone(),
             versions: BTreeMap::from([(ApiVersionsRequest::KEY.key(), (0, 0))]),
             next_id: 0,
-            client_id: CLIENT_ID.into(),
+            client_id: access.client_id.as_deref().unwrap_or(CLIENT_ID).into(),
             access: Arc::clone(access),
             reauthenticate_at: None,
             in_flight_count: 0,
@@ -193,6 +195,13 @@ impl Connection {
         Ok(sent)
     }
 
+    /// Sends a request that has no response: Produce with `acks=0`.
+    pub(crate) async fn send_one_way<R: Request>(&mut self, request: &R, max: i16) -> Outcome {
+        self.send(request, max).await?;
+        self.in_flight_count -= 1;
+        Ok(())
+    }
+
     /// Reads the response to the oldest in-flight request.
     pub async fn receive<R: Request>(&mut self, sent: InFlight) -> Outcome<R::Response> {
         let response = self.receive_frame().await?;
@@ -247,7 +256,9 @@ mod tests {
             ("[::1]", Some(("::1", 9092))),
             ("PLAINTEXT://h:7", Some(("h", 7))),
             ("::1", None),
-            (":9092", None),
+            (":9092", Some(("localhost", 9092))),
+            ("PLAINTEXT://:7", Some(("localhost", 7))),
+            (":", None),
             ("a:b", None),
             ("a:70000", None),
             ("", None),

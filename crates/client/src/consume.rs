@@ -17,13 +17,10 @@ use crate::aborted::Aborted;
 use crate::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::failure::{Failure, Outcome, check};
 use crate::partition::topic_entries;
-use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable_leader_failure};
 
 /// The last version of Fetch that names topics instead of using ids.
 const FETCH_MAX: i16 = 12;
-/// Kafka's defaults for `fetch.max.bytes` and `max.partition.fetch.bytes`.
-const RESPONSE_BYTES: i32 = 50 << 20;
-const PARTITION_BYTES: i32 = 1 << 20;
 /// The default limit on the decompressed size of one batch.
 pub const LIMITS: WalkLimits = WalkLimits { inflated_bytes_max: 1 << 30 };
 
@@ -61,8 +58,8 @@ pub trait Sink {
     /// Called before the records of each fetched batch, also for control batches and aborted batches.
     fn on_batch(&mut self, _: &TopicPartition, _: &BatchView<'_>) {}
 
-    /// Called when the position `jump.start` is out of range, before the fetcher continues at the log start
-    /// offset `jump.end`. The range is empty if the log was truncated.
+    /// Called when the position `jump.start` is out of range, before the fetcher continues at
+    /// `jump.end`, by default the log start offset. The range is empty if the log was truncated.
     ///
     /// # Errors
     /// The sink does not accept the jump.
@@ -86,21 +83,51 @@ pub trait Sink {
     }
 }
 
+/// The sizes of fetches, and the handling of an invalid position.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct FetchSettings {
+    /// The `fetch.min.bytes`.
+    pub bytes_min: i32,
+    /// The `fetch.max.bytes`.
+    pub bytes_max: i32,
+    /// The `max.partition.fetch.bytes`.
+    pub partition_bytes_max: i32,
+    /// Where to continue when a position is out of range; `None` fails instead.
+    pub reset: Option<OffsetSpec>,
+}
+
+impl Default for FetchSettings {
+    fn default() -> Self {
+        let reset = Some(OffsetSpec::Earliest);
+        Self { bytes_min: 1, bytes_max: 50 << 20, partition_bytes_max: 1 << 20, reset }
+    }
+}
+
 /// Fetches a set of partitions and tracks the position in each.
 #[derive(Debug)]
 pub struct Fetcher {
     /// The next offset of each partition.
     pub positions: BTreeMap<TopicPartition, i64>,
+    /// The settings of later fetches.
+    pub settings: FetchSettings,
     isolation: IsolationLevel,
     leaders: BTreeMap<i32, Vec<TopicPartition>>,
-    /// The start of the current run of failures; `None` after a successful fetch.
+    /// The start of the current run of failures; `None` after a poll in which every partition succeeded.
     failing_since: Option<Instant>,
 }
 
 impl Fetcher {
     /// Creates a fetcher that starts at the given offsets.
     pub fn new(positions: BTreeMap<TopicPartition, i64>, isolation: IsolationLevel) -> Self {
-        Self { positions, isolation, leaders: BTreeMap::new(), failing_since: None }
+        let settings = FetchSettings::default();
+        Self { positions, settings, isolation, leaders: BTreeMap::new(), failing_since: None }
+    }
+
+    /// Also fetches these partitions, from the given offsets.
+    pub fn add(&mut self, positions: BTreeMap<TopicPartition, i64>) {
+        self.positions.extend(positions);
+        self.leaders.clear();
     }
 
     /// Stops fetching the partitions for which `is_done` holds at their current position.
@@ -120,57 +147,81 @@ impl Fetcher {
         wait: Duration,
         sink: &mut impl Sink,
     ) -> Outcome<Next> {
-        match self.fetch(cluster, wait).await {
-            Ok(responses) => self.deliver(cluster, responses, sink).await,
-            Err(failure) if is_retriable(&failure) => self.back_off(cluster, failure).await,
-            Err(failure) => Err(failure),
+        match self.poll_once(cluster, wait, sink).await {
+            Err(failure) if is_retriable_leader_failure(&failure) => {
+                let since = self.failing_since.get_or_insert_with(Instant::now);
+                if since.elapsed() >= cluster.target.timeout {
+                    return Err(failure);
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+                Ok(Next::More)
+            }
+            done => {
+                self.failing_since = None;
+                done
+            }
         }
     }
 
-    /// Pauses before a retry. Returns `failure` instead if fetches have been failing for the whole timeout.
-    async fn back_off(&mut self, cluster: &mut Cluster, failure: Failure) -> Outcome<Next> {
-        self.leaders.clear();
-        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= cluster.target.timeout {
-            return Err(failure);
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
-        Ok(Next::More)
-    }
-
-    async fn fetch(
+    /// Like [`Self::poll`], but leaves retries to the caller. It returns a retriable failure after delivering the
+    /// records of the other partitions.
+    #[doc(hidden)]
+    pub async fn poll_once(
         &mut self,
         cluster: &mut Cluster,
         wait: Duration,
-    ) -> Outcome<Vec<FetchResponse>> {
+        sink: &mut impl Sink,
+    ) -> Outcome<Next> {
         if self.leaders.is_empty() {
             let partitions: Vec<_> = self.positions.keys().cloned().collect();
-            self.leaders = cluster.leaders(&partitions).await?;
+            self.leaders = cluster.find_leaders(&partitions, false).await?;
         }
+        let mut parts = Vec::new();
+        for response in self.fetch(cluster, wait).await {
+            match response {
+                Ok(response) => parts.extend(partition_data(response).map(Ok)),
+                Err(failure) => parts.push(Err(failure)),
+            }
+        }
+        let mut result = Ok(Next::More);
+        for part in parts {
+            let delivered = match part {
+                Ok((partition, data)) => self.deliver(cluster, &partition, data, sink).await,
+                Err(failure) => Err(failure),
+            };
+            match delivered {
+                Ok(Next::More) => {}
+                Err(failure) if is_retriable_leader_failure(&failure) => {
+                    self.leaders.clear();
+                    result = Err(failure);
+                }
+                done => return done,
+            }
+        }
+        result
+    }
+
+    /// Sends a request to every leader, and then reads the responses.
+    async fn fetch(&self, cluster: &mut Cluster, wait: Duration) -> Vec<Outcome<FetchResponse>> {
         let mut sent = Vec::new();
         for (&leader, partitions) in &self.leaders {
-            let request = self.request(partitions, wait);
-            match cluster.node(leader).await?.send(&request, FETCH_MAX).await {
-                Ok(in_flight) => sent.push((leader, in_flight)),
-                Err(failure) => {
-                    // Close these connections: they have unread responses, so they cannot be reused.
-                    sent.iter().for_each(|(id, _)| cluster.disconnect_broker(*id));
-                    cluster.disconnect_broker(leader);
-                    return Err(failure);
-                }
-            }
+            let send = async {
+                cluster.check_leader(leader, partitions)?;
+                cluster.node(leader).await?.send(&self.request(partitions, wait), FETCH_MAX).await
+            };
+            sent.push((leader, send.await));
         }
         let mut responses = Vec::new();
-        let mut error = None;
         for (leader, in_flight) in sent {
-            match cluster.node(leader).await?.receive::<FetchRequest>(in_flight).await {
-                Ok(response) => responses.push(response),
-                Err(failure) => {
-                    cluster.disconnect_broker(leader);
-                    error = Some(failure);
-                }
-            }
+            let receive = async {
+                let in_flight = in_flight?;
+                let response =
+                    cluster.node(leader).await?.receive::<FetchRequest>(in_flight).await?;
+                check("Fetch", response.error_code, None).map(|()| response)
+            };
+            responses.push(receive.await.inspect_err(|_| cluster.disconnect_broker(leader)));
         }
-        error.map_or(Ok(responses), Err)
+        responses
     }
 
     fn request(&self, partitions: &[TopicPartition], wait: Duration) -> FetchRequest {
@@ -178,15 +229,15 @@ impl Fetcher {
         let partition = |partition, fetch_offset| FetchPartition {
             partition,
             fetch_offset,
-            partition_max_bytes: PARTITION_BYTES,
+            partition_max_bytes: self.settings.partition_bytes_max,
             ..Default::default()
         };
         let topic = |topic, partitions| FetchTopic { topic, partitions, ..Default::default() };
         FetchRequest {
             replica_id: -1,
-            max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
-            min_bytes: 1,
-            max_bytes: RESPONSE_BYTES,
+            max_wait_ms: crate::millis(wait),
+            min_bytes: self.settings.bytes_min,
+            max_bytes: self.settings.bytes_max,
             isolation_level: self.isolation as i8,
             topics: topic_entries(wanted, partition, topic),
             ..Default::default()
@@ -196,55 +247,26 @@ impl Fetcher {
     async fn deliver(
         &mut self,
         cluster: &mut Cluster,
-        responses: Vec<FetchResponse>,
-        sink: &mut impl Sink,
-    ) -> Outcome<Next> {
-        for response in responses {
-            check("Fetch", response.error_code, None)?;
-            for topic in response.responses {
-                for part in topic.partitions {
-                    let partition = TopicPartition::new(&*topic.topic, part.partition_index);
-                    let next = self.deliver_partition(cluster, &partition, part, sink).await?;
-                    if next == Next::Enough {
-                        return Ok(Next::Enough);
-                    }
-                }
-            }
-        }
-        Ok(Next::More)
-    }
-
-    async fn deliver_partition(
-        &mut self,
-        cluster: &mut Cluster,
         partition: &TopicPartition,
         part: PartitionData,
         sink: &mut impl Sink,
     ) -> Outcome<Next> {
-        match ErrorCode::from_code(part.error_code) {
-            Some(ErrorCode::None) => {
-                self.failing_since = None;
-                self.deliver_records(partition, &part, sink)
-            }
-            Some(ErrorCode::OffsetOutOfRange) => {
-                let position = self.positions.get(partition).copied().unwrap_or(-1);
-                let starts =
-                    cluster.list_offsets_at(std::slice::from_ref(partition), OffsetSpec::Earliest);
-                let start = starts.await?.get(partition).copied().unwrap_or(0);
+        let is_out_of_range = part.error_code == ErrorCode::OffsetOutOfRange.code();
+        let Some(reset) = self.settings.reset.filter(|_| is_out_of_range) else {
+            check(format_args!("failed to fetch from {partition}"), part.error_code, None)?;
+            return self.deliver_records(partition, &part, sink);
+        };
+        let position = self.positions.get(partition).copied().unwrap_or(-1);
+        // A timestamp after the last record has no offset.
+        for spec in [reset, OffsetSpec::Latest] {
+            let found = cluster.list_offsets(&[(partition.clone(), spec)], self.isolation).await?;
+            if let Some(&Some(start)) = found.get(partition) {
                 sink.on_out_of_range(partition, position..start)?;
                 self.positions.insert(partition.clone(), start);
-                Ok(Next::More)
-            }
-            _ => {
-                let what = format!("failed to fetch from {partition}");
-                match check(what, part.error_code, None) {
-                    Err(failure) if is_retriable_at_leader(part.error_code) => {
-                        self.back_off(cluster, failure).await
-                    }
-                    other => other.map(|()| Next::More),
-                }
+                break;
             }
         }
+        Ok(Next::More)
     }
 
     fn deliver_records(
@@ -276,6 +298,15 @@ impl Fetcher {
         }
         Ok(Next::More)
     }
+}
+
+fn partition_data(
+    response: FetchResponse,
+) -> impl Iterator<Item = (TopicPartition, PartitionData)> {
+    response.responses.into_iter().flat_map(|topic| {
+        let parts = topic.partitions.into_iter();
+        parts.map(move |part| (TopicPartition::new(&*topic.topic, part.partition_index), part))
+    })
 }
 
 fn deliver_batch(

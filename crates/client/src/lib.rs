@@ -35,18 +35,21 @@ pub mod text_file;
 pub mod time;
 pub mod transport;
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
+use ottla_protocol::{ByteString, Uuid};
 use ring::rand;
 
 pub use auth::access::Access;
+#[doc(hidden)]
+pub use cluster::check_topic;
 pub use cluster::{Cluster, Coordinator, Target, topic_names, topic_not_found};
 #[doc(hidden)]
 pub use compat::root::*;
 pub use connection::{Address, CLIENT_ID, Connection};
 pub use partition::{TopicPartition, by_topic};
-use retry::{RETRY_PAUSE, is_retriable_at_leader};
+use retry::{RETRY_PAUSE, is_retriable_at_leader, is_retriable_leader_failure};
 pub use retry::{is_retriable, is_retriable_code, retry_until};
 
 fn base64(bytes: impl AsRef<[u8]>) -> String {
@@ -58,6 +61,18 @@ pub(crate) fn random_text() -> Result<String, String> {
     let bytes: rand::Random<[u8; 24]> = rand::generate(&rand::SystemRandom::new())
         .map_err(|_| "failed to get random bytes from the operating system")?;
     Ok(bytes.expose().iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// Returns a random member id.
+fn random_id() -> failure::Outcome<ByteString> {
+    let random = rand::generate(&rand::SystemRandom::new())
+        .map_err(|_| failure::failed("failed to get random bytes from the operating system"))?;
+    Ok(Uuid::from_random(random.expose()).to_string().into())
+}
+
+/// Converts a duration for a request's field.
+fn millis(duration: Duration) -> i32 {
+    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }
 
 /// The current time in milliseconds since the Unix epoch.

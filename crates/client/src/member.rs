@@ -1,11 +1,15 @@
-//! Membership in a classic consumer group: join, sync, heartbeat and leave.
+//! Membership in a consumer group: join, sync, heartbeat and leave.
 
-use std::collections::BTreeMap;
+mod assignor;
+mod consumer_protocol;
+
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_protocol::codec::{Message, Request, decode_prefix, encode_to_bytes};
 use ottla_protocol::messages::consumer_protocol_assignment::TopicPartition as AssignedTopic;
+use ottla_protocol::messages::consumer_protocol_subscription::TopicPartition as OwnedTopic;
 use ottla_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_protocol::messages::leave_group_request::MemberIdentity;
 use ottla_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
@@ -15,32 +19,69 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::{ByteString, ErrorCode};
 
+pub use self::assignor::Assignor;
+use self::assignor::{PartitionCounts, Subscriber};
+use self::consumer_protocol::Reconciliation;
 #[allow(deprecated, reason = "a released name")]
 pub use crate::compat::read_blob;
 use crate::failure::{Failure, Outcome, check, failed};
 use crate::partition::{expand, index_entries};
-use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, TopicPartition, is_retriable_code};
+use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, TopicPartition, is_retriable, millis};
 
-/// Kafka's defaults: `session.timeout.ms`, `heartbeat.interval.ms`, `max.poll.interval.ms`.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
-const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 const PROTOCOL_TYPE: &str = "consumer";
-/// The only assignor that this member offers; every client supports it.
-const ASSIGNOR: &str = "range";
 /// The highest JoinGroup and SyncGroup versions used. Later ones add fields that this member does not handle.
 const JOIN_MAX: i16 = 5;
 const SYNC_MAX: i16 = 3;
 /// The version of the subscriptions and assignments that this member writes.
-const EMBEDDED_VERSION: i16 = 0;
+const EMBEDDED_VERSION: i16 = 2;
 
-/// A member of a classic consumer group.
+/// How a consumer takes part in its group.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct MemberSettings {
+    /// The `session.timeout.ms` of the classic protocol.
+    pub session_timeout: Duration,
+    /// The `heartbeat.interval.ms` of the classic protocol.
+    pub heartbeat_interval: Duration,
+    /// The `max.poll.interval.ms`.
+    pub rebalance_timeout: Duration,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<ByteString>,
+    /// The assignors of the classic protocol, in order of preference.
+    pub assignors: Vec<Assignor>,
+    /// Whether `group.protocol` is `consumer` (KIP-848) instead of `classic`.
+    pub is_consumer_protocol: bool,
+    /// The `group.remote.assignor` of the consumer protocol.
+    pub remote_assignor: Option<ByteString>,
+}
+
+impl Default for MemberSettings {
+    /// The Java consumer's defaults.
+    fn default() -> Self {
+        Self {
+            session_timeout: Duration::from_secs(45),
+            heartbeat_interval: Duration::from_secs(3),
+            rebalance_timeout: Duration::from_secs(300),
+            instance_id: None,
+            assignors: vec![Assignor::Range, Assignor::CooperativeSticky],
+            is_consumer_protocol: false,
+            remote_assignor: None,
+        }
+    }
+}
+
+/// A member of a consumer group.
 #[derive(Debug)]
 pub struct Member {
     group: ByteString,
     topics: Vec<String>,
     id: ByteString,
+    settings: MemberSettings,
+    /// The generation, or the member epoch in the consumer protocol.
     generation: i32,
+    /// The metadata from which this member computed the group's assignment; empty unless it is the leader.
+    assigned_counts: PartitionCounts,
+    reconciliation: Reconciliation,
     /// The partitions assigned to this member.
     pub assignment: Vec<TopicPartition>,
     /// A dedicated connection to the coordinator, because JoinGroup blocks until the other members join.
@@ -51,17 +92,38 @@ pub struct Member {
 impl Member {
     /// Joins the group and waits for an assignment.
     pub async fn join(cluster: &mut Cluster, group: &str, topics: Vec<String>) -> Outcome<Self> {
-        let mut member = Self {
+        let mut member = Self { topics, ..Self::new(group, MemberSettings::default()) };
+        member.rejoin(cluster).await?;
+        Ok(member)
+    }
+
+    /// Creates a member without a subscription. It joins the group with [`Self::rejoin`].
+    #[must_use]
+    pub fn new(group: &str, settings: MemberSettings) -> Self {
+        Self {
             group: group.into(),
-            topics,
+            topics: Vec::new(),
             id: ByteString::new(),
+            settings,
             generation: -1,
+            assigned_counts: PartitionCounts::new(),
+            reconciliation: Reconciliation::default(),
             assignment: Vec::new(),
             connection: None,
             last_heartbeat: Instant::now(),
-        };
-        member.rejoin(cluster).await?;
-        Ok(member)
+        }
+    }
+
+    /// Sets the subscription. Returns whether the member must rejoin: the subscription has changed, or the member
+    /// is the leader and the partitions of the group's topics have changed.
+    pub async fn subscribe(&mut self, cluster: &mut Cluster, topics: Vec<String>) -> Outcome<bool> {
+        if self.topics != topics {
+            self.topics = topics;
+            return Ok(true);
+        }
+        let watched: Vec<_> = self.assigned_counts.keys().cloned().collect();
+        Ok(!watched.is_empty()
+            && partition_counts(cluster, &watched).await? != self.assigned_counts)
     }
 
     /// The generation and the member id, which offset commits carry.
@@ -73,10 +135,14 @@ impl Member {
     pub async fn rejoin(&mut self, cluster: &mut Cluster) -> Outcome {
         let deadline = cluster.deadline();
         loop {
-            match self.try_join(cluster).await {
+            let joined = match self.settings.is_consumer_protocol {
+                true => self.reconcile(cluster).await,
+                false => self.try_join(cluster).await,
+            };
+            match joined {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(failure) if crate::is_retriable(&failure) && Instant::now() < deadline => {
+                Err(failure) if is_retriable(&failure) && Instant::now() < deadline => {
                     self.connection = None;
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
@@ -87,32 +153,19 @@ impl Member {
 
     /// Runs one round of JoinGroup and SyncGroup. Returns false if another round is needed.
     async fn try_join(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
-        let subscription = ConsumerProtocolSubscription {
-            topics: self.topics.iter().map(|topic| topic.as_str().into()).collect(),
-            ..Default::default()
-        };
-        let request = JoinGroupRequest {
-            group_id: self.group.clone(),
-            session_timeout_ms: SESSION_TIMEOUT.as_millis() as i32,
-            rebalance_timeout_ms: REBALANCE_TIMEOUT.as_millis() as i32,
-            member_id: self.id.clone(),
-            protocol_type: PROTOCOL_TYPE.into(),
-            protocols: vec![JoinGroupRequestProtocol {
-                name: ASSIGNOR.into(),
-                metadata: encode_embedded(&subscription)?,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let joined = self.call(cluster, &request, JOIN_MAX).await?;
+        let joined = self.call(cluster, &self.join_request()?, JOIN_MAX).await?;
         if self.should_rejoin(joined.error_code, &joined.member_id) {
             return Ok(false);
         }
         check(format_args!("failed to join group {}", self.group), joined.error_code, None)?;
         self.id = joined.member_id.clone();
         self.generation = joined.generation_id;
+        let mut offered = self.settings.assignors.iter().copied();
+        let assignor = offered.find(|one| joined.protocol_name.as_deref() == Some(one.name()));
+        let assignor = assignor.ok_or_else(|| failed("the group chose an unknown assignor"))?;
+        self.assigned_counts.clear();
         let assignments = if joined.leader == joined.member_id {
-            self.assign(cluster, &joined).await?
+            self.assign(cluster, assignor, &joined).await?
         } else {
             Vec::new()
         };
@@ -120,6 +173,7 @@ impl Member {
             group_id: self.group.clone(),
             generation_id: self.generation,
             member_id: self.id.clone(),
+            group_instance_id: self.settings.instance_id.clone(),
             assignments,
             ..Default::default()
         };
@@ -128,9 +182,44 @@ impl Member {
             return Ok(false);
         }
         check(format_args!("failed to join group {}", self.group), synced.error_code, None)?;
-        self.assignment = read_assignment(&synced.assignment)?;
+        let previous =
+            std::mem::replace(&mut self.assignment, read_assignment(&synced.assignment)?);
         self.last_heartbeat = Instant::now();
-        Ok(true)
+        // In a cooperative group, revoked partitions get their new owner in a second round.
+        Ok(assignor != Assignor::CooperativeSticky
+            || previous.iter().all(|partition| self.assignment.contains(partition)))
+    }
+
+    fn join_request(&self) -> Outcome<JoinGroupRequest> {
+        let protocol = |assignor: &Assignor| {
+            // An eager member gives up all its partitions before it joins.
+            let is_cooperative = *assignor == Assignor::CooperativeSticky;
+            let owned = if is_cooperative { &self.assignment[..] } else { &[] };
+            let metadata = encode_embedded(&ConsumerProtocolSubscription {
+                topics: self.topics.iter().map(|topic| topic.as_str().into()).collect(),
+                owned_partitions: index_entries(owned, |topic, partitions| OwnedTopic {
+                    topic,
+                    partitions,
+                }),
+                generation_id: self.generation,
+                ..Default::default()
+            })?;
+            Ok(JoinGroupRequestProtocol {
+                name: assignor.name().into(),
+                metadata,
+                ..Default::default()
+            })
+        };
+        Ok(JoinGroupRequest {
+            group_id: self.group.clone(),
+            session_timeout_ms: millis(self.settings.session_timeout),
+            rebalance_timeout_ms: millis(self.settings.rebalance_timeout),
+            member_id: self.id.clone(),
+            group_instance_id: self.settings.instance_id.clone(),
+            protocol_type: PROTOCOL_TYPE.into(),
+            protocols: self.settings.assignors.iter().map(protocol).collect::<Outcome<_>>()?,
+            ..Default::default()
+        })
     }
 
     /// Whether the member can recover from this error code by rejoining. If the code requires it, also sets
@@ -138,36 +227,39 @@ impl Member {
     fn should_rejoin(&mut self, code: i16, assigned_id: &ByteString) -> bool {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::MemberIdRequired) => self.id = assigned_id.clone(),
-            Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                self.id = ByteString::new()
+            Some(ErrorCode::UnknownMemberId) => {
+                self.id = ByteString::new();
+                self.assignment.clear();
             }
+            Some(ErrorCode::IllegalGeneration) => self.assignment.clear(),
             Some(ErrorCode::RebalanceInProgress) => {}
             _ => return false,
         }
         true
     }
 
-    /// Computes the range assignment for all members, as the group leader.
+    /// Computes the assignment of all members, as the group leader.
     async fn assign(
-        &self,
+        &mut self,
         cluster: &mut Cluster,
+        assignor: Assignor,
         joined: &JoinGroupResponse,
     ) -> Outcome<Vec<SyncGroupRequestAssignment>> {
-        let mut subscribers: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-        for member in &joined.members {
+        let mut members: Vec<_> = joined.members.iter().collect();
+        members.sort_by_key(|member| member.group_instance_id.as_ref().ok_or(&member.member_id));
+        let mut subscribers = Vec::new();
+        for member in &members {
             let subscription: ConsumerProtocolSubscription = decode_embedded(&member.metadata)?;
-            for topic in &subscription.topics {
-                subscribers.entry(topic.to_string()).or_default().push(&member.member_id);
-            }
+            let owned = subscription.owned_partitions.iter();
+            subscribers.push(Subscriber {
+                topics: subscription.topics.iter().map(ToString::to_string).collect(),
+                owned: owned.flat_map(|topic| expand(&topic.topic, &topic.partitions)).collect(),
+            });
         }
-        let mut counts = BTreeMap::new();
-        for topic in cluster.all_topics().await? {
-            let name = topic.name.as_deref().unwrap_or_default().to_owned();
-            counts.insert(name, topic.partitions.len());
-        }
-        let assigned = range(&subscribers, &counts);
-        let members = joined.members.iter().map(|member| {
-            let own = assigned.get(&*member.member_id).map_or(&[][..], Vec::as_slice);
+        let topics: BTreeSet<_> = subscribers.iter().flat_map(|one| one.topics.clone()).collect();
+        self.assigned_counts = partition_counts(cluster, &Vec::from_iter(topics)).await?;
+        let assigned = assignor.assign(&subscribers, &self.assigned_counts);
+        let members = members.iter().zip(&assigned).map(|(member, own)| {
             let assigned_partitions =
                 index_entries(own, |topic, partitions| AssignedTopic { topic, partitions });
             let own = ConsumerProtocolAssignment { assigned_partitions, ..Default::default() };
@@ -179,38 +271,50 @@ impl Member {
 
     /// Sends a heartbeat if one is due. Returns whether the member must rejoin.
     pub async fn poll_heartbeat(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
-        if self.last_heartbeat.elapsed() < HEARTBEAT_INTERVAL {
+        if self.last_heartbeat.elapsed() < self.settings.heartbeat_interval {
             return Ok(false);
         }
+        let must_rejoin = match self.settings.is_consumer_protocol {
+            true => self.consumer_heartbeat(cluster).await,
+            false => self.classic_heartbeat(cluster).await,
+        };
+        if must_rejoin.as_ref().is_err_and(is_retriable) {
+            self.connection = None;
+            return Ok(true);
+        }
+        must_rejoin
+    }
+
+    async fn classic_heartbeat(&mut self, cluster: &mut Cluster) -> Outcome<bool> {
         let request = HeartbeatRequest {
+            group_instance_id: self.settings.instance_id.clone(),
             group_id: self.group.clone(),
             generation_id: self.generation,
             member_id: self.id.clone(),
             ..Default::default()
         };
-        let code = match self.call(cluster, &request, 3).await {
-            Ok(response) => response.error_code,
-            Err(Failure::Unreachable(_)) => {
-                self.connection = None;
-                return Ok(true);
-            }
-            Err(failure) => return Err(failure),
-        };
+        let code = self.call(cluster, &request, 3).await?.error_code;
         self.last_heartbeat = Instant::now();
-        if is_retriable_code(code) {
-            self.connection = None;
-            return Ok(true);
-        }
         if self.should_rejoin(code, &ByteString::new()) {
             return Ok(true);
         }
         check(format_args!("heartbeat to group {} failed", self.group), code, None).map(|()| false)
     }
 
-    /// Leaves the group, so that the other members need not wait for the session timeout.
+    /// Leaves the group, so that the other members need not wait for the session timeout. A static member keeps
+    /// its partitions until that timeout.
     pub async fn leave(mut self, cluster: &mut Cluster) -> Outcome {
         // Drop the connection: it may have an unread response from a cancelled call.
         self.connection = None;
+        if self.id.is_empty() {
+            return Ok(());
+        }
+        if self.settings.is_consumer_protocol {
+            return self.consumer_leave(cluster).await;
+        }
+        if self.settings.instance_id.is_some() {
+            return Ok(());
+        }
         let request = LeaveGroupRequest {
             group_id: self.group.clone(),
             members: vec![MemberIdentity { member_id: self.id.clone(), ..Default::default() }],
@@ -228,16 +332,17 @@ impl Member {
         let connection = match &mut self.connection {
             Some(connection) => connection,
             closed => {
+                // The coordinator may have moved since the last connection.
+                cluster.invalidate_coordinator(Coordinator::Group, &self.group);
                 let id = cluster.coordinator(Coordinator::Group, &self.group).await?;
                 let address = cluster.nodes.get(&id).ok_or_else(|| cluster.broker_not_found(id))?;
-                let access = &cluster.target.access;
-                closed.insert(Connection::open(address, REBALANCE_TIMEOUT, access).await?)
+                let timeout = self.settings.rebalance_timeout + cluster.target.timeout;
+                closed.insert(Connection::open(address, timeout, &cluster.target.access).await?)
             }
         };
         let response = connection.call(request, max).await;
         if response.is_err() {
             self.connection = None;
-            cluster.invalidate_coordinator(Coordinator::Group, &self.group);
         }
         response
     }
@@ -269,47 +374,15 @@ pub fn read_assignment(bytes: &Bytes) -> Outcome<Vec<TopicPartition>> {
     Ok(topics.flat_map(|topic| expand(&topic.topic, &topic.partitions)).collect())
 }
 
-/// The range assignor: splits each topic into equal ranges, and gives the remainder to the first members.
-fn range<'a>(
-    subscribers: &BTreeMap<String, Vec<&'a str>>,
-    counts: &BTreeMap<String, usize>,
-) -> BTreeMap<&'a str, Vec<TopicPartition>> {
-    let mut assigned: BTreeMap<&str, Vec<TopicPartition>> = BTreeMap::new();
-    for (topic, members) in subscribers {
-        let mut members = members.clone();
-        members.sort_unstable();
-        let count = counts.get(topic).copied().unwrap_or(0);
-        let (each, more) = (count / members.len().max(1), count % members.len().max(1));
-        let mut next = 0;
-        for (position, member) in members.into_iter().enumerate() {
-            let end = next + each + usize::from(position < more);
-            let indexes = (next..end).filter_map(|index| i32::try_from(index).ok());
-            let own = assigned.entry(member).or_default();
-            own.extend(indexes.map(|index| TopicPartition::new(topic, index)));
-            next = end;
-        }
-    }
-    assigned
+/// Looks up the partition counts; a topic that does not exist has none.
+async fn partition_counts(cluster: &mut Cluster, topics: &[String]) -> Outcome<PartitionCounts> {
+    let found = cluster.topic_metadata(topics, false).await?.into_iter();
+    Ok(found.filter_map(|topic| Some((topic.name?.to_string(), topic.partitions.len()))).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn ranges_cover_every_partition_once_and_are_even() {
-        let subscribers =
-            BTreeMap::from([("t".to_owned(), vec!["b", "a", "c"]), ("u".to_owned(), vec!["a"])]);
-        let counts = BTreeMap::from([("t".to_owned(), 7), ("u".to_owned(), 2)]);
-        let assigned = range(&subscribers, &counts);
-        let texts = |member| {
-            let parts: &Vec<TopicPartition> = &assigned[member];
-            parts.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(texts("a"), "t-0 t-1 t-2 u-0 u-1");
-        assert_eq!(texts("b"), "t-3 t-4");
-        assert_eq!(texts("c"), "t-5 t-6");
-    }
 
     #[test]
     fn embedded_messages_are_decoded_and_truncated_ones_rejected() {

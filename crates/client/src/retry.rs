@@ -48,8 +48,29 @@ pub(crate) fn is_retriable_at_leader(code: i16) -> bool {
     is_retriable_code(code) || code == ErrorCode::UnknownTopicOrPartition.code()
 }
 
+/// Like [`is_retriable_at_leader`], for a failure.
+pub(crate) fn is_retriable_leader_failure(failure: &Failure) -> bool {
+    is_retriable(failure) || failure.code().is_some_and(|code| is_retriable_at_leader(code.code()))
+}
+
 /// Retries `call` until it succeeds, fails with a non-retriable error, or the deadline passes.
 pub async fn retry_until<T>(
+    deadline: Instant,
+    call: impl AsyncFnMut() -> Outcome<T>,
+) -> Outcome<T> {
+    retry_if(is_retriable, deadline, call).await
+}
+
+/// Like [`retry_until`], for a `call` that looks up a partition's leader and sends it a request.
+pub(crate) async fn retry_at_leader<T>(
+    deadline: Instant,
+    call: impl AsyncFnMut() -> Outcome<T>,
+) -> Outcome<T> {
+    retry_if(is_retriable_leader_failure, deadline, call).await
+}
+
+async fn retry_if<T>(
+    is_retriable: fn(&Failure) -> bool,
     deadline: Instant,
     mut call: impl AsyncFnMut() -> Outcome<T>,
 ) -> Outcome<T> {

@@ -26,7 +26,8 @@ use crate::{Cluster, Coordinator, TopicPartition};
 /// The highest versions used of OffsetFetch (the last for a single group) and OffsetCommit. Both identify
 /// topics by name.
 const OFFSET_FETCH_MAX: i16 = 7;
-const OFFSET_COMMIT_MAX: i16 = 7;
+/// The last version of OffsetCommit that names topics instead of using ids.
+const OFFSET_COMMIT_MAX: i16 = 9;
 
 /// The description of a group of any type.
 #[derive(Debug, Clone)]

@@ -13,9 +13,8 @@ use ottla_protocol::messages::{
 
 use crate::failure::{Outcome, check, failed};
 use crate::partition::topic_entries;
-use crate::{
-    Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader, retry_until,
-};
+use crate::retry::retry_at_leader;
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_at_leader};
 
 /// Kafka's "debugging consumer" replica id, which may query followers and sees the log end offset.
 const DEBUGGING_REPLICA_ID: i32 = -2;
@@ -85,7 +84,7 @@ impl Cluster {
             for (leader, partitions) in self.leaders(&partitions).await? {
                 let specs = partitions.iter().filter_map(|p| Some((p, *pending.get(p)?)));
                 let request = build_request(specs, isolation);
-                if leader < 0 {
+                if !self.nodes.contains_key(&leader) {
                     errors.extend(partitions.into_iter().map(|p| (p, NO_LEADER)));
                     continue;
                 }
@@ -141,7 +140,7 @@ impl Cluster {
         let topics = topic_entries([(partition, epoch)], entry, topic);
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
         let what = format!("failed to find the end of leader epoch {epoch} of {partition}");
-        retry_until(self.deadline(), async || {
+        retry_at_leader(self.deadline(), async || {
             let leaders = self.leaders(std::slice::from_ref(partition)).await?;
             let Some(leader) = leaders.into_keys().find(|id| *id >= 0) else {
                 return check(&what, NO_LEADER, None).map(|()| None);

@@ -1,6 +1,7 @@
 //! Partition counts, leader elections, eligible leader replicas and record deletion.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_partitions_request::{
@@ -18,7 +19,7 @@ use ottla_protocol::messages::{
 
 use crate::failure::{Failure, Outcome, check};
 use crate::partition::{index_entries, topic_entries};
-use crate::{Cluster, TopicPartition};
+use crate::{Cluster, RETRY_PAUSE, TopicPartition, is_retriable, is_retriable_leader_failure};
 
 /// The maximum number of partitions in one DescribeTopicPartitions response; Kafka's default.
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
@@ -58,6 +59,7 @@ impl Cluster {
             let message = result.error_message.as_deref();
             check(format_args!("topic {topic}"), result.error_code, message)?;
         }
+        self.await_propagation(topic, count).await;
         Ok(())
     }
 
@@ -122,25 +124,56 @@ impl Cluster {
         &mut self,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Outcome<BTreeMap<TopicPartition, Outcome<i64>>> {
+        let (deadline, mut pending) = (self.deadline(), offsets.clone());
         let mut results = BTreeMap::new();
+        loop {
+            let done = self.try_delete_records(&mut pending, &mut results).await;
+            let is_fatal = done.as_ref().is_err_and(|failure| !is_retriable(failure));
+            if is_fatal || pending.is_empty() || Instant::now() >= deadline {
+                return done.map(|()| results);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Sends one request to each leader, and removes the partitions with a final result from `pending`.
+    async fn try_delete_records(
+        &mut self,
+        pending: &mut BTreeMap<TopicPartition, i64>,
+        results: &mut BTreeMap<TopicPartition, Outcome<i64>>,
+    ) -> Outcome {
+        let offsets = pending.clone();
         let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
-        for (partition, offset) in offsets {
-            match self.leaders(std::slice::from_ref(partition)).await {
-                Ok(leaders) => leaders.into_keys().for_each(|leader| {
-                    by_leader.entry(leader).or_default().push((partition, *offset));
-                }),
+        for (partition, offset) in &offsets {
+            match self.find_leaders(std::slice::from_ref(partition), false).await {
+                Ok(leaders) => {
+                    for (leader, led) in leaders {
+                        match self.check_leader(leader, &led) {
+                            Ok(()) => {
+                                by_leader.entry(leader).or_default().push((partition, *offset))
+                            }
+                            Err(failure) => drop(results.insert(partition.clone(), Err(failure))),
+                        }
+                    }
+                }
                 // Report an unknown partition at once; Kafka's client would retry for a minute.
                 Err(Failure::NotFound(_)) => {
                     let unknown = check(partition, ErrorCode::UnknownTopicOrPartition.code(), None);
                     results.insert(partition.clone(), unknown.map(|()| 0));
+                    pending.remove(partition);
                 }
                 Err(failure) => return Err(failure),
             }
         }
         for (leader, offsets) in by_leader {
-            results.extend(self.delete_records_at(leader, offsets).await?);
+            for (partition, result) in self.delete_records_at(leader, offsets).await? {
+                if !result.as_ref().is_err_and(is_retriable_leader_failure) {
+                    pending.remove(&partition);
+                }
+                results.insert(partition, result);
+            }
         }
-        Ok(results)
+        Ok(())
     }
 
     /// Like [`Self::delete_records`], for partitions whose leader is known. It does not wait for other leaders.

@@ -1,16 +1,23 @@
 //! Topic creation and deletion.
 
+use std::time::Duration;
+
+use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use ottla_protocol::messages::create_topics_response::CreatableTopicResult;
-use ottla_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
+use ottla_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
 
 use crate::Cluster;
+use crate::cluster::request_topics;
 use crate::failure::{Failure, Outcome, check};
 
 /// The last version of DeleteTopics that takes a list of names.
 const DELETE_TOPICS_MAX: i16 = 5;
+/// The longest wait for the brokers to learn of new partitions, and the pause between two checks.
+const PROPAGATION_MAX: Duration = Duration::from_secs(2);
+const PROPAGATION_PAUSE: Duration = Duration::from_millis(10);
 
 /// A topic to create.
 #[derive(Debug, Default)]
@@ -61,7 +68,37 @@ impl Cluster {
         let response = self.call_controller(&topic.request(self.timeout_ms()), i16::MAX).await?;
         let missing =
             || Failure::Failed(format!("the broker returned no result for {}", topic.name));
-        response.topics.into_iter().next().ok_or_else(missing)
+        let result = response.topics.into_iter().next().ok_or_else(missing)?;
+        if result.error_code == 0 && !topic.validate_only {
+            self.await_propagation(topic.name, result.num_partitions.max(1)).await;
+        }
+        Ok(result)
+    }
+
+    /// Waits briefly until each reachable broker knows `count` partitions of a topic, so that the next command
+    /// finds them at any broker. The controller responds before the brokers have replayed its records.
+    pub(super) async fn await_propagation(&mut self, topic: &str, count: i32) {
+        let request = MetadataRequest {
+            topics: Some(request_topics(&[topic.to_owned()])),
+            allow_auto_topic_creation: false,
+            ..Default::default()
+        };
+        let (brokers, limit) = (self.nodes.clone(), PROPAGATION_MAX.min(self.target.timeout));
+        let wait = async {
+            for id in brokers.into_keys() {
+                while let Ok(response) = self.call_broker(id, &request, i16::MAX).await
+                    && response.topics.iter().any(|topic| match topic.error_code {
+                        0 => topic.partitions.iter().all(|part| part.partition_index + 1 < count),
+                        code => code == ErrorCode::UnknownTopicOrPartition.code(),
+                    })
+                {
+                    tokio::time::sleep(PROPAGATION_PAUSE).await;
+                }
+            }
+        };
+        if tokio::time::timeout(limit, wait).await.is_err() {
+            self.disconnect();
+        }
     }
 
     /// Deletes topics, and returns the result for each.

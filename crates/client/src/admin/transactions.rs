@@ -17,6 +17,7 @@ use ottla_protocol::messages::{
 
 use crate::failure::{Failure, Outcome, check};
 use crate::partition::index_entries;
+use crate::retry::retry_at_leader;
 use crate::{Cluster, Coordinator, TopicPartition};
 
 /// An active producer of a partition, with its open transaction.
@@ -107,11 +108,30 @@ impl Cluster {
         replica: Option<i32>,
         only_open: bool,
     ) -> Outcome<Vec<ActiveProducer>> {
-        let mut found = Vec::new();
-        let by_broker = match replica {
-            Some(replica) => BTreeMap::from([(replica, partitions.to_vec())]),
-            None => self.leaders(partitions).await?,
+        let mut found = match replica {
+            Some(id) => self.producers_at([(id, partitions.to_vec())].into()).await?,
+            None => {
+                retry_at_leader(self.deadline(), async || {
+                    let leaders = self.leaders(partitions).await?;
+                    leaders.iter().try_for_each(|(id, led)| self.check_leader(*id, led))?;
+                    self.producers_at(leaders).await
+                })
+                .await?
+            }
         };
+        found.retain(|one| !only_open || one.producer.current_txn_start_offset >= 0);
+        self.resolve_transactions(&mut found).await?;
+        found.sort_by(|a, b| {
+            (&a.partition, a.producer.producer_id).cmp(&(&b.partition, b.producer.producer_id))
+        });
+        Ok(found)
+    }
+
+    async fn producers_at(
+        &mut self,
+        by_broker: BTreeMap<i32, Vec<TopicPartition>>,
+    ) -> Outcome<Vec<ActiveProducer>> {
+        let mut found = Vec::new();
         for (broker, partitions) in by_broker {
             let topic = |name, partition_indexes| TopicRequest {
                 name,
@@ -126,19 +146,12 @@ impl Cluster {
                     let what = format_args!("failed to describe the producers of {partition}");
                     check(what, part.error_code, part.error_message.as_deref())?;
                     for producer in part.active_producers {
-                        if only_open && producer.current_txn_start_offset < 0 {
-                            continue;
-                        }
                         let partition = partition.clone();
                         found.push(ActiveProducer { partition, producer, transaction: None });
                     }
                 }
             }
         }
-        self.resolve_transactions(&mut found).await?;
-        found.sort_by(|a, b| {
-            (&a.partition, a.producer.producer_id).cmp(&(&b.partition, b.producer.producer_id))
-        });
         Ok(found)
     }
 
@@ -188,7 +201,8 @@ impl Cluster {
             }],
             ..Default::default()
         };
-        for leader in self.leaders(std::slice::from_ref(partition)).await?.into_keys() {
+        for (leader, led) in self.leaders(std::slice::from_ref(partition)).await? {
+            self.check_leader(leader, &led)?;
             let response = self.call_broker(leader, &request, i16::MAX).await?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             for part in topics.flat_map(|topic| &topic.partitions) {

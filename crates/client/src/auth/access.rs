@@ -23,6 +23,8 @@ pub struct Access {
     pub(crate) tls: Option<Arc<ClientConfig>>,
     /// A custom transport that replaces TCP connections.
     pub(crate) dial: Option<Arc<dyn Connector>>,
+    /// The `client.id`; `None` for [`CLIENT_ID`](crate::CLIENT_ID).
+    pub(crate) client_id: Option<String>,
 }
 
 /// The SASL mechanism and the source of its credentials.
@@ -67,12 +69,20 @@ impl Access {
             }
         };
         let login = has_login.then(|| Login::new(settings)).transpose()?;
-        Ok(Self { login, tls: has_tls.then(|| tls::config(settings)).transpose()?, dial: None })
+        let tls = has_tls.then(|| tls::config(settings)).transpose()?;
+        Ok(Self { login, tls, ..Self::default() })
+    }
+
+    /// Sets the `client.id` of all requests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_client_id(self, id: Option<&str>) -> Self {
+        Self { client_id: id.map(str::to_owned), ..self }
     }
 
     /// Returns the same settings without SASL.
     pub(crate) fn without_sasl(&self) -> Self {
-        Self { login: None, tls: self.tls.clone(), dial: self.dial.clone() }
+        Self { tls: self.tls.clone(), dial: self.dial.clone(), ..Self::default() }
     }
 
     /// Whether connections are encrypted.

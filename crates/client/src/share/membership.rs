@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-use ottla_protocol::{ByteString, ErrorCode, Uuid};
-use ring::rand;
+use ottla_protocol::{ByteString, ErrorCode};
 
-use super::{PartitionId, ShareSettings, bootstrap_again};
-use crate::failure::{Failure, Outcome, check, failed};
+use super::{PartitionId, ShareSettings};
+use crate::failure::{Failure, Outcome, check};
 use crate::{Cluster, Connection, Coordinator, RETRY_PAUSE, is_retriable};
 
 /// The member epochs that join and leave the group.
@@ -34,10 +33,8 @@ pub(super) struct Membership {
 
 impl Membership {
     pub(super) fn new() -> Outcome<Self> {
-        let random = rand::generate(&rand::SystemRandom::new())
-            .map_err(|_| failed("failed to get random bytes from the operating system"))?;
         Ok(Self {
-            id: Uuid::from_random(random.expose()).to_string().into(),
+            id: crate::random_id()?,
             assignment: BTreeSet::new(),
             epoch: JOIN_EPOCH,
             connection: None,
@@ -141,10 +138,7 @@ impl Membership {
 /// Finds the group's coordinator and connects to it.
 async fn connect(cluster: &mut Cluster, settings: &ShareSettings) -> Outcome<Connection> {
     // Refresh the brokers' addresses: the coordinator may have restarted at another one.
-    match cluster.metadata(Some(&[])).await {
-        Err(Failure::Unreachable(_)) => bootstrap_again(cluster).await?,
-        other => drop(other?),
-    }
+    cluster.metadata(Some(&[])).await?;
     cluster.invalidate_coordinator(Coordinator::Group, &settings.group);
     let id = cluster.coordinator(Coordinator::Group, &settings.group).await?;
     let address = cluster.nodes.get(&id).ok_or_else(|| cluster.broker_not_found(id))?;

@@ -220,13 +220,7 @@ impl ShareConsumer {
             allow_auto_topic_creation: self.settings.may_create_topic,
             ..Default::default()
         };
-        let response = match cluster.call_any(&request).await {
-            Err(Failure::Unreachable(_)) => {
-                bootstrap_again(cluster).await?;
-                cluster.call_any(&request).await?
-            }
-            response => response?,
-        };
+        let response = cluster.call_any(&request).await?;
         let address = |id| {
             let broker = response.brokers.iter().find(|broker| broker.node_id == id)?;
             Some(Address { host: broker.host.to_string(), port: broker.port.try_into().ok()? })
@@ -351,15 +345,6 @@ impl ShareConsumer {
             }
         }
     }
-}
-
-/// Replaces the cluster's bootstrap broker with any known broker that responds.
-async fn bootstrap_again(cluster: &mut Cluster) -> Outcome {
-    let mut brokers = cluster.addresses();
-    // Try the broker that just failed last.
-    brokers.rotate_left(1);
-    *cluster = Cluster::connect(Target { brokers, ..cluster.target.clone() }).await?;
-    Ok(())
 }
 
 /// Whether new metadata or a new share session can cure a failure.
