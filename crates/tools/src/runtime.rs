@@ -40,11 +40,20 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Outcome<T> {
 /// Connects, runs `work`, and flushes its output, also after a failure.
 pub(crate) fn with_connection(
     target: Target,
+    out: Out,
+    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+) -> Outcome {
+    with_connected(Cluster::connect(target), out, work)
+}
+
+/// Like [`with_connection`], for a caller that decides how to connect.
+pub(crate) fn with_connected(
+    connect: impl Future<Output = Outcome<Cluster>>,
     mut out: Out,
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
 ) -> Outcome {
     block_on(async {
-        let mut cluster = Cluster::connect(target).await?;
+        let mut cluster = connect.await?;
         let result = work(&mut cluster, &mut out).await;
         // A closed output exits with 0, so it must not replace a failure.
         result.and(out.flush())

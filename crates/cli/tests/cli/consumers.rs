@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::process::{Command, Stdio};
 
-use crate::support::{fails, fresh, node, ok, ok_with, scratch};
+use crate::support::{fails, fresh, node, ok, ok_with, scratch, start};
 
 const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
 
@@ -83,4 +83,39 @@ fn a_count_or_a_formatting_error_commits_exactly_the_printed_records() {
     assert_eq!(ok(&format!("{tool} --max-messages 1")), "bb\n");
     fails(&format!("{tool} --value-deserializer ShortDeserializer"));
     assert_eq!(uncommitted(&topic, &group), "long\ndd\n");
+}
+
+fn console_consumer(arguments: &str) -> String {
+    let properties = "--command-property metadata.max.age.ms=100";
+    let address = &node().address;
+    format!(
+        "kafka-console-consumer --bootstrap-server {address} --timeout-ms 60000 {properties} {arguments}"
+    )
+}
+
+#[test]
+fn nothing_is_committed_without_auto_commit() {
+    let (topic, group) = (topic_with("a\nb\n"), fresh("workers"));
+    let peek = "--from-beginning --max-messages 1 --command-property enable.auto.commit=false";
+    assert_eq!(ok(&console_consumer(&format!("--topic {topic} --group {group} {peek}"))), "a\n");
+    assert_eq!(uncommitted(&topic, &group), "a\nb\n");
+}
+
+#[test]
+fn a_running_consumer_follows_new_partitions_and_topics() {
+    let topic = topic_with("first\n");
+    let modern = format!("--group {} --command-property group.protocol=consumer", fresh("g"));
+    let mut running = [String::new(), format!("--group {}", fresh("g")), modern].map(|group| {
+        start(&console_consumer(&format!("--include {topic}(-new)? --from-beginning {group}")))
+    });
+    let mut all_print =
+        |want: &str| running.iter_mut().for_each(|one| assert_eq!(one.line(), want));
+    all_print("first");
+    ok(&format!("topic alter {topic} --partitions 2"));
+    ok(&format!("topic produce {topic} -p 1 second"));
+    all_print("second");
+    ok(&format!("topic delete {topic}"));
+    ok(&format!("topic create {topic}-new"));
+    ok(&format!("topic produce {topic}-new third"));
+    all_print("third");
 }

@@ -18,27 +18,27 @@ use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Lists, adds and removes access rules.",
+    about: "Lists, adds and removes ACLs.",
     flags: &[
-        ("add", "Add rules for the principals and resources that are named"),
-        ("cluster", "The cluster, as a resource"),
-        ("consumer", "What a consumer needs: read and describe the --topic, read the --group"),
-        ("force", "Remove without a question"),
-        ("idempotent", "With --producer: also what an idempotent producer needs"),
-        ("list", "List the rules of the resources that are named, or all"),
-        ("producer", "What a producer needs: write, describe and create the --topic"),
-        ("remove", "Remove rules; without a principal all of the resource"),
+        ("add", "Add ACLs for the given principals and resources"),
+        ("cluster", "The cluster resource"),
+        ("consumer", "The ACLs of a consumer: Read and Describe on --topic, Read on --group"),
+        ("force", "Remove without asking for confirmation"),
+        ("idempotent", "With --producer: also IdempotentWrite on the cluster"),
+        ("list", "List the ACLs of the given resources, or all ACLs"),
+        ("producer", "The ACLs of a producer: Write, Describe and Create on --topic"),
+        ("remove", "Remove ACLs; without a principal, all ACLs of the resource"),
     ],
     values: &[
-        ("allow-host", "The address that the allowed principals come from, * if not given"),
-        ("allow-principal", "Who may do it, as User:NAME; User:* is everybody"),
+        ("allow-host", "The IP address of the allowed principals; * by default"),
+        ("allow-principal", "The principal to allow, as User:NAME; User:* matches all users"),
         BOOTSTRAP_CONTROLLER,
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
-        ("delegation-token", "A delegation token, as a resource"),
-        ("deny-host", "The address that the denied principals come from, * if not given"),
-        ("deny-principal", "Who may not do it, whatever is allowed"),
-        ("group", "A group, as a resource; * is every group"),
+        ("delegation-token", "A delegation token resource"),
+        ("deny-host", "The IP address of the denied principals; * by default"),
+        ("deny-principal", "The principal to deny; Deny takes precedence over Allow"),
+        ("group", "A group resource; * matches all groups"),
         (
             "operation",
             "All (the default), Read, Write, Create, Delete, Alter, Describe, ClusterAction, \
@@ -47,14 +47,14 @@ pub(super) const SPEC: Spec = Spec {
         ),
         (
             "resource-pattern-type",
-            "literal (the default) or prefixed; to list and to remove also any, or match for every \
-             pattern that stands for the name",
+            "literal (the default) or prefixed; with --list and --remove also any, or match for \
+             all patterns that match the name",
         ),
-        ("topic", "A topic, as a resource; * is every topic"),
-        ("transactional-id", "A transactional id, as a resource; * is every one"),
-        ("user-principal", "A user, as a resource, whose tokens are made or described"),
+        ("topic", "A topic resource; * matches all topics"),
+        ("transactional-id", "A transactional id resource; * matches all ids"),
+        ("user-principal", "A user resource, for creating or describing its tokens"),
     ],
-    optional: &[("principal", "With --list: only the rules of this principal")],
+    optional: &[("principal", "With --list: only the ACLs of this principal")],
 };
 
 /// Mutually exclusive options, in the order that Kafka's tool checks them.
@@ -241,7 +241,7 @@ fn confirm(question: &str) -> Outcome<bool> {
     let _ = std::io::stdout().flush();
     let mut response = String::new();
     match std::io::stdin().read_line(&mut response) {
-        Ok(0) => Err(failed("nobody answers, and nothing is removed: add --force")),
+        Ok(0) => Err(failed("failed to read a confirmation, so no ACL was removed; add --force")),
         Ok(_) => Ok(response.trim().eq_ignore_ascii_case("y")),
         Err(error) => Err(failed(format!("standard input: {error}"))),
     }

@@ -7,7 +7,7 @@ use super::{Exit, exit, parse, with_cluster};
 use crate::client::Connection;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "This tool helps to retrieve broker version information.",
+    about: "Lists the API versions that each broker supports.",
     flags: &[],
     values: &[BOOTSTRAP_SERVER, COMMAND_CONFIG],
     optional: &[],

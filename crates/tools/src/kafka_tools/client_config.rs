@@ -1,18 +1,132 @@
-//! Merges a tool's client configuration from its files and options. Every tool reads all of these sources.
+//! A tool's client configuration: merged from its files and options, checked against the table, and applied.
 
+mod consumer;
+mod producer;
+mod table;
+
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::str::FromStr;
+use std::time::Duration;
 
+use self::table::{Kind, Row, Rule};
+use super::invalid;
 use super::options::Options;
-use crate::client::admin::offsets::IsolationLevel;
-use crate::failure::{Failure, Outcome};
+use crate::client::{Access, Cluster, Target};
+use crate::failure::{Failure, Outcome, print_error};
+use crate::io::output::Out;
 use crate::properties::Properties;
+use crate::runtime::with_connected;
 
+/// Kafka's default for `default.api.timeout.ms` and `max.block.ms`.
+const API_TIMEOUT: Duration = Duration::from_secs(60);
+/// Kafka's default for `request.timeout.ms`.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Options that name a properties file, older names first.
 const FILES: [&str; 5] =
     ["admin.config", "consumer.config", "consumer-config", "producer.config", "command-config"];
 /// Options that set one `name=value` property.
 const PAIRS: [&str; 4] =
     ["producer-props", "consumer-property", "producer-property", "command-property"];
+
+/// The kind of client that a tool is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Client {
+    Admin,
+    Producer,
+    Consumer,
+    Share,
+}
+
+/// Client properties that have passed the table's checks.
+#[derive(Debug)]
+pub(super) struct ClientConfig {
+    client: Client,
+    properties: Properties,
+    /// The time limit of one operation.
+    pub(super) timeout: Duration,
+    /// How long to wait for the first broker.
+    pub(super) broker_wait: Duration,
+    /// The `client.id` if the properties have none.
+    pub(super) default_id: Option<&'static str>,
+}
+
+impl ClientConfig {
+    /// Checks the properties, after replacing some with the `overrides` that have a value.
+    pub(super) fn new(
+        options: &Options,
+        client: Client,
+        overrides: &[(&str, Option<&str>)],
+    ) -> Outcome<Self> {
+        let mut properties = options.client()?.clone();
+        let given = overrides.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
+        properties.extend(given.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        check_properties(&properties, client)?;
+        let (timeout, broker_wait) = (REQUEST_TIMEOUT, Duration::MAX);
+        let mut config = Self { client, properties, timeout, broker_wait, default_id: None };
+        config.timeout = config.millis("request.timeout.ms").unwrap_or(timeout);
+        match client {
+            Client::Admin => {
+                let default = API_TIMEOUT.max(config.timeout);
+                config.timeout = config.millis("default.api.timeout.ms").unwrap_or(default);
+                config.broker_wait = config.timeout;
+            }
+            Client::Producer => {
+                config.broker_wait = config.millis("max.block.ms").unwrap_or(API_TIMEOUT)
+            }
+            Client::Consumer | Client::Share => {}
+        }
+        Ok(config)
+    }
+
+    /// Waits for a broker, and runs `work`.
+    pub(super) fn run(
+        &self,
+        options: &Options,
+        work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
+    ) -> Outcome {
+        let warn = |failure: &Failure| print_error(format_args!("WARN Retrying: {failure}"));
+        let connect = Cluster::connect_within(self.target(options)?, self.broker_wait, warn);
+        with_connected(connect, Out::for_kafka_tool(), work)
+    }
+
+    pub(super) fn target(&self, options: &Options) -> Outcome<Target> {
+        let controllers = options.value("bootstrap-controller");
+        let servers = controllers.or(options.value("bootstrap-server"));
+        let servers = servers.or(self.text("bootstrap.servers")).unwrap_or_default();
+        let access = Access::new(&self.properties).map_err(Failure::Failed)?;
+        let access = access.with_client_id(self.text("client.id").or(self.default_id));
+        let target = Target::parse(servers, self.timeout).map_err(Failure::Usage)?;
+        Ok(Target { are_controllers: controllers.is_some(), ..target.with_access(access) })
+    }
+
+    /// The trimmed value of an applied property; `None` if it is unset or blank.
+    fn text(&self, name: &str) -> Option<&str> {
+        let applies = |row: &Row| row.rule == Rule::Applied && row.clients.contains(&self.client);
+        assert!(table::rows(name).any(applies), "the table does not list {name} as applied");
+        self.properties.first(&[name])
+    }
+
+    fn is(&self, name: &str, value: &str) -> bool {
+        self.text(name).is_some_and(|text| text.eq_ignore_ascii_case(value))
+    }
+
+    fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.text(name)?.parse().ok()
+    }
+
+    fn millis(&self, name: &str) -> Option<Duration> {
+        self.number(name).map(Duration::from_millis)
+    }
+
+    fn set_number<T: FromStr + Copy>(&self, name: &str, setting: &mut T) {
+        *setting = self.number(name).unwrap_or(*setting);
+    }
+
+    fn set_millis(&self, name: &str, setting: &mut Duration) {
+        *setting = self.millis(name).unwrap_or(*setting);
+    }
+}
 
 impl Options {
     /// The client properties. They are cached, because a file may be a pipe that can be read only once.
@@ -38,21 +152,111 @@ impl Options {
     }
 }
 
-/// Parses the producer's `acks`, which is `all` by default.
-pub(super) fn acks(value: Option<&str>) -> Outcome<i16> {
-    match value.unwrap_or("all") {
-        "all" | "-1" => Ok(-1),
-        "1" => Ok(1),
-        "0" => Ok(0),
-        other => Err(Failure::Usage(format!("Invalid value {other} for configuration acks"))),
+/// Rejects invalid and unsupported values, and warns of unknown names.
+fn check_properties(properties: &Properties, client: Client) -> Outcome {
+    let protocol = properties.first(&["security.protocol"]).unwrap_or_default().to_lowercase();
+    for (name, value) in BTreeMap::from_iter(properties.clone()) {
+        if table::rows(&name).next().is_none() && !name.starts_with("config.providers.") {
+            print_error(format_args!("WARN Ignoring the unknown client property {name}"));
+        }
+        let is_unused = |layer: &str| name.starts_with(layer) && !protocol.contains(layer);
+        let row = table::rows(&name).find(|row| row.clients.contains(&client));
+        if let Some(row) = row.filter(|_| !is_unused("ssl") && !is_unused("sasl")) {
+            check_value(row, &name, value.trim())?;
+        }
+    }
+    Ok(())
+}
+
+fn check_value(row: &Row, name: &str, value: &str) -> Outcome {
+    let is_among = |all: &[&str], text: &str| all.iter().any(|one| one.eq_ignore_ascii_case(text));
+    let mut items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
+    match (row.kind, row.rule) {
+        (Kind::Number(min, max), _) if !value.parse().is_ok_and(|n| (min..=max).contains(&n)) => {
+            Err(invalid_value(name, value, &format!("an integer from {min} to {max}")))
+        }
+        (Kind::Choice(all), _) if !is_among(all, value) => {
+            Err(invalid_value(name, value, &format!("one of {}", all.join(", "))))
+        }
+        (_, Rule::Only(all)) if items.any(|item| !is_among(all, item)) => Err(invalid(format!(
+            "Unsupported value {value} for configuration {name}. {}; remove the property",
+            row.note
+        ))),
+        (_, Rule::Forbidden) => {
+            Err(invalid(format!("{name} cannot be set when using a share group.")))
+        }
+        _ => Ok(()),
     }
 }
 
-/// Parses the consumer's `isolation.level`.
-pub(super) fn isolation_level(value: Option<&str>) -> Result<IsolationLevel, String> {
-    match value {
-        None | Some("read_uncommitted") => Ok(IsolationLevel::ReadUncommitted),
-        Some("read_committed") => Ok(IsolationLevel::ReadCommitted),
-        Some(other) => Err(format!("isolation level {other} is not known")),
+fn invalid_value(name: &str, value: &str, expected: &str) -> Failure {
+    invalid(format!("Invalid value {value} for configuration {name}: expected {expected}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::consume::Stop;
+
+    /// Describes everything that the tools derive from these properties.
+    fn effect(client: Client, pairs: &[(&str, Option<&str>)]) -> Outcome<String> {
+        let options = Options::default();
+        let config = ClientConfig::new(&options, client, pairs)?;
+        let settings = match client {
+            Client::Admin => String::new(),
+            Client::Producer => format!("{:?}", config.producer()?),
+            Client::Consumer => format!("{:?}", config.consumer(&options, Stop::Never)?),
+            Client::Share => format!("{:?}", config.share_consumer(&options)),
+        };
+        Ok(format!("{settings} {:?}", config.target(&options)?))
+    }
+
+    #[test]
+    fn every_applied_property_changes_a_setting() {
+        let is_security =
+            |name: &str| ["ssl.", "sasl.", "config."].iter().any(|s| name.contains(s));
+        for row in table::TABLE.iter().filter(|row| row.rule == Rule::Applied) {
+            let values = match row.kind {
+                Kind::Choice(all) => all,
+                Kind::Number(..) | Kind::Text => &["7", "77777"],
+            };
+            for name in row.names.split(' ').filter(|name| !is_security(name)) {
+                let codec = ["gzip", "zstd"].into_iter().find(|codec| name.contains(codec));
+                for client in row.clients {
+                    let with = |value| {
+                        let servers = ("bootstrap.servers", Some("localhost"));
+                        effect(*client, &[servers, ("compression.type", codec), (name, value)])
+                    };
+                    let default = with(None).unwrap();
+                    // The table accepts any text, so an error also shows that a tool has read the value.
+                    let differs = |value| {
+                        with(Some(value))
+                            .map_or(matches!(row.kind, Kind::Text), |got| got != default)
+                    };
+                    assert!(values.iter().copied().any(differs), "{client:?} ignores {name}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_property_is_checked_only_where_it_takes_effect() {
+        for (client, line, is_valid) in [
+            (Client::Producer, "transactional.id=t", false),
+            (Client::Producer, "interceptor.classes=com.example.Encrypt", false),
+            (Client::Producer, "interceptor.classes= partitioner.rack.aware=FALSE", true),
+            (Client::Producer, "linger.ms=soon", false),
+            (Client::Producer, "acks=1 enable.idempotence=true", false),
+            (Client::Consumer, "enable.auto.commit=no", false),
+            (Client::Consumer, "transactional.id=t acks=7 no.such=1", true),
+            (Client::Share, "enable.auto.commit=true", false),
+            (Client::Admin, "ssl.engine.factory.class=x", true),
+            (Client::Admin, "ssl.engine.factory.class=x security.protocol=SSL", false),
+        ] {
+            let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
+            let pairs = pairs.chain([("bootstrap.servers", "localhost")]);
+            let pairs: Vec<_> = pairs.map(|(name, value)| (name, Some(value))).collect();
+            assert_eq!(effect(client, &pairs).is_ok(), is_valid, "{line}");
+        }
     }
 }

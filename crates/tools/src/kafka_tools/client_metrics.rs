@@ -8,20 +8,20 @@ use crate::failure::Outcome;
 use crate::io::output::Out;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Describes and changes which metrics clients send.",
+    about: "Lists, describes, alters and deletes client metrics subscriptions.",
     flags: &[
-        ("alter", "Make or change a subscription"),
+        ("alter", "Create or alter a subscription"),
         ("delete", "Delete a subscription"),
-        ("describe", "Print subscriptions with their settings"),
-        ("generate-name", "With --alter: make up a name"),
-        ("list", "Print the names of subscriptions"),
+        ("describe", "Describe subscriptions"),
+        ("generate-name", "With --alter: generate a name"),
+        ("list", "List subscriptions"),
     ],
     values: &[
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
-        ("interval", "How often metrics are sent, in milliseconds; empty for the default"),
-        ("match", "Which clients are meant: client_id=PATTERN,client_software_name=PATTERN"),
-        ("metrics", "Beginnings of the names of metrics: m1,m2"),
+        ("interval", "The push interval in milliseconds; empty for the default"),
+        ("match", "The client selectors: client_id=PATTERN,client_software_name=PATTERN"),
+        ("metrics", "The metric name prefixes: m1,m2"),
         ("name", "The subscription's name"),
     ],
     optional: &[],

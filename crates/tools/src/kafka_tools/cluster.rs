@@ -6,12 +6,12 @@ use crate::client::admin::cluster::EndpointType;
 
 pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-cluster {cluster-id,unregister,list-endpoints} ...",
-    flags: &[("include-fenced-brokers", "Of list-endpoints: list fenced brokers too")],
+    flags: &[("include-fenced-brokers", "With list-endpoints: list fenced brokers too")],
     values: &[
         BOOTSTRAP_SERVER,
         BOOTSTRAP_CONTROLLER,
         COMMAND_CONFIG,
-        ("id", "Of unregister: the broker's id"),
+        ("id", "With unregister: the broker's id"),
     ],
     optional: &[],
 };

@@ -15,34 +15,31 @@ use crate::kafka_tools::configs::entity::entities;
 use crate::properties::Properties;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Describes and changes the settings of topics, brokers, groups, client metrics, users, \
-            clients and addresses.",
+    about: "Describes and alters the configuration of topics, brokers, groups, client metrics, \
+             users, clients and IP addresses.",
     flags: &[
-        ("all", "With --describe: every setting, also those that were never set"),
-        ("alter", "Change settings: --add-config, --delete-config"),
-        ("client-defaults", "The quotas of clients that have none of their own"),
-        ("describe", "Print the settings"),
-        ("entity-default", "The default of the --entity-type before it, in place of a name"),
-        ("broker-defaults", "The settings that all brokers share"),
-        ("force", "Taken, without effect: nothing is asked"),
-        ("ip-defaults", "The quotas of addresses that have none of their own"),
-        ("user-defaults", "The quotas of users that have none of their own"),
+        ("all", "With --describe: include static and default values"),
+        ("alter", "Alter the configuration with --add-config or --delete-config"),
+        ("client-defaults", "The default client quotas"),
+        ("describe", "Describe the configuration"),
+        ("entity-default", "The default entity of the corresponding --entity-type"),
+        ("broker-defaults", "The cluster-wide broker defaults"),
+        ("force", "Ignored: the tool never prompts"),
+        ("ip-defaults", "The default IP address quotas"),
+        ("user-defaults", "The default user quotas"),
     ],
     values: &[
-        (
-            "add-config",
-            "Settings to set: k1=v1,k2=[v1,v2],k3=v3; brackets hold a value with commas",
-        ),
-        ("add-config-file", "A properties file with settings to set"),
+        ("add-config", "The values to set: k1=v1,k2=[v1,v2]; brackets enclose a value with commas"),
+        ("add-config-file", "A properties file with the values to set"),
         BOOTSTRAP_CONTROLLER,
         BOOTSTRAP_SERVER,
         ("broker", "The broker with this id"),
         ("broker-logger", "The loggers of the broker with this id"),
         ("client", "The quotas of the clients with this id"),
-        ("client-metrics", "The subscription of client metrics with this name"),
+        ("client-metrics", "The client metrics subscription with this name"),
         COMMAND_CONFIG,
-        ("delete-config", "Settings to return to their defaults: k1,k2"),
-        ("entity-name", "The name of the --entity-type before it"),
+        ("delete-config", "The keys to reset to their defaults: k1,k2"),
+        ("entity-name", "The entity name for the corresponding --entity-type"),
         (
             "entity-type",
             "topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips",

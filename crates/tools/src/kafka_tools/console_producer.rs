@@ -4,47 +4,63 @@ use std::borrow::Cow;
 use std::io::{IsTerminal, Write};
 
 use ottla_protocol::ids::{Offset, Timestamp};
-use ottla_protocol::records::{Compression, Record, RecordHeader};
+use ottla_protocol::records::{Record, RecordHeader};
 
-use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, TIMEOUT, client_config, exit, parse, usage, validate, with_cluster_timeout};
+use super::client_config::{Client, ClientConfig};
+use super::options::{BOOTSTRAP_SERVER, BROKER_LIST, COMMAND_CONFIG, Options, Spec};
+use super::{Exit, error, exit, parse, usage, validate};
 use crate::client::Cluster;
-use crate::client::produce::{Producer, ProducerConfig};
-use crate::failure::{Failure, Outcome};
+use crate::client::produce::Producer;
+use crate::failure::{Failure, Outcome, failed, print_tool_error};
 use crate::io::input::{Lines, find_bytes};
 use crate::pattern::Separator;
 use crate::time::now_millis;
 
+/// Options that set a producer property.
+const PROPERTY_OPTIONS: [(&str, &str); 11] = [
+    ("batch-size", "batch.size"),
+    ("max-block-ms", "max.block.ms"),
+    ("max-memory-bytes", "buffer.memory"),
+    ("max-partition-memory-bytes", "batch.size"),
+    ("message-send-max-retries", "retries"),
+    ("metadata-expiry-ms", "metadata.max.age.ms"),
+    ("request-required-acks", "acks"),
+    ("request-timeout-ms", "request.timeout.ms"),
+    ("retry-backoff-ms", "retry.backoff.ms"),
+    ("socket-buffer-size", "send.buffer.bytes"),
+    ("timeout", "linger.ms"),
+];
+
 pub(super) const SPEC: Spec = Spec {
     about: "Writes lines of standard input to a topic.",
-    flags: &[("sync", "Taken, without effect: it tunes a Java client")],
+    flags: &[("sync", "Send one record at a time, and exit at the first error")],
     values: &[
-        ("batch-size", "Taken, without effect: it tunes a Java client"),
+        ("batch-size", "Sets the producer's batch.size"),
         BOOTSTRAP_SERVER,
+        BROKER_LIST,
         COMMAND_CONFIG,
-        ("command-property", "A setting of the producer, name=value"),
-        (
-            "line-reader",
-            "Refused: a Java class; lines are read as Kafka's LineMessageReader reads them",
-        ),
-        ("max-block-ms", "Taken, without effect: it tunes a Java client"),
-        ("max-memory-bytes", "Taken, without effect: it tunes a Java client"),
-        ("max-partition-memory-bytes", "Taken, without effect: it tunes a Java client"),
-        ("message-send-max-retries", "Taken, without effect: it tunes a Java client"),
-        ("metadata-expiry-ms", "Taken, without effect: it tunes a Java client"),
-        ("producer-property", "The older name of --command-property"),
-        ("producer.config", "The older name of --command-config"),
-        ("property", "The older name of --reader-property"),
-        ("reader-config", "A properties file with what --reader-property takes"),
+        ("command-property", "A producer property, name=value; may be repeated"),
+        ("line-reader", "The reader class; only Kafka's LineMessageReader is supported"),
+        ("max-block-ms", "Sets the producer's max.block.ms"),
+        ("max-memory-bytes", "Ignored: the Java producer's buffer.memory"),
+        ("max-partition-memory-bytes", "Sets the producer's batch.size"),
+        ("message-send-max-retries", "Sets the producer's retries"),
+        ("metadata-expiry-ms", "Sets the producer's metadata.max.age.ms"),
+        ("producer-property", "Deprecated: use --command-property"),
+        ("producer.config", "Deprecated: use --command-config"),
+        ("property", "Deprecated: use --reader-property"),
+        ("reader-config", "A file of reader properties"),
         (
             "reader-property",
-            "How lines are read, name=value: parse.key, parse.headers, ignore.error (true or false), key.separator, headers.delimiter, headers.separator, headers.key.separator, null.marker",
+            "A reader property, name=value: parse.key, parse.headers, ignore.error (true or \
+             false), key.separator, headers.delimiter, headers.separator, \
+             headers.key.separator, null.marker",
         ),
-        ("request-required-acks", "What a write waits for: all or -1 (the default), 1, 0"),
-        ("request-timeout-ms", "Taken, without effect: it tunes a Java client"),
-        ("retry-backoff-ms", "Taken, without effect: it tunes a Java client"),
-        ("socket-buffer-size", "Taken, without effect: it tunes a Java client"),
-        ("timeout", "Taken, without effect: it tunes a Java client"),
+        ("request-required-acks", "The required acknowledgements: all or -1 (the default), 1 or 0"),
+        ("request-timeout-ms", "Sets the producer's request.timeout.ms"),
+        ("retry-backoff-ms", "Sets the producer's retry.backoff.ms"),
+        ("socket-buffer-size", "Ignored: the Java producer's send.buffer.bytes"),
+        ("timeout", "Ignored: the Java producer's linger.ms"),
         ("topic", "The topic to write to; required"),
     ],
     optional: &[("compression-codec", "none, gzip, snappy, lz4 or zstd; gzip without a value")],
@@ -56,58 +72,51 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     if !options.has("bootstrap-server") {
         return usage(&SPEC, "Error while validating the bootstrap address\n");
     }
-    if options.has("line-reader") {
-        return usage(&SPEC, "--line-reader names a Java class: only the usual reader is there");
+    if options
+        .value("line-reader")
+        .is_some_and(|class| class != "org.apache.kafka.tools.LineMessageReader")
+    {
+        return usage(&SPEC, "--line-reader supports only Kafka's LineMessageReader");
     }
-    validate(&SPEC, wrong_value(&options))?;
+    let lists = ["command-property", "producer-property", "property", "reader-property"];
+    validate(&SPEC, options.repeated(&lists))?;
     exit(run(&options))
 }
 
-/// Returns the error for an invalid option value. Options that only tune Java's client must be valid too.
-fn wrong_value(options: &Options) -> Option<String> {
-    let properties = ["command-property", "producer-property", "property", "reader-property"];
-    let numbers = [
-        "batch-size",
-        "max-block-ms",
-        "max-memory-bytes",
-        "max-partition-memory-bytes",
-        "message-send-max-retries",
-        "metadata-expiry-ms",
-        "request-timeout-ms",
-        "retry-backoff-ms",
-        "socket-buffer-size",
-        "timeout",
-    ];
-    let number = numbers.iter().find_map(|name| options.parse_number::<i64>(name).err());
-    options.repeated(&properties).or(number)
-}
-
 fn run(options: &Options) -> Outcome {
-    let producer_config = producer_config(options)?;
+    let mut overrides =
+        PROPERTY_OPTIONS.map(|(option, name)| (name, options.value(option))).to_vec();
+    let codec = options.value("compression-codec").filter(|c| !c.is_empty()).unwrap_or("gzip");
+    overrides.push(("compression.type", options.has("compression-codec").then_some(codec)));
+    let mut config = ClientConfig::new(options, Client::Producer, &overrides)?;
+    config.default_id = Some("console-producer");
+    let (producer_config, mut settings) = config.producer()?;
+    if options.has("sync") {
+        settings.batch_bytes = Some(0);
+    } else {
+        settings.on_rejected = Some(print_rejection);
+    }
     let reader = Reader::new(options)?;
-    // In this tool, `--timeout` is the batch linger time, not a request timeout.
-    with_cluster_timeout(options, TIMEOUT, async |cluster, _| {
+    config.run(options, async |cluster, _| {
         let topic = options.value("topic").unwrap_or_default();
-        cluster.topic_or_create(topic).await?;
-        let mut producer = Producer::new(cluster, producer_config).await?;
+        let mut producer = Producer::with_settings(cluster, producer_config, settings).await?;
         let done = lines(&reader, topic, cluster, &mut producer).await;
         // Flush even after an invalid line, so that the records before it are sent.
-        producer.flush(cluster).await.and(done)
+        producer.flush(cluster).await.and(done)?;
+        match (producer.rejected, producer.sent) {
+            (0, _) => Ok(()),
+            (rejected, sent) => {
+                Err(failed(format_args!("{rejected} record(s) rejected, {sent} written")))
+            }
+        }
     })
 }
 
-fn producer_config(options: &Options) -> Outcome<ProducerConfig> {
-    let client = options.client()?;
-    let codec = match options.has("compression-codec") {
-        true => options.value("compression-codec").filter(|c| !c.is_empty()).unwrap_or("gzip"),
-        false => client.get("compression.type").unwrap_or("none"),
-    };
-    let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
-    let compression = compression.ok_or_else(|| {
-        Failure::Usage(format!("Invalid value {codec} for configuration compression.type"))
-    })?;
-    let acks = options.value("request-required-acks").or_else(|| client.get("acks"));
-    Ok(ProducerConfig { compression, acks: client_config::acks(acks)? })
+fn print_rejection(failure: &Failure) {
+    print_tool_error(format_args!(
+        "ERROR Error when sending message: {}",
+        error::with_class(failure)
+    ));
 }
 
 /// Parses lines into records, like Kafka's `LineMessageReader`.

@@ -4,13 +4,14 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use super::console_consumer::{group, unknown_formatter};
+use super::client_config::{Client, ClientConfig};
+use super::console_consumer::{check_group, idle_max};
 use super::formatter::Formatter;
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, exit, invalid, parse, validate, with_cluster};
-use crate::client::Cluster;
+use super::{Exit, exit, parse, validate};
 use crate::client::consume::Next;
-use crate::client::share::{AcknowledgeType, Delivery, ShareConsumer, ShareSettings, ShareSink};
+use crate::client::share::{AcknowledgeType, Delivery, ShareConsumer, ShareSink};
+use crate::client::{Cluster, is_retriable};
 use crate::failure::{Failure, Outcome, print_tool_error};
 use crate::io::output::Out;
 use crate::runtime::until_signal;
@@ -19,22 +20,11 @@ use crate::runtime::until_signal;
 const DEFAULT_NAME: &str = "console-share-consumer";
 /// How long the consumer may take to acknowledge and leave after a signal.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between polls during an outage that has outlasted the request timeout.
+const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
 /// Options that may be repeated.
 const PROPERTIES: [&str; 4] =
     ["command-property", "consumer-property", "formatter-property", "property"];
-/// Consumer settings that a share group has in its group configuration, or not at all.
-const UNSUPPORTED_SETTINGS: [&str; 10] = [
-    "auto.offset.reset",
-    "enable.auto.commit",
-    "group.instance.id",
-    "group.protocol",
-    "group.remote.assignor",
-    "heartbeat.interval.ms",
-    "interceptor.classes",
-    "isolation.level",
-    "partition.assignment.strategy",
-    "session.timeout.ms",
-];
 
 pub(super) const SPEC: Spec = Spec {
     about: "Prints records of a topic as a member of a share group.",
@@ -48,21 +38,21 @@ pub(super) const SPEC: Spec = Spec {
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
         ("command-property", "A consumer setting, name=value; may be repeated"),
-        ("consumer-config", "The older name of --command-config"),
-        ("consumer-property", "The older name of --command-property"),
-        ("formatter", "The formatter class; only DefaultMessageFormatter is supported"),
+        ("consumer-config", "Deprecated: use --command-config"),
+        ("consumer-property", "Deprecated: use --command-property"),
+        ("formatter", "One of Kafka's formatter classes; DefaultMessageFormatter by default"),
         ("formatter-config", "A properties file with formatter properties"),
         (
             "formatter-property",
             "A formatter property as in kafka-console-consumer, such as print.delivery=true",
         ),
         ("group", "The share group; console-share-consumer by default"),
-        ("key-deserializer", "String, ByteArray, Short, Integer or LongDeserializer, for keys"),
+        ("key-deserializer", "One of Kafka's deserializer classes, for keys"),
         ("max-messages", "Exit after this many records"),
-        ("property", "The older name of --formatter-property"),
+        ("property", "Deprecated: use --formatter-property"),
         ("timeout-ms", "Exit when no record arrives for this many milliseconds"),
         ("topic", "The topic to consume"),
-        ("value-deserializer", "String, ByteArray, Short, Integer or LongDeserializer, for values"),
+        ("value-deserializer", "One of Kafka's deserializer classes, for values"),
     ],
     optional: &[],
 };
@@ -100,19 +90,20 @@ fn usage_error(options: &Options) -> Option<String> {
     {
         return Some(format!("Options --{old} and --{new} cannot be specified together."));
     }
-    (options.missing(&["bootstrap-server"]))
-        .or_else(|| options.repeated(&PROPERTIES))
-        .or_else(|| unknown_formatter(options))
+    (options.missing(&["bootstrap-server"])).or_else(|| options.repeated(&PROPERTIES))
 }
 
 fn run(options: &Options) -> Outcome {
-    let consumer = ShareConsumer::new(settings(options)?)?;
+    check_group(options)?;
+    let mut config = ClientConfig::new(options, Client::Share, &[])?;
+    let idle_max = idle_max(options)?;
+    config.broker_wait = idle_max.unwrap_or(Duration::MAX);
+    config.default_id = Some(DEFAULT_NAME);
+    let consumer = ShareConsumer::new(config.share_consumer(options))?;
     let formatter = Formatter::new(options)?;
     // -1 means no limit; other negative numbers mean zero.
     let count_max = options.number::<i32>("max-messages")?.filter(|max| *max != -1);
-    // A negative timeout means no timeout.
-    let idle_ms = options.number::<i64>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok());
-    with_cluster(options, async |cluster, out| {
+    config.run(options, async |cluster, out| {
         let mut printer = Printer {
             out,
             formatter,
@@ -124,7 +115,7 @@ fn run(options: &Options) -> Outcome {
             should_reject_on_error: options.has("reject-message-on-error"),
             count: 0,
             count_max: count_max.map(|max| u64::try_from(max).unwrap_or(0)),
-            idle_max: idle_ms.map(Duration::from_millis),
+            idle_max,
             last_record: Instant::now(),
         };
         let done = consume(consumer, cluster, &mut printer).await;
@@ -134,35 +125,6 @@ fn run(options: &Options) -> Outcome {
         }
         done
     })
-}
-
-fn settings(options: &Options) -> Outcome<ShareSettings> {
-    let client = options.client()?;
-    if let Some(name) = UNSUPPORTED_SETTINGS.iter().find(|name| client.get(name).is_some()) {
-        return Err(invalid(format!("{name} cannot be set when using a share group.")));
-    }
-    let wrong = |name: &str, value: &str| {
-        invalid(format!("Invalid value {value} for configuration {name}"))
-    };
-    let is_set_to = |name: &str, [no, yes]: [&str; 2], default| match client.get(name) {
-        None => Ok(default),
-        Some(value) if value.eq_ignore_ascii_case(yes) => Ok(true),
-        Some(value) if value.eq_ignore_ascii_case(no) => Ok(false),
-        Some(value) => Err(wrong(name, value)),
-    };
-    let group = group(options, client).map_err(Failure::Usage)?;
-    let topic = options.value("topic").unwrap_or_default();
-    let mut settings = ShareSettings::new(group.as_deref().unwrap_or(DEFAULT_NAME), topic);
-    client.get("client.id").unwrap_or(DEFAULT_NAME).clone_into(&mut settings.client_id);
-    settings.rack = client.get("client.rack").filter(|rack| !rack.is_empty()).map(str::to_owned);
-    if let Some(value) = client.get("max.poll.records") {
-        let records = value.trim().parse().ok().filter(|records| *records > 0);
-        settings.records_max = records.ok_or_else(|| wrong("max.poll.records", value))?;
-    }
-    settings.is_record_limit =
-        is_set_to("share.acquire.mode", ["batch_optimized", "record_limit"], false)?;
-    settings.may_create_topic = is_set_to("allow.auto.create.topics", ["false", "true"], true)?;
-    Ok(settings)
 }
 
 /// Consumes until a limit or a signal. After a signal, the current poll finishes, so that its records are
@@ -175,8 +137,13 @@ async fn consume(
     let should_stop = Cell::new(false);
     let mut work = pin!(async {
         let mut done = Ok(());
-        while done.is_ok() && !should_stop.get() && !printer.is_done() {
+        while !should_stop.get() && !printer.is_done() {
             done = consumer.poll(cluster, printer).await.map(drop);
+            match &done {
+                Ok(()) => {}
+                Err(failure) if is_retriable(failure) => tokio::time::sleep(OUTAGE_PAUSE).await,
+                Err(_) => break,
+            }
         }
         if let Err(failure) = consumer.close(cluster).await {
             printer.warn(&failure);

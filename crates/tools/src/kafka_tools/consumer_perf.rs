@@ -4,62 +4,63 @@ use std::time::{Duration, Instant};
 
 use ottla_protocol::records::{Record, TimestampType};
 
-use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, TIMEOUT, client_config, exit, invalid, parse, usage, with_cluster_timeout};
+use super::client_config::{Client, ClientConfig};
+use super::options::{BOOTSTRAP_SERVER, BROKER_LIST, COMMAND_CONFIG, Options, Spec};
+use super::{Exit, exit, invalid, parse, usage};
+use crate::client::TopicPartition;
 use crate::client::consume::{Next, Sink};
-use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
-use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
+use crate::io::consume::{ReadOptions, Stop, read_topics};
 use crate::io::output::Out;
-use crate::pattern::Pattern;
 use crate::time::{now_millis, show_millis};
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Reads records as fast as possible, and prints how fast that was.",
+    about: "Measures the throughput of a consumer.",
     flags: &[
-        ("from-latest", "Begin at the end where the group has committed nothing"),
-        ("hide-header", "Leave out the line with the names of the columns"),
-        ("print-metrics", "Taken, without effect: the metrics are a Java client's"),
-        ("show-detailed-stats", "A line each --reporting-interval in place of one at the end"),
+        ("from-latest", "Start at the latest offset if there is no committed offset"),
+        ("hide-header", "Omit the header line"),
+        ("print-metrics", "Ignored: the tool has no client metrics"),
+        ("show-detailed-stats", "Report after each --reporting-interval instead of at the end"),
     ],
     values: &[
         BOOTSTRAP_SERVER,
+        BROKER_LIST,
         COMMAND_CONFIG,
-        ("command-property", "A setting of the consumer, name=value: isolation.level"),
-        ("consumer.config", "The older name of --command-config"),
-        ("date-format", "Refused: times are yyyy-MM-dd HH:mm:ss:SSS, in UTC"),
-        ("fetch-size", "Taken, without effect: it tunes a Java client"),
-        ("group", "Read as a member of this group, and commit"),
-        ("include", "A pattern of topics to read"),
-        ("messages", "The older name of --num-records"),
-        ("num-records", "How many records to read; required"),
-        ("reporting-interval", "Milliseconds between two lines of --show-detailed-stats"),
-        ("socket-buffer-size", "Taken, without effect: it tunes a Java client"),
-        ("topic", "The topic to read"),
+        ("command-property", "A consumer property, name=value; may be repeated"),
+        ("consumer.config", "Deprecated: use --command-config"),
+        ("date-format", "Unsupported: times are yyyy-MM-dd HH:mm:ss:SSS, in UTC"),
+        ("fetch-size", "Sets the consumer's max.partition.fetch.bytes"),
+        ("group", "The consumer group to join"),
+        ("include", "A regular expression for the topics to consume"),
+        ("messages", "Deprecated: use --num-records"),
+        ("num-records", "The number of records to consume; required"),
+        ("reporting-interval", "The interval of --show-detailed-stats, in milliseconds"),
+        ("socket-buffer-size", "Ignored: the Java consumer's receive.buffer.bytes"),
+        ("threads", "Ignored, as in Kafka 3"),
+        ("topic", "The topic to consume"),
     ],
     optional: &[(
         "timeout",
-        "End when no record came for so many milliseconds, 10000 if not given",
+        "Exit when no record arrives for this many milliseconds; 10000 by default",
     )],
 };
 
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
-    let (reading, meter) = match plan(&options) {
+    let (config, reading, meter) = match plan(&options) {
         Ok(plan) => plan,
         Err(Failure::Usage(error)) => return usage(&SPEC, &error),
         Err(failure) => return exit(Err(failure)),
     };
-    exit(with_cluster_timeout(&options, TIMEOUT, async |cluster, out| {
-        let topics = topics(&options, cluster).await?;
+    exit(config.run(&options, async |cluster, out| {
         let mut meter = Meter { out: Some(out), ..meter };
         meter.header(options.has("hide-header"))?;
-        read_topics(cluster, &ReadOptions { topics, ..reading }, &mut meter).await?;
+        read_topics(cluster, &reading, &mut meter).await?;
         meter.finish(options.value("timeout").unwrap_or("10000"))
     }))
 }
 
-fn plan<'a>(options: &Options) -> Outcome<(ReadOptions, Meter<'a>)> {
+fn plan<'a>(options: &Options) -> Outcome<(ClientConfig, ReadOptions, Meter<'a>)> {
     let wrong = |text: &str| Err(invalid(text));
     if let Some(error) = options.missing(&["bootstrap-server"]) {
         return wrong(&error);
@@ -73,31 +74,22 @@ fn plan<'a>(options: &Options) -> Outcome<(ReadOptions, Meter<'a>)> {
         return wrong("Exactly one of the following arguments is required: [topic], [include]");
     }
     if options.has("date-format") {
-        return wrong("--date-format is not there: times are yyyy-MM-dd HH:mm:ss:SSS, in UTC");
+        return wrong("--date-format is unsupported: times are yyyy-MM-dd HH:mm:ss:SSS, in UTC");
     }
-    let client = options.client()?;
-    let isolation = client_config::isolation_level(client.get("isolation.level"));
-    let isolation = isolation.map_err(Failure::Usage)?;
-    let reading = ReadOptions {
-        topics: Vec::new(),
-        partitions: Vec::new(),
-        start: if options.has("from-latest") { Start::Latest } else { Start::Earliest },
-        stop: Stop::Idle(Duration::from_millis(options.number("timeout")?.unwrap_or(10_000))),
-        isolation,
-        group: options.value("group").or(client.get("group.id")).map(str::to_owned),
-    };
+    let overrides = [
+        ("auto.offset.reset", Some(if options.has("from-latest") { "latest" } else { "earliest" })),
+        ("max.partition.fetch.bytes", options.value("fetch-size")),
+        // Like Kafka's tool, never join the group of an application's properties file.
+        ("group.id", Some("")),
+    ];
+    let mut config = ClientConfig::new(options, Client::Consumer, &overrides)?;
+    config.broker_wait = Duration::from_millis(options.number("timeout")?.unwrap_or(10_000));
+    config.default_id = Some("perf-consumer-client");
+    let reading = config.consumer(options, Stop::Idle(config.broker_wait))?;
     let wanted = options.number("num-records")?.or(options.number("messages")?).unwrap_or(0);
     let interval = options.number("reporting-interval")?.unwrap_or(5000).max(1);
     let detailed = options.has("show-detailed-stats").then_some(Duration::from_millis(interval));
-    Ok((reading, Meter::new(wanted, detailed)))
-}
-
-async fn topics(options: &Options, cluster: &mut Cluster) -> Outcome<Vec<String>> {
-    if let Some(topic) = options.value("topic") {
-        return Ok(vec![topic.to_owned()]);
-    }
-    let pattern = options.value("include").unwrap_or_default();
-    cluster.matching_topics(&Pattern::topics(pattern)?).await
+    Ok((config, reading, Meter::new(wanted, detailed)))
 }
 
 /// The records and bytes consumed since a point in time.

@@ -13,29 +13,25 @@ use crate::io::output::Out;
 use crate::time::show_millis;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Creates, renews, expires and describes delegation tokens, with which programs log in for the \
-            user who made them.",
+    about: "Creates, renews, expires and describes delegation tokens.",
     flags: &[
         ("create", "Create a token; needs --max-life-time-period"),
-        ("describe", "Print the tokens that one may see"),
-        ("expire", "Set when a token is over; needs --hmac and --expiry-time-period"),
+        ("describe", "Describe the tokens that the user has access to"),
+        ("expire", "Expire a token; needs --hmac and --expiry-time-period"),
         ("renew", "Renew a token; needs --hmac and --renew-time-period"),
     ],
     values: &[
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
-        ("expiry-time-period", "Milliseconds until the token is over, -1 for now"),
+        ("expiry-time-period", "Milliseconds until the token expires; -1 for immediately"),
         ("hmac", "The HMAC of a token, which is also its password"),
         (
             "max-life-time-period",
-            "Milliseconds that it can be renewed for, -1 for the broker's most",
+            "The maximum lifetime in milliseconds; -1 for the broker's default",
         ),
-        ("owner-principal", "For whom the token is, as User:NAME; with --describe whose tokens"),
-        (
-            "renew-time-period",
-            "Milliseconds until the token is over, -1 for the broker's usual time",
-        ),
-        ("renewer-principal", "Who may renew the token besides its owner, as User:NAME"),
+        ("owner-principal", "The token's owner, as User:NAME"),
+        ("renew-time-period", "The renewal period in milliseconds; -1 for the broker's default"),
+        ("renewer-principal", "Another principal that may renew the token, as User:NAME"),
     ],
     optional: &[],
 };
@@ -88,7 +84,7 @@ fn show(principals: &[(String, String)]) -> String {
 
 fn hmac(options: &Options) -> Outcome<Bytes> {
     let text = options.value("hmac").unwrap_or_default();
-    let wrong = |_| invalid("--hmac is not in base64: copy it whole");
+    let wrong = |_| invalid("--hmac is not valid base64; pass the complete value");
     Ok(STANDARD.decode(text).map_err(wrong)?.into())
 }
 

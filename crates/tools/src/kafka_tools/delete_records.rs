@@ -12,7 +12,7 @@ use crate::failed;
 use crate::failure::Outcome;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Deletes the records of partitions that lie before an offset.",
+    about: "Deletes the records before an offset in each given partition.",
     flags: &[],
     values: &[
         BOOTSTRAP_SERVER,
@@ -61,7 +61,7 @@ fn wanted(bytes: &[u8]) -> Outcome<BTreeMap<TopicPartition, i64>> {
         return Err(failed(format!("Not supported version field value {version}")));
     }
     let items = value.get("partitions").ok_or_else(|| failed("Missing partitions field"))?;
-    let items = items.as_array().ok_or_else(|| failed("The partitions field is no array"))?;
+    let items = items.as_array().ok_or_else(|| failed("The partitions field is not an array"))?;
     let mut offsets = BTreeMap::new();
     let mut twice = Vec::new();
     for item in items {
@@ -70,13 +70,14 @@ fn wanted(bytes: &[u8]) -> Outcome<BTreeMap<TopicPartition, i64>> {
         };
         let number = |name: &str| {
             let value = field(name)?;
-            value.as_i64().ok_or_else(|| failed(format!("`{name}` is no whole number: {value}")))
+            value.as_i64().ok_or_else(|| failed(format!("`{name}` is not an integer: {value}")))
         };
         let topic = field("topic")?;
-        let topic = topic.as_str().ok_or_else(|| failed(format!("`topic` is no text: {topic}")))?;
+        let topic =
+            topic.as_str().ok_or_else(|| failed(format!("`topic` is not a string: {topic}")))?;
         let index = number("partition")?;
         let index = i32::try_from(index)
-            .map_err(|_| failed(format!("`partition` is no partition's number: {index}")))?;
+            .map_err(|_| failed(format!("`partition` is not a partition index: {index}")))?;
         let partition = TopicPartition::new(topic, index);
         if offsets.insert(partition.clone(), number("offset")?).is_some() {
             twice.push(partition.to_string());

@@ -23,27 +23,24 @@ pub(super) const SPEC: Spec = Spec {
     about: "Prints segments, indexes and producer snapshots. `ottla log dump` reads whole directories.",
     flags: &[
         ("cluster-metadata-decoder", "Decode records of __cluster_metadata"),
-        ("deep-iteration", "Print records, too, not only their batches"),
-        (
-            "index-sanity-check",
-            "Of indexes: check what a start of Kafka checks, and print no entries",
-        ),
+        ("deep-iteration", "Print the records in each batch"),
+        ("index-sanity-check", "Run the startup checks on indexes without printing entries"),
         ("offsets-decoder", "Decode records of __consumer_offsets"),
         ("print-data-log", "Print records with their keys and values"),
         ("remote-log-metadata-decoder", "Decode records of __remote_log_metadata"),
         ("share-group-state-decoder", "Decode records of __share_group_state"),
-        ("skip-record-metadata", "Of records: print keys and values alone"),
+        ("skip-record-metadata", "Print only the keys and values of records"),
         ("transaction-log-decoder", "Decode records of __transaction_state"),
-        ("verify-index-only", "Of indexes: compare with the segment, and print no entries"),
+        ("verify-index-only", "Verify indexes against their segment without printing entries"),
     ],
     values: &[
-        ("files", "The files, with commas between them; required"),
-        ("max-bytes", "Read so many bytes of each segment at most"),
-        ("max-message-size", "Taken, without effect: a batch may be as large as it is"),
+        ("files", "A comma-separated list of files; required"),
+        ("max-bytes", "The maximum number of bytes to read from each segment"),
+        ("max-message-size", "Ignored: batches of any size are read"),
     ],
     optional: &[
-        ("key-decoder-class", "A Java class for keys: only StringDecoder is there"),
-        ("value-decoder-class", "A Java class for values: only StringDecoder is there"),
+        ("key-decoder-class", "The key decoder class; only StringDecoder is supported"),
+        ("value-decoder-class", "The value decoder class; only StringDecoder is supported"),
     ],
 };
 
@@ -78,7 +75,7 @@ fn dump_config(options: &Options) -> Result<DumpConfig, String> {
     for name in ["key-decoder-class", "value-decoder-class"] {
         let class = options.value(name).unwrap_or("StringDecoder");
         if !class.ends_with("StringDecoder") {
-            return Err(format!("--{name} {class}: only StringDecoder is there"));
+            return Err(format!("--{name} {class}: only StringDecoder is supported"));
         }
     }
     let decoder = Decoder::of(options)?;
@@ -97,9 +94,8 @@ fn dump(path: &Path, options: &Options, config: &DumpConfig, out: &mut Out) -> O
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let (base, suffix) = name.split_once('.').unwrap_or((name, ""));
     let first = || {
-        base.parse::<i64>().map_err(|_| {
-            failed(format!("{}: the name is no offset, as a log's file has it", path.display()))
-        })
+        base.parse::<i64>()
+            .map_err(|_| failed(format!("{}: the file name is not a base offset", path.display())))
     };
     match suffix {
         "log" => {

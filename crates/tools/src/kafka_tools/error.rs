@@ -10,6 +10,7 @@ pub(super) fn with_class(failure: &Failure) -> String {
         Failure::Refused(error) => format!("{}: {}", class(error), message(error)),
         // Scripts match this class name to detect a wrong password.
         Failure::Access(why) => format!("{EXCEPTIONS}.SaslAuthenticationException: {why}"),
+        Failure::Unreachable(why) => format!("{EXCEPTIONS}.TimeoutException: {why}"),
         other => other.to_string(),
     }
 }
@@ -32,6 +33,7 @@ fn class(error: &ApiError) -> String {
         Some(ErrorCode::TopicAlreadyExists) => "TopicExists".to_owned(),
         Some(ErrorCode::InvalidConfig) => "InvalidConfiguration".to_owned(),
         Some(ErrorCode::RequestTimedOut) => "Timeout".to_owned(),
+        Some(ErrorCode::MessageTooLarge) => "RecordTooLarge".to_owned(),
         Some(ErrorCode::NonEmptyGroup) => "GroupNotEmpty".to_owned(),
         Some(ErrorCode::UnknownServerError) => "UnknownServer".to_owned(),
         Some(code) => {

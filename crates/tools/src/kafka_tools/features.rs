@@ -20,17 +20,17 @@ pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-features [--bootstrap-server HOST:PORT] \
             {describe,upgrade,downgrade,disable,version-mapping,feature-dependencies} ...",
     flags: &[
-        ("dry-run", "Of upgrade, downgrade and disable: check it and change nothing"),
-        ("unsafe", "Of downgrade and disable: also if metadata may be lost"),
+        ("dry-run", "With upgrade, downgrade and disable: only validate the change"),
+        ("unsafe", "With downgrade and disable: allow the loss of metadata"),
     ],
     values: &[
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
         BOOTSTRAP_CONTROLLER,
-        ("feature", "A feature and its level, NAME=LEVEL; of disable its name; may be repeated"),
-        ("metadata", "The older way to name the level of metadata.version, such as 4.3-IV0"),
-        ("node-id", "Of describe: the broker to ask"),
-        ("release-version", "The release whose levels are meant, such as 4.3"),
+        ("feature", "A feature as NAME=LEVEL, or NAME with disable; may be repeated"),
+        ("metadata", "Deprecated: the metadata.version, such as 4.3-IV0"),
+        ("node-id", "With describe: the node to query"),
+        ("release-version", "Use the feature levels of this release, such as 4.3"),
     ],
     optional: &[],
 };
@@ -135,7 +135,7 @@ fn wanted(options: &Options, change: Change) -> Outcome<BTreeMap<String, i16>> {
 fn pair(text: &str) -> Outcome<(&str, i16)> {
     let wrong = |why: &str| invalid(format!("Can't parse feature=level string {text}: {why}"));
     let (name, level) = text.split_once('=').ok_or_else(|| wrong("equals sign not found."))?;
-    let level = level.trim().parse().map_err(|_| wrong("the level is no number."))?;
+    let level = level.trim().parse().map_err(|_| wrong("the level is not a number."))?;
     Ok((name.trim(), level))
 }
 

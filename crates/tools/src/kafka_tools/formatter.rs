@@ -1,15 +1,32 @@
-//! Formats records as Kafka's `DefaultMessageFormatter` does.
+//! Formats records as Kafka's message formatters do.
+
+mod internal;
 
 use ottla_protocol::records::{Record, TimestampType};
 
+use self::internal::{FORMATTERS, InternalFormatter};
 use super::options::Options;
 use crate::client::TopicPartition;
 use crate::failed;
 use crate::failure::{Failure, Outcome};
 
-/// Formats records for the console consumer, like Kafka's `DefaultMessageFormatter`.
+/// The Java package of Kafka's formatters.
+const PACKAGE: &str = "org.apache.kafka.tools.consumer.";
+
+/// The console consumers' `--formatter`.
 #[derive(Debug)]
-pub(super) struct Formatter {
+pub(super) struct Formatter(Class);
+
+#[derive(Debug)]
+enum Class {
+    Default(Fields),
+    Internal(&'static InternalFormatter),
+    NoOp,
+}
+
+/// Prints selected fields of a record, like Kafka's `DefaultMessageFormatter`.
+#[derive(Debug)]
+struct Fields {
     timestamp: bool,
     partition: bool,
     offset: bool,
@@ -35,6 +52,8 @@ enum Deserializer {
     Short,
     Integer,
     Long,
+    Float,
+    Double,
 }
 
 impl Deserializer {
@@ -42,12 +61,15 @@ impl Deserializer {
     fn of(class: &str) -> Outcome<Self> {
         let name = class.strip_prefix("org.apache.kafka.common.serialization.").unwrap_or(class);
         match name {
-            "StringDeserializer" | "ByteArrayDeserializer" => Ok(Self::Bytes),
+            "StringDeserializer" | "ByteArrayDeserializer" | "UUIDDeserializer" => Ok(Self::Bytes),
             "ShortDeserializer" => Ok(Self::Short),
             "IntegerDeserializer" => Ok(Self::Integer),
             "LongDeserializer" => Ok(Self::Long),
+            "FloatDeserializer" => Ok(Self::Float),
+            "DoubleDeserializer" => Ok(Self::Double),
             _ => Err(Failure::Usage(format!(
-                "{class} is not there: String, ByteArray, Short, Integer and LongDeserializer are"
+                "unsupported deserializer {class}: expected Kafka's String, ByteArray, UUID, \
+                 Short, Integer, Long, Float or DoubleDeserializer"
             ))),
         }
     }
@@ -55,18 +77,64 @@ impl Deserializer {
     fn text(self, bytes: &[u8]) -> Outcome<Vec<u8>> {
         let number = match self {
             Self::Bytes => return Ok(bytes.to_vec()),
-            Self::Short => bytes.try_into().ok().map(i16::from_be_bytes).map(i64::from),
-            Self::Integer => bytes.try_into().ok().map(i32::from_be_bytes).map(i64::from),
-            Self::Long => bytes.try_into().ok().map(i64::from_be_bytes),
+            Self::Short => bytes.try_into().map(|all| i16::from_be_bytes(all).to_string()),
+            Self::Integer => bytes.try_into().map(|all| i32::from_be_bytes(all).to_string()),
+            Self::Long => bytes.try_into().map(|all| i64::from_be_bytes(all).to_string()),
+            Self::Float => bytes.try_into().map(f32::from_be_bytes).map(java_float),
+            Self::Double => bytes.try_into().map(f64::from_be_bytes).map(java_float),
         };
         let count = bytes.len();
-        let wrong = || failed(format!("{count} bytes are no number for {self:?}Deserializer"));
-        Ok(number.ok_or_else(wrong)?.to_string().into_bytes())
+        let wrong = |_| failed(format!("{self:?}Deserializer cannot deserialize {count} bytes"));
+        number.map(String::into_bytes).map_err(wrong)
     }
+}
+
+/// Formats a number like Java's `Double.toString`.
+fn java_float<T: Into<f64> + Copy + std::fmt::Debug + std::fmt::UpperExp>(number: T) -> String {
+    let size = number.into().abs();
+    if size == 0.0 || (1e-3..1e7).contains(&size) {
+        return format!("{number:?}");
+    }
+    let text = format!("{number:E}").replace("inf", "Infinity");
+    if text.contains('.') { text } else { text.replace('E', ".0E") }
 }
 
 impl Formatter {
     pub(super) fn new(options: &Options) -> Outcome<Self> {
+        let class = options.value("formatter").unwrap_or("DefaultMessageFormatter");
+        if class.ends_with("DefaultMessageFormatter") {
+            return Fields::new(options).map(Class::Default).map(Self);
+        }
+        let name = class.trim_start_matches(PACKAGE);
+        match FORMATTERS.iter().find(|known| known.0 == name) {
+            Some(known) => Ok(Self(Class::Internal(known))),
+            None if name == "NoOpMessageFormatter" => Ok(Self(Class::NoOp)),
+            None => Err(Failure::Usage(format!(
+                "unsupported formatter {class}: expected {PACKAGE}NAME, where NAME is one of \
+                 DefaultMessageFormatter, NoOpMessageFormatter, {}",
+                super::join_with(FORMATTERS.iter().map(|known| known.0), ", ")
+            ))),
+        }
+    }
+
+    /// Formats a record. Only a share group has a `delivery_count`.
+    pub(super) fn line(
+        &self,
+        partition: &TopicPartition,
+        record: &Record<'_>,
+        kind: TimestampType,
+        delivery_count: Option<i16>,
+    ) -> Outcome<Vec<u8>> {
+        match &self.0 {
+            Class::Default(fields) => fields.line(partition, record, kind, delivery_count),
+            Class::Internal(formatter) => formatter.line(record),
+            Class::NoOp => Ok(Vec::new()),
+        }
+    }
+}
+
+impl Fields {
+    fn new(options: &Options) -> Outcome<Self> {
         let mut pairs =
             options.properties("formatter-config", &["property", "formatter-property"])?;
         for name in ["key-deserializer", "value-deserializer"] {
@@ -95,9 +163,8 @@ impl Formatter {
         })
     }
 
-    /// Formats a record with its separators. The result is empty if no field is selected. Only a share group
-    /// has a `delivery_count`.
-    pub(super) fn line(
+    /// Formats a record with its separators. The result is empty if no field is selected.
+    fn line(
         &self,
         partition: &TopicPartition,
         record: &Record<'_>,
@@ -204,6 +271,13 @@ mod tests {
         ] {
             assert_eq!(line(properties, Some(b"v")).unwrap(), want, "{properties:?}");
         }
+    }
+
+    #[test]
+    fn floats_have_javas_notation() {
+        let all = [0.0, -2.5, 0.001, 1e7, 1.25e-4, f64::NAN, f64::NEG_INFINITY].map(java_float);
+        assert_eq!(all.join(" "), "0.0 -2.5 0.001 1.0E7 1.25E-4 NaN -Infinity");
+        assert_eq!(java_float(0.1_f32), "0.1");
     }
 
     #[test]

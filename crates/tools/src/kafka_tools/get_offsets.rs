@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::error::with_class;
-use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::options::{BOOTSTRAP_SERVER, BROKER_LIST, COMMAND_CONFIG, Options, Spec};
 use super::{Exit, exit_with, invalid, parse, validate, with_cluster};
 use crate::client::admin::offsets::{IsolationLevel, OffsetSpec};
 use crate::client::{Cluster, TopicPartition};
@@ -13,22 +13,23 @@ use crate::pattern::Pattern;
 
 pub(super) const SPEC: Spec = Spec {
     about: "Prints offsets of partitions: TOPIC:PARTITION:OFFSET.",
-    flags: &[("exclude-internal-topics", "Leave out the internal topics")],
+    flags: &[("exclude-internal-topics", "Exclude internal topics")],
     values: &[
         BOOTSTRAP_SERVER,
+        BROKER_LIST,
         COMMAND_CONFIG,
         ("partitions", "Only these partitions: 0,1"),
         (
             "time",
-            "The first offset whose record is not older than a timestamp in milliseconds; or \
+            "The offset of the first record at or after a timestamp in milliseconds; or \
              latest (-1, the default), earliest (-2), max-timestamp (-3), earliest-local (-4), \
              latest-tiered (-5), earliest-pending-upload (-6)",
         ),
-        ("topic", "A pattern of topics; all if not given"),
+        ("topic", "A regular expression for the topics; all by default"),
         (
             "topic-partitions",
-            "Patterns of topics with their partitions: a:1,b:0-3,c,d:5-,e:-3; the upper bound is \
-             not included",
+            "Topic patterns with partition ranges: a:1,b:0-3,c,d:5-,e:-3; the upper bound is \
+             exclusive",
         ),
     ],
     optional: &[],

@@ -10,10 +10,10 @@ use crate::failure::Outcome;
 pub(super) const SPEC: Spec = Spec {
     about: "Lists groups of all types.",
     flags: &[
-        ("consumer", "Only groups of consumers, of the classic protocol too"),
+        ("consumer", "Only consumer groups, including classic ones"),
         ("list", "List the groups; required"),
         ("share", "Only share groups"),
-        ("streams", "Only groups of Kafka Streams by their own protocol"),
+        ("streams", "Only streams groups"),
     ],
     values: &[
         BOOTSTRAP_SERVER,

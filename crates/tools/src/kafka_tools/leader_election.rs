@@ -11,16 +11,16 @@ use crate::client::admin::partitions::ElectionType;
 use crate::failure::{Failure, Outcome, file_error};
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Elects leaders of partitions anew.",
-    flags: &[("all-topic-partitions", "All partitions where that changes anything")],
+    about: "Triggers leader elections for partitions.",
+    flags: &[("all-topic-partitions", "All partitions that are eligible for the election")],
     values: &[
-        ("admin.config", "The older name of --command-config"),
+        ("admin.config", "Deprecated: use --command-config"),
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
         (
             "election-type",
-            "preferred: the first replica, if another one leads; unclean: any replica, if there is no \
-             leader, which may lose records; required",
+            "preferred elects the first replica; unclean elects any replica of a leaderless \
+             partition, which may lose records; required",
         ),
         ("partition", "With --topic: the partition"),
         (
@@ -62,7 +62,7 @@ fn partitions(options: &Options) -> Outcome<Option<Vec<TopicPartition>>> {
 
 /// Parses the partitions in the JSON file.
 fn listed(bytes: &[u8]) -> Outcome<Vec<TopicPartition>> {
-    let wrong = |text: String| invalid(format!("Replica election data is wrong: {text}"));
+    let wrong = |text: String| invalid(format!("Invalid replica election data: {text}"));
     let value: Value = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
     let items = value.get("partitions").and_then(Value::as_array);
     let items = items.ok_or_else(|| wrong("a list of partitions is missing".to_owned()))?;

@@ -11,7 +11,7 @@ use crate::client::admin::log_dirs::logs_in;
 use crate::failure::{Failure, Outcome, check};
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Prints what the log directories of brokers hold, as JSON.",
+    about: "Describes the log directories of brokers as JSON.",
     flags: &[("describe", "Describe the directories; required")],
     values: &[
         BOOTSTRAP_SERVER,

@@ -3,7 +3,7 @@
 //!
 //! A tool is selected by the program's name (a link called `kafka-topics` or `kafka-topics.sh`) or by the
 //! first argument: `ottla kafka-topics ...`. Options that only tune a JVM client are accepted and ignored.
-//! Unsupported options that would change the result are rejected.
+//! Unsupported options and client properties that would change the result are rejected.
 
 mod acls;
 mod api_versions;
@@ -42,17 +42,11 @@ mod table;
 mod topics;
 mod transactions;
 
-use std::time::Duration;
-
-use crate::client::{Access, Cluster, Target};
+use crate::client::Cluster;
 use crate::failure::{Failure, Outcome, exit_code, print_tool_error};
 use crate::io::output::Out;
+use crate::kafka_tools::client_config::{Client, ClientConfig};
 use crate::kafka_tools::options::Options;
-use crate::properties::Properties;
-use crate::runtime::with_connection;
-
-/// The Java client's default for `default.api.timeout.ms`.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A tool's name, options and entry point.
 type Tool = (&'static str, &'static options::Spec, fn(&[String]) -> Exit);
@@ -126,35 +120,15 @@ fn tool_name(name: &str) -> &str {
 
 fn unknown(name: &str) -> String {
     let tools: Vec<_> = TOOLS.iter().map(|(tool, ..)| format!("  {tool}")).collect();
-    format!("ottla: {name} is none of the tools of Kafka that are here:\n{}", tools.join("\n"))
+    format!("ottla: unknown tool {name}; the supported Kafka tools are:\n{}", tools.join("\n"))
 }
 
-/// Connects and runs `work`. `--timeout` limits each operation.
+/// Waits for a broker, and runs the `work` of an admin tool.
 fn with_cluster(
     options: &Options,
     work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
 ) -> Outcome {
-    let millis = options.value("timeout").and_then(|text| text.parse().ok());
-    with_cluster_timeout(options, millis.map_or(TIMEOUT, Duration::from_millis), work)
-}
-
-/// Like [`with_cluster`], with an explicit timeout, for tools whose `--timeout` means something else.
-fn with_cluster_timeout(
-    options: &Options,
-    timeout: Duration,
-    work: impl AsyncFnOnce(&mut Cluster, &mut Out) -> Outcome,
-) -> Outcome {
-    let controllers = options.value("bootstrap-controller");
-    let servers = controllers.or_else(|| options.value("bootstrap-server")).unwrap_or_default();
-    let target = target(servers, timeout, options.client()?)?;
-    let target = Target { are_controllers: controllers.is_some(), ..target };
-    with_connection(target, Out::for_kafka_tool(), work)
-}
-
-/// Builds a connection target from bootstrap servers and the client's security properties.
-fn target(servers: &str, timeout: Duration, client: &Properties) -> Outcome<Target> {
-    let access = Access::new(client).map_err(Failure::Failed)?;
-    Ok(Target::parse(servers, timeout).map_err(Failure::Usage)?.with_access(access))
+    ClientConfig::new(options, Client::Admin, &[])?.run(options, work)
 }
 
 /// Parses the arguments. Prints a usage error, the help or the version itself, and returns `Err(exit code)`.
@@ -242,7 +216,7 @@ mod tests {
         assert_eq!(run(&words(&["/usr/bin/kafka-topicss.sh", "--list"])), Some(UNKNOWN_TOOL));
         assert_eq!(run(&words(&["ottla", "kafka-xyz"])), Some(UNKNOWN_TOOL));
         let text = unknown("kafka-xyz");
-        assert!(text.starts_with("ottla: kafka-xyz is none"), "{text}");
+        assert!(text.starts_with("ottla: unknown tool kafka-xyz"), "{text}");
         assert!(TOOLS.iter().all(|(tool, ..)| text.contains(&format!("\n  {tool}"))), "{text}");
     }
 

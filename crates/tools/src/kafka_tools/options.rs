@@ -23,13 +23,14 @@ pub(super) type OptionHelp = (&'static str, &'static str);
 
 /// The connection option that nearly all tools share.
 pub(super) const BOOTSTRAP_SERVER: OptionHelp =
-    ("bootstrap-server", "Brokers to begin with: HOST1:PORT1,HOST2:PORT2");
+    ("bootstrap-server", "The bootstrap servers: HOST1:PORT1,HOST2:PORT2");
+/// The name that some tools had for `--bootstrap-server` before Kafka 4.0.
+pub(super) const BROKER_LIST: OptionHelp = ("broker-list", "Deprecated: use --bootstrap-server");
 /// The option of the tools that can connect directly to controllers, even if no broker is running (KIP-919).
 pub(super) const BOOTSTRAP_CONTROLLER: OptionHelp =
-    ("bootstrap-controller", "Controllers to begin with, in place of brokers");
+    ("bootstrap-controller", "The controllers to connect to instead of brokers");
 /// The client configuration option that nearly all tools share.
-pub(super) const COMMAND_CONFIG: OptionHelp =
-    ("command-config", "A properties file for the client");
+pub(super) const COMMAND_CONFIG: OptionHelp = ("command-config", "A file of client properties");
 
 #[derive(Debug)]
 pub(crate) struct Spec {
@@ -170,6 +171,11 @@ impl Options {
                 Arity::Optional => {
                     inline.or_else(|| rest.next_if(|next| !next.starts_with('-')).cloned())
                 }
+            };
+            let name = if name == BROKER_LIST.0 && spec.values.contains(&BROKER_LIST) {
+                BOOTSTRAP_SERVER.0
+            } else {
+                name
             };
             options.given.push((name, value));
         }

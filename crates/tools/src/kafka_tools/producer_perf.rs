@@ -6,47 +6,43 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use ottla_protocol::ids::{Offset, Timestamp};
-use ottla_protocol::records::{Compression, Record};
+use ottla_protocol::records::Record;
 
 use self::meter::Meter;
+use super::client_config::{Client, ClientConfig};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec, long_names};
-use super::{Exit, TIMEOUT, client_config, exit, invalid, parse, target, usage};
-use crate::client::produce::{Producer, ProducerConfig};
-use crate::client::{Cluster, Target};
+use super::{Exit, exit, invalid, parse, usage};
+use crate::client::Cluster;
+use crate::client::produce::{Producer, ProducerConfig, ProducerSettings};
 use crate::failure::{Failure, Outcome};
 use crate::io::output::Out;
-use crate::properties::Properties;
 use crate::time::now_millis;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Writes records as fast as told, and prints how fast that was. One request is under way \
-            at a time.",
+    about: "Measures the throughput and latency of a producer with one request in flight.",
     flags: &[
-        ("payload-monotonic", "The values are numbers that count up from 0"),
-        ("print-metrics", "Taken, without effect: the metrics are a Java client's"),
+        ("payload-monotonic", "Use increasing integers as values"),
+        ("print-metrics", "Ignored: the tool has no client metrics"),
     ],
     values: &[
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
-        ("command-property", "Settings of the producer, name=value ...: acks, compression.type"),
+        ("command-property", "Producer properties, name=value ..."),
         ("key-distribution", "none (the default), or with --record-key-range: range, random"),
-        ("num-records", "How many records to write; required"),
-        (
-            "payload-delimiter",
-            "What separates the values in --payload-file; a line break if not given",
-        ),
-        ("payload-file", "A file with values to choose from"),
-        ("producer-props", "The older name of --command-property"),
-        ("producer.config", "The older name of --command-config"),
-        ("random-seed", "Another number makes other random keys and values"),
-        ("record-key-range", "Keys are numbers below this"),
-        ("record-size", "The size of the values in bytes"),
-        ("reporting-interval", "Print a line each so many milliseconds, 5000 if not given"),
-        ("throughput", "So many records a second at most, -1 for no limit; required"),
-        ("topic", "The topic to write to; required"),
-        ("transaction-duration-ms", "Refused: transactions are not there yet"),
-        ("transactional-id", "Refused: transactions are not there yet"),
-        ("warmup-records", "So many records at the beginning are left out of a second summary"),
+        ("num-records", "The number of records to produce; required"),
+        ("payload-delimiter", "The delimiter in --payload-file; a newline by default"),
+        ("payload-file", "A file of values to choose from at random"),
+        ("producer-props", "Deprecated: use --command-property"),
+        ("producer.config", "Deprecated: use --command-config"),
+        ("random-seed", "The seed for random keys and values"),
+        ("record-key-range", "The number of distinct keys"),
+        ("record-size", "The size of each value in bytes"),
+        ("reporting-interval", "The interval of progress reports in milliseconds; 5000 by default"),
+        ("throughput", "The maximum records per second, or -1 for no limit; required"),
+        ("topic", "The topic to produce to; required"),
+        ("transaction-duration-ms", "Unsupported: the tool has no transactions"),
+        ("transactional-id", "Unsupported: the tool has no transactions"),
+        ("warmup-records", "The number of initial records that the steady-state summary excludes"),
     ],
     optional: &[],
 };
@@ -61,7 +57,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
         Err(failure) => return exit(Err(failure)),
     };
     let work = async |cluster: &mut Cluster, out: &mut Out| run(&plan, cluster, out).await;
-    exit(crate::runtime::with_connection(plan.target.clone(), Out::for_kafka_tool(), work))
+    exit(plan.client.run(&options, work))
 }
 
 enum Payload {
@@ -78,9 +74,10 @@ enum Keys {
 }
 
 struct Plan {
-    target: Target,
+    client: ClientConfig,
     topic: String,
     producer_config: ProducerConfig,
+    settings: ProducerSettings,
     records: u64,
     warmup: u64,
     /// The target rate in records per second.
@@ -95,7 +92,7 @@ impl Plan {
     fn new(options: &Options) -> Outcome<Self> {
         for name in ["transactional-id", "transaction-duration-ms"] {
             if options.has(name) {
-                return Err(invalid(format!("--{name}: transactions are not there yet")));
+                return Err(invalid(format!("--{name}: transactions are not supported")));
             }
         }
         let topic = options.required("topic")?.to_owned();
@@ -111,18 +108,17 @@ impl Plan {
             ));
         }
         let throughput = options.required("throughput")?;
-        let throughput: f64 = throughput
-            .parse()
-            .map_err(|_| invalid(format!("argument --throughput: '{throughput}' is no number")))?;
-        let settings = settings(options)?;
+        let throughput: f64 = throughput.parse().map_err(|_| {
+            invalid(format!("argument --throughput: '{throughput}' is not a number"))
+        })?;
+        let client = client_config(options)?;
+        let (producer_config, settings) = client.producer()?;
         let interval = options.number("reporting-interval")?.unwrap_or(5000).max(1);
-        let servers = options.value("bootstrap-server").or(settings.get("bootstrap.servers"));
-        let no_servers =
-            || invalid("At least one of --bootstrap-server or bootstrap.servers is required");
         Ok(Self {
-            target: target(servers.ok_or_else(no_servers)?, TIMEOUT, &settings)?,
+            client,
             topic,
-            producer_config: producer_config(&settings)?,
+            producer_config,
+            settings,
             records,
             warmup,
             throughput: (throughput > 0.0).then_some(throughput),
@@ -134,24 +130,17 @@ impl Plan {
     }
 }
 
-/// The Java producer settings that this tool honours.
-fn settings(options: &Options) -> Outcome<Properties> {
-    let mut properties = options.client()?.clone();
+fn client_config(options: &Options) -> Outcome<ClientConfig> {
     // Read the positional arguments as properties: in `--producer-props a=1 b=2`, `b=2` is parsed as one.
+    let mut overrides = Vec::new();
     for word in &options.words {
         let unrecognized = || invalid(format!("unrecognized arguments: '{word}'"));
-        let (key, value) = word.split_once('=').ok_or_else(unrecognized)?;
-        properties.extend([(key.to_owned(), value.to_owned())]);
+        let (name, value) = word.split_once('=').ok_or_else(unrecognized)?;
+        overrides.push((name, Some(value)));
     }
-    Ok(properties)
-}
-
-fn producer_config(settings: &Properties) -> Outcome<ProducerConfig> {
-    let codec = settings.get("compression.type").unwrap_or("none");
-    let compression = Compression::ALL.into_iter().find(|known| known.name() == codec);
-    let compression =
-        compression.ok_or_else(|| invalid(format!("Unknown compression name: {codec}")))?;
-    Ok(ProducerConfig { compression, acks: client_config::acks(settings.get("acks"))? })
+    let mut config = ClientConfig::new(options, Client::Producer, &overrides)?;
+    config.default_id = Some("perf-producer-client");
+    Ok(config)
 }
 
 fn payload(options: &Options) -> Outcome<Payload> {
@@ -168,7 +157,7 @@ fn payload(options: &Options) -> Outcome<Payload> {
             let values = text.split(&delimiter).filter(|value| !value.is_empty());
             let values: Vec<_> = values.map(|value| value.as_bytes().to_vec()).collect();
             match values.is_empty() {
-                true => Err(invalid(format!("{path} holds no value"))),
+                true => Err(invalid(format!("{path} contains no values"))),
                 false => Ok(Payload::OneOf(values)),
             }
         }
@@ -218,8 +207,8 @@ impl SplitMix64 {
 }
 
 async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    cluster.topic_or_create(&plan.topic).await?;
-    let mut producer = Producer::new(cluster, plan.producer_config).await?;
+    let mut producer =
+        Producer::with_settings(cluster, plan.producer_config, plan.settings).await?;
     if plan.warmup > 0 {
         out.line(&format!(
             "Warmup first {} records. Steady state results will print after the complete test summary.",
@@ -272,6 +261,8 @@ async fn run(plan: &Plan, cluster: &mut Cluster, out: &mut Out) -> Outcome {
 
 #[cfg(test)]
 mod tests {
+    use ottla_protocol::records::Compression;
+
     use super::*;
 
     fn plan(line: &str) -> Result<Plan, String> {
@@ -285,7 +276,8 @@ mod tests {
         let line = "--topic t --num-records 5 --throughput -1 --record-size 9 --producer-props \
                     bootstrap.servers=h:1 acks=1 compression.type=lz4";
         let plan = plan(line).unwrap();
-        assert_eq!((plan.target.brokers.len(), plan.producer_config.acks), (1, 1));
+        let target = plan.client.target(&Options::default()).unwrap();
+        assert_eq!((target.brokers.len(), plan.producer_config.acks), (1, 1));
         assert_eq!((plan.producer_config.compression, plan.throughput), (Compression::Lz4, None));
     }
 
@@ -308,7 +300,7 @@ mod tests {
             ("--record-size 9 --num-records 0", "greater than zero"),
             ("--num-records 5", "one of the arguments --record-size"),
             ("--num-records 5 --record-size 5 --payload-monotonic", "only one of"),
-            ("--num-records 5 --payload-monotonic --transactional-id t", "not there yet"),
+            ("--num-records 5 --payload-monotonic --transactional-id t", "not supported"),
             ("--num-records 5 --payload-monotonic --warmup-records 5", "strictly fewer"),
             ("--num-records 5 --payload-monotonic --key-distribution range", "--record-key-range"),
             ("--num-records 5 --payload-monotonic word", "unrecognized arguments"),

@@ -22,21 +22,21 @@ pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-metadata-quorum --bootstrap-server HOST:PORT \
             {describe,add-controller,remove-controller} ...",
     flags: &[
-        ("dry-run", "Of add-controller and remove-controller: say what would be done"),
-        ("human-readable", "Of describe --replication: times as how long ago"),
-        ("replication", "Of describe: how far each node of the quorum is"),
-        ("status", "Of describe: leader, epoch, high watermark, voters and observers"),
-        ("unregister", "Of remove-controller: unregister the node, too"),
+        ("dry-run", "With add-controller and remove-controller: only show the change"),
+        ("human-readable", "With describe --replication: print relative times"),
+        ("replication", "With describe: the log end offset and lag of each replica"),
+        ("status", "With describe: leader, epoch, high watermark, voters and observers"),
+        ("unregister", "With remove-controller: unregister the node, too"),
     ],
     values: &[
         BOOTSTRAP_SERVER,
         BOOTSTRAP_CONTROLLER,
         (
             COMMAND_CONFIG.0,
-            "A properties file for the client; for add-controller that of the new controller",
+            "A file of client properties; with add-controller, the new controller's configuration",
         ),
-        ("controller-id", "Of remove-controller: the node's id"),
-        ("controller-directory-id", "Of remove-controller: the id of its metadata directory"),
+        ("controller-id", "With remove-controller: the node's id"),
+        ("controller-directory-id", "With remove-controller: the id of its metadata directory"),
     ],
     optional: &[],
 };
@@ -79,7 +79,7 @@ fn describe(options: &Options) -> Outcome {
     with_cluster(options, async |cluster, out| {
         let quorum = cluster.describe_metadata_quorum().await?;
         let (part, nodes) = quorum
-            .ok_or_else(|| crate::failed("the broker tells nothing about __cluster_metadata"))?;
+            .ok_or_else(|| crate::failed("the broker returned no result for __cluster_metadata"))?;
         if replication {
             return out.text(&replicas(&part, options.has("human-readable")));
         }
@@ -229,7 +229,7 @@ fn controller(path: &Path) -> Outcome<Controller> {
     let config = options.load().map_err(crate::failed)?.config;
     let text = |name| config.text(name).unwrap_or_default();
     if !text("process.roles").split(',').any(|role| role.trim() == "controller") {
-        return Err(failed("process.roles has no controller".to_owned()));
+        return Err(failed("process.roles does not include controller".to_owned()));
     }
     let metadata = config.text("metadata.log.dir").filter(|dir| !dir.is_empty());
     let dir = metadata.or(config.log_dirs().first().map(String::as_str)).unwrap_or_default();

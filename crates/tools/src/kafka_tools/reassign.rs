@@ -9,7 +9,7 @@ use std::time::Duration;
 use self::cluster::{assign, assigned, move_replicas};
 use self::plan::{Directories, Plan, render, repeated};
 use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
-use super::{Exit, TIMEOUT, exit, join, join_with, parse, usage, with_cluster_timeout};
+use super::{Exit, exit, join, join_with, parse, usage, with_cluster};
 use crate::client::admin::configs::{AlterConfigOp, ConfigResource};
 use crate::client::admin::log_dirs::{Replica, ReplicaLogDirs};
 use crate::client::admin::reassignments::{Assignment, PartitionReassignment};
@@ -20,57 +20,48 @@ use crate::failure::{Failure, Outcome, file_error};
 use crate::io::output::Out;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Moves partitions to other brokers and log directories.",
+    about: "Reassigns partitions to other brokers and log directories.",
     flags: &[
-        (
-            "additional",
-            "Of --execute: go on though others are being moved, or change their throttle",
-        ),
-        ("cancel", "Move the partitions of a file back"),
-        ("disable-rack-aware", "Of --generate: take no notice of racks"),
+        ("additional", "With --execute: add to the active reassignments, or change their throttle"),
+        ("cancel", "Cancel the reassignments in the file"),
+        ("disable-rack-aware", "With --generate: ignore racks"),
         (
             "disallow-replication-factor-change",
-            "Of --execute: refuse to change the number of replicas",
+            "With --execute: reject a change of the replication factor",
         ),
-        ("execute", "Move the partitions of a file"),
-        ("generate", "Propose a file that spreads topics over brokers; nothing is moved"),
-        ("list", "List the partitions that are being moved between brokers"),
-        ("preserve-throttles", "Of --verify and --cancel: leave the throttles as they are"),
+        ("execute", "Start the reassignments in the file"),
+        ("generate", "Propose a reassignment without executing it"),
+        ("list", "List the active reassignments"),
+        ("preserve-throttles", "With --verify and --cancel: keep the throttles"),
         (
             "verify",
-            "Tell whether the partitions of a file have been moved; if nothing moves any more, throttles \
-             are removed",
+            "Show the status of the reassignments in the file, and remove the throttles if none \
+             is active",
         ),
     ],
     values: &[
-        (
-            "bootstrap-controller",
-            "Of --cancel and --list: controllers to begin with, in place of brokers",
-        ),
+        ("bootstrap-controller", "With --cancel and --list: the controllers to connect to"),
         BOOTSTRAP_SERVER,
-        ("broker-list", "Of --generate: the brokers that are to have the partitions, as in 1,2,3"),
+        ("broker-list", "With --generate: the target brokers, such as 1,2,3"),
         COMMAND_CONFIG,
         (
             "reassignment-json-file",
-            "The partitions with their brokers: {\"version\": 1, \"partitions\": [{\"topic\": \"foo\", \
+            "The target assignment: {\"version\": 1, \"partitions\": [{\"topic\": \"foo\", \
              \"partition\": 1, \"replicas\": [1, 2], \"log_dirs\": [\"any\", \"/data\"]}]}; log_dirs may be \
-             left out",
+             omitted",
         ),
         (
             "replica-alter-log-dirs-throttle",
-            "Of --execute: bytes per second that each broker copies between its directories",
+            "With --execute: the throttle between log directories, in bytes per second",
         ),
-        (
-            "throttle",
-            "Of --execute: bytes per second that each broker sends, and receives, for the moves",
-        ),
+        ("throttle", "With --execute: the replication throttle, in bytes per second"),
         (
             "timeout",
-            "Milliseconds to wait for a replica that is to be moved to a directory, 10000 by default",
+            "Milliseconds to wait for moves between log directories to start; 10000 by default",
         ),
         (
             "topics-to-move-json-file",
-            "Of --generate: the topics: {\"version\": 1, \"topics\": [{\"topic\": \"foo\"}]}",
+            "With --generate: the topics: {\"version\": 1, \"topics\": [{\"topic\": \"foo\"}]}",
         ),
     ],
     optional: &[],
@@ -101,7 +92,7 @@ const MOVE_MS: u64 = 10_000;
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     let action = action(&options).or_else(|error| usage(&SPEC, &error))?;
-    exit(with_cluster_timeout(&options, TIMEOUT, async |cluster, out| match action {
+    exit(with_cluster(&options, async |cluster, out| match action {
         "generate" => generate(&options, cluster, out).await,
         "execute" => execute(&options, cluster, out).await,
         "verify" => verify(&options, cluster, out).await,

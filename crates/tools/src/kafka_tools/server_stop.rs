@@ -16,13 +16,12 @@ use crate::failed;
 use crate::failure::{Failure, Outcome};
 
 pub(super) const SPEC: Spec = Spec {
-    about: "usage: kafka-server-stop [--process-role=<role>] [--node-id=<id>]\n\
-            Asks the brokers to stop that this program runs for this user, and does not wait for their \
-            end. The signal is SIGTERM, or what SIGNAL names.",
+    about: "usage: kafka-server-stop [--process-role=<role>] [--node-id=<id>]\nSends SIGTERM, \
+             or $SIGNAL, to this user's Ottla brokers, without waiting for them to exit.",
     flags: &[],
     values: &[
         ("process-role", "Only nodes whose process.roles is this: broker, controller, or both"),
-        ("node-id", "Only the node with this node.id; --process-role does not count then"),
+        ("node-id", "Only the node with this node.id; overrides --process-role"),
     ],
     optional: &[],
 };
@@ -36,9 +35,7 @@ struct Broker {
 pub(super) fn main(arguments: &[String]) -> Exit {
     let options = parse(&SPEC, arguments)?;
     if options.has("node-id") && options.has("process-role") {
-        println!(
-            "--node-id and --process-role are both given: only --node-id counts, as in Kafka's script"
-        );
+        println!("--node-id takes precedence over --process-role");
     }
     stop(&options).map_or_else(|failure| exit(Err(failure)), Err)
 }
@@ -63,7 +60,7 @@ fn stop(options: &Options) -> Outcome<u8> {
                 Err(error) => failures.push(format!("process {pid}: {error}")),
             },
             Ok(false) => {}
-            Err(why) => failures.push(format!("process {pid} is left alone: {why}")),
+            Err(why) => failures.push(format!("skipping process {pid}: {why}")),
         }
     }
     if !failures.is_empty() {
@@ -71,7 +68,7 @@ fn stop(options: &Options) -> Outcome<u8> {
     }
     if stopped == 0 {
         // Kafka's script also exits with 0 here, but prints nothing.
-        eprintln!("None of the brokers that run is the one that is meant");
+        eprintln!("No running broker matches the given options");
     }
     Ok(0)
 }
@@ -83,7 +80,7 @@ fn signal() -> Outcome<Signal> {
         "" | "TERM" | "15" => Ok(Signal::TERM),
         "INT" | "2" => Ok(Signal::INT),
         "KILL" | "9" => Ok(Signal::KILL),
-        _ => Err(Failure::Usage(format!("SIGNAL={name}: only TERM, INT and KILL end a broker"))),
+        _ => Err(Failure::Usage(format!("unsupported SIGNAL={name}: expected TERM, INT or KILL"))),
     }
 }
 

@@ -16,32 +16,31 @@ use crate::storage_format::{first_voters, level_of, levels};
 pub(super) const SPEC: Spec = Spec {
     about: "usage: kafka-storage {info,format,version-mapping,random-uuid} ...",
     flags: &[
-        ("ignore-formatted", "Of format: leave directories as they are that are formatted"),
-        (
-            "standalone",
-            "Of format: this node is the first controller, the only voter until others are added",
-        ),
+        ("ignore-formatted", "With format: skip directories that are already formatted"),
+        ("standalone", "With format: make this node the only initial voter"),
         (
             "no-initial-controllers",
-            "Of format: this node joins a cluster, found through controller.quorum.bootstrap.servers",
+            "With format: join the quorum at controller.quorum.bootstrap.servers",
         ),
     ],
     values: &[
         (
             "add-scram",
-            "Of format: a user to begin with, SCRAM-SHA-256=[name=USER,password=TEXT]; may be repeated",
+            "With format: an initial SCRAM credential, SCRAM-SHA-256=[name=USER,password=TEXT]; \
+             may be repeated",
         ),
         (
             "cluster-id",
-            "Of format: the id of the cluster, the same on all its nodes; `random-uuid` prints one",
+            "With format: the cluster id, the same on all nodes; random-uuid prints one",
         ),
         ("config", "The server.properties of the node; required by info and format"),
-        ("feature", "Of format: the level of a feature to begin with, NAME=LEVEL; may be repeated"),
+        ("feature", "With format: an initial feature level, NAME=LEVEL; may be repeated"),
         (
             "initial-controllers",
-            "Of format: the first controllers, the same list on each: ID@HOST:PORT:DIRECTORY_ID, separated by commas",
+            "With format: the initial voters, the same on each, as a comma-separated list of \
+             ID@HOST:PORT:DIRECTORY_ID",
         ),
-        ("release-version", "The release whose feature levels are meant, such as 4.3"),
+        ("release-version", "Use the feature levels of this release, such as 4.3"),
     ],
     optional: &[],
 };

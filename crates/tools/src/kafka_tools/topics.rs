@@ -20,9 +20,9 @@ use crate::io::output::Out;
 use crate::pattern::Pattern;
 
 pub(super) const SPEC: Spec = Spec {
-    about: "Creates, deletes, describes and changes topics.",
+    about: "Creates, lists, describes, alters and deletes topics.",
     flags: &[
-        ("alter", "Give a topic more partitions"),
+        ("alter", "Increase the partition count"),
         (
             "at-min-isr-partitions",
             "With --describe: only partitions with exactly min.insync.replicas in sync",
@@ -30,43 +30,31 @@ pub(super) const SPEC: Spec = Spec {
         ("create", "Create a topic"),
         ("delete", "Delete topics"),
         ("describe", "Show topics, their settings and their partitions"),
-        ("exclude-internal", "With --list and --describe: leave out the internal topics"),
-        (
-            "if-exists",
-            "With --alter, --delete and --describe: a topic that is not there is no error",
-        ),
-        ("if-not-exists", "With --create: a topic that is there is no error"),
-        ("list", "List the names of topics"),
-        ("topics-with-overrides", "With --describe: only topics with settings of their own"),
+        ("exclude-internal", "With --list and --describe: exclude internal topics"),
+        ("if-exists", "With --alter, --delete and --describe: ignore a missing topic"),
+        ("if-not-exists", "With --create: succeed if the topic already exists"),
+        ("list", "List topics"),
+        ("topics-with-overrides", "With --describe: only topics with configuration overrides"),
         ("unavailable-partitions", "With --describe: only partitions without a leader"),
         (
             "under-min-isr-partitions",
             "With --describe: only partitions with fewer than min.insync.replicas in sync",
         ),
-        (
-            "under-replicated-partitions",
-            "With --describe: only partitions with replicas that are not in sync",
-        ),
+        ("under-replicated-partitions", "With --describe: only under-replicated partitions"),
     ],
     values: &[
         BOOTSTRAP_SERVER,
         COMMAND_CONFIG,
-        ("config", "With --create: a setting of the topic, name=value; may be repeated"),
-        ("delete-config", "Of older releases: kafka-configs changes settings"),
-        ("partition-size-limit-per-response", "Taken, without effect: it tunes a Java client"),
-        (
-            "partitions",
-            "With --create and --alter: how many partitions; num.partitions of the broker if not given",
-        ),
-        (
-            "replica-assignment",
-            "Which brokers have each partition, the leader first: 1:2,2:3 for two partitions",
-        ),
+        ("config", "With --create: a configuration override, name=value; may be repeated"),
+        ("delete-config", "Deprecated: use kafka-configs"),
+        ("partition-size-limit-per-response", "Ignored: it only tunes pagination"),
+        ("partitions", "With --create and --alter: the partition count; num.partitions by default"),
+        ("replica-assignment", "The replicas of each partition, preferred leader first: 1:2,2:3"),
         (
             "replication-factor",
-            "With --create: replicas of each partition; default.replication.factor if not given",
+            "With --create: the replication factor; default.replication.factor by default",
         ),
-        ("topic", "The topic; a pattern except with --create"),
+        ("topic", "The topic; a regular expression except with --create"),
         ("topic-id", "With --describe: the topic with this id"),
     ],
     optional: &[],

@@ -6,7 +6,7 @@ use crate::client::admin::offsets::IsolationLevel;
 use crate::client::consume::{Next, Sink};
 use crate::client::{Cluster, TopicPartition};
 use crate::failure::{Failure, Outcome};
-use crate::io::consume::{ReadOptions, Start, Stop, read_topics};
+use crate::io::consume::{ConsumerSettings, ReadOptions, Start, Stop, Subscription, read_topics};
 use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{to_json, to_text};
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
         return Err(Failure::Usage("--format cannot be combined with -o json or yaml".to_owned()));
     }
     let reading = ReadOptions {
-        topics: vec![args.topic],
+        subscription: Subscription::Topics(vec![args.topic.clone()]),
         partitions: args.partitions,
         start: args.from,
         stop: if args.follow { Stop::Never } else { Stop::AtEnds },
@@ -88,10 +88,11 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
             false => IsolationLevel::ReadUncommitted,
         },
         group: args.group,
+        settings: ConsumerSettings::default(),
     };
     if args.count == Some(0) {
         // A sink cannot decline a record, so only check that the topic exists.
-        return cluster.partitions_of(&reading.topics).await.map(drop);
+        return cluster.partitions_of(&[args.topic]).await.map(drop);
     }
     let mut printer = Printer {
         out,

@@ -87,7 +87,10 @@ pub(super) fn times(path: &Path, base: i64, options: &Options, out: &mut Out) ->
 fn sanity(path: &Path, sound: bool, out: &mut Out) -> Outcome {
     match sound {
         true => out.line(&format!("{} passed sanity check.", path.display())),
-        false => Err(broken(path, "the entries are not in order: a start rebuilds this index")),
+        false => Err(broken(
+            path,
+            "the entries are out of order; the broker rebuilds this index at startup",
+        )),
     }
 }
 

@@ -9,8 +9,9 @@ use std::collections::BTreeSet;
 
 use ottla_protocol::messages::list_groups_response::ListedGroup;
 
+use super::client_config::{Client, ClientConfig};
 use super::options::Options;
-use super::{Exit, error, join_with, with_cluster};
+use super::{Exit, error, join_with};
 use crate::client::Cluster;
 use crate::client::admin::groups::Group;
 use crate::client::admin::reset::TopicScope;
@@ -83,7 +84,11 @@ impl GroupKind {
         let done = match self.wrong_value(options) {
             Some(error) if self == Self::Streams => Err(Failure::Usage(error)),
             Some(error) => Err(Failure::Failed(error)),
-            None => with_cluster(options, action),
+            None => {
+                let timeout = [("default.api.timeout.ms", options.value("timeout"))];
+                ClientConfig::new(options, Client::Admin, &timeout)
+                    .and_then(|config| config.run(options, action))
+            }
         };
         let Err(failure @ (Failure::Refused(_) | Failure::Failed(_) | Failure::NotFound(_))) = done
         else {

@@ -44,7 +44,7 @@ impl Reset {
         let file = file_of(&to)?;
         let has_several_groups = options.values("group").len() != 1;
         if has_several_groups && file.as_ref().is_some_and(|file| !file.names_groups()) {
-            return Err(failed("the file names no groups: it fits one --group, not several"));
+            return Err(failed("the file has no group column, so it needs exactly one --group"));
         }
         let (should_execute, should_export) = (options.has("execute"), options.has("export"));
         let plans = Vec::new();

@@ -124,7 +124,7 @@ fn field<'a>(item: &'a Value, name: &str) -> Outcome<&'a Value> {
 }
 
 fn wrong(name: &str, value: &Value) -> Failure {
-    failed(format!("{name}: {value} is not what is expected"))
+    failed(format!("{name}: invalid value {value}"))
 }
 
 fn text(item: &Value, name: &str) -> Outcome<String> {
