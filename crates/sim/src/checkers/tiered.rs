@@ -69,6 +69,7 @@ impl Simulation {
         let replicas = broker.partitions.all();
         self.tiered.wall_max = self.tiered.wall_max.max(self.machines[id].clock(self.now).wall.0);
         self.release_disabled_topic();
+        self.model.leaders.may_miss_objects |= self.has_lost_remote_metadata();
         for replica in replicas {
             let name = &replica.name;
             // Deleted topics are included: a lagging broker still appends to them and serves them.

@@ -71,7 +71,9 @@ impl Simulation {
             Step::Prepare(TieredFault::Files(damage)) => self.prepare_file_damage(damage),
             Step::SwitchStore(fault, objects) => self.switch_store(fault, objects),
             Step::CorrectStore(fault) => return self.correct_store(fault),
-            Step::RequireObjects => self.model.leaders.may_miss_objects = false,
+            Step::RequireObjects => {
+                self.model.leaders.may_miss_objects = self.has_lost_remote_metadata()
+            }
             Step::Stop(id, pending) => self.stop_for_damage(id, pending),
         }
         Ok(())

@@ -23,7 +23,7 @@ pub(crate) struct LeaderCache {
     pub(crate) is_cluster: bool,
     /// Whether the run has tiered storage, whose metadata a leader may still be loading.
     pub(crate) is_tiered: bool,
-    /// Whether a wrong store may make remote reads fail.
+    /// Whether remote reads may fail, because of a wrong store or of metadata that has lost a deletion.
     pub(crate) may_miss_objects: bool,
     /// The leader epoch and leader, by topic and partition.
     leaders: BTreeMap<String, BTreeMap<i32, (i32, BrokerNumber)>>,
