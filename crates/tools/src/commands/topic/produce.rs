@@ -27,6 +27,9 @@ pub(crate) const EXAMPLES: &str = "Examples:
 Each JSON line is an object with the optional fields key, value, headers, timestamp and partition.
 Write binary data as {\"base64\": \"...\"}.";
 
+/// How much of an invalid line an error message quotes.
+const QUOTED_BYTES_MAX: usize = 80;
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Topic name
@@ -40,7 +43,7 @@ pub(crate) struct Args {
     /// Key for every record
     #[arg(short, long)]
     key: Option<String>,
-    /// Separator between key and value in text input
+    /// Separator between key and value in text input, whose empty lines are then skipped
     #[arg(short = 's', long, value_name = "TEXT", conflicts_with = "key")]
     key_separator: Option<String>,
     /// Header to add to every record; may be repeated
@@ -124,7 +127,7 @@ async fn read(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> Ou
         return lines(args, cluster, producer).await;
     }
     for value in &args.values {
-        let line = args.text(value.as_bytes())?;
+        let line = args.text(value.as_bytes()).map_err(Failure::Failed)?;
         producer.append(cluster, &args.topic, line.partition, line.record).await?;
     }
     Ok(())
@@ -140,16 +143,19 @@ async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> O
     let mut progress = Progress::of_input();
     while let Some(line) = input.next()? {
         let (number, taken) = (line.number, line.taken);
+        let wrong = |why| Failure::Failed(format!("line {number}: {why}"));
         let parsed = match args.input {
-            Input::Text => args.text(line.text)?,
-            Input::Json if line.text.trim_ascii().is_empty() => continue,
+            Input::Text if line.text.is_empty() && args.key_separator.is_some() => None,
+            Input::Text => Some(args.text(line.text).map_err(wrong)?),
+            Input::Json if line.text.trim_ascii().is_empty() => None,
             Input::Json => {
                 let text = std::str::from_utf8(line.text).map_err(|error| error.to_string());
-                let wrong = |why| Failure::Failed(format!("line {number}: {why}"));
-                args.json(text.and_then(from_json).map_err(wrong)?)
+                Some(args.json(text.and_then(from_json).map_err(wrong)?))
             }
         };
-        producer.append(cluster, &args.topic, parsed.partition, parsed.record).await?;
+        if let Some(parsed) = parsed {
+            producer.append(cluster, &args.topic, parsed.partition, parsed.record).await?;
+        }
         if input.has_to_wait() {
             producer.flush(cluster).await?;
         }
@@ -160,15 +166,15 @@ async fn lines(args: &Args, cluster: &mut Cluster, producer: &mut Producer) -> O
 }
 
 impl Args {
-    fn text(&self, line: &[u8]) -> Outcome<Line> {
+    fn text(&self, line: &[u8]) -> Result<Line, String> {
         let (key, value) = match &self.key_separator {
             None => (self.key.as_ref().map(|key| key.as_bytes()), line),
             Some(separator) => {
                 let at = find_bytes(line, separator.as_bytes()).ok_or_else(|| {
-                    let line = String::from_utf8_lossy(line);
-                    Failure::Failed(format!(
-                        "key separator {separator:?} not found in line {line:?}"
-                    ))
+                    let start =
+                        String::from_utf8_lossy(line.get(..QUOTED_BYTES_MAX).unwrap_or(line));
+                    let rest = if line.len() > QUOTED_BYTES_MAX { "..." } else { "" };
+                    format!("key separator {separator:?} not found in {start:?}{rest}")
                 })?;
                 let (key, rest) = line.split_at(at);
                 (Some(key), rest.get(separator.len()..).unwrap_or_default())
