@@ -20,6 +20,7 @@ mod groups;
 mod lag;
 mod profiles;
 mod reassign;
+mod records;
 mod settings;
 mod startup;
 mod transactions;

@@ -1,5 +1,7 @@
 //! `ottla topic consume` and `ottla topic tail`.
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::records::{Record, TimestampType};
 
 use crate::client::admin::offsets::IsolationLevel;
@@ -11,12 +13,15 @@ use crate::io::output::{Format, Out};
 use crate::io::progress::Progress;
 use crate::io::record::{to_json, to_text};
 use crate::io::template::Template;
+use crate::pattern::Pattern;
 use crate::time::parse_time;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   ottla topic consume orders                      # all current records
   ottla topic consume orders --from -10           # the last ten records of each partition
   ottla topic consume orders --from 2026-01-31T12:00 -n 1
+  ottla topic consume orders payments --from -1h
+  ottla topic consume --matching 'orders-.*'
   ottla topic consume orders -o json > orders.jsonl
   ottla topic consume orders --format '%k=%v\\n'
   ottla topic consume orders -g audit --follow    # continuously, in a consumer group
@@ -26,9 +31,9 @@ its committed offsets. It commits every five seconds and on exit, and then leave
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Topic name
-    topic: String,
-    /// Start position: earliest, latest, an offset, -COUNT from the end, or a timestamp
+    #[command(flatten)]
+    topics: Topics,
+    /// Start position: earliest, latest, an offset, -COUNT from the end, or a time such as -1h
     #[arg(
         short, long, value_name = "POSITION", default_value = "earliest", value_parser = start,
         allow_hyphen_values = true
@@ -57,8 +62,8 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TailArgs {
-    /// Topic name
-    topic: String,
+    #[command(flatten)]
+    topics: Topics,
     /// Number of recent records to print per partition
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 10)]
     count: u32,
@@ -74,12 +79,26 @@ pub(crate) struct TailArgs {
     format: Option<Template>,
 }
 
+#[derive(Debug, clap::Args)]
+struct Topics {
+    /// Topic names; with several, the output names each record's topic
+    #[arg(required_unless_present = "matching", value_name = "TOPIC")]
+    topic: Vec<String>,
+    /// Read all non-internal topics whose whole name matches this regular expression
+    #[arg(short, long, visible_alias = "regex", value_name = "PATTERN", conflicts_with = "topic")]
+    matching: Option<String>,
+}
+
 pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Outcome {
     if args.format.is_some() && out.format != Format::Table {
         return Err(Failure::Usage("--format cannot be combined with -o json or yaml".to_owned()));
     }
+    let Topics { topic: names, matching } = args.topics;
     let reading = ReadOptions {
-        subscription: Subscription::Topics(vec![args.topic.clone()]),
+        subscription: match matching {
+            Some(pattern) => Subscription::Pattern(Pattern::new(&pattern)?),
+            None => Subscription::Topics(BTreeSet::from_iter(names.clone()).into_iter().collect()),
+        },
         partitions: args.partitions,
         start: args.from,
         stop: if args.follow { Stop::Never } else { Stop::AtEnds },
@@ -91,12 +110,16 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
         settings: ConsumerSettings::default(),
     };
     if args.count == Some(0) {
-        // A sink cannot decline a record, so only check that the topic exists.
-        return cluster.partitions_of(&[args.topic]).await.map(drop);
+        // A sink cannot decline a record, so only check that the topics exist.
+        return match &reading.subscription {
+            Subscription::Topics(names) => cluster.partitions_of(names).await.map(drop),
+            Subscription::Pattern(pattern) => cluster.matching_topics(pattern).await.map(drop),
+        };
     }
     let mut printer = Printer {
         out,
         template: args.format,
+        names_topics: names.len() != 1,
         left: args.count,
         progress: Progress::of_count(0),
         jumps: 0,
@@ -112,10 +135,10 @@ pub(crate) async fn run(args: Args, cluster: &mut Cluster, out: &mut Out) -> Out
 }
 
 pub(crate) async fn tail(args: TailArgs, cluster: &mut Cluster, out: &mut Out) -> Outcome {
-    let TailArgs { topic, count, partitions, read_committed, format } = args;
+    let TailArgs { topics, count, partitions, read_committed, format } = args;
     let from = Start::Last(count.into());
     let args = Args {
-        topic,
+        topics,
         from,
         follow: true,
         count: None,
@@ -145,7 +168,7 @@ fn start(text: &str) -> Result<Start, String> {
     parse_time(text).map(Start::Time).map_err(|_| {
         format!(
             "invalid position {text}; expected earliest, latest, an offset, -COUNT or a \
-             timestamp such as 2026-01-31T12:00"
+             time such as 2026-01-31T12:00 or -1h"
         )
     })
 }
@@ -153,6 +176,7 @@ fn start(text: &str) -> Result<Start, String> {
 struct Printer<'a> {
     out: &'a mut Out,
     template: Option<Template>,
+    names_topics: bool,
     left: Option<u64>,
     progress: Progress,
     /// How often a position was out of range.
@@ -170,8 +194,21 @@ impl Sink for Printer<'_> {
             (Some(template), _) => {
                 self.out.raw(&template.render(partition, record, self.out.is_terminal()))?;
             }
+            (None, Format::Table) if self.names_topics => {
+                self.out.line(&format!(
+                    "{}:{}",
+                    partition.topic,
+                    to_text(partition, record, kind)
+                ))?;
+            }
             (None, Format::Table) => self.out.line(&to_text(partition, record, kind))?,
-            (None, Format::Json | Format::Yaml) => self.out.item(&to_json(partition, record))?,
+            (None, Format::Json | Format::Yaml) => {
+                let mut item = to_json(partition, record);
+                if let Some(fields) = item.as_object_mut().filter(|_| self.names_topics) {
+                    fields.shift_insert(0, "topic".to_owned(), partition.topic.as_str().into());
+                }
+                self.out.item(&item)?;
+            }
         }
         self.progress.add(1);
         self.left = self.left.map(|left| left - 1);

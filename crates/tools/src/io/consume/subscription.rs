@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_config::REMOTE_LOG_METADATA_TOPIC;
 use ottla_protocol::Uuid;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 
@@ -98,7 +99,8 @@ async fn metadata(
     let mut found = Vec::new();
     for topic in cluster.all_topics().await? {
         let name = topic.name.as_deref().unwrap_or_default();
-        if (settings.includes_internal || !topic.is_internal) && pattern.is_match(name)? {
+        let is_internal = topic.is_internal || name == REMOTE_LOG_METADATA_TOPIC;
+        if (settings.includes_internal || !is_internal) && pattern.is_match(name)? {
             found.push(topic);
         }
     }
