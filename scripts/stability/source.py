@@ -114,7 +114,7 @@ def routes(root: Path) -> Surface:
 def query_parameters(root: Path) -> Surface:
     found = Surface()
     for path, tokens in files(root, "console/src/**/*.rs"):
-        found.add(str(path), *re.findall(r'(?:\. (?:param|number) (?::: < \w+ > )?\(|choice \( request ,) "(\w+)"', " ".join(tokens)))
+        found.add(str(path), *re.findall(r'\. (?:param|number|flag|choice) (?::: < \w+ > )?\( "(\w+)"', " ".join(tokens)))
     return found
 
 

@@ -60,6 +60,9 @@ pub(crate) struct AclRow {
     pub(crate) resource_type: String,
     pub(crate) pattern_type: String,
     pub(crate) resource_name: String,
+    /// Why the ACL may never match.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
 }
 
 /// A row of `GET quotas`.

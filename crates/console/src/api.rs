@@ -50,6 +50,9 @@ pub struct ClusterOverview {
     pub brokers_up: Option<usize>,
     pub topics: usize,
     pub partitions: usize,
+    /// How many of `topics` and `partitions` are internal.
+    pub internal_topics: usize,
+    pub internal_partitions: usize,
     pub groups: usize,
     pub traffic: Traffic,
     /// The topics with the highest byte rates.
@@ -236,11 +239,25 @@ pub(crate) struct ClientRow {
     pub(crate) peer: Option<i32>,
 }
 
+/// The records of a topic, as the offsets from each partition's log start to its high watermark.
+#[derive(Default, Serialize)]
+pub(crate) struct RecordCount {
+    /// `None` if no partition is counted.
+    pub(crate) records: Option<u64>,
+    /// The partitions that are offline, or whose leader did not report its offsets.
+    pub(crate) uncounted_partitions: usize,
+    /// Whether compaction or recent transactions may have left offsets without a record to read.
+    #[serde(rename = "records_is_upper_bound")]
+    pub(crate) is_upper_bound: bool,
+}
+
 /// A row of `GET topics`.
 #[derive(Serialize)]
 pub(crate) struct TopicRow {
     #[serde(flatten)]
     pub(crate) topic: Topic,
+    #[serde(flatten)]
+    pub(crate) count: RecordCount,
     pub(crate) retention_ms: i64,
     pub(crate) retention_bytes: i64,
     pub(crate) compacts: bool,
@@ -252,6 +269,8 @@ pub(crate) struct TopicRow {
 pub(crate) struct TopicDetail {
     /// `None` if the topic was deleted during the request.
     pub(crate) topic: Option<Topic>,
+    #[serde(flatten)]
+    pub(crate) count: RecordCount,
     pub(crate) id: String,
     /// Whether the topic has `remote.storage.enable=true`.
     pub(crate) tiered: bool,

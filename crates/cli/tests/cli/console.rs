@@ -4,6 +4,7 @@ mod administration;
 mod cluster;
 #[cfg(target_os = "linux")]
 mod limits;
+mod validation;
 
 use std::fs::File;
 use std::io::{Read, Write};

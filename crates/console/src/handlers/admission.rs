@@ -39,6 +39,17 @@ impl Request {
         }
     }
 
+    /// The parameters that the URL may have. A change takes all its input from the body.
+    fn known_parameters(&self) -> &'static [&'static str] {
+        match (self.kind(), &self.path[..]) {
+            (Kind::Scan { .. }, _) => messages::PARAMETERS,
+            _ if !self.is_read() => &[],
+            (_, [list]) if list == "topics" => &["from", "limit", "search", "sort", "internal"],
+            (_, [list]) if list == "clients" => &["from", "limit", "search", "sort", "peers"],
+            _ => &["from", "limit", "search", "sort"],
+        }
+    }
+
     /// Whether the request changes nothing.
     pub(crate) fn is_read(&self) -> bool {
         self.head.method == "GET" || matches!(self.kind(), Kind::Scan { .. })
@@ -72,7 +83,7 @@ pub(crate) fn admit(console: &Console, request: &Request, body_bytes: usize) -> 
     }
     let kind = request.kind();
     if matches!(kind, Kind::Session) {
-        return Ok(());
+        return request.check_parameters(&[]);
     }
     let caller = authenticate(console, request)?;
     let ctx = Context { console, caller: &caller, request };
@@ -88,7 +99,12 @@ pub(crate) fn admit(console: &Console, request: &Request, body_bytes: usize) -> 
         }
         _ => Ok(()),
     };
-    authorized.map_err(|error| caller.explain(error))
+    authorized.map_err(|error| caller.explain(error))?;
+    request.check_parameters(request.known_parameters()).inspect_err(|error| {
+        if !request.is_read() {
+            audit::rejected_change(&console.cluster.broker, request.peer, &request.head, error);
+        }
+    })
 }
 
 /// Rejects a JSON body that would take too much memory to parse.

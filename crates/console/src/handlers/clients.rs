@@ -33,7 +33,7 @@ pub(super) async fn list(ctx: Context<'_>) -> Handled<Clients> {
         ctx.matches_search(&[client_id, user, address, software])
     });
     let image = cluster.broker.image();
-    if ctx.request.param("peers") == Some("false") {
+    if ctx.request.flag("peers")? == Some(false) {
         rows.retain(|row| peer_node(&cluster.broker, &image, &row.connection).is_none());
     }
     match ctx.request.param("sort").unwrap_or("traffic") {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_broker::coordinator::lag::lag;
 use ottla_client::admin::lag::PartitionLag;
 use ottla_client::admin::reset::{ResetTarget, TopicScope};
+use ottla_client::admin::validate;
 use ottla_protocol::ids::Timestamp;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
@@ -121,6 +122,7 @@ pub(super) async fn get(ctx: Context<'_>, id: &str) -> Handled<GroupDetail> {
 
 /// The request body of an offset reset.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Reset {
     /// The target, in the syntax of `ottla group reset --to`.
     to: String,
@@ -155,6 +157,7 @@ async fn plan_and_apply(
     let scopes: Vec<TopicScope> = topic.into_iter().map(TopicScope::whole_topic).collect();
     let mut kafka = ctx.kafka().await?;
     let changes = kafka.plan_offset_reset(id, &scopes, to, None).await?;
+    validate::reset_group(id, &changes).map_err(ApiError::bad_request)?;
     if reset.apply {
         kafka.apply_offset_reset(id, &changes).await?;
     }

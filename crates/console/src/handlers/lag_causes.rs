@@ -166,11 +166,15 @@ impl Evidence<'_> {
         };
         let begun = transaction.as_ref().map(|known| known.transaction_start_time_ms);
         let since = begun.filter(|begun| *begun >= 0).unwrap_or(producer.last_timestamp);
+        let target = format!("{}:{}", partition.topic, partition.partition);
+        let arguments = match target.starts_with('-') {
+            true => format!("--start-offset {start} -- {target}"),
+            false => format!("{target} --start-offset {start}"),
+        };
         let end = match found.is_hanging() {
             true => format!(
                 "It is a hanging transaction that no coordinator will end; abort it with `ottla \
-                 txn abort {}:{} --start-offset {start}`",
-                partition.topic, partition.partition
+                 txn abort {arguments}`"
             ),
             false => "Consumers with isolation.level=read_committed wait until it ends".to_owned(),
         };

@@ -7,11 +7,13 @@ mod clients;
 mod group;
 mod groups;
 mod health;
+mod input;
 mod lag_causes;
 mod messages;
 mod nodes;
 mod overview;
 mod produce;
+mod record_count;
 mod session;
 mod topic;
 mod topics;
@@ -28,7 +30,6 @@ use ottla_client::{Access, Address, Cluster as Kafka, Target};
 use ottla_security::{Operation, Resource};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::api::Page;
@@ -115,24 +116,6 @@ impl Request {
             body: Bytes::new(),
             client,
         }
-    }
-
-    fn param(&self, name: &str) -> Option<&str> {
-        self.query.get(name).map(String::as_str).filter(|text| !text.is_empty())
-    }
-
-    /// Parses a numeric query parameter; `None` if it is absent or empty.
-    fn number<T: std::str::FromStr>(&self, name: &str) -> Handled<Option<T>> {
-        let invalid =
-            |text: &str| ApiError::bad_request(format!("invalid {name}={text}: expected a number"));
-        self.param(name).map(|text| text.parse().map_err(|_| invalid(text))).transpose()
-    }
-
-    /// Parses the request body.
-    fn json<T: DeserializeOwned>(&self) -> Handled<T> {
-        admission::check_items(&self.body)?;
-        serde_json::from_slice(&self.body)
-            .map_err(|error| ApiError::bad_request(format!("invalid request body: {error}")))
     }
 }
 

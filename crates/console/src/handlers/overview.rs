@@ -24,6 +24,7 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
     let assessment = may_see_nodes.then(|| health::assess(state, is_visible));
     let mut topics = topics::visible(ctx).await;
     let (topic_count, partitions) = (topics.len(), topics.iter().map(|t| t.partitions).sum());
+    let internal: Vec<_> = topics.iter().filter(|t| t.internal).map(|t| t.partitions).collect();
     let sum = |rate: fn(&Traffic) -> Option<f64>| {
         topics.iter().filter_map(|topic| rate(&topic.traffic)).reduce(|sum, rate| sum + rate)
     };
@@ -52,6 +53,8 @@ pub(super) async fn get(ctx: Context<'_>) -> Handled<ClusterOverview> {
         brokers: image.broker_count(),
         topics: topic_count,
         partitions,
+        internal_topics: internal.len(),
+        internal_partitions: internal.iter().sum(),
         groups: group_count,
         traffic,
         busiest: topics.into_iter().take(LISTED_MAX).collect(),

@@ -15,7 +15,7 @@ use crate::audit::Action;
 
 /// The request body: the record to produce.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 struct Draft {
     partition: Option<i32>,
     key: Option<String>,

@@ -10,7 +10,7 @@ use crate::error::ApiError;
 
 /// The body of a login: a username and password, or the node's token.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 struct LogIn {
     user: String,
     password: String,

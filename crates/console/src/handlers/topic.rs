@@ -6,7 +6,7 @@ use ottla_protocol::ids::BrokerId;
 use ottla_security::{Operation, Resource};
 
 use super::health::{Degraded, degradation, describe_replicas};
-use super::{Context, Handled, ROWS_MAX, groups, topics};
+use super::{Context, Handled, ROWS_MAX, groups, record_count, topics};
 use crate::api::{GroupSummary, Page, Partition, Setting, TopicDetail, TopicGroup};
 use crate::error::ApiError;
 use crate::reports::positions::PartitionOffset;
@@ -47,6 +47,7 @@ pub(super) async fn get(ctx: Context<'_>, name: &str) -> Handled<TopicDetail> {
     });
     Ok(TopicDetail {
         topic: totals,
+        count: record_count::of(topic, &cluster.topics().await.latest),
         id: topic.id.to_string(),
         tiered: topics::is_tiered(&image, name),
         partitions,

@@ -8,7 +8,7 @@ use ottla_metadata::names::is_internal_topic;
 use ottla_metadata::{ConfigResource, Image};
 
 use super::health::{Degraded, degradation};
-use super::{Context, Handled};
+use super::{Context, Handled, record_count};
 use crate::api::{Page, Topic, TopicRow};
 use crate::cluster::rate;
 use crate::error::ApiError;
@@ -74,14 +74,21 @@ pub(super) async fn visible(ctx: Context<'_>) -> Vec<Topic> {
 
 pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
     let mut rows = visible(ctx).await;
-    let with_internal = ctx.request.param("internal") == Some("true");
+    let with_internal = ctx.request.flag("internal")? == Some(true);
     rows.retain(|row| (with_internal || !row.internal) && ctx.matches_search(&[&row.name]));
+    let broker = &ctx.console.cluster.broker;
+    let (image, config) = (broker.image(), broker.config());
+    let reports = ctx.console.cluster.topics().await.latest;
+    let count = |row: &Topic| {
+        image.topic(&row.name).map(|topic| record_count::of(topic, &reports)).unwrap_or_default()
+    };
     let by = |rate: fn(&Topic) -> Option<f64>| {
         move |a: &Topic, b: &Topic| rate(b).unwrap_or(0.0).total_cmp(&rate(a).unwrap_or(0.0))
     };
     match ctx.request.param("sort").unwrap_or("name") {
         "name" => {}
         "partitions" => rows.sort_by_key(|row| Reverse(row.partitions)),
+        "records" => rows.sort_by_cached_key(|row| Reverse(count(row).records)),
         "bytes" => rows.sort_by_key(|row| Reverse(row.bytes)),
         "records_in" => rows.sort_by(by(|row| row.traffic.records_in)),
         "bytes_in" => rows.sort_by(by(|row| row.traffic.bytes_in)),
@@ -90,11 +97,10 @@ pub(super) async fn list(ctx: Context<'_>) -> Handled<Page<TopicRow>> {
         "lacking" => rows.sort_by_key(|row| Reverse(row.offline * 1000 + row.under_replicated)),
         other => return Err(ApiError::bad_request(format!("unknown sort column {other}"))),
     }
-    let broker = &ctx.console.cluster.broker;
-    let (image, config) = (broker.image(), broker.config());
     ctx.page(rows, |topic| {
         let settings = ottla_broker::log::topic_config::config(&image, &config, &topic.name);
         TopicRow {
+            count: count(&topic),
             topic,
             retention_ms: settings.retention_ms,
             retention_bytes: settings.retention_bytes,

@@ -3,7 +3,7 @@
 import { ApiError, errorMessage, get, post, remove } from "./api.js";
 import { checkbox, choice, field, numberOf, openForm, rowButton, textOf } from "./dialog.js";
 import { fill, h } from "./dom.js";
-import { bytes, listing, notice, rate, sign } from "./show.js";
+import { bytes, exact, listing, notice, rate, sign } from "./show.js";
 
 const MECHANISMS = ["SCRAM-SHA-256", "SCRAM-SHA-512"];
 
@@ -88,11 +88,12 @@ const aclText = (acl) => `${acl.permission} ${acl.operation} to ${acl.principal}
 
 /** @param {any} acl */
 function deleteAcl(acl) {
-  const { operation, ...binding } = acl;
+  const { operation, warning, ...binding } = acl;
   openForm({
     title: "Delete ACL",
     content: [h("p", null, h("code", null, aclText(acl))), h("p", null, acl.permission === "DENY"
-      ? "The principal may gain access that this ACL denies." : "The principal loses this access, unless another ACL allows it.")],
+      ? "The principal may gain access that this ACL denies." : "The principal loses this access, unless another ACL allows it."),
+    warning && notice(`This ACL may never match: ${warning}.`)],
     action: "Delete ACL",
     isDestructive: true,
     send: () => remove("acls", { ...binding, operations: [operation], confirm: acl.principal }),
@@ -101,7 +102,8 @@ function deleteAcl(acl) {
 
 /** @param {Record<string, string | null>} entity */
 const entityText = (entity) =>
-  Object.entries(entity).reverse().map(([type, name]) => (name == null ? `default ${type}` : `${type} ${name}`)).join(", ");
+  Object.entries(entity).reverse()
+    .map(([type, name]) => (name == null ? `default ${type}` : `${type} ${name === name.trim() ? name : JSON.stringify(name)}`)).join(", ");
 
 /** The inputs of the quotas that apply to entities of these types. @param {string[]} types @param {Record<string, number>} values */
 const quotaFields = (types, values) => h("div", { class: "pair" }, Object.entries(QUOTAS)
@@ -156,20 +158,21 @@ const actions = (buttons) => ({ name: "Actions", number: true, show: (row) => h(
 
 /** @type {import("./show.js").Column[]} */
 const USER_COLUMNS = [
-  { name: "User", show: (row) => row.name },
+  { name: "User", show: (row) => exact(row.name) },
   { name: "SASL mechanisms", show: (row) => row.mechanisms.join(", ") },
   actions((row) => [rowButton("Edit", `user ${row.name}`, () => setPassword(row)), rowButton("Delete", `user ${row.name}`, () => deleteUser(row.name))]),
 ];
 
 /** @type {import("./show.js").Column[]} */
 const ACL_COLUMNS = [
-  { name: "Principal", show: (row) => row.principal },
+  { name: "Principal", show: (row) => [exact(row.principal),
+    row.warning && h("small", { class: "remark" }, sign("warn", `May never match: ${row.warning}`))] },
   { name: "Permission", show: (row) => sign(row.permission === "ALLOW" ? "good" : "bad", words(row.permission)) },
   { name: "Operation", show: (row) => words(row.operation) },
   { name: "Resource type", show: (row) => words(row.resource_type) },
-  { name: "Resource name", show: (row) => h("code", null, row.resource_name) },
+  { name: "Resource name", show: (row) => h("code", null, exact(row.resource_name)) },
   { name: "Pattern", show: (row) => words(row.pattern_type) },
-  { name: "Host", show: (row) => (row.host === "*" ? "any" : row.host) },
+  { name: "Host", show: (row) => (row.host === "*" ? "any" : exact(row.host)) },
   actions((row) => rowButton("Delete", `ACL ${aclText(row)}`, () => deleteAcl(row))),
 ];
 
@@ -194,7 +197,8 @@ function section(place, { title, path, columns, empty, add, onAdd, above }) {
   let page;
   const more = h("button", { type: "button", class: "last", click: () => onAdd(page) }, add);
   const load = async (/** @type {any} */ query) => (page = await get(path, query));
-  const refresh = listing(content, { load, columns, sorted: "", search: `Search ${path === "acls" ? "ACLs" : path}`, empty, more, above });
+  const refresh = listing(content, { load, columns, sorted: "", search: `Search ${path === "acls" ? "ACLs" : path}`, empty, more, above,
+    prefix: `${path}.` });
   place.append(h("section", { id: path }, h("h2", null, title), status, content));
   return async () => {
     try {

@@ -2,8 +2,9 @@
 
 import { get, part, post } from "./api.js";
 import { checkbox, choice, field, openForm, rowButton, textOf } from "./dialog.js";
-import { fill, h } from "./dom.js";
+import { add, fill, h } from "./dom.js";
 import { bytes, count, link, notice, table } from "./show.js";
+import { UrlForm } from "./url.js";
 
 /** @type {Record<string, string>} */
 const SOURCES = { topic: "topic override", broker: "broker override", cluster: "cluster default", file: "configuration file",
@@ -108,9 +109,12 @@ const columns = (path) => [
 async function settings(place, path, controls) {
   let data = await get(path);
   const rows = h("div", { class: "settings" });
-  const bar = h("form", { class: "bar", submit: (/** @type {Event} */ event) => event.preventDefault(), input: () => draw() },
+  const bar = h("form", { class: "bar", submit: (/** @type {Event} */ event) => event.preventDefault() },
     field("Filter", { type: "search", name: "filter" }), checkbox("Only overrides", { name: "overrides" }),
-    data.settings.some((/** @type {any} */ row) => row.read_only) && checkbox("Hide read-only", { name: "editable" }), controls?.(data));
+    data.settings.some((/** @type {any} */ row) => row.read_only) && checkbox("Hide read-only", { name: "editable" }));
+  const url = new UrlForm(bar);
+  add(bar, controls?.(data));
+  bar.addEventListener("input", (/** @type {Event} */ event) => { url.save(event); draw(); });
   const draw = () => {
     const form = new FormData(bar);
     const needle = textOf(form, "filter").trim().toLowerCase();

@@ -3,7 +3,7 @@
 import { get, part, post, remove } from "./api.js";
 import { openForm } from "./dialog.js";
 import { fill, h } from "./dom.js";
-import { count, figures, lag, link, listing, missingGroups, notice, sign, span, table } from "./show.js";
+import { count, exact, figures, lag, link, listing, missingGroups, notice, sign, span, table } from "./show.js";
 
 /** @type {import("./main.js").View} */
 export async function groups(place) {
@@ -15,7 +15,7 @@ export async function groups(place) {
     empty: "No consumer groups.",
     above: missingGroups,
     columns: [
-      { name: "Group", sort: "id", show: (row) => link(`groups/${part(row.id)}`, row.id) },
+      { name: "Group", sort: "id", show: (row) => link(`groups/${part(row.id)}`, exact(row.id)) },
       { name: "Type", wide: true, show: (row) => row.kind },
       { name: "State", sort: "state", show: (row) => row.state },
       { name: "Members", sort: "members", number: true, show: (row) => count(row.members) },

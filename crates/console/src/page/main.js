@@ -5,12 +5,14 @@ import { ApiError, errorMessage, get, part, post, remove } from "./api.js";
 import { brokerConfig, topicConfig } from "./config.js";
 import { fill, h } from "./dom.js";
 import { groups, oneGroup } from "./groups.js";
+import { manual } from "./manual.js";
 import { messages } from "./messages.js";
 import { clients, nodes } from "./nodes.js";
 import { overview } from "./overview.js";
 import { quorum, reassignments } from "./quorum.js";
 import { notice } from "./show.js";
 import { oneTopic, topics } from "./topics.js";
+import { viewPath } from "./url.js";
 
 /** The refresh interval, in milliseconds. */
 const REFRESH_MS = 4000;
@@ -35,6 +37,7 @@ const who = document.querySelector(".who");
 function find([first, name, more]) {
   if (first === "topics" && name && more === "messages") return [messages, [name]];
   if (first === "topics" && name && more === "config") return [topicConfig, [name]];
+  if (first === "manual" && name) return [manual, [name, more ?? ""]];
   if (first === "config") return [brokerConfig, [name || "default"]];
   if (first === "topics" && name) return [oneTopic, [name]];
   if (first === "groups" && name) return [oneGroup, [name]];
@@ -59,7 +62,7 @@ let refresh;
 async function draw() {
   const mine = ++turn;
   refresh = undefined;
-  const path = location.hash.replace(/^#\/?/, "").split("?")[0].split("/").map(decode);
+  const path = viewPath().replace(/^#\/?/, "").split("/").map(decode);
   const hasTabs = TABS.some(([view]) => view === path[0]);
   fill(nav, VIEWS.map(([view, name], index) => h("a", {
     href: `#/${view}`, "aria-current": view === (hasTabs ? "nodes" : path[0]) && "page", title: `Shortcut: ${index + 1}`,
@@ -127,19 +130,31 @@ function logIn(session) {
     h("code", null, "sasl.password"), " in ", h("code", null, "DIR/librdkafka.conf"), "."));
 }
 
-/** Logs in with the token of the node's link. It is in the fragment, which reaches no server's access log. */
-async function useToken() {
-  const token = /^#token=(\w+)$/.exec(location.hash)?.[1];
-  if (!token) return;
-  history.replaceState(null, "", "#/");
-  await post("session", { token }).catch((error) => fill(main, notice(errorMessage(error), true)));
+/**
+ * Shows the view that the URL names. For the node's login link, logs in and then shows the view `previous`. The token is in
+ * the fragment, which reaches no server's access log.
+ * @param {string} previous
+ */
+async function navigate(previous) {
+  const token = /^#token=(\w+)/.exec(location.hash)?.[1];
+  if (token) history.replaceState(null, "", previous.startsWith("#/") ? previous : "#/");
+  const failure = token && await post("session", { token }).then(() => null, errorMessage);
+  await draw();
+  if (failure) main.prepend(notice(`Failed to log in with the link: ${failure}`, true));
+  scrollTo(0, 0);
+  main.querySelector(".target")?.scrollIntoView();
 }
 
-addEventListener("hashchange", async () => {
+addEventListener("hashchange", async ({ oldURL }) => {
   document.querySelector("body > dialog")?.remove();
-  await draw();
+  await navigate(oldURL ? new URL(oldURL).hash : "");
   main.focus({ preventScroll: true });
-  scrollTo(0, 0);
+});
+
+// Following this link would replace the view and its search in the URL.
+document.querySelector(".skip")?.addEventListener("click", (event) => {
+  event.preventDefault();
+  main.focus();
 });
 
 addEventListener("keydown", (event) => {
@@ -167,5 +182,4 @@ setInterval(async () => {
   isUpdating = false;
 }, REFRESH_MS);
 
-await useToken();
-await draw();
+await navigate("");

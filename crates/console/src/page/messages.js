@@ -5,6 +5,7 @@ import { ApiError, part, post } from "./api.js";
 import { fill, h } from "./dom.js";
 import { ENCODINGS, headings, row } from "./record.js";
 import { bytes, count, link, notice } from "./show.js";
+import { UrlForm } from "./url.js";
 
 /** The records that one click adds to the page, and the most on the page. */
 const PAGE_RECORDS = 50;
@@ -106,7 +107,8 @@ class Download {
     const blob = new Blob(this.scan.isBackward ? lines.reverse() : lines);
     if (this.scan.isBackward) this.parts.unshift(blob);
     else this.parts.push(blob);
-    this.heading = page.heading ? `${page.heading}\n` : "";
+    // Excel needs the byte order mark to read a CSV file as UTF-8.
+    this.heading = page.heading ? `\ufeff${page.heading}\n` : "";
     this.records += lines.length;
     this.bytes += blob.size;
     this.skipped.push(...page.records.map((/** @type {any} */ record) => `${record.partition}:${record.offset}`));
@@ -171,7 +173,12 @@ class View {
   constructor(topic) {
     this.topic = topic;
     this.hash = location.hash;
-    this.form = searchForm(() => void this.search());
+    this.form = searchForm(() => {
+      this.url.save();
+      this.hash = location.hash;
+      void this.search();
+    });
+    this.url = new UrlForm(this.form);
     this.scan = new Scan(topic, {});
     /** Identifies the running job, which ends when this changes; `null` if none runs. @type {object | null} */
     this.job = null;

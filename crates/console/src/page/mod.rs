@@ -4,6 +4,17 @@ use axum::Router;
 use axum::http::header;
 use axum::routing::get;
 
+/// The entry of a page of the manual. `manual.js` and `.dockerignore` list the same pages.
+macro_rules! manual {
+    ($file:literal) => {
+        (
+            concat!("/console/manual/", $file),
+            "text/plain; charset=utf-8",
+            include_str!(concat!("../../../../docs/", $file)),
+        )
+    };
+}
+
 /// The path, content type and content of each file.
 const FILES: &[(&str, &str, &str)] = &[
     ("/", "text/html; charset=utf-8", include_str!("index.html")),
@@ -24,6 +35,13 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/console/record.js", "text/javascript; charset=utf-8", include_str!("record.js")),
     ("/console/groups.js", "text/javascript; charset=utf-8", include_str!("groups.js")),
     ("/console/nodes.js", "text/javascript; charset=utf-8", include_str!("nodes.js")),
+    ("/console/url.js", "text/javascript; charset=utf-8", include_str!("url.js")),
+    ("/console/manual.js", "text/javascript; charset=utf-8", include_str!("manual.js")),
+    manual!("DISASTER-RECOVERY.md"),
+    manual!("FAILOVER.md"),
+    manual!("OPERATIONS.md"),
+    manual!("TLS.md"),
+    manual!("TROUBLESHOOTING.md"),
 ];
 
 /// The Content-Security-Policy: no other origins, no inline scripts or styles, and no framing.
@@ -44,4 +62,24 @@ pub(crate) fn routes() -> Router {
         router = router.route(path, get(move || async move { (headers, text) }));
     }
     router
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_of_each_remedy_is_served_linked_and_in_the_docker_context() {
+        for cause in ottla_health::cause::ALL {
+            let Some((_, target)) = cause.remedy.split_once("docs/") else { continue };
+            let (page, _) = target.split_once(".md").unwrap();
+            assert!(
+                FILES.iter().any(|file| file.0 == format!("/console/manual/{page}.md")),
+                "{page}"
+            );
+            assert!(include_str!("manual.js").contains(&format!("{page:?}")), "{page}");
+            let context = include_str!("../../../../.dockerignore");
+            assert!(context.contains(&format!("!docs/{page}.md")), "{page}");
+        }
+    }
 }

@@ -3,6 +3,7 @@
 import { get, part } from "./api.js";
 import { charts } from "./charts.js";
 import { fill, h } from "./dom.js";
+import { withManualLinks } from "./manual.js";
 import { controllers, nodeColumns } from "./nodes.js";
 import { ago, bytes, count, figures, lag, link, missingGroups, rate, sign, table } from "./show.js";
 
@@ -13,12 +14,15 @@ function marks({ marks, may_see_nodes: maySee }) {
   return h("ul", { class: "marks", id: "marks" }, marks.map((/** @type {any} */ mark) =>
     h("li", null, h("span", { class: `sign ${mark.grave ? "bad" : "warn"}`, title: mark.severity },
       mark.grave ? "✕" : mark.severity === "unknown" ? "?" : "▲"),
-    h("span", null, mark.sentence, " ", h("span", { class: "tag" }, mark.cause), " ", h("span", { class: "soft" },
+    h("span", null, withManualLinks(mark.sentence), " ", h("span", { class: "tag" }, mark.cause), " ", h("span", { class: "soft" },
       mark.node != null && `Node ${mark.node}`, mark.since && `, ${ago(mark.since)}`)))));
 }
 
 /** @param {any} data */
 const brokers = ({ brokers: all, brokers_up: up }) => (up < all ? `${count(up)} of ${count(all)}` : count(all));
+
+/** A total as the topic list shows it, followed by the internal part. @param {number} all @param {number} internal */
+const withInternal = (all, internal) => [count(all - internal), internal > 0 && [" ", h("small", null, `+ ${count(internal)} internal`)]];
 
 /** @param {any} data @param {number} most */
 const share = (data, most) => {
@@ -37,14 +41,15 @@ export async function overview(place) {
     const isFirst = traffic.records_in == null;
     fill(place, h("h1", null, "Cluster ", h("small", null, data.cluster)),
       marks(data),
-      figures([["Brokers", brokers(data)], ["Topics", count(data.topics)], ["Partitions", count(data.partitions)],
+      figures([["Brokers", brokers(data)], ["Topics", withInternal(data.topics, data.internal_topics)],
+        ["Partitions", withInternal(data.partitions, data.internal_partitions)],
         ["Consumer groups", count(data.groups)], ["Records in", rate(traffic.records_in)],
         ["Bytes in", rate(traffic.bytes_in, bytes)], ["Bytes out", rate(traffic.bytes_out, bytes)]]),
       data.may_see_nodes && lastHour(),
       h("div", { class: "columns" },
         h("section", null, h("h2", null, "Busiest topics"), table([
           { name: "Topic", show: (row) => [link(`topics/${part(row.name)}`, row.name), share(row, most)] },
-          { name: "Records in", number: true, show: (row) => rate(row.records_in) },
+          { name: "Records in", number: true, wide: true, show: (row) => rate(row.records_in) },
           { name: "Bytes in", number: true, show: (row) => rate(row.bytes_in, bytes) },
           { name: "Bytes out", number: true, show: (row) => rate(row.bytes_out, bytes) },
         ], busiest, { empty: isFirst ? "Measuring…" : "No traffic." })),

@@ -37,6 +37,10 @@ function dump(data) {
   return lines.join("\n");
 }
 
+/** Shows the `\u` escapes in JSON, which may be truncated, as their characters where JSON allows that. @param {string} text */
+const unescaped = (text) => (/^\s*[{["]/.test(text) ? text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"?/g, (string) =>
+  string.replace(/((?:\\u[\da-fA-F]{4})+)|\\./g, (escape, run) => (run ? JSON.stringify(JSON.parse(`"${run}"`)).slice(1, -1) : escape))) : text);
+
 /** Indents JSON token by token, so that long numbers keep their precision. Other text stays as it is. @param {string} text */
 function indented(text) {
   try {
@@ -56,10 +60,14 @@ function indented(text) {
   return lines;
 }
 
-/** A key or value on one line, after the label of any encoding but plain text. @param {any} data @param {number} length */
-function line(data, length) {
+/**
+ * A key or value on one line, after the label of any encoding but plain text.
+ * @param {any} data @param {number} length @param {string} [decoder]
+ */
+function line(data, length, decoder) {
   if (data == null) return h("i", { class: "soft" }, "null");
-  const text = isBytes(data) ? digits(decode(data.base64).slice(0, length)) : data.text.slice(0, length).replace(/\s+/g, " ");
+  const text = isBytes(data) ? digits(decode(data.base64).slice(0, length))
+    : (decoder === "string" ? data.text : unescaped(data.text)).slice(0, length).replace(/\s+/g, " ");
   const label = data.problem == null ? ENCODINGS[data.encoding] : "▲ Hex";
   return [data.encoding !== "string" && h("span", { class: data.problem == null ? "tag" : "tag warn", title: data.problem }, label),
     data.size === 0 && !text ? h("i", { class: "soft" }, "empty") : text];
@@ -74,7 +82,7 @@ function field(name, data, isIndented) {
   const problem = data.problem != null && `Failed to decode${schema == null ? "" : ` with schema ${schema}`}: ${data.problem}\n`;
   return [h("p", { class: "caption" }, h("b", null, name), ` ${facts.filter(Boolean).join(" · ")}`),
     h("pre", null, problem && h("span", { class: "warn" }, problem),
-      isBytes(data) ? dump(decode(data.base64)) : isIndented ? indented(data.text) : data.text)];
+      isBytes(data) ? dump(decode(data.base64)) : isIndented ? indented(unescaped(data.text)) : data.text)];
 }
 
 /** @param {any} record */
@@ -87,7 +95,14 @@ const time = (record) => record.timestamp_text ?? moment(record.timestamp);
 
 /** @param {Element} place @param {any} record @param {Search} search @param {boolean} isWhole */
 function details(place, record, search, isWhole) {
-  const command = `ottla topic consume ${search.topic} --partition ${record.partition} --from ${record.offset} --count 1`;
+  const options = `--partition ${record.partition} --from ${record.offset} --count 1`;
+  const command = `ottla topic consume ${search.topic.startsWith("-") ? `${options} -- ${search.topic}` : `${search.topic} ${options}`}`;
+  const copied = h("code", { role: "status" });
+  // Also show the command: browsers offer no clipboard to a remote page without TLS.
+  const copy = () => {
+    fill(copied, command);
+    navigator.clipboard?.writeText(command).catch(() => {});
+  };
   const parts = [record.key, record.value, ...record.headers.flatMap((/** @type {any} */ row) => [row.key, row.value])];
   const showWhole = () => search.whole(record)
     .then((whole) => details(place, whole, search, true), (error) => add(place, notice(error.message, true)));
@@ -103,7 +118,7 @@ function details(place, record, search, isWhole) {
   h("p", { class: "caption" }, h("b", null, record.by_broker ? "Log append time" : "Create time"), ` ${time(record)} UTC`),
   h("div", { class: "bar" },
     !isWhole && parts.some((data) => data?.truncated) && h("button", { click: showWhole }, "Show up to 4 MiB"),
-    h("button", { title: command, click: () => navigator.clipboard?.writeText(command) }, "Copy consume command")));
+    h("button", { title: command, click: copy }, "Copy consume command"), copied));
 }
 
 /** The column headings above the rows. */
@@ -117,7 +132,8 @@ export function row(record, search) {
     && h("span", { class: "warn" }, `▲ Too large to display, up to offset ${record.too_large_until}`);
   const element = h("details", { class: "record" }, h("summary", null,
     h("span", { class: "soft" }, `${record.partition}:${record.offset}`), h("span", { class: "soft time" }, time(record)),
-    h("code", null, !tooLarge && line(record.key, 100)), h("code", null, tooLarge || line(record.value, 300))), place);
+    h("code", null, !tooLarge && line(record.key, 100, search.query.key_decoder)),
+    h("code", null, tooLarge || line(record.value, 300, search.query.value_decoder))), place);
   // Render the details on demand: most records are never expanded.
   element.addEventListener("toggle", () => details(place, record, search, false), { once: true });
   return element;

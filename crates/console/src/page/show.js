@@ -1,6 +1,7 @@
 // Formatting of numbers and times, and shared components such as tables.
 
 import { fill, h } from "./dom.js";
+import { UrlForm } from "./url.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 
@@ -55,6 +56,9 @@ export function sign(kind, text) {
 /** A link to another view. @param {string} path @param {Child} text */
 export const link = (path, text) => h("a", { href: `#/${path}` }, text);
 
+/** A name, in quotes if white space would make it look like another one. @param {string} name */
+export const exact = (name) => (/^\s|\s$|\s\s|[^\S ]|^$/.test(name) ? h("span", { class: "exact" }, JSON.stringify(name)) : name);
+
 /** A row of labelled values. @param {[string, Child][]} pairs */
 export const figures = (pairs) =>
   h("dl", { class: "figures" }, pairs.map(([name, value]) => h("div", null, h("dt", null, name), h("dd", null, value))));
@@ -87,39 +91,53 @@ export function table(columns, rows, options = {}) {
 }
 
 /**
- * A list that the node searches, sorts and pages. Returns its refresh function.
+ * A list that the node searches, sorts and pages, with its state in the URL. Returns its refresh function.
  * @param {Element} place
  * @param {{load: (query: any) => Promise<any>, columns: Column[], sorted: string, search: string, empty: string,
- *   more?: Child, extra?: () => Record<string, any>, above?: (page: any) => Child}} list
+ *   more?: Child, extra?: () => Record<string, any>, above?: (page: any) => Child, prefix?: string}} list
  */
 export function listing(place, list) {
   const SIZE = 50;
-  let [from, sorted] = [0, list.sorted];
-  const search = h("input", { type: "search", name: "search", autocomplete: "off", input: () => { from = 0; later(); } });
+  const search = h("input", { type: "search", name: "search", autocomplete: "off" });
+  const order = h("input", { type: "hidden", name: "sort", value: list.sorted });
+  const first = h("input", { type: "hidden", name: "from", value: 0 });
   const rows = h("div");
   const pager = h("div", { class: "pager" });
-  let timer = 0;
-  const later = () => { clearTimeout(timer); timer = setTimeout(refresh, 150); };
   const bar = h("form", { class: "bar", submit: (/** @type {Event} */ event) => event.preventDefault() },
-    h("label", null, list.search, search), list.more);
-  bar.addEventListener("change", () => { from = 0; void refresh(); });
-  let turn = 0;
+    h("label", null, list.search, search), list.more, order, first);
+  const url = new UrlForm(bar, list.prefix);
+  if (!list.columns.some((column) => column.sort === order.value)) order.value = list.sorted;
+  if (!/^\d{1,9}$/.test(first.value)) first.value = 0;
+  let [timer, turn] = [0, 0];
 
+  /** Shows the list from a row on, after a pause if the user is typing. @param {number} from @param {Event} [event] */
+  function go(from, event) {
+    first.value = from;
+    url.save(event);
+    clearTimeout(timer);
+    timer = setTimeout(refresh, event?.target === search ? 150 : 0);
+  }
+  bar.addEventListener("input", (/** @type {Event} */ event) => go(0, event));
+
+  /** @returns {Promise<void>} */
   async function refresh() {
-    const mine = ++turn;
+    const [mine, from, sorted] = [++turn, Number(first.value), order.value];
     const query = { search: search.value, sort: sorted, from, limit: SIZE, ...list.extra?.() };
     const page = await list.load(query);
     // Discard a slow response if a newer request has been sent.
     if (mine !== turn) return;
-    const sort = (/** @type {string} */ by) => { sorted = by; from = 0; void refresh(); };
+    if (from > 0 && from >= page.total) {
+      first.value = 0;
+      return refresh();
+    }
+    const sort = (/** @type {string} */ by) => { order.value = by; go(0); };
     const empty = search.value ? `No results for “${search.value}”.` : list.empty;
     fill(rows, list.above?.(page), table(list.columns, page.rows, { empty, sorted, sort }));
-    const go = (/** @type {number} */ to) => () => { from = to; void refresh(); };
     const last = Math.min(page.total, from + SIZE);
-    fill(pager, page.total > SIZE && [
-      h("button", { type: "button", disabled: from === 0, click: go(Math.max(0, from - SIZE)) }, "Previous"),
+    fill(pager, (from > 0 || page.total > SIZE) && [
+      h("button", { type: "button", disabled: from === 0, click: () => go(Math.max(0, from - SIZE)) }, "Previous"),
       `${count(from + 1)} to ${count(last)} of ${count(page.total)}`,
-      h("button", { type: "button", disabled: last >= page.total, click: go(from + SIZE) }, "Next"),
+      h("button", { type: "button", disabled: last >= page.total, click: () => go(from + SIZE) }, "Next"),
     ]);
   }
   place.append(bar, rows, pager);

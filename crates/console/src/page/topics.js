@@ -13,6 +13,17 @@ const health = (row) => {
   return sign("good", "in sync");
 };
 
+/** @param {number | null} value @param {boolean} isUpperBound */
+const bounded = (value, isUpperBound) => `${isUpperBound && value ? "≤ " : ""}${count(value)}`;
+
+/** A topic's record count, marked if it leaves out partitions. @param {any} data @param {number} partitions */
+const records = (data, partitions) => (data.records == null ? sign("warn", "unknown") : [bounded(data.records, data.records_is_upper_bound),
+  data.uncounted_partitions > 0 && h("small", { class: "remark" },
+    sign("warn", `in ${count(partitions - data.uncounted_partitions)} of ${count(partitions)} partitions`))]);
+
+const COUNT_NOTE = "Records are counted from offsets, so they include transaction markers and aborted or compacted records. "
+  + "≤ marks a topic with compaction or recent transactions.";
+
 /** @param {any} row */
 const cleanupPolicy = (row) => [row.compacts && "compact", row.deletes && "delete"].filter(Boolean).join(", ");
 
@@ -23,12 +34,12 @@ const retention = (row) => {
   return [span(row.retention_ms), size].filter(Boolean).join(", ");
 };
 
-/** Parses one `name=value` per line. @param {string} text */
-const parseSettings = (text) => Object.fromEntries(text.split("\n").filter((line) => line.trim()).map((line) => {
-  const at = line.indexOf("=");
-  if (at < 1) throw new ApiError(0, `Expected name=value, but found “${line}”.`);
+/** Parses one name and value per line. @param {string} text @param {string} separator */
+const parsePairs = (text, separator) => text.split("\n").filter((line) => line.trim()).map((line) => {
+  const at = line.indexOf(separator);
+  if (at < 1) throw new ApiError(0, `Expected name${separator}value, but found “${line}”.`);
   return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
-}));
+});
 
 const createTopic = () => openForm({
   title: "Create a topic",
@@ -40,7 +51,7 @@ const createTopic = () => openForm({
       h("textarea", { name: "configs", spellcheck: "false", placeholder: "cleanup.policy=compact" }))],
   action: "Create topic",
   send: (form) => post("topics", { name: textOf(form, "name"), partitions: numberOf(form, "partitions"),
-    replication_factor: numberOf(form, "replication_factor"), configs: parseSettings(textOf(form, "configs")) }),
+    replication_factor: numberOf(form, "replication_factor"), configs: Object.fromEntries(parsePairs(textOf(form, "configs"), "=")) }),
   next: (form) => `topics/${part(textOf(form, "name"))}`,
 });
 
@@ -89,17 +100,19 @@ export async function topics(place) {
     extra: () => ({ internal: internal.checked }),
     columns: [
       { name: "Topic", sort: "name", show: (row) => link(`topics/${part(row.name)}`, row.name) },
-      { name: "Partitions", sort: "partitions", number: true, show: (row) => count(row.partitions) },
-      { name: "Replication factor", number: true, wide: true, show: (row) => count(row.replicas) },
+      { name: "Partitions", sort: "partitions", number: true, wide: true, show: (row) => count(row.partitions) },
+      { name: "Replicas", number: true, wide: true, show: (row) => count(row.replicas) },
       { name: "Status", sort: "lacking", wide: true, show: health },
-      { name: "Size", sort: "bytes", number: true, show: (row) => bytes(row.bytes) },
-      { name: "Bytes in", sort: "bytes_in", number: true, show: (row) => rate(row.bytes_in, bytes) },
+      { name: "Records", sort: "records", number: true, show: (row) => records(row, row.partitions) },
+      { name: "Total size", sort: "bytes", number: true, show: (row) => bytes(row.bytes) },
+      { name: "Bytes in", sort: "bytes_in", number: true, wide: true, show: (row) => rate(row.bytes_in, bytes) },
       { name: "Bytes out", sort: "bytes_out", number: true, wide: true, show: (row) => rate(row.bytes_out, bytes) },
       { name: "Cleanup policy", wide: true, show: cleanupPolicy },
       { name: "Retention", wide: true, show: retention },
-      { name: "Groups", sort: "readers", number: true, show: (row) => count(row.readers) },
+      { name: "Groups", sort: "readers", number: true, wide: true, show: (row) => count(row.readers) },
     ],
   });
+  place.append(h("p", { class: "soft footnote" }, `${COUNT_NOTE} The total size covers all replicas on local disks.`));
   await refresh();
   return refresh;
 }
@@ -133,11 +146,11 @@ function writeRecord(topic) {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     const text = (/** @type {string} */ name) => String(form.get(name) ?? "");
-    const headers = text("headers").split("\n").filter((line) => line.includes(":"))
-      .map((line) => [line.slice(0, line.indexOf(":")).trim(), line.slice(line.indexOf(":") + 1).trim()]);
     const partition = text("partition") === "" ? null : Number(text("partition"));
     const value = form.get("none") ? null : text("value");
     try {
+      if (value == null && text("value")) throw new ApiError(0, "A tombstone has no value; clear the value or the checkbox.");
+      const headers = parsePairs(text("headers"), ":");
       await post(`topics/${part(topic)}/messages`, { partition, key: text("key") || null, value, headers });
       fill(status, notice("Record produced."));
     } catch (error) {
@@ -165,8 +178,9 @@ export async function oneTopic(place, session, name) {
       !topic.internal && [h("button", { class: "last", click: () => addPartitions(topic) }, "Add partitions…"),
         h("button", { class: "danger", click: () => purgeTopic(topic) }, "Purge…"),
         h("button", { class: "danger", click: () => deleteTopic(topic) }, "Delete…")]),
-    figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
-      ["Status", health(topic)], [data.tiered ? "Local size" : "Size", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
+    figures([["Partitions", count(topic.partitions)], ["Replicas", count(topic.replicas)],
+      ["Status", health(topic)], ["Records", records(data, topic.partitions)],
+      [data.tiered ? "Local size, all replicas" : "Size, all replicas", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
     fill(rest, h("h2", null, "Consumer groups"), missingGroups(data), table([
       { name: "Group", show: (row) => link(`groups/${part(row.id)}`, row.id) },
@@ -177,13 +191,13 @@ export async function oneTopic(place, session, name) {
     h("h2", null, "Partitions"), table([
       { name: "Partition", show: (row) => row.partition },
       { name: "Leader", show: (row) => (row.leader == null ? sign("bad", "none") : `node ${row.leader}`) },
-      { name: "Replicas", show: (row) => row.replicas.join(", ") },
-      { name: "ISR", show: (row) => row.in_sync.join(", ") },
-      { name: "Records", number: true, show: (row) => count(row.end == null ? null : row.end - row.start) },
+      { name: "Replicas", wide: true, show: (row) => row.replicas.join(", ") },
+      { name: "ISR", wide: true, show: (row) => row.in_sync.join(", ") },
+      { name: "Records", number: true, show: (row) => bounded(row.end == null ? null : row.end - row.start, data.records_is_upper_bound) },
       { name: "Offsets", number: true, wide: true, show: (row) => row.end != null && `${count(row.start)} to ${count(row.end)}` },
-      { name: "Size", number: true, show: (row) => bytes(row.bytes) },
+      { name: "Size on leader", number: true, wide: true, show: (row) => bytes(row.bytes) },
       { name: "Issue", show: (row) => row.trouble && sign("warn", row.trouble) },
-    ], partitions.rows),
+    ], partitions.rows), h("p", { class: "soft footnote" }, COUNT_NOTE),
     data.tiered && tiersOf(partitions.rows),
     partitions.total > partitions.rows.length
       && h("p", { class: "soft" }, `Showing the first ${partitions.rows.length} of ${count(partitions.total)} partitions.`),

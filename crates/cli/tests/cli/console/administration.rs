@@ -250,7 +250,7 @@ fn access_rejections() -> Vec<Rejection> {
         ("DELETE acls", acl("User:bob", "READ", "TOPIC", "orders"), 400, "not confirmed"),
         ("DELETE users", json!({"name": "alice"}), 400, "not confirmed"),
         ("POST users", json!({"name": "alice", "password": "x"}), 409, "user alice exists"),
-        ("POST acls", acl("bob", "READ", "TOPIC", "t"), 400, "INVALID_REQUEST"),
+        ("POST acls", acl("bob", "READ", "TOPIC", "t"), 400, "has no type"),
         ("POST acls", acl("User:bob", "WRITE", "GROUP", "g"), 400, "not an operation on a GROUP"),
         (
             "DELETE acls",

@@ -2,12 +2,13 @@
 
 use axum::http::StatusCode;
 use ottla_client::admin::acls::{ANY_FILTER, exact_filter, supported_operations};
+use ottla_client::admin::validate;
 use ottla_metadata::Image;
 use ottla_protocol::Uuid;
 use ottla_security::{Acl, Operation, PatternType, Permission, Resource, ResourceType};
 use serde::Deserialize;
 
-use super::{Context, Handled, check_confirmed, check_required, rejection};
+use super::{Context, Handled, check_confirmed, check_length, check_required, rejection};
 use crate::admin_api::{AclRow, Acls, Changed};
 use crate::audit::Change;
 use crate::error::ApiError;
@@ -62,10 +63,14 @@ pub(super) async fn create(ctx: Context<'_>) -> Handled<Changed> {
     let work = async {
         parsed?;
         let acls = body.acls()?;
-        acls.iter().try_for_each(check_supported)?;
+        acls.iter().try_for_each(validate::acl).map_err(ApiError::bad_request)?;
         ctx.kafka().await?.create_acls(&acls).await.map_err(rejection)?;
         ctx.await_metadata(|image| acls.iter().all(|acl| exists(image, acl))).await;
-        Ok(format!("Added {} for {}.", counted(acls.len()), body.principal))
+        let added = format!("Added {} for {}.", counted(acls.len()), body.principal);
+        Ok(match acls.iter().find_map(validate::acl_warning) {
+            Some(warning) => format!("{added} Warning: {warning}."),
+            None => added,
+        })
     };
     let change = body.change("CreateAcls", ("add", "added"));
     ctx.administer(change, (Operation::Alter, Resource::Cluster), work).await
@@ -96,7 +101,7 @@ impl Binding {
     /// One ACL per operation. The names have no wildcards, so a deletion cannot match more than it says.
     fn acls(&self) -> Handled<Vec<Acl>> {
         check_required("principal", &self.principal)?;
-        check_required("host", &self.host)?;
+        check_length("host", &self.host)?;
         check_required("resource_name", &self.resource_name)?;
         let kind = parse("resource_type", &self.resource_type, ResourceType::from_name)?;
         let pattern = parse("pattern_type", &self.pattern_type, PatternType::from_name)?;
@@ -139,17 +144,6 @@ fn parse<T>(field: &str, name: &str, from_name: fn(&str) -> Option<T>) -> Handle
     from_name(name).ok_or_else(|| ApiError::bad_request(format!("unknown {field} {name:?}")))
 }
 
-/// Rejects an ACL that could never apply; brokers would store it.
-fn check_supported(acl: &Acl) -> Handled<()> {
-    let supported =
-        ResourceType::from_code(acl.resource_type).map_or(&[][..], supported_operations);
-    if supported.iter().chain([&Operation::All]).any(|one| one.code() == acl.operation) {
-        return Ok(());
-    }
-    let AclRow { operation, resource_type, .. } = row(acl.clone());
-    Err(ApiError::bad_request(format!("{operation} is not an operation on a {resource_type}")))
-}
-
 fn exists(image: &Image, acl: &Acl) -> bool {
     image.rules().same_pattern(acl).any(|stored| exact_filter(acl).has(stored))
 }
@@ -163,6 +157,7 @@ fn row(acl: Acl) -> AclRow {
         from_code(code).map_or_else(|| code.to_string(), |known| known.to_string())
     }
     AclRow {
+        warning: validate::acl_warning(&acl),
         principal: acl.principal,
         host: acl.host,
         permission: name(Permission::from_code, acl.permission),

@@ -79,8 +79,9 @@ impl Context<'_> {
     /// Parses the request body. An invalid body gives the default and the error, so that the handler can still
     /// audit the attempt.
     fn body<T: DeserializeOwned + Default>(&self) -> (T, Handled<()>) {
-        match parse_body(&self.request.body) {
+        match self.request.json() {
             Ok(body) => (body, Ok(())),
+            Err(_) if self.request.body.is_empty() => (T::default(), Ok(())),
             Err(error) => (T::default(), Err(error)),
         }
     }
@@ -110,22 +111,6 @@ impl Context<'_> {
             tokio::time::sleep(METADATA_POLL).await;
         }
     }
-}
-
-/// Parses a JSON body; an empty one is an empty object. The error quotes no value, which may be a secret.
-fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Handled<T> {
-    super::admission::check_items(body)?;
-    serde_json::from_slice(if body.is_empty() { b"{}" } else { body }).map_err(|error| {
-        let text = error.to_string();
-        let reason = match error.is_data() && !text.starts_with("unknown field") {
-            true => {
-                let (line, column) = (error.line(), error.column());
-                format!("unexpected type or value at line {line} column {column}")
-            }
-            false => text,
-        };
-        ApiError::bad_request(format!("invalid request body: {reason}"))
-    })
 }
 
 /// Fails unless the `confirm` field repeats `name`.
@@ -165,23 +150,4 @@ fn rejection(failure: Failure) -> ApiError {
         error.message.push_str("; the change may still take effect");
     }
     error
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_invalid_body_is_reported_without_its_values() {
-        for (body, want) in [
-            (r#"{"confirm": 987654}"#, "unexpected type or value at line 1 column 18"),
-            (r#""987654""#, "unexpected type or value"),
-            (r#"{"confirmed": "987654"}"#, "unknown field `confirmed`"),
-            (r#"{"confirm": "987654"#, "EOF"),
-        ] {
-            let message = parse_body::<Confirmation>(body.as_bytes()).err().unwrap().message;
-            assert!(message.contains(want) && !message.contains("987654"), "{body}: {message}");
-        }
-        assert_eq!(parse_body::<Confirmation>(b"").unwrap().confirm, None);
-    }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::quotas::Component;
+use ottla_client::admin::validate;
 use ottla_metadata::QuotaEntity;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
@@ -56,6 +57,9 @@ pub(super) async fn alter(ctx: Context<'_>) -> Handled<Changed> {
             return Err(ApiError::bad_request("\"entity\" and \"values\" must not be empty"));
         }
         body.values.keys().try_for_each(|key| check_required("the name of a quota", key))?;
+        if body.values.values().any(Option::is_some) {
+            validate::quota_entity(&components).map_err(ApiError::bad_request)?;
+        }
         let changes: Vec<_> = body.values.clone().into_iter().collect();
         ctx.kafka().await?.alter_client_quotas(&components, &changes).await.map_err(rejection)?;
         let key = QuotaEntity(body.entity.clone());

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use ottla_client::admin::topics::NewTopic;
+use ottla_client::admin::validate;
 use ottla_client::failure::{Failure, check};
 use ottla_config::Kind;
-use ottla_metadata::names::{METADATA_TOPIC, validate_topic_name};
+use ottla_metadata::names::METADATA_TOPIC;
 use ottla_security::{Operation, Resource};
 use serde::Deserialize;
 
@@ -39,7 +40,7 @@ pub(super) fn is_protected(topic: &str) -> bool {
 
 /// Fails if `topic` is not a valid name, or is internal.
 pub(super) fn check_changeable(topic: &str) -> Handled<()> {
-    validate_topic_name(topic).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    validate::topic(topic).map_err(ApiError::bad_request)?;
     if is_protected(topic) {
         let message = format!("{topic} is an internal topic, which the console does not change");
         return Err(ApiError::denied(message));

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use axum::http::StatusCode;
 use ottla_client::Cluster as Kafka;
 use ottla_client::admin::users::{ITERATIONS, upsertion};
+use ottla_client::admin::validate;
 use ottla_metadata::Image;
 use ottla_security::sasl::{Hash, Mechanism};
 use ottla_security::{Operation, Resource, Secret};
@@ -71,7 +72,9 @@ pub(super) async fn set(ctx: Context<'_>) -> Handled<Changed> {
         let wanted = hashes(body.mechanisms.as_ref())?;
         let mut kafka = ctx.kafka().await?;
         let existing = existing(&mut kafka, name).await?;
-        if !existing.is_empty() {
+        if existing.is_empty() {
+            validate::user(name).map_err(ApiError::bad_request)?;
+        } else {
             check_confirmed(body.confirm.as_deref(), name).map_err(|error| {
                 let message = format!("user {name} exists, and {}", error.message);
                 ApiError::new(StatusCode::CONFLICT, message)

@@ -144,20 +144,31 @@ fn into_text(mut bytes: Vec<u8>) -> Option<String> {
 }
 
 /// Appends a quoted cell. An apostrophe precedes text that a spreadsheet could run as a formula.
+///
+/// A spreadsheet that splits at semicolons or tabs ignores these quotes, so a cell can also start after one of
+/// those or after a line break.
 fn push_cell(line: &mut impl Write, text: &str) -> io::Result<()> {
-    let start = text.trim_start_matches(|c: char| c.is_whitespace() || c.is_control());
     let is_number = text.strip_prefix('-').is_some_and(|digits| {
         digits.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_ok()
     });
-    let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_number;
-    line.write_all(if is_formula { b",\"'" } else { b",\"" })?;
-    for part in text.as_bytes().split_inclusive(|byte| *byte == b'"') {
-        line.write_all(part)?;
-        if part.ends_with(b"\"") {
-            line.write_all(b"\"")?;
+    line.write_all(if starts_formula(text) && !is_number { b",\"'" } else { b",\"" })?;
+    for (index, piece) in text.split_inclusive([';', '\t', '\r', '\n']).enumerate() {
+        if index > 0 && starts_formula(piece.trim_start_matches('"')) {
+            line.write_all(b"'")?;
+        }
+        for part in piece.as_bytes().split_inclusive(|byte| *byte == b'"') {
+            line.write_all(part)?;
+            if part.ends_with(b"\"") {
+                line.write_all(b"\"")?;
+            }
         }
     }
     line.write_all(b"\"")
+}
+
+fn starts_formula(text: &str) -> bool {
+    let start = text.trim_start_matches(|c: char| c.is_whitespace() || c.is_control());
+    start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }
 
 #[cfg(test)]
@@ -189,7 +200,11 @@ mod tests {
     fn no_cell_is_a_formula() {
         for (text, want) in [
             ("=1+1", "'=1+1"),
-            ("\t @A1", "'\t @A1"),
+            ("\t @A1", "'\t' @A1"),
+            ("a;=2+2;b", "a;'=2+2;b"),
+            ("a;\"=1", "a;'\"\"=1"),
+            ("a\r\n+1\t@b", "a\r\n'+1\t'@b"),
+            ("a=1; b=2", "a=1; b=2"),
             ("+1", "'+1"),
             ("-1+A1", "'-1+A1"),
             ("-inf", "'-inf"),

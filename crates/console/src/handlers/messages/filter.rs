@@ -1,20 +1,28 @@
 //! The filter of a search. Its time is linear in the size of a record, however many headers that has.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use memchr::memmem::Finder;
 use ottla_protocol::records::Record;
 
 use super::decoders::{Decoded, Shown};
+use super::json_text::{is_json_like, normalized};
 
 /// A large field is converted for comparison in chunks of this size. Base64 needs a multiple of three.
 const CHUNK_BYTES: usize = 3 << 16;
 
-/// A substring search in the decoded text, ignoring ASCII case.
+/// A substring search in the decoded text, ignoring case. JSON also matches in its normalized form.
 pub(super) struct Filter {
+    /// The filter with its ASCII letters in lowercase.
     text: Finder<'static>,
-    /// `text` without the space that the page adds after a JSON key; `None` if it has no such space.
-    compact_json: Option<Finder<'static>>,
+    /// The filter with all letters in lowercase; `None` if only its ASCII letters have a case.
+    folded: Option<Finder<'static>>,
+    /// The forms that the filter can have in normalized JSON.
+    json: Vec<Finder<'static>>,
+    /// Whether the filter has JSON syntax, so that normalizing matters even for JSON without escapes.
+    has_syntax: bool,
     /// The bytes that `text` spells in hexadecimal, if it does.
     bytes: Option<Finder<'static>>,
     pub(super) in_key: bool,
@@ -24,6 +32,14 @@ pub(super) struct Filter {
 
 impl Filter {
     pub(super) fn new(text: &str, within: &str) -> Self {
+        let lowercase: String = text.chars().flat_map(fold).collect();
+        let has_case = |c: char| !c.is_ascii() && (c.is_lowercase() || c.is_uppercase());
+        let has_syntax = text.contains(['"', '[', ']', '{', '}', '\\']);
+        let mut json = BTreeSet::from([lowercase.clone()]);
+        if has_syntax {
+            // The filter may start inside or outside a string.
+            json.extend([true, false].map(|at| normalized(text, at).flat_map(fold).collect()));
+        }
         let text = text.to_ascii_lowercase();
         let digits = text.chars().filter(|c| *c != ' ').map(|c| c.to_digit(16));
         let digits = digits.collect::<Option<Vec<_>>>().unwrap_or_default();
@@ -36,9 +52,9 @@ impl Filter {
         let is_everywhere = !["key", "value", "headers"].contains(&within);
         let finder = |needle: &[u8]| Finder::new(needle).into_owned();
         Self {
-            compact_json: text
-                .contains("\": ")
-                .then(|| finder(text.replace("\": ", "\":").as_bytes())),
+            folded: text.contains(has_case).then(|| finder(lowercase.as_bytes())),
+            json: json.iter().map(|form| finder(form.as_bytes())).collect(),
+            has_syntax,
             text: finder(text.as_bytes()),
             bytes: bytes.as_deref().map(finder),
             in_key: is_everywhere || within == "key",
@@ -58,9 +74,13 @@ impl Filter {
                 text.extend_from_slice(STANDARD.encode(chunk).as_bytes());
             }),
             Shown::Text(_, text) => {
-                let compact = self.compact_json.as_ref().filter(|_| text.starts_with(['{', '[']));
                 has(text.as_bytes(), &self.text)
-                    || compact.is_some_and(|compact| has(text.as_bytes(), compact))
+                    || (self.folded.is_some()
+                        && !text.is_ascii()
+                        && contains_folded(text.chars(), self.folded.as_slice()))
+                    || (is_json_like(text)
+                        && (self.has_syntax || text.contains('\\'))
+                        && contains_folded(normalized(text, false), &self.json))
             }
         }
     }
@@ -82,6 +102,31 @@ fn contains(data: &[u8], needle: &Finder<'_>, append: fn(&mut Vec<u8>, &[u8])) -
         text.make_ascii_lowercase();
         needle.find(&text).is_some()
     })
+}
+
+/// Whether `letters` contain one of the lowercase `needles`, ignoring case.
+fn contains_folded(letters: impl Iterator<Item = char>, needles: &[Finder<'_>]) -> bool {
+    let overlap = needles.iter().map(|needle| needle.needle().len()).max().unwrap_or(0);
+    let is_found = |text: &str| needles.iter().any(|one| one.find(text.as_bytes()).is_some());
+    let mut text = String::new();
+    for letter in letters {
+        match letter.is_ascii() {
+            true => text.push(letter.to_ascii_lowercase()),
+            false => text.extend(fold(letter)),
+        }
+        if text.len() >= CHUNK_BYTES + overlap {
+            if is_found(&text) {
+                return true;
+            }
+            text.drain(..text.floor_char_boundary(CHUNK_BYTES));
+        }
+    }
+    is_found(&text)
+}
+
+/// Converts a letter to lowercase, with one form for the two of sigma.
+fn fold(letter: char) -> std::char::ToLowercase {
+    if letter == 'ς' { 'σ' } else { letter }.to_lowercase()
 }
 
 #[cfg(test)]
@@ -110,6 +155,32 @@ mod tests {
         ] {
             let field = FieldDecoder::new(decoder, None, &|| Monotonic::NEVER).decode(data, None);
             assert_eq!(Filter::new(text, "").matches(&field), want, "{decoder:?} {text}");
+        }
+    }
+
+    #[test]
+    fn json_matches_whatever_its_escapes_and_spacing() {
+        for (data, text, want) in [
+            (r#"{"city": "Z\u00fcrich"}"#, "Zürich", true),
+            (r#"{"city": "Z\u00fcrich"}"#, r#""city":"ZÜRICH""#, true),
+            (r#"{"city": "Z\u00fcrich"}"#, "u00fc", true),
+            (r#"{"city":"Zürich"}"#, r"Z\u00fcrich", true),
+            (r#"{"city":"Z\\u00fcrich"}"#, "Zürich", false),
+            (r#" ["\ud83d\ude00"]"#, "😀", true),
+            (r#""a\/b \u0026 \"c\" C:\\new""#, r#"a/b & "c" C:\new"#, true),
+            ("{\n  \"a\" : 1,\n  \"b\" : \"x, y\"\n}", r#"a": 1, "b": "x, y"#, true),
+            (r#""\u00fc\nb""#, r"ü\nb", true),
+            (r#"{"a":"newyork"}"#, r#""new york""#, false),
+            (r#"{"a":"x, y\n"}"#, "x,y", false),
+            (r"Z\u00fcrich", "Zürich", false),
+            ("Österreich", "österreich", true),
+        ] {
+            let field = Decoded::guess(data.as_bytes());
+            assert_eq!(Filter::new(text, "").matches(&field), want, "{text} in {data}");
+        }
+        for padding in CHUNK_BYTES - 8..CHUNK_BYTES + 8 {
+            let data = format!(r#""{}K\u00f6ln....""#, ".".repeat(padding));
+            assert!(Filter::new("Köln", "").matches(&Decoded::guess(data.as_bytes())), "{padding}");
         }
     }
 

@@ -15,6 +15,7 @@ mod decoders;
 mod export;
 mod filter;
 mod forward;
+mod json_text;
 mod query;
 mod rows;
 mod scan;
@@ -24,11 +25,15 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use ottla_client::admin::validate;
 use ottla_security::{Operation, Resource};
 use serde_json::Value;
 
+use super::input::invalid;
 use super::{Context, Handled};
 use crate::api::{Records, UnavailablePartition};
+use crate::error::ApiError;
+pub(super) use query::PARAMETERS;
 use query::{Query, Start};
 use rows::{Content, RowBuilder};
 use scan::{Limits, Scan};
@@ -89,10 +94,15 @@ pub(super) async fn read(ctx: Context<'_>, topic: &str) -> Handled<Records> {
 /// a topic with thousands of partitions does not fit in a URL.
 pub(super) async fn search(ctx: Context<'_>, topic: &str) -> Handled<Records> {
     let mut request = ctx.request.clone();
-    for (name, value) in ctx.request.json::<BTreeMap<String, Value>>()? {
+    let body: BTreeMap<String, Value> = ctx.request.json()?;
+    validate::fields("field", body.keys(), PARAMETERS).map_err(ApiError::bad_request)?;
+    for (name, value) in body {
         match value {
             Value::Null => None,
             Value::String(text) => request.query.insert(name, text),
+            Value::Array(_) | Value::Object(_) => {
+                return Err(invalid(&name, &value.to_string(), "a string, number or boolean"));
+            }
             other => request.query.insert(name, other.to_string()),
         };
     }

@@ -8,12 +8,35 @@ use super::decoders::Decoder;
 use super::export::Format;
 use super::forward::{Position, Positions};
 use crate::error::ApiError;
+use crate::handlers::input::invalid;
 use crate::handlers::{Handled, Request};
 
 /// The default number of records in a response.
 const RECORDS: usize = 50;
 const RECORDS_MAX: usize = 1000;
 const SEARCH_BYTES_MAX: usize = 64 << 10;
+
+pub(in crate::handlers) const PARAMETERS: &[&str] = &[
+    "from",
+    "at",
+    "before",
+    "partition",
+    "limit",
+    "search",
+    "in",
+    "key_decoder",
+    "value_decoder",
+    "isolation",
+    "whole",
+    "export",
+];
+
+const ISOLATION_LEVELS: [(&str, IsolationLevel); 4] = [
+    ("committed", IsolationLevel::ReadCommitted),
+    ("uncommitted", IsolationLevel::ReadUncommitted),
+    ("read_committed", IsolationLevel::ReadCommitted),
+    ("read_uncommitted", IsolationLevel::ReadUncommitted),
+];
 
 #[derive(Default)]
 pub(super) struct Query {
@@ -46,27 +69,22 @@ pub(super) enum Start {
 
 impl Query {
     pub(super) fn parse(request: &Request) -> Handled<Self> {
-        let isolation = match request.param("isolation") {
-            Some("committed") => IsolationLevel::ReadCommitted,
-            _ => IsolationLevel::ReadUncommitted,
-        };
+        let fields = ["key", "value", "headers", "everywhere", "all"].map(|name| (name, name));
         Ok(Self {
             start: start(request)?,
             partition: request.number("partition")?,
-            isolation,
+            isolation: request
+                .choice("isolation", &ISOLATION_LEVELS)?
+                .unwrap_or(IsolationLevel::ReadUncommitted),
             limit: request.number("limit")?.unwrap_or(RECORDS).min(RECORDS_MAX),
             search: search(request)?,
-            within: request.param("in").unwrap_or_default().to_owned(),
-            key_decoder: choice(request, "key_decoder", &Decoder::NAMES)?.unwrap_or_default(),
-            value_decoder: choice(request, "value_decoder", &Decoder::NAMES)?.unwrap_or_default(),
-            is_whole: request.param("whole") == Some("true"),
-            export: choice(request, "export", &Format::NAMES)?,
+            within: request.choice("in", &fields)?.unwrap_or_default().to_owned(),
+            key_decoder: request.choice("key_decoder", &Decoder::NAMES)?.unwrap_or_default(),
+            value_decoder: request.choice("value_decoder", &Decoder::NAMES)?.unwrap_or_default(),
+            is_whole: request.flag("whole")? == Some(true),
+            export: request.choice("export", &Format::NAMES)?,
         })
     }
-}
-
-fn invalid(name: &str, value: &str, expected: &str) -> ApiError {
-    ApiError::bad_request(format!("invalid {name}={value:.100}: expected {expected}"))
 }
 
 fn search(request: &Request) -> Handled<Option<String>> {
@@ -77,15 +95,6 @@ fn search(request: &Request) -> Handled<Option<String>> {
         ))),
         text => Ok(text.map(str::to_owned)),
     }
-}
-
-fn choice<T: Copy>(request: &Request, name: &str, options: &[(&str, T)]) -> Handled<Option<T>> {
-    let Some(value) = request.param(name) else { return Ok(None) };
-    let found = options.iter().find(|(known, _)| *known == value);
-    found.map(|(_, option)| Some(*option)).ok_or_else(|| {
-        let names: Vec<_> = options.iter().map(|(name, _)| *name).collect();
-        invalid(name, value, &format!("one of {}", names.join(", ")))
-    })
 }
 
 fn start(request: &Request) -> Handled<Start> {
@@ -105,8 +114,8 @@ fn start(request: &Request) -> Handled<Start> {
 fn position(from: &str) -> Handled<Position> {
     let (kind, value) = from.split_once(':').unwrap_or((from, ""));
     match kind {
-        "start" => Ok(Position::Offset(0)),
-        "end" => Ok(Position::End),
+        "start" if value.is_empty() => Ok(Position::Offset(0)),
+        "end" if value.is_empty() => Ok(Position::End),
         "offset" => (value.parse().map(Position::Offset))
             .map_err(|_| invalid("from", from, "offset:N, where N is a number")),
         "time" => (value.parse().or_else(|_| parse_time(value)).map(Position::Time))
