@@ -9,6 +9,7 @@ import os
 import subprocess
 from contextlib import suppress
 
+from confluent_kafka.admin import AclBinding, AdminClient
 from selenium.common.exceptions import StaleElementReferenceException
 from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.support.select import Select
@@ -239,6 +240,24 @@ def acls_are_added_and_deleted():
     browser.shows_row(f"User:{HOSTILE}", "Deny\tRead\tGroup\tapp-\tPrefixed\tany")
     button = f"Delete ACL DENY READ to User:{HOSTILE} from * on PREFIXED GROUP app-"
     expect("app-" in act("access", button, {}, "ALTER the CLUSTER", acls), False)
+
+
+@scenario
+def a_mistyped_acl_is_rejected_and_an_existing_one_is_marked_and_deleted() -> None:
+    fields = {"principal": "guest", "resource_name": "salaries ", "permission": "DENY", "operations": "READ"}
+    browser.visit("admin", "access").submit("Add ACLs…", fields)
+    expect_in("ends with white space", browser.first("dialog[open] .notice.bad").text)
+    admin = AdminClient({"bootstrap.servers": node.address})
+    acl = AclBinding("TOPIC", "salaries ", "LITERAL", "User:guest", "*", "READ", "DENY")
+    admin.create_acls([acl])[acl].result(30)
+    browser.visit("admin", "access?acls.search=guest").shows_row("User:guest", "May never match", '\t"salaries "\t')
+    expect(len(browser.find("#acls tbody tr")), 1, "the ACLs that match the URL's search")
+    PICTURES.mkdir(parents=True, exist_ok=True)
+    for width in (390, 1280):
+        browser.resize(width, 900)
+        browser.picture(PICTURES / f"malformed-acl-{width}.png")
+    browser.submit("Delete ACL DENY READ to User:guest from * on LITERAL TOPIC salaries ", {})
+    browser.wait_for("Deleted 1 ACL")
 
 
 @scenario

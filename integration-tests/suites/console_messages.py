@@ -7,6 +7,7 @@ import csv
 import http.client
 import json
 import os
+import re
 import struct
 import subprocess
 import uuid
@@ -17,6 +18,7 @@ from typing import ClassVar
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import (AclBinding, AclOperation, AclPermissionType, AdminClient, NewTopic, ResourcePatternType,
                                    ResourceType)
+from selenium.webdriver import Keys
 
 from harness import install
 from harness.broker import Broker, free_ports
@@ -124,6 +126,116 @@ def download(button):
 def ottla(*words, stdin=None):
     command = [os.environ["OTTLA_BIN"], *words, "-b", Shared.node.address]
     return subprocess.run(command, input=stdin, capture_output=True, check=True, timeout=60).stdout
+
+
+def pictures(name: str) -> None:
+    """Saves the page as it is in a narrow and a wide window, which it must fit."""
+    PICTURES.mkdir(parents=True, exist_ok=True)
+    for width in (390, 1280):
+        Shared.browser.resize(width, 900)
+        expect(Shared.browser.driver.execute_script("return document.documentElement.scrollWidth") <= width, True, f"{name} fits {width}")
+        Shared.browser.picture(PICTURES / f"{name}-{width}.png")
+
+
+def open_view(view: str) -> Browser:
+    return Shared.browser.open(f"127.0.0.1:{Shared.node.admin_port}", view)
+
+
+def shows_counts(*want: tuple[str, str]) -> None:
+    """Waits until the topic list has these names and record counts."""
+    script = "return [...document.querySelectorAll('tbody tr')].map(row => [0, 4].map(at => row.cells[at]?.innerText))"
+    until(f"the topics {want}", lambda: tuple(map(tuple, Shared.browser.driver.execute_script(script))) == want)
+
+
+@scenario
+def the_topic_list_counts_records_and_keeps_its_search_in_the_url() -> None:
+    compacted, plain, aborted = ("shop.customer-profiles", "≤ 2"), ("shop.orders.eu-central.v2", "1,200"), ("shop.refunds", "≤ 4")
+    ottla("topic", "create", compacted[0], "-c", "cleanup.policy=compact")
+    ottla("topic", "create", plain[0], aborted[0], "unlisted", "-p", "2")
+    write(compacted[0], [{"key": "k", "value": "v"}] * 2)
+    write(plain[0], [{"value": "v", "partition": n % 2} for n in range(1210)])
+    admin = AdminClient({"bootstrap.servers": Shared.node.address})
+    for deleted in admin.delete_records([TopicPartition(plain[0], 0, 10)]).values():
+        deleted.result(30)
+    producer = Producer({"bootstrap.servers": Shared.node.address, "transactional.id": "refunds"})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    for _ in range(3):
+        producer.produce(aborted[0], "v", partition=0)
+    producer.flush(30)
+    producer.abort_transaction(30)
+    browser = open_view("topics")
+    listed = len(browser.find("tbody tr"))
+    browser.type("search", "shop.")
+    shows_counts(compacted, plain, aborted)
+    browser.driver.execute_script("[...document.querySelectorAll('th button')].find(b => b.textContent === 'Records').click()")
+    expect(browser.driver.current_url.split("#")[1], "/topics?search=shop.&sort=records")
+    browser.driver.refresh()
+    shows_counts(plain, aborted, compacted)
+    browser.resize(390, 900)
+    expect(browser.driver.execute_script("return document.querySelector('tbody a').getClientRects().length") <= 2, True, "few lines")
+    pictures("topics")
+    browser.driver.back()
+    shows_counts(compacted, plain, aborted)
+    browser.driver.back()
+    browser.wait_for("unlisted")
+    open_view("topics?search=shop.&sort=unknown&from=500")
+    shows_counts(compacted, plain, aborted)
+    open_view("").wait_for(f"Topics\n{listed} + ")
+    open_view(f"topics/{plain[0]}/config").type("filter", "segment.ms")
+    browser.driver.refresh()
+    browser.wait_for("\n1 of ")
+    expect(browser.complaints(), [])
+
+
+@scenario
+def a_search_matches_escaped_json_and_survives_reload_back_and_forward() -> None:
+    create("-x")
+    write("-x", [{"value": json.dumps({"city": city})} for city in ("Köln", "Zürich? #1 & 100% + 😀", "Bern")])
+    browser = open_topic("-x", "3 shown")
+    search("KÖLN", '{"city": "Köln"}')
+    choose("in", "value")
+    search("ürich? #1 & 100% + ", "Zürich")
+    for step, city, field in ((browser.driver.refresh, "Zürich? #1 & 100% + 😀", "value"), (browser.driver.back, "Köln", "everywhere"),
+                              (browser.driver.forward, "Zürich? #1 & 100% + 😀", "value")):
+        step()
+        until(f"only {city}", lambda city=city: [row[3] for row in rows()] == [f'{{"city": "{city}"}}'])
+        expect(browser.first("[name=in]").get_attribute("value"), field)
+    browser.first(".record summary").click()
+    browser.first(".record button").click()
+    command = browser.first(".record code[role=status]").text.split()
+    printed = subprocess.check_output([os.environ["OTTLA_BIN"], *command[1:]], text=True, timeout=60,
+                                      env={**os.environ, "OTTLA_BROKERS": Shared.node.address})
+    expect_in("rich? #1", printed)
+    pictures("search")
+    choose("value_decoder", "string")
+    browser.wait_for(r"Z\u00fcrich")
+    browser.first(".skip").send_keys(Keys.ENTER)
+    expect_in("value_decoder=string", browser.driver.current_url)
+    expect(browser.complaints(), [])
+
+
+@scenario
+def the_login_link_works_in_an_open_tab_and_a_mistyped_record_is_not_produced() -> None:
+    create("drafts")
+    browser = open_view("topics/drafts")
+    view = browser.driver.current_url
+    token = re.search(r"#token=\w+", Shared.node.log.read_text())[0]
+    for fragment, result in (("#token=wrong", "Failed to log in with the link"), (token, "Produce a record")):
+        browser.driver.get(view.split("#")[0] + fragment)
+        browser.wait_for(result)
+        expect(browser.driver.current_url, view)
+    browser.first("main summary").click()
+    browser.type("value", "v")
+    browser.type("headers", "trace=1")
+    browser.first("details button").click()
+    browser.wait_for("Expected name:value")
+    browser.first("[name=none]").click()
+    browser.first("details button").click()
+    browser.wait_for("A tombstone has no value")
+    expect(request("drafts")["records"], [])
+    browser.driver.delete_all_cookies()
+    expect([line for line in browser.complaints() if "the server responded with a status of 4" not in line], [])
 
 
 @scenario
@@ -234,6 +346,7 @@ def a_download_has_the_exact_records_and_no_formulas():
                       for topic in (".exact", "copy"))
     expect((len(copy), copy), (3, original))
     with download("Download CSV").open(newline="", encoding="utf-8") as file:
+        expect(file.read(1), "\ufeff", "the byte order mark")
         cells = sorted((row["key"], row["key_encoding"], row["value"][:8], len(row["value"])) for row in csv.DictReader(file))
     expect(cells, [("", "null", 'a "b",\nü', 10_011), ("", "string", "", 0), ("ff00", "binary", "'=1+1", 5)])
     expect(browser.complaints(), [])
@@ -268,8 +381,20 @@ def an_offline_partition_is_named_and_searched_when_it_returns():
     try:
         create("split", 2, replica_assignment=[[1], [2]])
         write("split", [{"value": "near", "partition": 0}, {"value": "far", "partition": 1}])
-        browser = open_topic("split", "2 shown")
+        open_view("topics?search=split")
+        shows_counts(("split", "2"))
         other.stop()
+        shows_counts(("split", "1\n▲ in 1 of 2 partitions"))
+        pictures("topics-offline")
+        open_view("topics/split").wait_for("Size, all replicas")
+        pictures("topic-offline")
+        browser, remedy = open_view(""), "#marks a[href*=FAILOVER]"
+        browser.first(remedy)
+        pictures("overview-offline")
+        browser.driver.execute_script("document.querySelector(arguments[0]).click()", remedy)
+        expect(browser.first(".manual .target").text, "Offline partitions and unclean recovery")
+        pictures("manual")
+        open_topic("split", "1 shown")
         search("far", "Nothing found in the available partitions.")
         expect_in("Not searched: partition 1", browser.text())
         browser.picture(PICTURES / "light-1280-offline.png")
