@@ -11,5 +11,6 @@ from ._broker import Broker
 from ._cluster import Cluster
 from ._errors import Error, StartError
 from ._settings import Config
+from ._topics import Topics
 
-__all__ = ["Broker", "Cluster", "Config", "Error", "StartError", "binary"]
+__all__ = ["Broker", "Cluster", "Config", "Error", "StartError", "Topics", "binary"]

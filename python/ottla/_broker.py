@@ -7,6 +7,7 @@ from ._errors import StartError
 from ._fixture import Fixture
 from ._node import TIMEOUT_SECONDS, Node, wait_until_ready
 from ._settings import Config, as_text
+from ._topics import Topics, topic_flags
 
 _REJECTED = {
     "log.dirs": "pass data_dir instead",
@@ -22,9 +23,11 @@ class Broker(Fixture):
 
     `config` has broker settings. The data is in a temporary directory, or in `data_dir`, which is never deleted.
     `timeout` limits each start and each graceful shutdown, in seconds. The ports stay the same across restarts.
+    `topics`, such as `["orders:3", "audit"]` or `{"orders": 3}`, have leaders when the constructor returns.
     """
 
-    def __init__(self, config: Config | None = None, data_dir: str | os.PathLike[str] | None = None, timeout: float = TIMEOUT_SECONDS):
+    def __init__(self, config: Config | None = None, data_dir: str | os.PathLike[str] | None = None, timeout: float = TIMEOUT_SECONDS,
+                 *, topics: Topics | None = None):
         settings = {"listeners": _LISTENERS, "ottla.admin.listener": "127.0.0.1:0", **as_text(config, _REJECTED)}
         # The broker would add this listener too, but on another port after each restart.
         if "controller.listener.names" not in settings and "CONTROLLER://" not in settings["listeners"].upper():
@@ -36,7 +39,8 @@ class Broker(Fixture):
             directory = self._workspace.directory / "data" if data_dir is None else _checked_data_dir(data_dir)
             self._node = Node(self._workspace, "the broker", directory, _with_inter_broker_listener(settings))
             self._nodes.append(self._node)
-            self.restart()
+            self._node.spawn(topic_flags(topics))
+            wait_until_ready([self._node], timeout)
 
     @property
     def bootstrap_servers(self) -> str:

@@ -11,6 +11,7 @@ from ._fixture import Fixture
 from ._metadata import broker_ids
 from ._node import TIMEOUT_SECONDS, Node, wait_until_ready
 from ._settings import Config, as_text
+from ._topics import Topics, topic_flags
 
 _ANY_PORT = "127.0.0.1:0"
 _VOTERS_MAX = 3
@@ -34,10 +35,11 @@ class Cluster(Fixture):
     The first three are also controllers, and the replication factor is three, or `nodes` if that is less. `config` has
     settings for all nodes; `node_config` overrides them by node id. `timeout` limits each start and each graceful
     shutdown, in seconds. The ports stay the same across restarts.
+    `topics`, such as `["orders:3", "audit"]` or `{"orders": 3}`, have leaders when the constructor returns.
     """
 
     def __init__(self, nodes: int = 3, config: Config | None = None, node_config: Mapping[int, Config] | None = None,
-                 timeout: float = TIMEOUT_SECONDS):
+                 timeout: float = TIMEOUT_SECONDS, *, topics: Topics | None = None):
         if nodes < 1:
             raise StartError(f"rejected nodes={nodes}: a cluster needs at least one node")
         self._ids = range(1, nodes + 1)
@@ -46,11 +48,13 @@ class Cluster(Fixture):
             raise StartError(f"rejected the settings for node {unknown[0]!r}: the node ids are 1 to {nodes}")
         settings = [{**as_text(config, _REJECTED), **as_text((node_config or {}).get(node_id), _REJECTED)} for node_id in self._ids]
         self._is_secured = any(_SECURED.search(own.get("listener.security.protocol.map", "")) for own in settings)
+        if flags := topic_flags(topics):
+            flags.append(f"--wait-for-brokers={nodes}")
         super().__init__(timeout)
         with self._first_start():
             self._create_nodes(settings)
             for node in self._nodes:
-                node.spawn()
+                node.spawn(flags)
             self._wait_for(list(self._ids))
 
     @property

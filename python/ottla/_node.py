@@ -72,14 +72,15 @@ class Node:
             return self._describe_exit(child.process.returncode)
         return self._failure
 
-    def spawn(self) -> None:
-        """Starts the process unless it runs; `wait_until_ready` completes the start."""
+    def spawn(self, flags: Sequence[str] = ()) -> None:
+        """Starts the process unless it runs, with `flags` for this run alone; `wait_until_ready` completes the start."""
         if self.pid is not None:
             return
         self.kill()
         self._log_start, self._output, self._failure = len(self._workspace.read_log(self._log)), b"", None
+        environment = {**os.environ, **self._secrets, "OTTLA_TEMPORARY_DIR": str(self._workspace.directory)}
         try:
-            self._child = self._workspace.spawn(self._command, {**os.environ, **self._secrets}, self._log)
+            self._child = self._workspace.spawn([*self._command, *flags], environment, self._log)
         except OSError as error:
             raise StartError(f"failed to start {self.name} with {self._command[0]}: {error}") from error
 

@@ -11,7 +11,7 @@ import pytest
 from . import Broker, Cluster
 
 _LOG_LINES_MAX = 100
-_MARKER = "ottla(config=None, nodes=3, node_config=None, timeout=60): arguments for the fixtures ottla_broker and ottla_cluster"
+_MARKER = "ottla(config=None, topics=None, nodes=3, node_config=None, timeout=60): arguments for ottla_broker and ottla_cluster"
 _CLUSTER_ONLY = {"nodes", "node_config"}
 
 # The fixtures that currently hold a broker or a cluster.
@@ -25,7 +25,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture
 def ottla_broker(request: pytest.FixtureRequest) -> Iterator[Broker]:
-    """A broker for this test alone. `@pytest.mark.ottla(config={...})` changes its settings."""
+    """A broker for this test alone. `@pytest.mark.ottla(topics=[...], config={...})` gives it topics and settings."""
     arguments = _arguments(request)
     if "ottla_cluster" in request.fixturenames:
         arguments = {name: value for name, value in arguments.items() if name not in _CLUSTER_ONLY}
@@ -74,7 +74,7 @@ def _arguments(request: pytest.FixtureRequest) -> dict[str, Any]:
     """Merges the markers of the module, the class and the test; the closest wins, for `config` key by key."""
     merged: dict[str, Any] = {}
     for marker in reversed(list(request.node.iter_markers("ottla"))):
-        if marker.args or not set(marker.kwargs) <= {"config", "timeout", *_CLUSTER_ONLY}:
+        if marker.args or not set(marker.kwargs) <= {"config", "topics", "timeout", *_CLUSTER_ONLY}:
             pytest.fail(f"rejected the arguments of the marker ottla: it takes only keywords, as in {_MARKER}", pytrace=False)
         config = {**merged.get("config", {}), **(marker.kwargs.get("config") or {})}
         merged = {**merged, **marker.kwargs, "config": config}

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ottla_config::{Listener, Server};
+use ottla_server::InitialTopics;
 
 use crate::error::Error;
 use crate::nodes::{Nodes, START_TIMEOUT};
@@ -43,6 +44,7 @@ pub struct Broker {
 pub struct BrokerBuilder {
     settings: Settings,
     data_dir: Option<PathBuf>,
+    topics: Vec<String>,
     start_timeout: Duration,
 }
 
@@ -60,6 +62,7 @@ impl Broker {
         BrokerBuilder {
             settings: Settings::default(),
             data_dir: None,
+            topics: Vec::new(),
             start_timeout: START_TIMEOUT,
         }
     }
@@ -166,6 +169,19 @@ impl BrokerBuilder {
         self
     }
 
+    /// Adds topics that exist and have leaders when [`start`](Self::start) returns. Each has the form
+    /// `NAME[:PARTITIONS[:REPLICAS[:KEY=VALUE]...]]`, where an empty field means the broker's default.
+    ///
+    /// ```
+    /// let topics = ["orders:3", "prices:::cleanup.policy=compact"];
+    /// let broker = ottla_embedded::Broker::builder().topics(topics).start()?;
+    /// # Ok::<(), ottla_embedded::Error>(())
+    /// ```
+    pub fn topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.topics.extend(topics.into_iter().map(Into::into));
+        self
+    }
+
     /// Sets how long the start and each restart wait for the broker. The default is 60 seconds.
     pub fn start_timeout(mut self, timeout: Duration) -> Self {
         self.start_timeout = timeout;
@@ -175,8 +191,9 @@ impl BrokerBuilder {
     /// Starts the broker, and waits until it serves clients.
     ///
     /// # Errors
-    /// A setting is unknown or invalid, the broker fails to start, or the start timeout expires.
+    /// A setting or a topic is invalid, the broker fails to start, or the start timeout expires.
     pub fn start(self) -> Result<Broker, Error> {
+        let topics = InitialTopics::parse(&self.topics).map_err(Error::Config)?;
         let user = &self.settings;
         user.reject(&["log.dirs", "log.dir"], "use BrokerBuilder::data_dir")?;
         user.reject(&["process.roles"], "a Broker is both broker and controller")?;
@@ -198,6 +215,7 @@ impl BrokerBuilder {
         let node_id = loaded.config.node_id();
         let listeners = loaded.config.broker_listeners().to_vec();
         let nodes = Nodes::start(vec![loaded], ports, temp_dir, self.start_timeout)?;
+        nodes.create_topics(&topics)?;
         Ok(Broker { nodes, node_id, listeners, data_dir })
     }
 }

@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use ottla_server::InitialTopics;
+
 use crate::error::Error;
 use crate::nodes::{Nodes, START_TIMEOUT};
 use crate::ports::Ports;
@@ -79,6 +81,7 @@ pub struct ClusterBuilder {
     count: usize,
     settings: Settings,
     node_settings: BTreeMap<i32, Settings>,
+    topics: Vec<String>,
     start_timeout: Duration,
 }
 
@@ -97,6 +100,7 @@ impl Cluster {
             count: nodes,
             settings: Settings::default(),
             node_settings: BTreeMap::new(),
+            topics: Vec::new(),
             start_timeout: START_TIMEOUT,
         }
     }
@@ -202,6 +206,13 @@ impl ClusterBuilder {
         self
     }
 
+    /// Adds topics that every node serves when [`start`](Self::start) returns; see
+    /// [`BrokerBuilder::topics`](crate::BrokerBuilder::topics).
+    pub fn topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.topics.extend(topics.into_iter().map(Into::into));
+        self
+    }
+
     /// Sets how long the start of the cluster, and each later start of a node, waits. The default is 60
     /// seconds.
     pub fn start_timeout(mut self, timeout: Duration) -> Self {
@@ -212,9 +223,10 @@ impl ClusterBuilder {
     /// Starts the nodes, and waits until every node's metadata lists all brokers.
     ///
     /// # Errors
-    /// The node count is 0, a setting is unknown, invalid or managed by the cluster, a node fails to start, or
-    /// the start timeout expires.
+    /// The node count is 0, a setting is unknown, invalid or managed by the cluster, a topic is invalid, a node
+    /// fails to start, or the start timeout expires.
     pub fn start(self) -> Result<Cluster, Error> {
+        let topics = InitialTopics::parse(&self.topics).map_err(Error::Config)?;
         let last_id = self.validate()?;
         let (mut ports, temp_dir) = (Ports::default(), TempDir::create()?);
         let mut reserve = |id: i32| ports.reserve(HOST).map(|port| (id, format!("{HOST}:{port}")));
@@ -236,6 +248,7 @@ impl ClusterBuilder {
             configs.push(loaded);
         }
         let nodes = Nodes::start(configs, ports, Some(temp_dir), self.start_timeout)?;
+        nodes.create_topics(&topics)?;
         Ok(Cluster { nodes, addresses })
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A setting is unknown or invalid, or this crate manages it.
+    /// A setting is unknown or invalid, or this crate manages it; or a topic is malformed.
     #[error("{0}")]
     Config(String),
     /// A node failed to start, or a fatal error halted it.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use ottla_server::Loaded;
+use ottla_server::{Fixture, InitialTopics, Loaded};
 
 use crate::error::Error;
 use crate::ports::Ports;
@@ -30,6 +30,7 @@ pub(crate) struct Nodes {
 /// A node across its runs.
 struct Slot {
     loaded: Loaded,
+    fixture: Fixture,
     /// `None` while the node is stopped.
     run: Option<Run>,
     /// The failure of the last run that ended; `None` once the node starts again.
@@ -45,7 +46,14 @@ impl Nodes {
         temp_dir: Option<TempDir>,
         start_timeout: Duration,
     ) -> Result<Self, Error> {
-        let slot = |loaded| Slot { loaded, run: None, failure: None, admin_address: None };
+        let fixture = Fixture { temporary_dir: temp_dir.as_ref().map(|dir| dir.path().into()) };
+        let slot = |loaded| Slot {
+            loaded,
+            fixture: fixture.clone(),
+            run: None,
+            failure: None,
+            admin_address: None,
+        };
         let slots = Mutex::new(configs.into_iter().map(slot).collect());
         let nodes = Self { slots, start_timeout, _ports: ports, temp_dir };
         {
@@ -57,6 +65,18 @@ impl Nodes {
             }
         }
         Ok(nodes)
+    }
+
+    /// Creates the topics, and waits until every node serves them. All nodes must be ready.
+    pub(crate) fn create_topics(&self, topics: &InitialTopics) -> Result<(), Error> {
+        self.lock().iter().try_for_each(|slot| {
+            let broker = slot.run.as_ref().and_then(|run| run.ready()?.broker.upgrade());
+            let Some(broker) = broker else { return slot.check() };
+            // No further broker will start, so too many replicas must fail at once.
+            let topics = InitialTopics { brokers: Some(1), ..topics.clone() };
+            let created = topics.create(&broker, self.start_timeout, &|| !slot.is_running());
+            slot.check().and(created.map_err(|reason| Error::Node { node_id: slot.id(), reason }))
+        })
     }
 
     /// Starts a node unless it runs. If a majority of the voters then runs, waits for all running nodes.
@@ -139,7 +159,7 @@ impl Slot {
     }
 
     fn spawn(&mut self) -> Result<(), Error> {
-        self.run = Some(Run::spawn(self.loaded.clone())?);
+        self.run = Some(Run::spawn(self.loaded.clone(), self.fixture.clone())?);
         self.failure = None;
         Ok(())
     }

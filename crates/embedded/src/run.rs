@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use ottla_server::{FailStop, Loaded, Node, StartError};
+use ottla_server::{FailStop, Fixture, Loaded, Node, StartError};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::error::Error;
@@ -53,7 +53,7 @@ pub(crate) enum Ending {
 
 impl Run {
     /// Begins to start a node, and returns at once.
-    pub(crate) fn spawn(loaded: Loaded) -> Result<Self, Error> {
+    pub(crate) fn spawn(loaded: Loaded, fixture: Fixture) -> Result<Self, Error> {
         let (fail_stop, started) = (FailStop::new(), Arc::new(OnceLock::new()));
         let (ending, endings) = mpsc::channel();
         let builder =
@@ -64,7 +64,7 @@ impl Run {
                 ottla_platform::block_sigpipe();
                 // A write beyond the file size limit then fails instead of ending the process.
                 ottla_platform::block_signal(ottla_platform::SIGXFSZ);
-                if let Err(reason) = serve(&loaded, &fail_stop, &started, &endings) {
+                if let Err(reason) = serve(&loaded, &fixture, &fail_stop, &started, &endings) {
                     started.get_or_init(|| Err(reason));
                 }
             }
@@ -121,12 +121,13 @@ impl Drop for Run {
 /// Starts the node, publishes it in `started`, and runs it until an ending arrives.
 fn serve(
     loaded: &Loaded,
+    fixture: &Fixture,
     fail_stop: &FailStop,
     started: &OnceLock<Result<Ready, String>>,
     endings: &mpsc::Receiver<Ending>,
 ) -> Result<(), String> {
     let runtime = runtime().map_err(|error| format!("failed to start threads: {error}"))?;
-    let node = start(loaded, &runtime, fail_stop).map_err(|error| error.to_string())?;
+    let node = start(loaded, fixture, &runtime, fail_stop).map_err(|error| error.to_string())?;
     let ready = Ready {
         broker: Arc::downgrade(node.broker()),
         admin_address: node.admin_address(),
@@ -147,10 +148,15 @@ fn serve(
 
 /// Starts the node, and retries while a port is in use: between its fork and its exec, any child of this
 /// process holds copies of the previous run's listeners.
-fn start(loaded: &Loaded, runtime: &Runtime, fail_stop: &FailStop) -> Result<Node, StartError> {
+fn start(
+    loaded: &Loaded,
+    fixture: &Fixture,
+    runtime: &Runtime,
+    fail_stop: &FailStop,
+) -> Result<Node, StartError> {
     let begun = Instant::now();
     loop {
-        match Node::start_embedded(loaded, runtime, fail_stop) {
+        match Node::start_embedded_as(Some(fixture), loaded, runtime, fail_stop) {
             Err(StartError::Listen { error, .. })
                 if error.kind() == ErrorKind::AddrInUse && begun.elapsed() < BIND_TIMEOUT =>
             {

@@ -52,10 +52,14 @@ pub use memory::cgroup_memory_limit;
 pub use network::acceptor::BrokerAcceptor;
 #[doc(hidden)]
 pub use ottla_broker::quorum::recovery;
+#[doc(hidden)]
+pub use process::run::run_fixture;
 pub use process::run::{Launch, run, run_loaded, run_with};
 #[doc(hidden)]
 pub use quorum_recovery::stopped_node;
 pub use quorum_recovery::{Standalone, stand_alone};
 pub use random::random_uuid;
 pub use server::{Node, runtime};
+#[doc(hidden)]
+pub use testing::{Fixture, InitialTopics, TopicSpec};
 pub use testing::{check_for_tests, test_defaults};

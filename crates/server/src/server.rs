@@ -22,6 +22,7 @@ use crate::config::Loaded;
 use crate::error::StartError;
 use crate::fail_stop::FailStop;
 use crate::status::NodeStatus;
+use crate::testing::Fixture;
 
 /// How long a shutdown waits for connections to write their last responses.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,7 +74,17 @@ impl Node {
         runtime: &Runtime,
         is_ready: Arc<AtomicBool>,
     ) -> Result<Self, StartError> {
-        startup::start(loaded, runtime, &is_ready, &FailStop::of_process())
+        Self::start_as(None, loaded, runtime, &is_ready)
+    }
+
+    /// Like [`Node::start`], optionally as a test fixture.
+    pub(crate) fn start_as(
+        fixture: Option<&Fixture>,
+        loaded: &Loaded,
+        runtime: &Runtime,
+        is_ready: &Arc<AtomicBool>,
+    ) -> Result<Self, StartError> {
+        startup::start(loaded, runtime, is_ready, &FailStop::of_process(), fixture)
     }
 
     /// Starts a node inside another program, and blocks until it accepts clients. A fatal error halts only this
@@ -87,7 +98,21 @@ impl Node {
         runtime: &Runtime,
         fail_stop: &FailStop,
     ) -> Result<Self, StartError> {
-        startup::start(loaded, runtime, &Arc::default(), fail_stop).map_err(|error| {
+        Self::start_embedded_as(None, loaded, runtime, fail_stop)
+    }
+
+    /// Like [`Node::start_embedded`], optionally as a test fixture.
+    ///
+    /// # Errors
+    /// As for [`Node::start_embedded`].
+    #[doc(hidden)]
+    pub fn start_embedded_as(
+        fixture: Option<&Fixture>,
+        loaded: &Loaded,
+        runtime: &Runtime,
+        fail_stop: &FailStop,
+    ) -> Result<Self, StartError> {
+        startup::start(loaded, runtime, &Arc::default(), fail_stop, fixture).map_err(|error| {
             // After a halt, any other error is only its consequence.
             match fail_stop.reason() {
                 Some(reason) => lifecycle::halted(loaded.config.redact(&reason)),

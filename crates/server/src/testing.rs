@@ -1,9 +1,15 @@
 //! The settings of a node that serves an application's tests, and its additional checks.
 
-use std::path::Path;
+mod initial_topics;
+mod topic_spec;
 
+use std::path::{Component, Path, PathBuf};
+
+use ottla_config::BrokerConfig;
 use ottla_storage::dirs::{META_PROPERTIES, list_logs};
 
+pub use self::initial_topics::InitialTopics;
+pub use self::topic_spec::TopicSpec;
 use crate::config::{Loaded, all_dirs};
 use crate::env::disk::RealDisk;
 use crate::error::StartError;
@@ -12,18 +18,38 @@ use crate::error::StartError;
 const UNKNOWN_KEY: [&str; 2] =
     [" is not a broker configuration key", " is not a tiered storage setting"];
 
-/// These settings save time and files, and change nothing that a client may rely on. Timeouts, topic defaults
-/// and durability stay as in production, because applications test against them.
-const DEFAULTS: [(&str, &str); 7] = [
+/// These settings save time and files, and change nothing that a client may rely on. Timeouts and topic
+/// defaults stay as in production, because applications test against them.
+const DEFAULTS: [(&str, &str); 8] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
     ("ottla.admin.listener", "127.0.0.1:0"),
-    // Clients back off for up to a second if a coordinator's topic is still being created.
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("group.streams.initial.rebalance.delay.ms", "0"),
+    // A share group's first assignment is empty, so this interval would delay its first records.
+    ("group.share.assignment.interval.ms", "0"),
 ];
+
+/// Marks a node as a test fixture; see [`ottla_broker::Broker::set_fixture`].
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct Fixture {
+    /// A directory that the fixture has created, and deletes after the test.
+    pub temporary_dir: Option<PathBuf>,
+}
+
+impl Fixture {
+    /// Whether all the node's directories are in the temporary one, so that it needs no syncs.
+    pub(crate) fn is_temporary(&self, config: &BrokerConfig) -> bool {
+        let Some(root) = self.temporary_dir.as_ref().filter(|root| root.is_absolute()) else {
+            return false;
+        };
+        let descends = |rest: &Path| rest.components().all(|part| part != Component::ParentDir);
+        all_dirs(config).iter().all(|dir| dir.strip_prefix(root).is_ok_and(descends))
+    }
+}
 
 /// The settings of `ottla start --for-tests`: free loopback ports, small internal topics and no initial
 /// rebalance delay. They name no directory.
@@ -82,6 +108,29 @@ mod tests {
         std::fs::write(dir.join(META_PROPERTIES), "").unwrap();
         reject_foreign_data(&dir).unwrap();
         std::fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_node_is_temporary_only_if_all_its_directories_are() {
+        for (root, metadata, want) in [
+            (Some("/t"), "/t/metadata", true),
+            (Some("/t/data"), "/t/data", true),
+            (Some("/t"), "/kept", false),
+            (Some("/t"), "/t2", false),
+            (Some("/t"), "/t/../kept", false),
+            (Some(""), "/t/data", false),
+            (None, "/t/data", false),
+        ] {
+            let overrides = vec![("metadata.log.dir".to_owned(), metadata.to_owned())];
+            let options =
+                Options { overrides, data_dir: Some("/t/data".into()), ..Options::default() };
+            let fixture = Fixture { temporary_dir: root.map(PathBuf::from) };
+            assert_eq!(
+                fixture.is_temporary(&options.load().unwrap().config),
+                want,
+                "{root:?} {metadata}"
+            );
+        }
     }
 
     #[test]

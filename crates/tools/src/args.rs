@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 use ottla_config::BrokerConfig;
-use ottla_server::{Launch, Options};
+use ottla_server::{Fixture, InitialTopics, Launch, Options};
 
 use crate::commands::storage::{backup, recover, restore};
 use crate::commands::{
@@ -168,7 +168,7 @@ const START_EXAMPLES: &str = "Examples:
   ottla start --port 19092 --data-dir /tmp/second
   ottla start /etc/kafka/server.properties
   ottla start --secure ~/secure-ottla
-  ottla start --for-tests --ready-json --exit-with-parent
+  ottla start --for-tests --ready-json --exit-with-parent --topic orders:3
 
 The first SIGTERM or SIGINT starts a graceful shutdown (exit code 0). A second one stops the broker
 immediately (exit code 143 or 130).";
@@ -234,6 +234,17 @@ pub(crate) struct StartArgs {
     /// Use free loopback ports, small internal topics and, without --data-dir, a temporary directory
     #[arg(long, conflicts_with_all = ["config", "file", "secure"])]
     for_tests: bool,
+    #[arg(
+        long = "topic",
+        value_name = "TOPIC",
+        requires = "for_tests",
+        help = "Create NAME[:PARTITIONS[:REPLICAS[:KEY=VALUE]...]] before the node is ready; \
+                may be repeated"
+    )]
+    topics: Vec<String>,
+    /// Wait for this many brokers before creating the topics and reporting readiness
+    #[arg(long, value_name = "COUNT", requires = "for_tests")]
+    wait_for_brokers: Option<usize>,
     /// Cluster ID for automatic formatting; a directory of another cluster is an error
     #[arg(long, value_name = "ID", allow_hyphen_values = true, conflicts_with = "secure")]
     cluster_id: Option<String>,
@@ -344,6 +355,12 @@ impl StartArgs {
         }
     }
 
+    /// An invalid topic is a failed start, not a usage error, so that a fixture shows only the message.
+    pub(crate) fn initial_topics(&self) -> Outcome<InitialTopics> {
+        let topics = InitialTopics::parse(&self.topics).map_err(failed)?;
+        Ok(InitialTopics { brokers: self.wait_for_brokers, ..topics })
+    }
+
     /// Returns the start options, creating the `--secure` directory first if needed.
     pub(crate) fn prepare(self) -> Outcome<Options> {
         let Some(dir) = self.secure.clone() else { return Ok(self.options()) };
@@ -398,6 +415,12 @@ impl ConfigArgs {
             format: false,
         }
     }
+}
+
+/// A fixture that restarts its nodes owns their temporary directory. It names that directory in a variable,
+/// because older binaries, which it may also run, would reject a flag.
+pub(crate) fn fixture() -> Fixture {
+    Fixture { temporary_dir: std::env::var_os("OTTLA_TEMPORARY_DIR").map(PathBuf::from) }
 }
 
 fn setting(text: &str) -> Result<(String, String), String> {

@@ -56,8 +56,9 @@ fn run(command: Command, started: Instant) -> Outcome {
     match command {
         Command::Start(args) => {
             failure::remove_panic_hook();
-            let launch = args.launch();
-            ottla_server::run_with(&args.prepare()?, &launch, started).map_err(failed)
+            let (launch, topics) = (args.launch(), args.initial_topics()?);
+            ottla_server::run_fixture(&args.prepare()?, &launch, args::fixture(), topics, started)
+                .map_err(failed)
         }
         Command::Container(command) => {
             failure::remove_panic_hook();

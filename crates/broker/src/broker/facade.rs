@@ -2,24 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_config::BrokerConfig;
-use ottla_metadata::Image;
+use ottla_metadata::{Command, Image};
 use ottla_protocol::ids::BrokerId;
+use ottla_protocol::messages::CreateTopicsRequest;
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_replication::LocalLogs;
 use ottla_replication::partition::Directory;
 use ottla_rpc::{
-    Address, CallError, Channel, ForwardedClient, Route, TrafficClass, Transport, broker_address,
+    Address, CallError, Channel, CommandResult, ControllerClient, ForwardedClient, Route,
+    TrafficClass, Transport, broker_address,
 };
-use ottla_runtime::wait::Waiter;
+use ottla_runtime::wait::{Promise, Waiter};
 use ottla_security::{Ask, Operation, Resource};
 use ottla_storage::Disk;
 use ottla_tiered::RemoteLogManager;
 
 use crate::Broker;
 use crate::broker::env::Env;
+use crate::coordinator::internal_topics::automatic_topic;
 use crate::coordinator::lag::LagLookups;
 use crate::lifecycle::{Stage, StartupWait};
 use crate::log::{CleanerStatus, DiskUsage, ScrubStatus};
@@ -133,6 +138,31 @@ impl Broker {
     /// [`Stage::Gone`] when the shutdown completes or the timeout `within` expires.
     pub fn begin_controlled_shutdown(&self, within: Duration) {
         self.lifecycle.begin_controlled_shutdown(within);
+    }
+
+    /// Sets whether the node is a test fixture, which spares clients their backoff when they first use a
+    /// coordinator.
+    #[doc(hidden)]
+    pub fn set_fixture(&self, is_fixture: bool) {
+        self.client_state.is_fixture.store(is_fixture, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_fixture(&self) -> bool {
+        self.client_state.is_fixture.load(Ordering::Relaxed)
+    }
+
+    /// Returns the CreateTopics entry with which this broker would auto-create a topic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn automatic_topic(&self, name: &str) -> CreatableTopic {
+        automatic_topic(&self.cache, &name.into())
+    }
+
+    /// Sends CreateTopics to the active controller, as this node.
+    #[doc(hidden)]
+    pub fn create_topics(&self, topics: Vec<CreatableTopic>) -> Arc<Promise<CommandResult>> {
+        let request = CreateTopicsRequest { topics, ..Default::default() };
+        self.quorum.send_command(self.env().now(), Command::CreateTopics(request))
     }
 
     /// Returns the largest lag of a local follower behind its leader's high watermark, in records.

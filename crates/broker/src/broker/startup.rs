@@ -194,6 +194,7 @@ impl Broker {
             auto_topics: Arc::default(),
             fenced: FencedBrokers::default(),
             disconnected: DisconnectedProducers::default(),
+            is_fixture: false.into(),
         };
         let lifecycle = NodeLifecycle::new(
             runtime.clone(),

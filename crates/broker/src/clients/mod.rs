@@ -16,6 +16,7 @@ pub mod quotas;
 pub mod telemetry;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 pub use connection_info::{ConnectionInfo, HeartbeatSource, Software};
 pub use connections::{Client, Clients, ConnectionStats};
@@ -35,4 +36,6 @@ pub(crate) struct ClientState {
     pub(crate) auto_topics: Arc<AutoTopics>,
     pub(crate) fenced: FencedBrokers,
     pub(crate) disconnected: DisconnectedProducers,
+    /// Whether the node is an application's test fixture. It is set before any client connects.
+    pub(crate) is_fixture: AtomicBool,
 }

@@ -148,6 +148,11 @@ impl<'a> Context<'a> {
         u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX)
     }
 
+    /// See [`Broker::set_fixture`].
+    pub(super) fn is_fixture(&self) -> bool {
+        self.broker.is_fixture()
+    }
+
     /// Returns the request's API version.
     #[must_use]
     pub fn version(&self) -> i16 {

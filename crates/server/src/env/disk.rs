@@ -45,6 +45,7 @@ pub struct RealDisk {
     default_monitor: Arc<DiskMonitor>,
     /// The closer for files outside the data directories.
     default_closer: Arc<Closer>,
+    is_temporary: bool,
 }
 
 #[derive(Debug)]
@@ -104,6 +105,12 @@ impl RealDisk {
             dir.reserve = Reserve::new(&dir.path, bytes).inspect(Reserve::review).map(Arc::new);
         }
         self
+    }
+
+    /// Skips every sync if `is_temporary`: nothing reads such files after a reboot, and the page cache
+    /// outlives a killed process.
+    pub(crate) fn temporary(self, is_temporary: bool) -> Self {
+        Self { is_temporary, ..self }
     }
 
     fn reserve(&self, path: &Path) -> Option<&Arc<Reserve>> {
@@ -181,6 +188,7 @@ struct RealFile {
     /// Whether the file is on tmpfs or ramfs, where reads never block.
     is_memory: OnceLock<bool>,
     reserve: Option<(Arc<Reserve>, Priority)>,
+    is_temporary: bool,
 }
 
 impl Disk for RealDisk {
@@ -203,7 +211,16 @@ impl Disk for RealDisk {
         let monitor = Arc::clone(self.monitor(path));
         let reserve =
             self.reserve(path).map(|reserve| (Arc::clone(reserve), reserve.priority(path)));
-        Ok(Arc::new(RealFile { file, monitor, dirty, written, fetched, is_memory, reserve }))
+        Ok(Arc::new(RealFile {
+            file,
+            monitor,
+            dirty,
+            written,
+            fetched,
+            is_memory,
+            reserve,
+            is_temporary: self.is_temporary,
+        }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -253,6 +270,9 @@ impl Disk for RealDisk {
     /// Syncs a directory, but succeeds without syncing if the process may not read it (as with the parent of
     /// a data directory) or if the file system cannot sync directories (9p, CIFS, some FUSE ones).
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        if self.is_temporary {
+            return Ok(());
+        }
         let _operation = self.monitor(path).begin_sync(0);
         let synced = match File::open(path) {
             Ok(directory) => ottla_platform::sync_all(&directory),
@@ -273,6 +293,9 @@ impl Disk for RealDisk {
     /// 5.8) or the file system would not report errors, or if `syncs` individual fsyncs would be faster,
     /// since `syncfs` also flushes other programs' dirty data.
     fn sync_tree(&self, path: &Path, syncs: usize) -> io::Result<bool> {
+        if self.is_temporary {
+            return Ok(true);
+        }
         let Some(DataDir { handle: Some(handle), syncfs_failure, written, .. }) =
             self.data_dir(path)
         else {
@@ -445,6 +468,9 @@ impl DiskFile for RealFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        if self.is_temporary {
+            return Ok(());
+        }
         let _operation = self.monitor.begin_sync(self.dirty.swap(0, Ordering::Relaxed));
         ottla_platform::sync_data(&self.file)
     }

@@ -52,7 +52,8 @@ impl Format {
 /// The node can neither create nor join a cluster safely, or a disk operation fails.
 pub fn format_for_start(loaded: &Loaded, voters: FirstVoters) -> Result<(), StartError> {
     crate::logging::init(&loaded.config);
-    execute(&loaded.config, plan(loaded, voters)?, loaded.config.advertised_controller_listeners())
+    let controller = loaded.config.advertised_controller_listeners();
+    execute(&RealDisk::default(), &loaded.config, plan(loaded, voters)?, controller)
 }
 
 /// Chooses the options for automatic formatting. Call this before binding the listeners, so that controllers
@@ -101,12 +102,13 @@ pub(crate) fn plan(loaded: &Loaded, requested: FirstVoters) -> Result<Format, St
 /// Formats according to `plan`. `controller` holds the advertised controller listeners with their bound
 /// ports.
 pub(crate) fn execute(
+    disk: &RealDisk,
     config: &BrokerConfig,
     plan: Format,
     controller: &[Listener],
 ) -> Result<(), StartError> {
     let plan = Format { controller: Some(controller.to_vec()), ..plan };
-    let (cluster_id, formatted) = format(&RealDisk::default(), config, &plan)?;
+    let (cluster_id, formatted) = format(disk, config, &plan)?;
     for path in &formatted.new {
         tracing::info!("formatted {} for cluster {cluster_id}", path.display());
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ottla_config::BrokerConfig;
 use tokio::runtime::Runtime;
@@ -18,14 +18,18 @@ use crate::error::StartError;
 use crate::format::known_cluster_id;
 use crate::logging::{self, Stream};
 use crate::server::{Node, runtime};
-use crate::testing::check_for_tests;
+use crate::testing::{Fixture, InitialTopics, check_for_tests};
+
+/// How long a fixture waits for the other brokers and its initial topics.
+const TOPICS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The options of `ottla start` for a program that runs the node as its child, such as a test.
 #[derive(Debug, Clone, Default)]
 pub struct Launch {
     /// The cluster id for automatic formatting. A directory of another cluster is an error.
     pub cluster_id: Option<String>,
-    /// Applies [`check_for_tests`], and does not notify systemd, whose socket is the test runner's.
+    /// Applies [`check_for_tests`], spares clients their backoff when they first use a coordinator, and does not
+    /// notify systemd, whose socket is the test runner's.
     pub for_tests: bool,
     /// Replaces `log.dirs` with a temporary directory, which is deleted when the node stops.
     pub temporary_dir: bool,
@@ -49,6 +53,21 @@ pub fn run(options: &Options, started: Instant) -> Result<(), StartError> {
 /// # Errors
 /// The node cannot start; see [`StartError`].
 pub fn run_with(options: &Options, launch: &Launch, started: Instant) -> Result<(), StartError> {
+    run_fixture(options, launch, Fixture::default(), InitialTopics::default(), started)
+}
+
+/// Like [`run_with`], and creates `topics` before the node is ready. `fixture` needs [`Launch::for_tests`].
+///
+/// # Errors
+/// The node cannot start, or a topic cannot be created.
+#[doc(hidden)]
+pub fn run_fixture(
+    options: &Options,
+    launch: &Launch,
+    mut fixture: Fixture,
+    topics: InitialTopics,
+    started: Instant,
+) -> Result<(), StartError> {
     if launch.temporary_dir {
         TemporaryDir::delete_at_exit()?;
     }
@@ -58,7 +77,9 @@ pub fn run_with(options: &Options, launch: &Launch, started: Instant) -> Result<
     let mut options = options.clone();
     if let Some(dir) = &temporary {
         options.data_dir = Some(dir.path().to_owned());
+        fixture.temporary_dir = Some(dir.path().to_owned());
     }
+    let process = Process { fixture: launch.for_tests.then_some(fixture), topics, ..process };
     let loaded = Loaded { cluster_id: launch.cluster_id.clone(), ..options.load()? };
     if launch.for_tests {
         check_for_tests(&loaded)?;
@@ -97,6 +118,8 @@ struct Process {
     is_ready: Arc<AtomicBool>,
     signalled: Receiver<()>,
     orphaned: Option<Receiver<()>>,
+    fixture: Option<Fixture>,
+    topics: InitialTopics,
 }
 
 impl Process {
@@ -109,7 +132,8 @@ impl Process {
             .block_on(async { Ok::<_, StartError>(Signals::new()?.stop(Arc::clone(&is_ready))) })?;
         let manager =
             if launch.for_tests { ServiceManager::default() } else { ServiceManager::from_env() };
-        Ok(Self { runtime, manager, is_ready, signalled, orphaned })
+        let (fixture, topics) = <_>::default();
+        Ok(Self { runtime, manager, is_ready, signalled, orphaned, fixture, topics })
     }
 
     fn run(
@@ -118,13 +142,19 @@ impl Process {
         started: Instant,
         ready: impl FnOnce(&Node),
     ) -> Result<(), StartError> {
-        let Self { runtime, manager, is_ready, signalled, orphaned } = self;
+        let Self { runtime, manager, is_ready, signalled, orphaned, fixture, topics } = self;
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
         let starting = manager.extend_timeout(&runtime);
-        let node = Node::start(loaded, &runtime, is_ready)
+        let node = Node::start_as(fixture.as_ref(), loaded, &runtime, &is_ready)
             .map_err(|error| error.redacted(&loaded.config))?;
+        let is_stopped = || orphaned.iter().chain([&signalled]).any(|event| !event.is_empty());
+        if let Err(message) = topics.create(node.broker(), TOPICS_TIMEOUT, &is_stopped) {
+            // Skip the controlled shutdown: the other nodes of a cluster fail too.
+            node.kill(&runtime);
+            return Err(StartError::Format(message));
+        }
         starting.abort();
         log_ready(&node, started);
         manager.ready(&runtime);

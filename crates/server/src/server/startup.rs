@@ -33,6 +33,7 @@ use crate::network::listeners::{self, Binding, Bindings};
 use crate::preflight::{self, Prepared};
 use crate::security::tls::{self, TlsKeys};
 use crate::status::NodeStatus;
+use crate::testing::Fixture;
 
 /// What a node has bound and locked before it starts its services.
 struct Resources {
@@ -58,13 +59,14 @@ pub(super) fn start(
     runtime: &Runtime,
     is_ready: &Arc<AtomicBool>,
     fail_stop: &FailStop,
+    fixture: Option<&Fixture>,
 ) -> Result<Node, StartError> {
     lifecycle::check_running(fail_stop)?;
-    let (supervisor, resources) = prepare(loaded, fail_stop)?;
+    let (supervisor, resources) = prepare(loaded, fail_stop, fixture)?;
     let all = resources.bound.broker.iter().chain(&resources.bound.controller);
     let addresses: Vec<(String, SocketAddr)> =
         all.map(|bound| (bound.listener.name.clone(), bound.socket.local_addr())).collect();
-    match launch(&supervisor, resources, runtime, is_ready) {
+    match launch(&supervisor, resources, runtime, is_ready, fixture.is_some()) {
         Ok(status) => Ok(Node { supervisor, status, addresses }),
         Err(error) => {
             supervisor.abandon(runtime);
@@ -74,17 +76,24 @@ pub(super) fn start(
 }
 
 /// Runs the preflight checks, formats and locks the directories, and creates the idle services.
-fn prepare(loaded: &Loaded, fail_stop: &FailStop) -> Result<(Supervisor, Resources), StartError> {
+fn prepare(
+    loaded: &Loaded,
+    fail_stop: &FailStop,
+    fixture: Option<&Fixture>,
+) -> Result<(Supervisor, Resources), StartError> {
     let config = Arc::new(loaded.config.clone());
     let clock = Clock::start();
     let Prepared { keys, bound, admin, format } = preflight::prepare(loaded)?;
     lifecycle::check_running(fail_stop)?;
     let descriptors = Descriptors::allocate(&config);
+    let is_temporary = fixture.is_some_and(|fixture| fixture.is_temporary(&config));
     if let Some(plan) = format {
-        auto_format::execute(&config, plan, &advertised_controller(&config, &bound))?;
+        let disk = RealDisk::default().temporary(is_temporary);
+        auto_format::execute(&disk, &config, plan, &advertised_controller(&config, &bound))?;
     }
     let reserved = u64::try_from(config.get(keys::OTTLA_LOG_DIR_RESERVED_BYTES)).ok();
-    let real_disk = Arc::new(RealDisk::new(&all_dirs(&config)).with_reserve(reserved));
+    let real_disk =
+        Arc::new(RealDisk::new(&all_dirs(&config)).with_reserve(reserved).temporary(is_temporary));
     let fence = || Arc::new(FencedDisk::new(Arc::clone(&real_disk) as _, fail_stop));
     let fenced_disk = fail_stop.is_embedded().then(fence);
     let disk: Arc<dyn Disk> = match &fenced_disk {
@@ -123,6 +132,7 @@ fn launch(
     resources: Resources,
     runtime: &Runtime,
     is_ready: &Arc<AtomicBool>,
+    is_fixture: bool,
 ) -> Result<Arc<NodeStatus>, StartError> {
     let Resources { config, keys, bound, admin, descriptors, disk, dirs } = resources;
     let services = &*supervisor.services;
@@ -138,6 +148,7 @@ fn launch(
         advertised: listeners::advertised(config.advertised_listeners(), &bound.broker),
         advertised_controller: advertised_controller(&config, &bound),
     })?;
+    broker.set_fixture(is_fixture);
     let status = NodeStatus::new(&broker, &services.net, &keys, is_ready, &env.audit);
     env.set_health_monitor(&status.health);
     env.console.set(&status);

@@ -5,7 +5,7 @@ use ottla_protocol::ids::{ProducerEpoch, ProducerId};
 use ottla_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_response, group, transaction};
+use super::{Handler, Operation, Reply, Rule, error_response, first_use, group, transaction};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::request::context::Context;
 
@@ -26,24 +26,28 @@ impl Handler for AddOffsetsToTxn {
         if let Err(error) = checked {
             return Reply::Now(error_response(error));
         }
-        let partition = match group::shard_of(ctx, &request.group_id) {
-            Ok(partition) => partition,
-            Err(error) => {
-                // Create the topic here: a producer sends FindCoordinator only after this request succeeds.
-                ctx.create_automatically(vec![OFFSETS_TOPIC.into()]);
-                return Reply::Now(error_response(error));
-            }
-        };
-        let add = AddPartitions {
-            transactional_id: request.transactional_id.clone(),
-            producer_id: ProducerId(request.producer_id),
-            producer_epoch: ProducerEpoch(request.producer_epoch),
-            partitions: vec![TopicPartition { topic: OFFSETS_TOPIC.into(), partition }],
-        };
-        let command = TxnCommand::AddPartitions { add, batched: false };
-        transaction::call(ctx, &request.transactional_id, command, |response| match response {
-            TxnResponse::AddPartitions(error) => Some(error_response(error)),
-            _ => None,
-        })
+        // Create the topic here: a producer sends FindCoordinator only after this request succeeds.
+        first_use::with_topic(ctx, OFFSETS_TOPIC, move |ctx| add_offsets(ctx, &request))
     }
+}
+
+fn add_offsets(
+    ctx: &Context<'_>,
+    request: &AddOffsetsToTxnRequest,
+) -> Reply<AddOffsetsToTxnResponse> {
+    let partition = match group::shard_of(ctx, &request.group_id) {
+        Ok(partition) => partition,
+        Err(error) => return Reply::Now(error_response(error)),
+    };
+    let add = AddPartitions {
+        transactional_id: request.transactional_id.clone(),
+        producer_id: ProducerId(request.producer_id),
+        producer_epoch: ProducerEpoch(request.producer_epoch),
+        partitions: vec![TopicPartition { topic: OFFSETS_TOPIC.into(), partition }],
+    };
+    let command = TxnCommand::AddPartitions { add, batched: false };
+    transaction::call(ctx, &request.transactional_id, command, |response| match response {
+        TxnResponse::AddPartitions(error) => Some(error_response(error)),
+        _ => None,
+    })
 }

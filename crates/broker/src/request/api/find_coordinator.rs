@@ -9,7 +9,7 @@ use ottla_protocol::messages::find_coordinator_response::Coordinator;
 use ottla_protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule};
+use super::{Handler, Operation, Reply, Rule, first_use};
 use crate::coordinator::group::OFFSETS_TOPIC;
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::coordinator::transaction::TRANSACTIONS_TOPIC;
@@ -42,43 +42,74 @@ impl Handler for FindCoordinator {
         ctx: &Context<'_>,
         request: FindCoordinatorRequest,
     ) -> Reply<FindCoordinatorResponse> {
-        if ctx.version() >= BATCHED {
-            let keys = request.coordinator_keys.into_iter();
-            let coordinators = keys.map(|key| find(ctx, request.key_type, key)).collect();
-            return Reply::Now(FindCoordinatorResponse { coordinators, ..Default::default() });
+        let keys = match ctx.version() >= BATCHED {
+            true => request.coordinator_keys,
+            false => vec![request.key],
+        };
+        let lookups: Vec<_> = keys
+            .into_iter()
+            .map(|key| Lookup { topic: topic_of(ctx, request.key_type, &key), key })
+            .collect();
+        match lookups.iter().find_map(|lookup| lookup.topic.ok()) {
+            Some(topic) => first_use::with_topic(ctx, topic, |ctx| respond(ctx, lookups)),
+            None => respond(ctx, lookups),
         }
-        let found = find(ctx, request.key_type, request.key);
-        Reply::Now(FindCoordinatorResponse {
+    }
+}
+
+/// A key, with the internal topic that stores its state.
+struct Lookup {
+    key: ByteString,
+    topic: Result<&'static str, Rejection>,
+}
+
+/// An error code and its message.
+type Rejection = (ErrorCode, &'static str);
+
+fn respond(ctx: &Context<'_>, lookups: Vec<Lookup>) -> Reply<FindCoordinatorResponse> {
+    let mut coordinators = lookups.into_iter().map(|Lookup { key, topic }| match topic {
+        Ok(topic) => coordinator(ctx, key, topic),
+        Err((error, message)) => with_error(key, error, message),
+    });
+    if ctx.version() < BATCHED
+        && let Some(found) = coordinators.next()
+    {
+        return Reply::Now(FindCoordinatorResponse {
             error_code: found.error_code,
             error_message: Some(legacy_message(&found)),
             node_id: found.node_id,
             host: found.host,
             port: found.port,
             ..FindCoordinatorResponse::default()
-        })
+        });
     }
+    Reply::Now(FindCoordinatorResponse {
+        coordinators: coordinators.collect(),
+        ..Default::default()
+    })
 }
 
-fn find(ctx: &Context<'_>, key_type: i8, key: ByteString) -> Coordinator {
+/// Authorizes and validates a key, and returns its coordinator's topic.
+fn topic_of(ctx: &Context<'_>, key_type: i8, key: &str) -> Result<&'static str, Rejection> {
     let checked = match key_type {
-        GROUP => ctx.check(Operation::Describe, Resource::Group(&key)),
-        TRANSACTION => ctx.check(Operation::Describe, Resource::TransactionalId(&key)),
+        GROUP => ctx.check(Operation::Describe, Resource::Group(key)),
+        TRANSACTION => ctx.check(Operation::Describe, Resource::TransactionalId(key)),
         SHARE => ctx.check(Operation::ClusterAction, Resource::Cluster),
         _ => Ok(()),
     };
     if let Err(error) = checked {
         let has_message = key_type == SHARE || ctx.version() < BATCHED;
-        return with_error(key, error, if has_message { NOT_AUTHORIZED } else { "" });
+        return Err((error, if has_message { NOT_AUTHORIZED } else { "" }));
     }
     match key_type {
-        GROUP => coordinator(ctx, key, OFFSETS_TOPIC),
-        TRANSACTION => coordinator(ctx, key, TRANSACTIONS_TOPIC),
+        GROUP => Ok(OFFSETS_TOPIC),
+        TRANSACTION => Ok(TRANSACTIONS_TOPIC),
         // Kafka returns no error message for invalid share keys.
-        SHARE if ctx.version() < SHARE_KEYS_FROM || !is_share_key(&key) => {
-            with_error(key, ErrorCode::InvalidRequest, "")
+        SHARE if ctx.version() < SHARE_KEYS_FROM || !is_share_key(key) => {
+            Err((ErrorCode::InvalidRequest, ""))
         }
-        SHARE => coordinator(ctx, key, SHARE_STATE_TOPIC),
-        _ => with_error(key, ErrorCode::InvalidRequest, UNSUPPORTED_KEY_TYPE),
+        SHARE => Ok(SHARE_STATE_TOPIC),
+        _ => Err((ErrorCode::InvalidRequest, UNSUPPORTED_KEY_TYPE)),
     }
 }
 
@@ -101,7 +132,7 @@ fn legacy_message(found: &Coordinator) -> ByteString {
     }
 }
 
-/// Finds the leader of `key`'s partition in an internal topic. The first lookup creates the topic.
+/// Finds the leader of `key`'s partition in an internal topic.
 fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coordinator {
     if let Some(found) = ctx.image.topic(topic) {
         let partitions = i32::try_from(found.partition_count()).unwrap_or(i32::MAX);
@@ -113,7 +144,6 @@ fn coordinator(ctx: &Context<'_>, key: ByteString, topic: &'static str) -> Coord
             None => with_error(key, ErrorCode::CoordinatorNotAvailable, ""),
         };
     }
-    ctx.create_automatically(vec![topic.into()]);
     let unavailable = with_error(key, ErrorCode::CoordinatorNotAvailable, "");
     match ctx.health.message(Cause::CoordinatorTopic, topic) {
         Some(reason) => Coordinator { error_message: Some(reason.into()), ..unavailable },

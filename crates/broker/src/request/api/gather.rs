@@ -55,7 +55,8 @@ pub(super) fn gather_then<A: Send + 'static, R: Send + 'static>(
     }
 }
 
-enum Chain<R> {
+/// Waits for a reply, and then for whatever that reply waits for.
+pub(super) enum Chain<R> {
     First(Box<dyn Wait<Reply<R>>>),
     Second(Box<dyn Wait<R>>),
 }
@@ -66,7 +67,7 @@ impl<R: Send> Wait<R> for Chain<R> {
             match first.poll(ctx, expired)? {
                 Reply::Now(response) => return Some(response),
                 Reply::Wait(second) => *self = Self::Second(second),
-                // Not reached: no handler that uses `gather_then` returns these replies.
+                // Not reached: no chained handler returns these replies.
                 Reply::Silent | Reply::Close(_) => return None,
             }
         }

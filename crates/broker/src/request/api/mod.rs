@@ -52,6 +52,7 @@ mod expire_delegation_token;
 mod fetch;
 mod fetch_snapshot;
 mod find_coordinator;
+mod first_use;
 mod forward;
 mod gather;
 mod get_telemetry_subscriptions;

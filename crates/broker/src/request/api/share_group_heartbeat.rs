@@ -5,9 +5,13 @@ use ottla_protocol::ErrorCode;
 use ottla_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use ottla_security::Resource;
 
-use super::{Handler, Operation, Reply, Rule, error_response, group};
+use super::{Handler, Operation, Reply, Rule, error_response, first_use, group};
 use crate::coordinator::share::SHARE_STATE_TOPIC;
 use crate::request::context::Context;
+
+/// A test fixture's heartbeat interval while an assignment is pending. A new group's first heartbeat only
+/// initializes the share partitions, so its member would otherwise idle for a whole interval.
+const PENDING_INTERVAL_MS: i32 = 20;
 
 pub(super) struct ShareGroupHeartbeat;
 
@@ -31,16 +35,29 @@ impl Handler for ShareGroupHeartbeat {
                 return reject(error);
             }
         }
-        if ctx.image.topic(SHARE_STATE_TOPIC).is_none() {
-            ctx.create_automatically(vec![SHARE_STATE_TOPIC.into()]);
-        }
-        let group_id = request.group_id.clone();
-        let command = Command::ShareGroupHeartbeat(Box::new(request));
-        group::call(ctx, &group_id, command, |response| match response {
-            Response::ShareGroupHeartbeat(response) => Some(response),
-            _ => None,
-        })
+        first_use::with_topic(ctx, SHARE_STATE_TOPIC, |ctx| heartbeat(ctx, request))
     }
+}
+
+fn heartbeat(
+    ctx: &Context<'_>,
+    request: ShareGroupHeartbeatRequest,
+) -> Reply<ShareGroupHeartbeatResponse> {
+    let group_id = request.group_id.clone();
+    let promise = group::submit(ctx, &group_id, Command::ShareGroupHeartbeat(Box::new(request)));
+    group::gather_with(ctx, vec![promise], move |ctx, mut responses| {
+        let Some(Response::ShareGroupHeartbeat(mut response)) = responses.pop() else {
+            return ShareGroupHeartbeatResponse::default();
+        };
+        let groups = ctx.coordinators.groups();
+        if ctx.is_fixture()
+            && groups.look(|shard| shard.is_share_assignment_pending(&group_id)).contains(&true)
+        {
+            response.heartbeat_interval_ms =
+                response.heartbeat_interval_ms.min(PENDING_INTERVAL_MS);
+        }
+        response
+    })
 }
 
 fn reject(error: ErrorCode) -> Reply<ShareGroupHeartbeatResponse> {

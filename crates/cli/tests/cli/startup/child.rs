@@ -114,6 +114,17 @@ fn the_readiness_line_describes_a_serving_node() {
 }
 
 #[test]
+fn a_signal_ends_the_wait_for_other_brokers() {
+    let port = free_ports(1)[0].to_string();
+    let arguments = ["--port", &port, "--topic=a", "--wait-for-brokers=2"];
+    let mut node = Spawned::node("child-waits", &arguments, Stdio::piped());
+    until("the node serves", || ottla(&["health", "-b", &format!("127.0.0.1:{port}")]).code == 0);
+    node.terminate();
+    assert_eq!(node.exit_code(), Some(1));
+    assert!(node.last_error_line().contains("stopped while it waited for 2 unfenced brokers"));
+}
+
+#[test]
 fn a_failed_start_ends_with_its_message_and_leaves_no_file() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
@@ -121,6 +132,8 @@ fn a_failed_start_ends_with_its_message_and_leaves_no_file() {
         (["--set", "num.partitions=many"], "num.partitions"),
         (["--set=num.partition=3", "--set=ottla.log.level=error"], "Did you mean num.partitions?"),
         (["--set", "ottla.audit.log.file=-"], "--ready-json"),
+        (["--topic", "a:x"], "partition count"),
+        (["--topic", "a:1:2"], "failed to create topic a"),
         (["--port", port.as_str()], "choose another port"),
     ] {
         let mut node = Spawned::node("child-fails", &arguments, Stdio::piped());

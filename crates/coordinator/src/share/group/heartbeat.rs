@@ -106,6 +106,18 @@ impl GroupShard {
         Ok(response)
     }
 
+    /// Whether a share group has subscribed partitions that only a later heartbeat can assign.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_share_assignment_pending(&self, group_id: &str) -> bool {
+        self.shares.get(group_id).is_some_and(|group| {
+            let names = group.members.values().flat_map(|member| &member.subscribed_topic_names);
+            !group.initializing.is_empty()
+                || group.epochs.is_assigning()
+                || group.has_unassigned(&self.topics.image(), &names.collect())
+        })
+    }
+
     /// Whether a classic, consumer or streams group has this id.
     pub(super) fn has_non_share_group(&self, id: &str) -> bool {
         self.groups.contains_key(id)
@@ -128,6 +140,22 @@ impl GroupShard {
 }
 
 impl ShareGroup {
+    /// Whether a topic in `names` has an initialized share partition that is in no member's target
+    /// assignment. Returns false if a new target assignment is already pending.
+    fn has_unassigned(&self, image: &Image, names: &BTreeSet<&ByteString>) -> bool {
+        let mut topics = names.iter().filter_map(|name| image.topic(name));
+        !self.epochs.is_assigning()
+            && topics.any(|topic| {
+                let assigned: BTreeSet<&i32> = self
+                    .targets
+                    .values()
+                    .filter_map(|target| target.get(&topic.id))
+                    .flatten()
+                    .collect();
+                self.initialized.get(&topic.id).into_iter().flatten().any(|p| !assigned.contains(p))
+            })
+    }
+
     /// Adds to `to` the records that remove a member from the group. The removal bumps the group
     /// epoch.
     pub(crate) fn remove(
@@ -204,7 +232,7 @@ impl Plan<'_> {
             let names: BTreeSet<&ByteString> =
                 members.values().flat_map(|member| &member.subscribed_topic_names).collect();
             let hash = metadata_hash(image, &names);
-            if is_changed || hash != group.metadata_hash || self.has_unassigned(&names) {
+            if is_changed || hash != group.metadata_hash || group.has_unassigned(image, &names) {
                 epoch = group.epochs.bumped();
                 records.group(epoch, hash);
             }
@@ -248,28 +276,6 @@ impl Plan<'_> {
     fn subscribed(&self, target: Option<&Partitions>, member: &Member) -> Partitions {
         let topics = member.subscribed_topic_names.iter().filter_map(|name| self.image.topic(name));
         topics.filter_map(|topic| Some((topic.id, target?.get(&topic.id)?.clone()))).collect()
-    }
-
-    /// Whether a topic in `names` has an initialized share partition that is in no member's target
-    /// assignment. Returns false if a new target assignment is already pending.
-    fn has_unassigned(&self, names: &BTreeSet<&ByteString>) -> bool {
-        let group = self.group;
-        let mut topics = names.iter().filter_map(|name| self.image.topic(name));
-        !group.epochs.is_assigning()
-            && topics.any(|topic| {
-                let assigned: BTreeSet<&i32> = group
-                    .targets
-                    .values()
-                    .filter_map(|target| target.get(&topic.id))
-                    .flatten()
-                    .collect();
-                group
-                    .initialized
-                    .get(&topic.id)
-                    .into_iter()
-                    .flatten()
-                    .any(|p| !assigned.contains(p))
-            })
     }
 
     /// Marks each partition of the topics in `names` as initializing, unless the group already
