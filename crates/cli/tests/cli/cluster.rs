@@ -517,6 +517,7 @@ fn the_controller_logs_fencing_elections_and_isr_changes_with_their_reasons() {
     logged(&nodes, [": ISR [", " requested it"]);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn coordinators_load_on_threads_of_their_own() {
     let mut nodes = Trio::start("loads", "offsets.topic.num.partitions=1\n");

@@ -207,11 +207,21 @@ impl Node {
         Ok(decode_response::<R>(answer.into(), version).unwrap().1)
     }
 
+    /// The peak resident memory on Linux. Other systems report only the current one.
+    fn memory_kb(&self) -> u64 {
+        let pid = self.child.id().to_string();
+        if !cfg!(target_os = "linux") {
+            let listed = Command::new("ps").args(["-o", "rss=", "-p", &pid]).output().unwrap();
+            return String::from_utf8_lossy(&listed.stdout).trim().parse().unwrap();
+        }
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        peak.trim().trim_end_matches(" kB").parse().unwrap()
+    }
+
     /// SIGTERM; the rest of the log has to be free of panics, and memory was bounded.
     fn stop(mut self) -> Result<(), String> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-        let peak: u64 = peak.trim().trim_end_matches(" kB").parse().unwrap();
+        let peak = self.memory_kb();
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
         // The channel ends with the process.

@@ -97,6 +97,7 @@ impl Trio {
     }
 
     /// The thread names of all running nodes.
+    #[cfg(target_os = "linux")]
     pub(crate) fn threads(&self) -> Vec<String> {
         let children = self.running.iter().flatten();
         children
