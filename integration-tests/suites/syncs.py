@@ -3,10 +3,13 @@
 import os
 import re
 import subprocess
+import sys
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from harness import install
 from harness.broker import Broker
 from harness.report import Skip, expect, run_scenarios, scenario, scenarios, until
 
@@ -19,6 +22,23 @@ TIERED = {
     "remote.log.manager.task.interval.ms": "100",
     "rlmm.config.remote.log.metadata.topic.num.partitions": "1",
 }
+# Python statements that run a test fixture, and whether it must sync. `named` is a directory of the user.
+FIXTURES = {
+    "temporary": ("start()", False),
+    "data-dir": ("start(f'--data-dir={named}')", True),
+    "metadata-dir": ("start(f'--set=metadata.log.dir={named}')", True),
+    "python": ("ottla.Broker().shutdown()", False),
+    "python-cluster": ("ottla.Cluster(topics=['a:3']).shutdown()", False),
+    "python-data-dir": ("ottla.Broker(data_dir=named).shutdown()", True),
+}
+FIXTURE_PRELUDE = """
+import subprocess, sys, ottla
+named = sys.argv[1]
+def start(*flags):
+    with subprocess.Popen([ottla.binary(), "start", "--for-tests", "--ready-json", *flags], stdout=subprocess.PIPE) as node:
+        assert node.stdout.readline()
+        node.terminate()
+"""
 
 
 class TracedNode(Broker):
@@ -139,6 +159,20 @@ def the_directory_store_syncs_its_root_uploads_and_deletions() -> None:
         node.expect_order(call("mkdir", root), call("openat", root / ".."), call("fsync", node.data))
         staged, parents = segment.with_name(f"{segment.name}*"), [call("fsync", parent) for parent in segment.parents[:3]]
         node.expect_order(call("fsync", staged), call("rename", segment), *parents, call("unlink", segment))
+
+
+@scenarios("a-fixture-syncs-only-the-users-directories", FIXTURES)
+def fixture_syncs(name: str) -> None:
+    if os.environ.get("INTEGRATION_KIND") == "kafka":
+        raise Skip("the fixtures start Ottla")
+    statement, must_sync = FIXTURES[name]
+    with tempfile.TemporaryDirectory() as directory:
+        trace = Path(directory, "trace")
+        run("strace", "--seccomp-bpf", "-fyqq", "-o", trace, "-e", "trace=fsync,fdatasync,syncfs",
+            "-E", f"PYTHONPATH={install.HOME.parent / 'python'}",
+            sys.executable, "-Bc", FIXTURE_PRELUDE + statement, Path(directory, "named"))
+        calls = re.findall(r"\w*sync\w*\(.*", trace.read_text())
+        expect(bool(calls), must_sync, f"{len(calls)} calls, such as {calls[:1]}; synced")
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@
 
 mod broker;
 mod cluster;
+mod first_use;
 #[cfg(target_os = "linux")]
 mod process;
 mod support;
