@@ -65,6 +65,10 @@ check-macos:    ## type-checks the binary and the embedded crate for aarch64-app
 check-arm64:    ## the same for aarch64-unknown-linux-gnu
 	scripts/check-target aarch64-unknown-linux-gnu $(ARGS)
 
+.PHONY: test-arm64
+test-arm64:     ## links the arm64 binary and runs conformance under qemu-user; needs micromamba
+	scripts/test-arm64 $(ARGS)
+
 test-portable:  ## storage, network and conformance tests on the portable platform layer, which macOS uses
 	scripts/test-portable
 
@@ -115,7 +119,7 @@ bench:          ## benchmarks beside Apache Kafka; see benchmarks/README.md
 bench-tiered:   ## remote reads with store latency and beside Apache Kafka; untiered topics beside the binary OTTLA_OLD_BIN
 	benchmarks/tiered $(ARGS)
 
-bench-fixtures: ## the time until a Python test has a broker, and a cluster of three
+bench-fixtures: ## a Python test with its own broker or cluster; beside the binary OTTLA_OLD_BIN if that is set
 	benchmarks/fixtures $(ARGS)
 
 .PHONY: failure-schedules
