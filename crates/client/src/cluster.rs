@@ -542,6 +542,11 @@ pub fn check_topic(topic: &MetadataResponseTopic) -> Outcome {
     if topic.error_code == ErrorCode::UnknownTopicOrPartition.code() {
         return Err(topic_not_found(name));
     }
+    if topic.error_code == ErrorCode::InvalidReplicationFactor.code() {
+        return Err(Failure::NotFound(format!(
+            "topic {name} does not exist, and too few brokers are running to create it"
+        )));
+    }
     check(format_args!("topic {name}"), topic.error_code, None)
 }
 

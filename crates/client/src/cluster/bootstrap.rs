@@ -28,7 +28,7 @@ impl Cluster {
             let mut errors = Vec::new();
             for address in &target.brokers {
                 let one = Target { brokers: vec![address.clone()], ..target.clone() };
-                let limit = limit.min(remaining()).max(PAUSE_MAX);
+                let limit = limit.min(remaining()).max(FIRST_ATTEMPT);
                 errors.push(match tokio::time::timeout(limit, Self::connect(one)).await {
                     Ok(Ok(cluster)) if cluster.nodes.is_empty() && !target.are_controllers => {
                         format!("{address} reports no running broker")

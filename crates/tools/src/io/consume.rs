@@ -164,7 +164,9 @@ impl<'a> Reader<'a> {
                 Err(failure) => failure,
             };
             // After a deletion, resolving the subscription again decides whether the topic is required.
-            let is_stale = failure.is_not_found() && self.resolved_at.is_some();
+            let is_stale = failure.is_not_found()
+                && failure.code() != Some(ErrorCode::GroupIdNotFound)
+                && self.resolved_at.is_some();
             let waits = self.reading.settings.waits;
             if !(is_retriable(&failure) || is_stale)
                 || self.idle_left().is_zero()

@@ -1,10 +1,14 @@
 //! `kafka-broker-api-versions`.
 
+use std::time::Duration;
+
 use ottla_protocol::ApiKey;
 
-use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Spec};
-use super::{Exit, exit, parse, with_cluster};
+use super::client_config::{Client, ClientConfig};
+use super::options::{BOOTSTRAP_SERVER, COMMAND_CONFIG, Options, Spec};
+use super::{Exit, exit, parse};
 use crate::client::Connection;
+use crate::failure::Outcome;
 
 pub(super) const SPEC: Spec = Spec {
     about: "Lists the API versions that each broker supports.",
@@ -18,7 +22,14 @@ pub(super) fn main(arguments: &[String]) -> Exit {
     if !options.has("bootstrap-server") {
         return super::usage(&SPEC, SPEC.about);
     }
-    exit(with_cluster(&options, async |cluster, out| {
+    exit(run(&options))
+}
+
+fn run(options: &Options) -> Outcome {
+    let mut config = ClientConfig::new(options, Client::Admin, &[])?;
+    // Kafka's tool does not wait either, and health checks rely on that.
+    config.broker_wait = Duration::ZERO;
+    config.run(options, async |cluster, out| {
         let metadata = cluster.metadata(Some(&[])).await?;
         for broker in &metadata.brokers {
             let connection = cluster.node(broker.node_id).await?;
@@ -32,7 +43,7 @@ pub(super) fn main(arguments: &[String]) -> Exit {
             out.line(")")?;
         }
         Ok(())
-    }))
+    })
 }
 
 /// Formats one line for each API that this client knows, and one for each unknown API that the broker lists.

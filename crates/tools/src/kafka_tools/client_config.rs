@@ -156,7 +156,11 @@ impl Options {
 fn check_properties(properties: &Properties, client: Client) -> Outcome {
     let protocol = properties.first(&["security.protocol"]).unwrap_or_default().to_lowercase();
     for (name, value) in BTreeMap::from_iter(properties.clone()) {
-        if table::rows(&name).next().is_none() && !name.starts_with("config.providers.") {
+        // `kafka-metadata-quorum add-controller` takes a node's own configuration.
+        let is_known = table::rows(&name).next().is_some()
+            || ottla_config::Kind::Broker.find(&name).is_some()
+            || ["config.providers.", "listener.name."].iter().any(|start| name.starts_with(start));
+        if !is_known {
             print_error(format_args!("WARN Ignoring the unknown client property {name}"));
         }
         let is_unused = |layer: &str| name.starts_with(layer) && !protocol.contains(layer);

@@ -32,12 +32,18 @@ impl InternalFormatter {
         if !types.contains(&number) {
             return Ok(Vec::new());
         }
-        let (key, value) = decode::record(*encoding, key, value);
+        let (key, mut value) = decode::record(*encoding, key, value);
         if let Some(why) = key.get("unreadable").or(value.get("unreadable")) {
             let offset = record.offset;
             return Err(failed(format_args!(
                 "failed to decode the record at offset {offset}: {why}"
             )));
+        }
+        // Only version 1 of an offset commit has this field.
+        if value.get("version") != Some(&json!(1))
+            && let Some(Value::Object(data)) = value.get_mut("data")
+        {
+            data.shift_remove("expireTimestamp");
         }
         let value = match value {
             Value::Null => Value::Null,
