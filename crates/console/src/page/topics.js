@@ -178,7 +178,7 @@ export async function oneTopic(place, session, name) {
       !topic.internal && [h("button", { class: "last", click: () => addPartitions(topic) }, "Add partitions…"),
         h("button", { class: "danger", click: () => purgeTopic(topic) }, "Purge…"),
         h("button", { class: "danger", click: () => deleteTopic(topic) }, "Delete…")]),
-    figures([["Partitions", count(topic.partitions)], ["Replicas", count(topic.replicas)],
+    figures([["Partitions", count(topic.partitions)], ["Replication factor", count(topic.replicas)],
       ["Status", health(topic)], ["Records", records(data, topic.partitions)],
       [data.tiered ? "Local size, all replicas" : "Size, all replicas", bytes(topic.bytes)], ["Records in", rate(topic.records_in)],
       ["Bytes in", rate(topic.bytes_in, bytes)], ["Bytes out", rate(topic.bytes_out, bytes)]]));
