@@ -11,8 +11,7 @@ import (
 func TestAGroupConsumesWhatWasProduced(t *testing.T) {
 	t.Parallel()
 	client, err := kgo.NewClient(
-		kgo.SeedBrokers(Start(t, "num.partitions=3")),
-		kgo.AllowAutoTopicCreation(),
+		kgo.SeedBrokers(StartWithTopics(t, []string{"orders:3"}, "auto.create.topics.enable=false")),
 		kgo.ConsumerGroup("billing"),
 		kgo.ConsumeTopics("orders"),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),

@@ -14,7 +14,16 @@ import (
 // Start runs a broker until the test ends, and returns its bootstrap servers. Each setting is KEY=VALUE.
 func Start(t testing.TB, settings ...string) string {
 	t.Helper()
+	return StartWithTopics(t, nil, settings...)
+}
+
+// StartWithTopics is like Start, and creates topics such as "audit" or "orders:3", which has three partitions.
+func StartWithTopics(t testing.TB, topics []string, settings ...string) string {
+	t.Helper()
 	args := []string{"start", "--for-tests", "--ready-json", "--exit-with-parent"}
+	for _, topic := range topics {
+		args = append(args, "--topic="+topic)
+	}
 	for _, setting := range settings {
 		args = append(args, "--set", setting)
 	}

@@ -5,7 +5,7 @@ const { startOttla } = require('./ottla');
 
 let ottla;
 before(async () => {
-  ottla = await startOttla({ 'num.partitions': 3 });
+  ottla = await startOttla({ topics: ['orders:3'], 'auto.create.topics.enable': false });
 });
 after(() => ottla?.stop());
 

@@ -2,10 +2,14 @@ const { spawn } = require('node:child_process');
 const { once } = require('node:events');
 const { createInterface } = require('node:readline');
 
-/** Starts a broker. Resolves to its bootstrap servers and a function that stops it. */
-async function startOttla(settings = {}) {
+/**
+ * Starts a broker with settings, and with `topics` such as 'audit' or 'orders:3', which has three partitions.
+ * Resolves to its bootstrap servers and a function that stops it.
+ */
+async function startOttla({ topics = [], ...settings } = {}) {
   const overrides = Object.entries(settings).flatMap(([key, value]) => ['--set', `${key}=${value}`]);
   const args = ['start', '--for-tests', '--ready-json', '--exit-with-parent', ...overrides];
+  args.push(...topics.map((topic) => `--topic=${topic}`));
   const child = spawn(process.env.OTTLA_BIN || 'ottla', args);
   await once(child, 'spawn');
   const closed = once(child, 'close');

@@ -15,7 +15,7 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 
 class OrdersTest {
     @RegisterExtension
-    final OttlaExtension ottla = new OttlaExtension().set("num.partitions", "3");
+    final OttlaExtension ottla = new OttlaExtension().topics("orders:3").set("auto.create.topics.enable", "false");
 
     @Test
     @Timeout(30)
